@@ -77,7 +77,9 @@ def make(at: Path, store: str, waves: Mapping[str, tuple[int, int]], asks: str =
             (folder / "pawl.yaml").write_text(yaml.safe_dump(settings))
             run_virtual(_plan(load_config(folder / "pawl.yaml", offline=True)))
     file = at / "fleet.yaml"
-    named = [{"name": w, "clusters": [f"{w}-*"], "cap": cap} for w, (_, cap) in waves.items()]
+    named = [
+        {"name": w, "clusters": [f"{w}-*"], "max_concurrent": cap} for w, (_, cap) in waves.items()
+    ]
     file.write_text(yaml.safe_dump({"clusters": ["*/pawl.yaml"], "waves": named}))
     return file
 

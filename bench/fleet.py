@@ -39,9 +39,13 @@ from support.postgres import Postgres
 HOUR = 3600.0
 NOW = 1_800_000_000.0
 WAVES = (
-    (Wave(name="dev", clusters=("dev-*",), cap=4, soak=3 * DAY), 80, "MO,TU,WE,TH"),
-    (Wave(name="staging", clusters=("staging-*",), cap=2, soak=7 * DAY), 70, "MO,TU,WE,TH"),
-    (Wave(name="prod", clusters=("prod-*",), cap=1), 50, "TU,WE,SA"),
+    (Wave(name="dev", clusters=("dev-*",), max_concurrent=4, soak=3 * DAY), 80, "MO,TU,WE,TH"),
+    (
+        Wave(name="staging", clusters=("staging-*",), max_concurrent=2, soak=7 * DAY),
+        70,
+        "MO,TU,WE,TH",
+    ),
+    (Wave(name="prod", clusters=("prod-*",), max_concurrent=1), 50, "TU,WE,SA"),
 )
 FREEZE = Freeze(begin="2027-02-08", until="2027-02-14", reason="a freeze in the middle")
 
@@ -251,7 +255,7 @@ def schedule() -> None:
                 windows=(
                     Window(
                         rule=f"FREQ=WEEKLY;BYDAY={days};BYHOUR={20 + number % 4}",
-                        lasts=6 * HOUR,
+                        duration=6 * HOUR,
                         zone="Europe/Berlin",
                     ),
                 ),

@@ -230,9 +230,9 @@ def by_ranks_alone(sides: Sequence[MetricComparison]) -> list[MetricResult]:
         ranks = mann_whitney(new, old)
         effect, base = sum(new) / len(new) - sum(old) / len(old), sum(old) / len(old)
         up = effect > 0
-        if abs(effect) < one.gate.change or (one.gate.worse == "down" and up):
+        if abs(effect) < one.gate.min_change or (one.gate.direction == "down" and up):
             continue
-        if one.gate.worse == "up" and not up:
+        if one.gate.direction == "up" and not up:
             continue
         ratio = (base + effect) / base if base else math.inf
         beyond = ratio > one.gate.ratio if up else ratio < one.gate.ratio_down

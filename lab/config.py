@@ -22,7 +22,7 @@ from pawl.core.model.settings.machines import HostConfig, MachinesConfig, Role
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.model.settings.policy import (
     BackupConfig,
-    GatesConfig,
+    MetricChecksPolicy,
     PolicyConfig,
     SoakConfig,
     TimeoutConfig,
@@ -33,7 +33,7 @@ from pawl.core.model.settings.probes import ProbesConfig, ServiceProbe
 _SOAK = SoakConfig(etcd=10, control_plane=10, node=5, add_on=5, final=5)
 
 # Blocking health checks would need a soak long enough to measure new pods, so they only report.
-_GATES = GatesConfig(mode="watch", interval=10)
+_METRIC_CHECKS = MetricChecksPolicy(mode="advisory", interval=10)
 
 
 def _metrics(lab: LabSpec, directory: LabDir) -> MetricsConfig:
@@ -95,15 +95,15 @@ def build(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> Confi
             endpoint=f"https://{lab.network.load_balancer}:6443",
             kubeconfig=str(directory.kubeconfig),
         ),
-        load_balancer=LoadBalancerConfig(host="lb", gives_up=4),
+        load_balancer=LoadBalancerConfig(host="lb", drain_timeout=4),
         machines=MachinesConfig(provider="lab.provider:LabMachines", options={"lab": lab.name}),
         artifacts=_artifacts(lab),
         backup=BackupConfig(directory=str(directory.path / "backups")),
         # A dozen machines share a few cores, so a load spike must not look like a host failure.
         policy=PolicyConfig(
             soak=_SOAK,
-            timeouts=TimeoutConfig(read=15, member_healthy=180, etcd_converge=120),
-            gates=_GATES if lab.scrape else GatesConfig(),
+            timeouts=TimeoutConfig(read=15, member_healthy=180),
+            metric_checks=_METRIC_CHECKS if lab.scrape else MetricChecksPolicy(),
         ),
         metrics=_metrics(lab, directory) if lab.scrape else None,
         probes=ProbesConfig(
@@ -116,7 +116,7 @@ def build(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> Confi
         state=str(directory.path / "state"),
         layout=LayoutConfig(
             kind="units" if lab.layout == "pawl" else "kubeadm",
-            programs=kubespray.PROGRAMS if lab.layout == "kubespray" else {},
+            binaries=kubespray.PROGRAMS if lab.layout == "kubespray" else {},
         ),
     )
 

@@ -82,14 +82,15 @@ async def main() -> None:
             raise SystemExit("an API server does not serve: fix that first")
         times: BalancerTiming = config.times
         try:
-            stayed = await stays(balancer, given.server, epoch, 2 * times.silent)
+            stayed = await stays(balancer, given.server, epoch, 2 * times.idle_time)
         finally:
-            back = await returns(balancer, given.server, epoch, times.looks)
+            back = await returns(balancer, given.server, epoch, times.ready_polls)
         print(
-            f"new connections came for {stayed:.0f} s; pawl waits for {times.leaves:.0f} s at least"
+            f"new connections came for {stayed:.0f} s; the drain delay is {times.drain_delay:.0f} s"
         )
-        print(f"it was back after {back:.0f} s; pawl predicts {times.returns:.0f} s")
-        print(f"load_balancer: {{leaves: {max(times.leaves, stayed):.0f}, returns: {back:.0f}}}")
+        print(f"it was back after {back:.0f} s; pawl predicts {times.registration_time:.0f} s")
+        delay = max(times.drain_delay, stayed)
+        print(f"load_balancer: {{drain_delay: {delay:.0f}s, registration_time: {back:.0f}s}}")
         if given.grow and session.machines is not None:
             version = min(n.kubelet for n in state.nodes)
             more, less = await grows(session.machines, given.grow, version, epoch)

@@ -1,6 +1,6 @@
 # The page in a management cluster, beside the workers of workers.yaml, which begin the runs. Its namespace, ConfigMap and Secret are theirs.
 # oauth2-proxy signs people in, in the same pod: whoever may exec there, or forward a port to it, can approve in any name. fleet.yaml has:
-#   page:
+#   web_ui:
 #     url: https://pawl.example.com
 #     trusted_proxies: [127.0.0.1]
 #     user_header: X-Forwarded-Preferred-Username

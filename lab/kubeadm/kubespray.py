@@ -29,7 +29,7 @@ PROGRAMS = {
         file=f"{BIN}/kubelet", flags="/etc/kubernetes/kubelet.env", variable="KUBELET_ARGS"
     ),
 }
-"""The `layout.programs` setting for a kubespray cluster."""
+"""The `layout.binaries` setting for a kubespray cluster."""
 _INSTALLED = ("kubelet", "kubeadm", "kubectl", "etcd", "etcdctl", "etcdutl", "crictl")
 _PKI = "/etc/kubernetes/ssl"
 _ETCD_PKI = "/etc/ssl/etcd/ssl"

@@ -122,7 +122,7 @@ def _host(seed: Seed, files: Files) -> None:
     files.text("/etc/machine-id", f"{seed.machine.identity}\n", 0o444)
     files.text("/etc/resolv.conf", "")
     if seed.machine.epoch:
-        files.text(LayoutConfig().for_cluster(seed.lab.name).epoch, f"{seed.machine.epoch}\n")
+        files.text(LayoutConfig().for_cluster(seed.lab.name).epoch_file, f"{seed.machine.epoch}\n")
     files.text(
         "/etc/hosts",
         "127.0.0.1 localhost\n" + "".join(f"{seed.address(m)} {m.name}\n" for m in seed.machines),

@@ -42,9 +42,11 @@ def test_drain_saves_the_manifest_and_enable_restores_it(tmp_path: Path) -> None
                 for n in (1, 2)
             ]
             connections = Connections(ssh, Inventory(control_planes))
-            guard = SshHosts(connections, LayoutConfig(epoch=str(epoch)), TimeoutConfig())
+            guard = SshHosts(connections, LayoutConfig(epoch_file=str(epoch)), TimeoutConfig())
             # Both hosts are loopback addresses, so the other host has the address at once.
-            config = LoadBalancerConfig(kind="address", address="127.0.0.1", mover=str(manifest))
+            config = LoadBalancerConfig(
+                kind="virtual-ip", address="127.0.0.1", vip_service=str(manifest)
+            )
             balancer = VirtualIpBalancer(config, guard, lambda: control_planes, 6443)
             try:
                 for _ in range(2):

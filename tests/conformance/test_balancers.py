@@ -102,9 +102,11 @@ def virtual_ip(test: Test) -> None:
                 for n in (1, 2)
             ]
             connections = Connections(ssh, Inventory(control_planes))
-            layout = LayoutConfig(epoch=str(directory / "var" / "epoch"))
+            layout = LayoutConfig(epoch_file=str(directory / "var" / "epoch"))
             guard = SshHosts(connections, layout, TimeoutConfig())
-            config = LoadBalancerConfig(kind="address", address="127.0.0.1", mover=str(manifest))
+            config = LoadBalancerConfig(
+                kind="virtual-ip", address="127.0.0.1", vip_service=str(manifest)
+            )
             balancer = VirtualIpBalancer(config, guard, lambda: control_planes, 6443)
             try:
                 await test(Rig(balancer, lambda epoch: guard.claim(NAME, epoch), 30.0))

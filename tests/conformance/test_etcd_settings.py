@@ -161,7 +161,7 @@ async def test_debian_unit_takes_settings_from_variables(tmp_path: Path) -> None
     layout, reasons = detect_layout(
         [DiscoveredHost(name="a", address="a", roles=("control-plane", "etcd"), seen=seen)]
     )
-    assert (layout["programs"]["etcd"]["variable"], reasons) == ("ETCD_", [])
+    assert (layout["binaries"]["etcd"]["variable"], reasons) == ("ETCD_", [])
 
 
 async def test_default_data_directory_is_in_the_working_directory(tmp_path: Path) -> None:

@@ -54,7 +54,7 @@ def layout() -> Iterator[LayoutConfig]:
             root=f"{base}/opt",
             flags=f"{base}/etc/{{component}}.env",
             etcd_flags=f"{base}/etc/etcd.env",
-            epoch=f"{base}/var/epoch",
+            epoch_file=f"{base}/var/epoch",
         )
 
 
@@ -89,7 +89,7 @@ async def test_host_keeps_the_highest_epoch(hosts: SshHosts, layout: LayoutConfi
     await hosts.claim("h1", 3)
     await hosts.claim("h1", 3)
     await hosts.claim("h1", 7)
-    assert Path(layout.epoch).read_text().strip() == "7"
+    assert Path(layout.epoch_file).read_text().strip() == "7"
     with pytest.raises(Fenced, match="epoch 6 is behind 7"):
         await hosts.claim("h1", 6)
 
@@ -111,20 +111,22 @@ async def test_implausible_or_invalid_epoch_is_reported(
 ) -> None:
     """A tampered epoch file must not silently pass for a newer runner."""
     await hosts.claim("h1", 3)
-    Path(layout.epoch).write_text(f"{held}\n")
+    Path(layout.epoch_file).write_text(f"{held}\n")
     with pytest.raises((Fenced, StepFailed)) as refused:
         await hosts.claim("h1", 4)
     if isinstance(refused.value, Fenced):
         assert (refused.value.host, refused.value.epoch) == ("h1", 3_000_000_000)
     else:
-        assert f"{layout.epoch} does not contain a valid epoch" in str(refused.value)
+        assert f"{layout.epoch_file} does not contain a valid epoch" in str(refused.value)
 
 
 async def test_two_clusters_share_a_host_and_its_lock(
     connections: Connections, layout: LayoutConfig
 ) -> None:
     """Each cluster has its own epoch on the host, but they wait for the same lock."""
-    both = msgspec.structs.replace(layout, epoch=layout.epoch.replace("epoch", "{cluster}.epoch"))
+    both = msgspec.structs.replace(
+        layout, epoch_file=layout.epoch_file.replace("epoch", "{cluster}.epoch")
+    )
     shop, bank = (
         SshHosts(connections, both.for_cluster(n), TimeoutConfig()) for n in ("shop", "bank")
     )
@@ -132,7 +134,7 @@ async def test_two_clusters_share_a_host_and_its_lock(
     await bank.claim("h1", 70_000)
     await shop.claim("h1", 3)
     shop.call_seconds = bank.call_seconds = 2.0
-    with Path(layout.epoch).with_name("lock").open() as lock:
+    with Path(layout.epoch_file).with_name("lock").open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         for item in (shop, bank):
             with pytest.raises(Temporary, match="another pawl process holds the lock"):
@@ -224,7 +226,7 @@ async def test_component_is_not_reported_as_left_stopped(
     await runtime.stop("h1", "etcd", 1, 5, restart_release=restart_release)
     if why == "it runs again":
         systemd.set_state("running", etcd="active")
-    for record in Path(f"{layout.epoch}.stopped").glob("*/record"):
+    for record in Path(f"{layout.epoch_file}.stopped").glob("*/record"):
         if why == "the host rebooted":
             record.write_text(
                 "5\nanother boot\n/opt/pawl/etcd\n3.5.33\n/etc/etcd.env\netcd.service\n"
@@ -438,7 +440,7 @@ async def test_modified_guard_script_is_reinstalled(
     hosts: SshHosts, connections: Connections, layout: LayoutConfig
 ) -> None:
     await hosts.claim("h1", 5)
-    guard = next(Path(layout.epoch).parent.glob("guard-*"))
+    guard = next(Path(layout.epoch_file).parent.glob("guard-*"))
     guard.write_text("exit 0\n")
     with pytest.raises(Fenced):
         await SshHosts(connections, layout, TimeoutConfig()).claim("h1", 4)
@@ -522,7 +524,7 @@ async def test_truncated_guard_script_is_not_installed(
 ) -> None:
     """A truncated shell script exits with 0, so its command would appear to have succeeded."""
     await hosts.claim("h1", 5)
-    guard = next(Path(layout.epoch).parent.glob("guard-*"))
+    guard = next(Path(layout.epoch_file).parent.glob("guard-*"))
     guard.unlink()
     install = [
         "/bin/sh",
@@ -541,7 +543,7 @@ async def test_truncated_guard_script_is_not_installed(
 
 async def test_unreadable_epoch_is_an_error(hosts: SshHosts, layout: LayoutConfig) -> None:
     await hosts.claim("h1", 5)
-    epoch = Path(layout.epoch)
+    epoch = Path(layout.epoch_file)
     epoch.unlink()
     epoch.mkdir()
     with pytest.raises(StepFailed, match="cannot be read"):
@@ -556,7 +558,7 @@ async def test_timed_out_command_is_not_executed_later(
         await runtime.stage("h1", "kubelet", version, [staged(tmp_path / "kubelet", b"k")], 1)
     await runtime.switch("h1", release("kubelet", "1.36.0", b"k"), 1)
     hosts.call_seconds = 2.0
-    with Path(layout.epoch).with_name("lock").open() as lock:
+    with Path(layout.epoch_file).with_name("lock").open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         with pytest.raises(Temporary, match="another pawl process holds the lock"):
             await runtime.switch("h1", release("kubelet", "1.37.0", b"k"), 1)

@@ -44,7 +44,7 @@ def layout(base: Path) -> LayoutConfig:
         flags=f"{base}/{{component}}.env",
         # No unit has this name, so only the flags file is read.
         unit="pawl-test-{component}.service",
-        epoch=f"{base}/epoch",
+        epoch_file=f"{base}/epoch",
     )
 
 

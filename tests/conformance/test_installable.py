@@ -55,7 +55,7 @@ def package(directory: Path, name: str, depends: str) -> StagedFile:
 async def stage(server: SshConfig, files: list[StagedFile], base: str) -> dict[str, str]:
     """Stage the packages as the kubelet release, and return the checksums of the staged files."""
     h1 = HostConfig(name="h1", address="127.0.0.1", roles=("worker",))
-    layout = LayoutConfig(kind="kubeadm", root=f"{base}/opt", epoch=f"{base}/var/epoch")
+    layout = LayoutConfig(kind="kubeadm", root=f"{base}/opt", epoch_file=f"{base}/var/epoch")
     connections = Connections(server, Inventory([h1]))
     runtime = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
     try:

@@ -147,7 +147,7 @@ async def rig(api: Api, tmp_path: Path) -> AsyncIterator[Rig]:
         kind="kubeadm",
         manifests=f"{tmp_path}/manifests",
         root=f"{tmp_path}/opt",
-        epoch=f"{tmp_path}/var/epoch",
+        epoch_file=f"{tmp_path}/var/epoch",
     )
     (tmp_path / "manifests").mkdir()
     container = {

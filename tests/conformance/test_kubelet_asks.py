@@ -29,7 +29,7 @@ def test_api_endpoint_is_read_from_the_kubelet_kubeconfig(tmp_path: Path) -> Non
     )
     binary_config = BinaryConfig(file="/nowhere/kubelet", flags=str(flags), variable="KUBELET_ARGS")
     layout = LayoutConfig(
-        kind="kubeadm", programs={"kubelet": binary_config}, epoch=f"{tmp_path}/epoch"
+        kind="kubeadm", binaries={"kubelet": binary_config}, epoch_file=f"{tmp_path}/epoch"
     )
     host = HostConfig(name="h1", address="127.0.0.1", roles=("worker",))
 

@@ -190,7 +190,7 @@ async def test_run_notification_is_sent_once_by_the_runner_or_the_web_ui(
     hook = {"name": "ops", "kind": "webhook", "ca": str(pki[0].ca)}
     hook["url_file"] = write_secret(tmp_path / "url", f"{posts.url}/hook")
     site = Site(
-        tmp_path, "shop", page={"url": "https://pawl.example"},
+        tmp_path, "shop", web_ui={"url": "https://pawl.example"},
         watch={"notifiers": [hook], "runs": [{"notifier": "ops"}]},
     )  # fmt: skip
 

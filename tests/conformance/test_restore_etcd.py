@@ -95,7 +95,7 @@ class Rig:
             | {"client_port": self.client},
             "api": {"endpoint": f"https://127.0.0.1:{api}", "kubeconfig": "kubeconfig"}
             | {"port": api},
-            "layout": {"root": f"{at}/opt", "epoch": f"{at}/host/{{cluster}}.epoch"},
+            "layout": {"root": f"{at}/opt", "epoch_file": f"{at}/host/{{cluster}}.epoch"},
             "backup": {"directory": "backups"},
             "artifacts": {"sources": ["cache", "build"]},
             "state": f"{at}/state",

@@ -80,7 +80,10 @@ def over_ssh(server: SshConfig, unit: str, *, plain: bool = False) -> Callable[[
 
     async def run(test: Test, base: str) -> None:
         layout = LayoutConfig(
-            root=f"{base}/opt", etcd_flags=f"{base}/etcd.env", epoch=f"{base}/var/epoch", unit=unit
+            root=f"{base}/opt",
+            etcd_flags=f"{base}/etcd.env",
+            epoch_file=f"{base}/var/epoch",
+            unit=unit,
         )
         if plain:
             binary = Path(base, "bin/etcd")
@@ -90,7 +93,7 @@ def over_ssh(server: SshConfig, unit: str, *, plain: bool = False) -> Callable[[
             binary_config = BinaryConfig(
                 file=str(binary), flags=f"{base}/etcd.env", variable="ETCD_"
             )
-            layout = msgspec.structs.replace(layout, programs={"etcd": binary_config})
+            layout = msgspec.structs.replace(layout, binaries={"etcd": binary_config})
         connections = Connections(server, Inventory([h1]))
         hosts = SshHosts(connections, layout, TimeoutConfig())
         reader = HostReader(connections, layout, "/nonexistent", 10.0)
@@ -139,7 +142,7 @@ def static_pods(server: SshConfig, tmp_path: Path) -> Callable[[Test], None]:
             kind="kubeadm",
             manifests=f"{base}/manifests",
             root=f"{base}/opt",
-            epoch=f"{base}/var/epoch",
+            epoch_file=f"{base}/var/epoch",
         )
         connections = Connections(server, Inventory([h1]))
         hosts = SshHosts(connections, layout, TimeoutConfig())
@@ -311,7 +314,9 @@ def test_container_runtime_is_queried_only_when_its_state_may_have_changed(
     call_log = tmp_path / "calls"
     crictl.write_text(crictl.read_text().replace("\n", f'\necho "$1" >>{call_log}\n', 1))
     h1 = HostConfig(name="h1", address="127.0.0.1", roles=("etcd",))
-    layout = LayoutConfig(kind="kubeadm", manifests=str(manifests), epoch=str(tmp_path / "epoch"))
+    layout = LayoutConfig(
+        kind="kubeadm", manifests=str(manifests), epoch_file=str(tmp_path / "epoch")
+    )
 
     async def run() -> None:
         connections = Connections(server, Inventory([h1]))

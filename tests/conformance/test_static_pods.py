@@ -51,7 +51,7 @@ def layout(tmp_path: Path) -> LayoutConfig:
         kind="kubeadm",
         manifests=f"{tmp_path}/manifests",
         root=f"{tmp_path}/opt",
-        epoch=f"{tmp_path}/var/epoch",
+        epoch_file=f"{tmp_path}/var/epoch",
     )
 
 

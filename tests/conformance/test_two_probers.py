@@ -80,7 +80,7 @@ def test_prober_stops_after_a_takeover_and_leaves_the_namespace_to_its_successor
                 "client_port": api.etcd_port,
             },
             "api": {"endpoint": api.url, "kubeconfig": str(api.kubeconfig)},
-            "probes": {"deadline": 60},
+            "probes": {"timeout": 60},
         }
         config = msgspec.convert(settings, Config)
         killed = process.start(config, tmp_path / "lost", holder=LOST)

@@ -57,9 +57,11 @@ def test_drain_moves_the_virtual_ip_off_the_control_plane_node(
 
     async def run() -> None:
         connections = Connections(known.ssh, Inventory(known.hosts))
-        layout = LayoutConfig(epoch="/var/lib/pawl/address.epoch")  # other tests have their own
+        layout = LayoutConfig(
+            epoch_file="/var/lib/pawl/address.epoch"
+        )  # other tests have their own
         guard = SshHosts(connections, layout, known.policy.timeouts)
-        config = LoadBalancerConfig(kind="address", address=address)
+        config = LoadBalancerConfig(kind="virtual-ip", address=address)
         balancer = VirtualIpBalancer(config, guard, lambda: planes, 6443, seconds=20.0)
 
         async def seen() -> list[tuple[str, bool, str]]:

@@ -154,7 +154,7 @@ def settings(lab: Lab) -> Callable[..., Pawl]:
         config = yaml.safe_load(lab.dir.config.read_text())
         config["metrics"] |= {"step": 2, "rate_window": 3, "warm_up": 20, "silence_after": TAIL}
         config["metrics"]["rules"] = [str(p) for p in sorted(RULES.glob("*.yaml"))]
-        config["metrics"]["gates"] = {
+        config["metrics"]["checks"] = {
             name: {"enabled": False}
             for name in (
                 *(gate.name for gate in CATALOG if "(container_" in gate.query),
@@ -163,7 +163,7 @@ def settings(lab: Lab) -> Callable[..., Pawl]:
             )
         }
         gates = {"mode": "block", "interval": 2, "soak_extension": patience, "on_fail": on_fail}
-        config["policy"] |= {"gates": gates, "packs": [str(p) for p in packs]}
+        config["policy"] |= {"metric_checks": gates, "packs": [str(p) for p in packs]}
         config["policy"]["soak"] |= {"node": soak, "final": soak}
         lab.dir.config.write_text(yaml.safe_dump(config))
         return Pawl(lab.dir.config)

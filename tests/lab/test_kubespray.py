@@ -26,7 +26,7 @@ def api_server(pawl: Pawl) -> tuple[str, str]:
 def test_etcd_and_the_control_plane_are_upgraded(kubespray_lab: Lab, tmp_path: Path) -> None:
     known, written = run_init(kubespray_lab, tmp_path)
     layout = msgspec.convert(written["layout"], LayoutConfig)
-    assert (layout.kind, layout.programs) == ("kubeadm", PROGRAMS)
+    assert (layout.kind, layout.binaries) == ("kubeadm", PROGRAMS)
     assert written["load_balancer"] == {"host": "lb"}
     assert {h["name"]: set(h["roles"]) for h in written["hosts"]} == {
         h.name: set(h.roles) for h in known.hosts

@@ -26,8 +26,8 @@ from support.step_order import failures, out_of_order
 
 pytestmark = pytest.mark.alone
 
-PROBES = {"baseline": 2, "deadline": 60, "etcd_writes_per_second": 50}
-"""A long deadline, so that slow requests on a busy test host do not count as lost."""
+PROBES = {"baseline": 2, "timeout": 60, "etcd_writes_per_second": 50}
+"""A long timeout, so that slow requests on a busy test host do not count as lost."""
 
 
 class Machine:
@@ -40,7 +40,7 @@ class Machine:
         ]
         self.at.mkdir()
         files = [str(p.config) for p in self.pawls]
-        waves = [{"name": "all", "clusters": ["*"], "cap": 2}]
+        waves = [{"name": "all", "clusters": ["*"], "max_concurrent": 2}]
         self.fleet = self.at / "fleet.yaml"
         self.fleet.write_text(yaml.safe_dump({"clusters": files, "waves": waves}))
 

@@ -24,7 +24,7 @@ def campaigns(draw: st.DrawFn) -> tuple[tuple[Wave, ...], tuple[RolloutMember, .
         Wave(
             name=name,
             clusters=(f"{name}-*",),
-            cap=draw(st.integers(1, 4)),
+            max_concurrent=draw(st.integers(1, 4)),
             soak=draw(st.sampled_from([0.0, HOUR, 48 * HOUR])),
         )
         for name in NAMES[: draw(st.integers(1, 3))]
@@ -34,7 +34,7 @@ def campaigns(draw: st.DrawFn) -> tuple[tuple[Wave, ...], tuple[RolloutMember, .
         for number in range(draw(st.integers(0, 12))):
             begins, lasts = draw(st.integers(0, 23)), draw(st.integers(1, 12))
             window = Window(
-                rule=f"FREQ=DAILY;BYHOUR={begins}", lasts=lasts * HOUR, first="1970-01-01"
+                rule=f"FREQ=DAILY;BYHOUR={begins}", duration=lasts * HOUR, start_date="1970-01-01"
             )
             members.append(
                 RolloutMember(
@@ -69,14 +69,14 @@ def test_calendar_respects_caps_windows_and_wave_order(
         if entry.begins is None:
             unscheduled = [e for e in entries if e.begins is None and "within a year" in e.why]
             assert entry.why
-            assert member.schedule.windows[0].lasts < member.seconds or unscheduled
+            assert member.schedule.windows[0].duration < member.seconds or unscheduled
             continue
         assert entry.done is not None
         opening = openings(member.schedule, entry.begins)[0]
         assert opening.begin <= entry.begins
         assert entry.done <= opening.end
         wave = next(w for w in waves if w.name == entry.wave)
-        assert running_count(entries, wave.name, entry.begins) <= wave.cap
+        assert running_count(entries, wave.name, entry.begins) <= wave.max_concurrent
         earlier = waves[: waves.index(wave)]
         if earlier:
             before = [e.done for e in entries if e.wave == earlier[-1].name]
@@ -94,4 +94,4 @@ def test_scheduler_never_starts_more_clusters_than_the_cap_allows(
         begins = [
             m for m in members if m.wave == wave.name and isinstance(decisions[m.name], StartNow)
         ]
-        assert len(begins) <= wave.cap
+        assert len(begins) <= wave.max_concurrent

@@ -25,6 +25,7 @@ from pawl.core.drain.inventory.facts import (
 )
 from pawl.core.drain.planning.move_plan import MovePlan
 from pawl.core.drain.planning.planner import plan_pod_moves
+from pawl.core.drain.planning.predicted_times import PULL_SECONDS
 from pawl.core.drain.planning.scenario import replace_all
 from pawl.core.drain.planning.schedule import MoveBatch, schedule
 from pawl.core.drain.planning.scheduler.placement import SchedulerSimulation, Unschedulable
@@ -213,7 +214,7 @@ def jobs(draw: st.DrawFn) -> list[MoveBatch]:
 @settings(max_examples=150, deadline=None)
 @given(jobs(), st.sampled_from([0, 0, 1, 3]))
 def test_schedule_respects_every_concurrency_cap(made: list[MoveBatch], cap: int) -> None:
-    pace = Pace(starts_share=0.5, pulls=2)
+    pace = Pace(max_starts_ratio=0.5, max_pulls=2)
     clients: Counter[str] = Counter()
     for j in made:
         for p in j.dependencies:
@@ -236,9 +237,9 @@ def test_schedule_respects_every_concurrency_cap(made: list[MoveBatch], cap: int
             j.registry
             for j in made
             for start in timeline.starts[j.workload][: j.pulls]
-            if start <= at < start + min(pace.pull, j.seconds)
+            if start <= at < start + min(PULL_SECONDS, j.seconds)
         )
-        assert all(count <= pace.pulls for count in pulling.values())
+        assert all(count <= pace.max_pulls for count in pulling.values())
         for provider in clients:
             busy = sum(provider in j.dependencies for j in in_flight)
             assert busy <= pace.clients(clients[provider])

@@ -14,7 +14,7 @@ from starlette.datastructures import Headers
 
 from pawl.core.model.events import RunStarted
 from pawl.core.model.findings import Finding, Severity
-from pawl.core.model.settings.page import WebUiConfig
+from pawl.core.model.settings.web_ui import WebUiConfig
 from pawl.web.access import Forbidden, authenticate
 from support.fleet import RecordingLauncher, Site, client_with_decisions
 from support.hostile_input import TEXTS

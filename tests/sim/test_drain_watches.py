@@ -11,6 +11,7 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
+from pawl.core.drain.execution.eviction import MAX_RETRY_SECONDS, MIN_RETRY_SECONDS
 from pawl.core.drain.state.invariants import WATCH_SKEW_SECONDS
 from pawl.core.model.events import EffectIntended, Paused, Quarantined, Resumed, Waiting
 from pawl.core.model.facts import markers
@@ -294,9 +295,8 @@ def set_pace(cluster: SimCluster, pace: Pace, eviction: float = 60.0) -> None:
     cluster.config = replace(cluster.config, policy=policy)
 
 
-@pytest.mark.parametrize("seconds", [60.0, 25.0])
 @virtual
-async def test_last_replacement_pods_have_their_own_timeout(seconds: float) -> None:
+async def test_last_replacement_pods_have_their_own_timeout() -> None:
     cluster = with_dependency_chain()
     pods = cluster.world.pods
     pods.deployments[:] = [
@@ -305,16 +305,16 @@ async def test_last_replacement_pods_have_their_own_timeout(seconds: float) -> N
     for pod in [p for p in pods.pods.values() if not p.name.startswith("store")]:
         del pods.pods[pod.uid]
     pods.deployments[0].name = "store"
-    set_pace(cluster, Pace(last_ready_timeout=seconds), eviction=10.0)
+    set_pace(cluster, Pace(), eviction=10.0)
     result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
     assert result.outcome == "paused"
-    assert f"replacement pods are not Ready after {seconds:.0f} s" in result.why
+    assert "replacement pods are not Ready after 60 s" in result.why
 
 
 @virtual
-async def test_eviction_retry_delay_is_configurable() -> None:
+async def test_rejected_eviction_is_retried_after_a_bounded_delay() -> None:
     cluster = with_dependency_chain()
-    set_pace(cluster, Pace(retry_delay=7.0, max_retry_delay=7.0))
+    set_pace(cluster, Pace())
     refused = next(n for n in cluster.world.pods.names.values() if n.startswith("store"))
     cluster.world.pods.webhook_denials[refused] = 3
     result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
@@ -325,21 +325,21 @@ async def test_eviction_retry_delay_is_configurable() -> None:
         if isinstance(e, EffectIntended) and e.target == f"shop/{refused}"
     ]
     assert len(attempts) == 4
-    assert all(7.0 <= b - a < 8.0 for a, b in pairwise(attempts))
+    assert all(MIN_RETRY_SECONDS <= b - a < MAX_RETRY_SECONDS for a, b in pairwise(attempts))
 
 
-@pytest.mark.parametrize(("busy", "slower"), [(0.8, False), (0.5, True)])
+@pytest.mark.parametrize(("load", "slower"), [(0.7, False), (0.9, True)])
 @virtual
-async def test_clients_of_a_busy_dependency_move_more_slowly(busy: float, slower: bool) -> None:
+async def test_clients_of_a_busy_dependency_move_more_slowly(load: float, slower: bool) -> None:
     cluster = with_dependency_chain()
-    set_pace(cluster, Pace(busy_cpu_share=busy))
-    cluster.world.pods.loads = {f"back-{number}": 0.7 for number in range(99)}
+    set_pace(cluster, Pace())
+    cluster.world.pods.loads = {f"back-{number}": load for number in range(99)}
     result = await run_plan(
         cluster, plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     )
     assert result.outcome == "done", result.why
     waits = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
-    assert any("uses 70% of its CPU" in w for w in waits) is slower
+    assert any(f"uses {load:.0%} of its CPU" in w for w in waits) is slower
 
 
 def add_cpu_hogs(cluster: SimCluster, cpu: int) -> None:

@@ -214,7 +214,7 @@ async def test_expiring_certificate_blocks_the_plan_if_renewal_is_disabled() -> 
     cluster = SimCluster(kubeadm=True, elections=None)
     expiring = {"/etc/kubernetes/pki/apiserver.crt": cluster.world.now + 86_400.0}
     cluster.world.hosts["cp-1"].certificates = expiring
-    limits = replace(cluster.config.policy.limits, certificate_renewal=0.0)
+    limits = replace(cluster.config.policy.limits, certificate_renewal_days=0.0)
     policy = replace(cluster.config.policy, limits=limits)
     cluster.config = replace(cluster.config, policy=policy)
     with pytest.raises(Refused, match=r"PAWL-H003 .*apiserver.crt on cp-1"):

@@ -25,14 +25,16 @@ from support.sim.scenarios import KillBefore
 from support.sim.windows import ETCD, FAST_POLICY, approved_digest
 
 HOUR = 3600.0
-DAILY_WINDOW = replace(FAST_POLICY, window=(Window(rule="FREQ=DAILY;BYHOUR=10", lasts=8 * HOUR),))
+DAILY_WINDOW = replace(
+    FAST_POLICY, window=(Window(rule="FREQ=DAILY;BYHOUR=10", duration=8 * HOUR),)
+)
 """The simulated clock starts at 08:00 on January 15, 2027."""
 
 
 def hourly_windows(minutes: int) -> tuple[Window, ...]:
     """Return a window of the given length at the start of every hour from 08:00."""
     hours = ",".join(map(str, range(8, 24)))
-    return (Window(rule=f"FREQ=DAILY;BYHOUR={hours}", lasts=minutes * 60.0),)
+    return (Window(rule=f"FREQ=DAILY;BYHOUR={hours}", duration=minutes * 60.0),)
 
 
 @virtual

@@ -25,7 +25,12 @@ from pawl.core.model.events import (
     StepStarted,
 )
 from pawl.core.model.settings.metrics import MetricsConfig
-from pawl.core.model.settings.policy import GatesConfig, LimitConfig, PolicyConfig, SoakConfig
+from pawl.core.model.settings.policy import (
+    LimitConfig,
+    MetricChecksPolicy,
+    PolicyConfig,
+    SoakConfig,
+)
 from pawl.core.report import html, markdown, report
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.evaluation import evaluate_checks
@@ -42,7 +47,7 @@ from support.sim.metrics_server import SimMetrics
 POLICY = PolicyConfig(
     approvals=(),
     soak=SoakConfig(etcd=20.0, control_plane=20.0, node=300.0, final=300.0),
-    gates=GatesConfig(mode="block", soak_extension=1200.0),
+    metric_checks=MetricChecksPolicy(mode="block", soak_extension=1200.0),
 )
 
 
@@ -177,7 +182,7 @@ async def test_inconclusive_final_check_is_reported_and_does_not_block_the_run()
 @virtual
 async def test_final_soak_is_omitted_if_it_is_zero_or_checks_are_off() -> None:
     none = replace(POLICY, soak=replace(POLICY.soak, final=0.0))
-    off = replace(POLICY, gates=GatesConfig(mode="off"))
+    off = replace(POLICY, metric_checks=MetricChecksPolicy(mode="off"))
     assert [len(soaks(MonitoredUpgrade(policy=p))) for p in (POLICY, none, off)] == [2, 1, 1]
     unmeasured = SimCluster(policy=POLICY)
     plan = build_plan(unmeasured, prepare_node_upgrade(unmeasured))

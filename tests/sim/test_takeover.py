@@ -410,7 +410,7 @@ async def test_two_clusters_can_share_a_load_balancer_host() -> None:
     """Both clusters are upgraded at the same time, and each has a different epoch."""
     shop, bank = fast_cluster(), fast_cluster()
     for name, cluster, epoch in (("shop", shop, 3), ("bank", bank, 9000)):
-        cluster.world.epoch_file = LayoutConfig().for_cluster(name).epoch
+        cluster.world.epoch_file = LayoutConfig().for_cluster(name).epoch_file
         for host in cluster.world.hosts.values():
             host.epochs[cluster.world.epoch_file] = epoch
     bank.world.hosts["lb-1"] = shop.world.hosts["lb-1"]

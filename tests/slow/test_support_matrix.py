@@ -40,7 +40,7 @@ def cluster_with(layout: str, kubernetes: str, etcd: str) -> SimCluster:
     if layout == "kubespray":
         for host in cluster.world.hosts.values():
             host.pods = tuple(name for name in host.pods if name != "etcd")
-        kubespray = LayoutConfig(kind="kubeadm", programs=PROGRAMS)
+        kubespray = LayoutConfig(kind="kubeadm", binaries=PROGRAMS)
         cluster.config = replace(cluster.config, layout=kubespray)
     return cluster
 

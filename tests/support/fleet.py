@@ -171,7 +171,7 @@ def fleet_yaml(at: Path, waves: Sequence[str] = (), **page: object) -> Path:
     """Write a fleet.yaml for all clusters under `at`. Each wave selects clusters by name prefix."""
     file = at / "fleet.yaml"
     named = [{"name": wave, "clusters": [f"{wave}*"]} for wave in waves]
-    file.write_text(yaml.safe_dump({"clusters": ["*/pawl.yaml"], "waves": named, "page": page}))
+    file.write_text(yaml.safe_dump({"clusters": ["*/pawl.yaml"], "waves": named, "web_ui": page}))
     return file
 
 

@@ -65,7 +65,7 @@ class HaproxyEnvironment:
         return self._balancer(self._guard(guard))
 
     def _guard(self, kind: type[SshHosts]) -> SshHosts:
-        layout = LayoutConfig(epoch=str(self.directory / "var" / "epoch"))
+        layout = LayoutConfig(epoch_file=str(self.directory / "var" / "epoch"))
         return kind(self._connections, layout, TimeoutConfig())
 
     def _balancer(self, guard: SshHosts) -> HaproxyBalancer:

@@ -46,13 +46,13 @@ def test_duration_is_converted_to_seconds(value: object, seconds: float) -> None
 def test_durations_are_converted_in_lists_mappings_and_optional_settings() -> None:
     config = parse(
         cluster="15m",
-        load_balancer={"kind": "local", "leaves": "3m"},
-        policy={"window": [{"rule": "FREQ=DAILY", "lasts": "8h"}], "durations": {"soak": "2m"}},
+        load_balancer={"kind": "local", "drain_delay": "3m"},
+        policy={"window": [{"rule": "FREQ=DAILY", "duration": "8h"}], "durations": {"soak": "2m"}},
     )
     assert config.cluster == "15m"
     assert config.load_balancer is not None
-    assert config.load_balancer.leaves == 180
-    assert config.policy.window[0].lasts == 28_800
+    assert config.load_balancer.drain_delay == 180
+    assert config.policy.window[0].duration == 28_800
     assert config.policy.durations == {"soak": 120}
 
 
@@ -70,7 +70,7 @@ def test_duration_with_unit_is_checked_against_its_limits() -> None:
 
 
 def test_window_rule_is_validated_when_its_duration_has_a_unit() -> None:
-    (error,) = errors(policy={"window": [{"rule": "sometimes", "lasts": "8h"}]})
+    (error,) = errors(policy={"window": [{"rule": "sometimes", "duration": "8h"}]})
     assert error.startswith("policy.window[0].rule")
 
 

@@ -150,7 +150,11 @@ def test_multiple_errors_are_reported_together(good: dict[str, Any], tmp_path: P
         ("machines", {"provider": "gcp"}, "machines.provider: `gcp` is not a provider"),
         ("policy", {"durations": {"upgrade-apiserver": 9.0}}, "did you mean `upgrade-api-server`?"),
         ("layout", {"unit": "kubelet.service"}, "layout.unit: `kubelet.service` is the same"),
-        ("layout", {"epoch": "/var/epoch"}, "layout.epoch: `/var/epoch` is the same for all"),
+        (
+            "layout",
+            {"epoch_file": "/var/epoch"},
+            "layout.epoch_file: `/var/epoch` is the same for all",
+        ),
         ("cluster", "../shop", "cluster: `../shop` cannot be used in file names"),
         ("ssh", {"key": "nowhere", "known_hosts": "known_hosts"}, "ssh.key: no file at"),
         (
@@ -180,25 +184,25 @@ def test_invalid_pace_settings_are_reported(good: dict[str, Any], tmp_path: Path
     good["policy"] = {
         "pace": {
             "min_starts": 0,
-            "starts_share": 1.5,
+            "max_starts_ratio": 1.5,
             "settle": -1,
-            "boot": float("inf"),
-            "ready": float("nan"),
+            "unschedulable_timeout": float("inf"),
+            "handover": float("nan"),
             "min_start": 4,
         }
     }
     assert problems(good, tmp_path) == (
         "policy.pace.min_start: unknown key; did you mean `min_starts`?",
-        "policy.pace.starts_share: invalid value `1.5`; expected a number ≥ 0 and ≤ 1 (default: "
-        "0.05)",
+        "policy.pace.max_starts_ratio: invalid value `1.5`; expected a number ≥ 0 and ≤ 1 "
+        "(default: 0.05)",
         "policy.pace.min_starts: invalid value `0`; expected an integer ≥ 1 and ≤ 100000 "
         "(default: 2)",
         "policy.pace.settle: invalid value `-1`; expected a duration ≥ 0s and ≤ 1d, such as 90s, "
         "15m or 1h30m (default: 10s)",
-        "policy.pace.ready: invalid value `nan`; expected a duration ≥ 0s and ≤ 1d, such as 90s, "
-        "15m or 1h30m (default: 10s)",
-        "policy.pace.boot: invalid value `inf`; expected a duration ≥ 0s and ≤ 1d, such as 90s, "
-        "15m or 1h30m (default: 1m)",
+        "policy.pace.handover: invalid value `nan`; expected a duration ≥ 0s and ≤ 1d, such as "
+        "90s, 15m or 1h30m (default: 2s)",
+        "policy.pace.unschedulable_timeout: invalid value `inf`; expected a duration ≥ 0s and "
+        "≤ 1d, such as 90s, 15m or 1h30m (default: 1m)",
     )
 
 
@@ -269,14 +273,13 @@ def test_files_needed_later_are_checked_at_load_time(good: dict[str, Any], tmp_p
     """A missing verification pack would otherwise fail the run right after its approval."""
     good["policy"] = {"packs": ["pack.yaml", "typo.yaml"]}
     good["findings"] = {"corrections": "typo.yaml", "addons": ["typo.yaml"]}
-    good["watch"] = {"owners": "typo.yaml", "waivers": "typo.yaml"}
+    good["watch"] = {"owners": "typo.yaml"}
     (tmp_path / "pack.yaml").touch()
     assert {p.split(":")[0] for p in problems(good, tmp_path)} == {
         "policy.packs[1]",
         "findings.corrections",
         "findings.addons[0]",
         "watch.owners",
-        "watch.waivers",
     }
 
 
@@ -320,21 +323,21 @@ def test_empty_and_missing_config_files_are_reported(tmp_path: Path) -> None:
 def test_inline_metric_checks_override_those_from_a_file(
     good: dict[str, Any], tmp_path: Path
 ) -> None:
-    (tmp_path / "gates.yaml").write_text(
-        "http-latency: {ratio: 1.4, change: 0.01}\n"
+    (tmp_path / "checks.yaml").write_text(
+        "http-latency: {ratio: 1.4, min_change: 0.01}\n"
         "queue: {kind: limit, query: sum(queue_length), by: cluster, limit: 9}\n"
     )
     good["metrics"] = {
         "url": "http://127.0.0.1:9090",
-        "gates_file": "gates.yaml",
-        "gates": {"http-latency": {"ratio": 1.5}, "cpu": {"enabled": False}},
+        "checks_file": "checks.yaml",
+        "checks": {"http-latency": {"ratio": 1.5}, "cpu": {"enabled": False}},
     }
-    gates = load(good, tmp_path).metrics.gates
-    assert gates["http-latency"].ratio == 1.5
-    assert gates["http-latency"].change == 0.01
-    assert gates["queue"].limit == 9
-    assert not gates["cpu"].enabled
-    (tmp_path / "gates.yaml").write_text("5: {ratio: 1.4}\n")
+    checks = load(good, tmp_path).metrics.checks
+    assert checks["http-latency"].ratio == 1.5
+    assert checks["http-latency"].min_change == 0.01
+    assert checks["queue"].limit == 9
+    assert not checks["cpu"].enabled
+    (tmp_path / "checks.yaml").write_text("5: {ratio: 1.4}\n")
     assert "5: a health check name must be a string" in problems(good, tmp_path)
 
 
@@ -345,10 +348,10 @@ def test_invalid_metrics_settings_are_reported(good: dict[str, Any], tmp_path: P
         "token_file": "token",
         "cert": "ca.crt",
         "rules": ["nowhere.yaml"],
-        "gates": {"cpu": {"ratoi": 2}},
+        "checks": {"cpu": {"ratoi": 2}},
     }
     found = "\n".join(problems(good, tmp_path))
-    assert "metrics.gates.cpu.ratoi: unknown key; did you mean `ratio`?" in found
+    assert "metrics.checks.cpu.ratoi: unknown key; did you mean `ratio`?" in found
     assert "the token would be sent unencrypted" in found
     assert "contains a secret but is accessible to other users" in found
     assert "needs both `cert` and `key`" in found
@@ -359,11 +362,11 @@ def test_invalid_metrics_settings_are_reported(good: dict[str, Any], tmp_path: P
     assert "needs both `user` and `password_file`" in found
     good["metrics"] |= {"user": "pawl", "token_file": "token"}
     assert "use either a password or a token" in "\n".join(problems(good, tmp_path))
-    good["metrics"] = {"url": "http://127.0.0.1:99999", "gates": {"cpu": {"ratio": -1}}}
+    good["metrics"] = {"url": "http://127.0.0.1:99999", "checks": {"cpu": {"ratio": -1}}}
     found = "\n".join(problems(good, tmp_path))
     assert "`http://127.0.0.1:99999` is not a URL (Port out of range" in found
-    assert "metrics.gates.cpu.ratio: invalid value `-1`; expected a number > 0" in found
-    good["metrics"] = {"url": "http://127.0.0.1:9090", "gates": {"mine": {"query": "up"}}}
+    assert "metrics.checks.cpu.ratio: invalid value `-1`; expected a number > 0" in found
+    good["metrics"] = {"url": "http://127.0.0.1:9090", "checks": {"mine": {"query": "up"}}}
     assert "needs `kind` and `query`" in problems(good, tmp_path)[0]
 
 

@@ -282,7 +282,7 @@ def kubespray() -> Survey:
 
 def test_kubespray_has_etcd_and_kubelets_as_plain_files() -> None:
     data, _ = written(kubespray())
-    assert data["layout"] == {"kind": "kubeadm", "programs": INSTALLATIONS}
+    assert data["layout"] == {"kind": "kubeadm", "binaries": INSTALLATIONS}
     assert data["etcd"]["data_dir"] == "/srv"
     layout = msgspec.convert(data["layout"], LayoutConfig)
     assert [c for c in (*CONTROL, "etcd") if layout.is_pod(c)] == list(CONTROL)
@@ -308,7 +308,7 @@ def test_kubesprays_second_etcd_for_events_is_left_alone(first: bool) -> None:
 
     hosts = {a: with_both(h, 2383) for a, h in survey.hosts.items()}
     data, notes = written(replace(survey, hosts=hosts))
-    assert data["layout"]["programs"]["etcd"] == INSTALLATIONS["etcd"]
+    assert data["layout"]["binaries"]["etcd"] == INSTALLATIONS["etcd"]
     assert data["etcd"]["data_dir"] == "/srv"
     assert [n for n in notes if n.startswith("etcd-events.service on cp-1, cp-2 is a separate")]
     for port, others in ((2379, urls), (2383, urls.replace("2379", "4001"))):
@@ -336,7 +336,7 @@ def test_discovers_kubeadm_without_a_package_manager() -> None:
         "flags": flags,
         "variable": "KUBELET_KUBEADM_ARGS",
     }
-    assert data["layout"] == {"kind": "kubeadm", "programs": {"kubelet": installation}}
+    assert data["layout"] == {"kind": "kubeadm", "binaries": {"kubelet": installation}}
 
 
 def test_unpackaged_kubelet_is_accepted_unless_it_is_read_only() -> None:
@@ -355,7 +355,7 @@ def test_unpackaged_kubelet_is_accepted_unless_it_is_read_only() -> None:
         return replace(survey, hosts=hosts)
 
     data, _ = written(seen(read_only=False))
-    assert data["layout"]["programs"]["kubelet"]["file"] == "/usr/bin/kubelet"
+    assert data["layout"]["binaries"]["kubelet"]["file"] == "/usr/bin/kubelet"
     with pytest.raises(Refused, match="/usr/bin/kubelet is part of a read-only image"):
         written(seen(read_only=True))
 
@@ -363,7 +363,7 @@ def test_unpackaged_kubelet_is_accepted_unless_it_is_read_only() -> None:
 def test_discovers_kubeadm_with_external_etcd() -> None:
     members = {f"10.0.0.3{n}": host(f"etcd-{n}", KUBESPRAY_ETCD) for n in (1, 2)}
     data, _ = written(cluster((apiserver(EXTERNAL), *map(pod, CONTROL[1:])), BALANCER | members))
-    assert data["layout"] == {"kind": "kubeadm", "programs": {"etcd": INSTALLATIONS["etcd"]}}
+    assert data["layout"] == {"kind": "kubeadm", "binaries": {"etcd": INSTALLATIONS["etcd"]}}
     roles = {h["name"]: h["roles"] for h in data["hosts"]}
     assert (roles["etcd-1"], roles["cp-1"]) == (["etcd"], ["control-plane"])
 
@@ -398,7 +398,7 @@ def test_etcd_members_may_take_their_settings_from_different_sources(
 ) -> None:
     members = {"10.0.0.31": host("etcd-1", etcd), "10.0.0.32": host("etcd-2", KUBESPRAY_ETCD)}
     data, _ = written(cluster((apiserver(EXTERNAL), *map(pod, CONTROL[1:])), BALANCER | members))
-    assert data["layout"]["programs"] == {"etcd": {"file": "/usr/local/bin/etcd"}}
+    assert data["layout"]["binaries"] == {"etcd": {"file": "/usr/local/bin/etcd"}}
     assert "data_dir" not in data["etcd"]
 
 
@@ -523,7 +523,11 @@ def test_discovers_a_virtual_ip_that_pawl_can_move(mover: str) -> None:
     hosts = {a: replace(h, mover=mover) for a, h in survey.hosts.items()}
     hosts["10.0.0.13"] = replace(hosts["10.0.0.13"], addresses=("10.0.0.13", "10.0.0.10"))
     data, notes = written(replace(survey, hosts=hosts))
-    assert data["load_balancer"] == {"kind": "address", "address": "10.0.0.10", "mover": mover}
+    assert data["load_balancer"] == {
+        "kind": "virtual-ip",
+        "address": "10.0.0.10",
+        "vip_service": mover,
+    }
     assert "currently on cp-3" in notes[0]
     ingress = HAPROXY.replace("6443", "443")
     behind = replace(hosts["10.0.0.13"], balancer_file="/etc/haproxy/haproxy.cfg", balancer=ingress)
@@ -534,7 +538,7 @@ def test_discovers_a_virtual_ip_that_pawl_can_move(mover: str) -> None:
     as_pod = cluster(STACKED, hosts=hosts, endpoint="https://10.0.0.10:8443")
     for each in (as_unit, as_pod):  # the local HAProxy routes clients to any API server
         data, notes = written(each)
-        own = {"kind": "health", "address": "10.0.0.10", "mover": mover}
+        own = {"kind": "health", "address": "10.0.0.10", "vip_service": mover}
         assert data["load_balancer"] == own | (TCP_CHECK if each is as_unit else {})
         assert "/readyz" in notes[1]
         assert ("load_balancer.detection_time" in notes[1]) is (each is as_pod)

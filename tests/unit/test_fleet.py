@@ -65,15 +65,15 @@ from pawl.simulator.journal import MemoryJournal
 from support.fleet import RecordingLauncher, Site, client_with_decisions
 
 HOUR = 3600.0
-DEV = Wave(name="dev", clusters=("dev-*",), cap=2, soak=24 * HOUR)
-PROD = Wave(name="prod", clusters=("prod-*",), cap=1)
+DEV = Wave(name="dev", clusters=("dev-*",), max_concurrent=2, soak=24 * HOUR)
+PROD = Wave(name="prod", clusters=("prod-*",), max_concurrent=1)
 EDGE = Wave(name="edge", clusters=("edge-*",), after="dev")
 
 
 def nightly(lasts: float, **more: str) -> Schedule:
     """Return a schedule with a window at midnight UTC, starting on 1970-01-01."""
-    window = {"rule": "FREQ=DAILY", "first": "1970-01-01"} | more
-    return Schedule(windows=(Window(lasts=lasts, **window),))
+    window = {"rule": "FREQ=DAILY", "start_date": "1970-01-01"} | more
+    return Schedule(windows=(Window(duration=lasts, **window),))
 
 
 def member(name: str, **more: object) -> RolloutMember:
@@ -123,12 +123,15 @@ def test_failed_cluster_blocks_only_its_wave_and_dependent_waves() -> None:
     assert why(found, "dev-2") == "dev-1 has stopped and blocks dev: The disk is full."
     assert "dev-1 of dev has stopped" in why(found, "prod-1")
     assert isinstance(decide((DEV, alone), known, 1.0)["prod-1"], StartNow)
-    tolerated = decide((replace(DEV, failures=1), PROD), known, 1.0)
+    tolerated = decide((replace(DEV, max_failures=1), PROD), known, 1.0)
     assert isinstance(tolerated["dev-2"], StartNow)
 
 
 def test_fully_failed_wave_does_not_promote_even_within_its_failure_limit() -> None:
-    waves, failed = (replace(DEV, failures=1), PROD), member("dev-1", begun=0.0, failed="No disk.")
+    waves, failed = (
+        (replace(DEV, max_failures=1), PROD),
+        member("dev-1", begun=0.0, failed="No disk."),
+    )
 
     def decision_for(*dev: RolloutMember) -> StartDecision:
         return decide(waves, [*dev, member("prod-1")], 99 * HOUR)["prod-1"]
@@ -187,8 +190,8 @@ def test_cluster_that_cannot_start_soon_is_not_a_canary() -> None:
         return is_canary_candidate(member("dev-1", **more), others, 0.0)
 
     assert may(missing="The plan needs an approval.")
-    assert may(schedule=nightly(4 * HOUR, first="1970-01-08"))
-    assert not may(schedule=nightly(4 * HOUR, first="1970-01-22"))
+    assert may(schedule=nightly(4 * HOUR, start_date="1970-01-08"))
+    assert not may(schedule=nightly(4 * HOUR, start_date="1970-01-22"))
     assert not may(schedule=nightly(HOUR)), "the run never fits in its window"
     assert not may(begun=0.0, failed="The disk is full.")
     assert may(begun=0.0, done=1.0, to={"etcd": "3.7.0"})
@@ -200,7 +203,7 @@ def test_cluster_that_cannot_start_soon_is_not_a_canary() -> None:
 def test_canary_that_cannot_start_is_replaced(tmp_path: Path) -> None:
     """Regression test: the canary blocked its wave indefinitely."""
     sites = [Site(tmp_path, f"prod-{n}").planned() for n in (1, 2, 3)]
-    waves = [{"name": "prod", "clusters": ["*"], "cap": 3, "first": 1}]
+    waves = [{"name": "prod", "clusters": ["*"], "max_concurrent": 3, "canaries": 1}]
     fleet = load_fleet(fleet_file(tmp_path, waves=waves))
 
     def decisions() -> dict[str, StartDecision]:
@@ -222,7 +225,7 @@ def test_run_waiting_for_its_next_window_is_not_predicted_as_done(tmp_path: Path
     """Regression test: the calendar showed it as done and let the next cluster start."""
     tomorrow = time.gmtime(time.time() + 24 * HOUR)
     window = {"rule": f"FREQ=YEARLY;BYMONTH={tomorrow.tm_mon};BYMONTHDAY={tomorrow.tm_mday}"}
-    site = Site(tmp_path, "dev-1", {"window": [window | {"lasts": 86400}]}).planned().approved()
+    site = Site(tmp_path, "dev-1", {"window": [window | {"duration": 86400}]}).planned().approved()
     site.with_started_run(2, alive=False, ago=30 * HOUR).ended(
         "waiting", "No maintenance window is open."
     )
@@ -242,8 +245,8 @@ def test_calendar_exports_as_icalendar() -> None:
 
 
 WAVES = [
-    {"name": "dev", "clusters": ["dev-*"], "cap": 2},
-    {"name": "prod", "clusters": ["*"], "cap": 1},
+    {"name": "dev", "clusters": ["dev-*"], "max_concurrent": 2},
+    {"name": "prod", "clusters": ["*"], "max_concurrent": 1},
 ]
 
 
@@ -267,7 +270,7 @@ def test_resumable_cluster_counts_toward_the_concurrency_cap(
     Site(tmp_path, "dev-2").planned().approved()
 
     def decision_for(**more: object) -> StartDecision:
-        waves = [{"name": "dev", "clusters": ["*"], "cap": 1, "failures": 1}]
+        waves = [{"name": "dev", "clusters": ["*"], "max_concurrent": 1, "max_failures": 1}]
         fleet = load_fleet(fleet_file(tmp_path, waves=waves, **more))
         return decide(fleet.waves, anyio.run(read, fleet), time.time())["dev-2"]
 
@@ -356,7 +359,7 @@ def test_run_that_fails_to_launch_backs_off_without_blocking_others(
     first = Site(tmp_path, "dev-1").planned().approved()
     Site(tmp_path, "dev-2").planned().approved()
     fleet = load_fleet(fleet_file(tmp_path))
-    waves = tuple(replace(wave, cap=1) for wave in fleet.waves)
+    waves = tuple(replace(wave, max_concurrent=1) for wave in fleet.waves)
     note = first.state / LAUNCH_FILE
 
     def begins(starts: int, ago: float) -> list[str]:
@@ -654,7 +657,7 @@ def test_invalid_wave_is_reported(tmp_path: Path) -> None:
 
 
 def test_configs_with_different_access_settings_are_not_merged(tmp_path: Path) -> None:
-    files = [Site(tmp_path, name, page={"look": [name]}).file for name in ("dev", "prod")]
+    files = [Site(tmp_path, name, web_ui={"view": [name]}).file for name in ("dev", "prod")]
     assert load_merged_fleet(files[:1]).clusters == (str(files[0]),)
     with pytest.raises(
         ConfigError, match=r"(?s)prod/pawl.yaml.* list the clusters in a single fleet.yaml"
@@ -707,7 +710,7 @@ def test_freeze_without_waves_is_rejected(tmp_path: Path) -> None:
 
 def test_fleet_run_also_obeys_fleet_freezes(tmp_path: Path) -> None:
     own = {"from": "2026-11-01", "until": "2026-11-02", "reason": "own"}
-    window = {"rule": "FREQ=DAILY", "lasts": 3600}
+    window = {"rule": "FREQ=DAILY", "duration": 3600}
     Site(tmp_path, "dev-1", {"freeze": [own]})
     freeze = [{"from": "2026-12-18", "until": "2027-01-03", "reason": "Christmas trade"}]
     file = fleet_file(tmp_path, freeze=freeze, window=[window])

@@ -46,11 +46,11 @@ def test_runs_outlive_the_web_ui_that_started_them() -> None:
 
 def test_web_ui_is_reachable_only_through_the_auth_proxy(tmp_path: Path) -> None:
     """The settings suggested in the manifest are valid and match the proxy in the pod."""
-    [settings] = re.findall(r"^#   page:\n(?:#     .+\n)+", TEXTS["page.yaml"], re.MULTILINE)
+    [settings] = re.findall(r"^#   web_ui:\n(?:#     .+\n)+", TEXTS["page.yaml"], re.MULTILINE)
     Site(tmp_path, "eu-1")
     file = tmp_path / "fleet.yaml"
     file.write_text("clusters: ['*/pawl.yaml']\n" + settings.replace("#   ", ""))
-    page, (pawl, sign_in) = load_fleet(file).page, WEB_UI["containers"]
+    page, (pawl, sign_in) = load_fleet(file).web_ui, WEB_UI["containers"]
     assert page.trusted_proxies == ("127.0.0.1",)
     [port] = pawl["ports"]
     assert pawl["args"][-1] == f"0.0.0.0:{port['containerPort']}"

@@ -24,8 +24,8 @@ from support.fleet import Site
 
 HOUR = 3600.0
 BERLIN, PACIFIC = "Europe/Berlin", "America/Los_Angeles"
-NIGHTS = Window(rule="FREQ=DAILY;BYHOUR=22", lasts=8 * HOUR, zone=BERLIN)
-SATURDAYS = Window(rule="FREQ=WEEKLY;BYDAY=SA;BYHOUR=22", lasts=8 * HOUR, zone=BERLIN)
+NIGHTS = Window(rule="FREQ=DAILY;BYHOUR=22", duration=8 * HOUR, zone=BERLIN)
+SATURDAYS = Window(rule="FREQ=WEEKLY;BYDAY=SA;BYHOUR=22", duration=8 * HOUR, zone=BERLIN)
 
 
 def berlin(text: str) -> float:
@@ -45,7 +45,7 @@ def test_a_cluster_is_changed_only_when_its_windows_and_the_fleets_are_open() ->
 
 def test_fleet_freeze_uses_the_fleet_time_zone_or_falls_back_to_the_cluster() -> None:
     friday = Freeze(begin="2026-11-27", until="2026-11-27", reason="Black Friday")
-    policy = PolicyConfig(window=(Window(rule="FREQ=DAILY", lasts=HOUR, zone=PACIFIC),))
+    policy = PolicyConfig(window=(Window(rule="FREQ=DAILY", duration=HOUR, zone=PACIFIC),))
     for window, zone in (((), PACIFIC), ((SATURDAYS,), BERLIN)):
         schedule = (
             Fleet(clusters=(), window=window, freeze=(friday,)).effective_policy(policy).schedule
@@ -71,7 +71,7 @@ def test_wait_during_a_freeze_shows_the_freeze_reason() -> None:
 def test_status_and_calendar_show_the_command_that_overrides_windows(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    short = {"rule": "FREQ=DAILY;BYHOUR=22", "lasts": 600}
+    short = {"rule": "FREQ=DAILY;BYHOUR=22", "duration": 600}
     site = Site(tmp_path, "dev-1", {"window": [short]}).planned().approved()
     file = tmp_path / "fleet.yaml"
     waves = [{"name": "dev", "clusters": ["*"]}]
@@ -86,12 +86,12 @@ def test_status_and_calendar_show_the_command_that_overrides_windows(
 def test_fleet_run_uses_both_fleet_and_cluster_windows(tmp_path: Path) -> None:
     now = datetime.now(ZoneInfo("UTC"))
     own, fleets = ((now + timedelta(hours=h)).hour for h in (2, 3))
-    Site(tmp_path, "dev-1", {"window": [{"rule": f"FREQ=DAILY;BYHOUR={own}", "lasts": 7200}]})
+    Site(tmp_path, "dev-1", {"window": [{"rule": f"FREQ=DAILY;BYHOUR={own}", "duration": 7200}]})
     file = tmp_path / "fleet.yaml"
     settings = {
         "clusters": ["*/pawl.yaml"],
         "waves": [{"name": "dev", "clusters": ["*"]}],
-        "window": [{"rule": f"FREQ=DAILY;BYHOUR={fleets}", "lasts": 7200}],
+        "window": [{"rule": f"FREQ=DAILY;BYHOUR={fleets}", "duration": 7200}],
     }
     file.write_text(yaml.safe_dump(settings))
 

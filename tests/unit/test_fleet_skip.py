@@ -23,7 +23,7 @@ from pawl.fleet.scheduler import RolloutMember, StartNow, Wait, decide
 from pawl.web.dashboard import Dashboard
 from support.fleet import ROLES, Site, client_with_running_board
 
-DEV = Wave(name="dev", clusters=("dev-*",), first=1)
+DEV = Wave(name="dev", clusters=("dev-*",), canaries=1)
 PROD = Wave(name="prod", clusters=("prod-*",))
 SKIP_REASON = "It is switched off in March."
 
@@ -43,7 +43,9 @@ def fleet_file(at: Path, *skipped: str) -> Path:
     waves = [{"name": w, "clusters": [f"{w}-*"]} for w in ("dev", "prod")]
     skip = [{"cluster": name, "reason": SKIP_REASON} for name in skipped]
     settings = {"clusters": ["*/pawl.yaml"], "waves": waves, "skip": skip}
-    file.write_text(yaml.safe_dump(settings | {"page": {"trusted_proxies": ["10.0.0.5"], **ROLES}}))
+    file.write_text(
+        yaml.safe_dump(settings | {"web_ui": {"trusted_proxies": ["10.0.0.5"], **ROLES}})
+    )
     return file
 
 

@@ -17,7 +17,7 @@ from support.fleet import healthy_cluster_plan
 PLAN = healthy_cluster_plan()
 DAY, HOUR = 86_400.0, 3600.0
 OPENS = 20_000 * DAY + 22 * HOUR
-NIGHTS = PolicyConfig(window=(Window(rule="FREQ=DAILY;BYHOUR=22", lasts=HOUR),))
+NIGHTS = PolicyConfig(window=(Window(rule="FREQ=DAILY;BYHOUR=22", duration=HOUR),))
 LONG = max(s.seconds for s in PLAN.steps if not s.action.NON_DISRUPTIVE)
 
 
@@ -62,5 +62,5 @@ def test_non_disruptive_step_may_outlast_the_window() -> None:
 
 @pytest.mark.parametrize("done", [0, 10])
 def test_no_forecast_if_a_step_fits_no_window(done: int) -> None:
-    short = replace(NIGHTS, window=(replace(NIGHTS.window[0], lasts=LONG - 1),))
+    short = replace(NIGHTS, window=(replace(NIGHTS.window[0], duration=LONG - 1),))
     assert forecast(PLAN, run_state_after(done), OPENS, short) is None

@@ -10,7 +10,18 @@ from pawl.core.drain.inventory.constraints import Method
 from pawl.core.drain.inventory.facts import HOSTNAME, Controller, Node, Pod, PodShape, Workloads
 from pawl.core.drain.inventory.pod_spec import pod_shape_of
 from pawl.core.drain.planning.planner import plan_pod_moves
-from pawl.core.drain.planning.predicted_times import MoveTimes, predict_move_times
+from pawl.core.drain.planning.predicted_times import (
+    ATTACH_SECONDS,
+    BOOT_SECONDS,
+    DETACH_SECONDS,
+    MACHINE_REMOVAL_SECONDS,
+    PULL_SECONDS,
+    READY_SECONDS,
+    SCHEDULE_SECONDS,
+    STOP_SECONDS,
+    MoveTimes,
+    predict_move_times,
+)
 from pawl.core.drain.planning.scenario import replace_all
 from pawl.core.drain.planning.schedule import MoveBatch, dependency_levels
 from pawl.core.model.settings.pace import Pace
@@ -33,10 +44,10 @@ def move_times(c: Controller, method: Method, *ready: float | None, claims: int 
 
 def test_start_time_is_a_low_quartile_of_the_current_pods() -> None:
     times = move_times(deployment(), "surge", 4.0, 2.0, 3.0, 5.0, None)
-    assert times.seconds == PACE.schedule + 3.0
-    assert (times.handover_seconds, times.gone) == (0.0, times.seconds + PACE.stop)
+    assert times.seconds == SCHEDULE_SECONDS + 3.0
+    assert (times.handover_seconds, times.gone) == (0.0, times.seconds + STOP_SECONDS)
     assumed = move_times(deployment(probe_delay_seconds=7.0), "surge")
-    assert assumed.seconds == PACE.schedule + PACE.pull + PACE.ready + 7
+    assert assumed.seconds == SCHEDULE_SECONDS + PULL_SECONDS + READY_SECONDS + 7
 
 
 def test_handover_applies_only_to_a_single_surged_replica() -> None:
@@ -44,15 +55,15 @@ def test_handover_applies_only_to_a_single_surged_replica() -> None:
     assert move_times(deployment(replicas=1), "surge-restart", 2.0).handover_seconds == 0
     assert (
         move_times(deployment(replicas=1), "surge", 2.0).gone
-        == PACE.schedule + 2.0 + PACE.handover + PACE.stop
+        == SCHEDULE_SECONDS + 2.0 + PACE.handover + STOP_SECONDS
     )
 
 
 def test_evicted_pod_stops_and_moves_volumes_before_its_replacement_starts() -> None:
     plain = move_times(deployment(), "evict", 7.0)
-    assert (plain.seconds, plain.gone) == (PACE.stop + PACE.schedule + 7.0, PACE.stop)
+    assert (plain.seconds, plain.gone) == (STOP_SECONDS + SCHEDULE_SECONDS + 7.0, STOP_SECONDS)
     volume = move_times(deployment("StatefulSet"), "evict", 7.0, claims=1)
-    assert volume.seconds == plain.seconds + PACE.detach + PACE.attach
+    assert volume.seconds == plain.seconds + DETACH_SECONDS + ATTACH_SECONDS
 
 
 @pytest.mark.parametrize(
@@ -102,7 +113,7 @@ def test_concurrent_start_limit_applies_to_each_wave() -> None:
     assert made.max_concurrent_starts == 4
     assert {w.moves for w in made.waves} == {20}
     assert {w.peak for w in made.waves} == {4}
-    assert all(w.seconds == PACE.boot + w.moving + PACE.machine_removal for w in made.waves)
+    assert all(w.seconds == BOOT_SECONDS + w.moving + MACHINE_REMOVAL_SECONDS for w in made.waves)
 
 
 def test_client_waits_only_for_dependencies_leaving_the_same_node() -> None:

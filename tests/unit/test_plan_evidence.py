@@ -539,9 +539,9 @@ def test_skipped_checks_are_listed_and_not_run(tmp_path: Path) -> None:
 def test_settings_and_options_can_skip_checks() -> None:
     plain = config(cluster())
     assert skipped_checks((), plain) == {}
-    off = replace(plain, findings=FindingsConfig(scan=False))
+    off = replace(plain, findings=FindingsConfig(skip=("scan",)))
     assert skipped_checks(("hosts",), off) == {
-        "scan": "findings.scan is false in pawl.yaml",
+        "scan": "findings.skip in pawl.yaml",
         "hosts": "--no-hosts",
     }
 

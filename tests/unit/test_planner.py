@@ -226,7 +226,7 @@ def test_current_virtual_ip_holder_is_finalized_last() -> None:
 
 def test_api_server_restart_describes_the_virtual_ip_impact() -> None:
     state = cluster()
-    balancer = LoadBalancerConfig(kind="address", address="198.18.0.10")
+    balancer = LoadBalancerConfig(kind="virtual-ip", address="198.18.0.10")
     moving = replace(config(state), load_balancer=balancer)
     alone = api_server_stops.disruption("cp-1", state, moving)
     assert "in-flight writes fail" in alone

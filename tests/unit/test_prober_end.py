@@ -28,7 +28,7 @@ hosts: [{name: cp-1, address: 127.0.0.1, roles: [control-plane, etcd]}]
 ssh: {key: key, known_hosts: known_hosts}
 etcd: {ca: DIR/ca.crt, cert: DIR/etcd.crt, key: DIR/etcd.key, client_port: 9}
 api: {endpoint: "https://127.0.0.1:9", kubeconfig: DIR/kubeconfig}
-probes: {give_up: 2, deadline: 1}
+probes: {timeout: 1}
 """
 
 
@@ -36,7 +36,7 @@ def test_prober_exits_when_the_cluster_stops_responding(tmp_path: Path) -> None:
     credentials(tmp_path)
     out = tmp_path / "evidence.jsonl"
     config = msgspec.yaml.decode(UNREACHABLE_CONFIG.replace("DIR", str(tmp_path)), type=Config)
-    anyio.run(Prober(config, Sink(out)).run)
+    anyio.run(Prober(config, Sink(out), unresponsive_seconds=2.0).run)
     records = [msgspec.json.decode(line, type=AnyRecord) for line in out.read_bytes().splitlines()]
     last = records[-1]
     assert isinstance(last, Stopped)

@@ -27,7 +27,7 @@ def test_plain_file_is_replaced_by_the_snapshot_time_binary(tmp_path: Path) -> N
         path.write_text(text)
     state = cluster(members=1)
     binary_config = BinaryConfig(file=str(file), flags="/etc/etcd.env", variable="ETCD_")
-    layout = LayoutConfig(kind="kubeadm", root=f"{tmp_path}/opt", programs={"etcd": binary_config})
+    layout = LayoutConfig(kind="kubeadm", root=f"{tmp_path}/opt", binaries={"etcd": binary_config})
     backup = Backup(step="", path="/b", sha256="0", size=1, revision=1, etcd="3.5.33", proof="")
     versions = {("etcd", m.host): "3.5.33" for m in state.members}
     made = BackupRecord(run="r", at=0.0, backup=backup)
@@ -92,7 +92,7 @@ def test_restore_starts_a_pod_that_an_interrupted_upgrade_left_stopped(tmp_path:
     parked.write_text("manifest")
     crictl.write_text("#!/bin/sh\n")
     crictl.chmod(0o755)
-    layout = LayoutConfig(kind="kubeadm", manifests=str(tmp_path), epoch=f"{tmp_path}/epoch")
+    layout = LayoutConfig(kind="kubeadm", manifests=str(tmp_path), epoch_file=f"{tmp_path}/epoch")
     stop, start = (
         pods.command("stop", "etcd", "", layout),
         pods.command("start", "etcd", "", layout),

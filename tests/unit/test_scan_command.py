@@ -117,12 +117,6 @@ def test_watch_uses_the_plan_waivers_unless_it_has_its_own(
     assert not load_watch_waivers(session.config).by_rule
     Path(session.config.findings.waivers).write_text(WAIVERS)
     assert [w.owner for w in load_watch_waivers(session.config).by_rule] == ["ada"]
-    own = tmp_path / "watch.yaml"
-    named = replace(session.config, watch=replace(session.config.watch, waivers=str(own)))
-    with pytest.raises(ConfigError):
-        load_watch_waivers(named)
-    own.write_text(WAIVERS.replace("ada", "bob"))
-    assert [w.owner for w in load_watch_waivers(named).by_rule] == ["bob"]
 
 
 def test_every_command_uses_the_same_release_data(session: Session, tmp_path: Path) -> None:

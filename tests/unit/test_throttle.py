@@ -5,10 +5,12 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.core.drain.planning.throttle import PodStart, Throttle
-from pawl.core.model.settings.pace import Pace
-
-PACE = Pace()
+from pawl.core.drain.planning.throttle import (
+    BACKOFF_INTERVAL_SECONDS,
+    RECOVERY_BATCHES,
+    PodStart,
+    Throttle,
+)
 
 
 def start(workload: str = "shop/Deployment/web", since: float = 0.0, **fields: object) -> PodStart:
@@ -16,7 +18,7 @@ def start(workload: str = "shop/Deployment/web", since: float = 0.0, **fields: o
 
 
 def test_no_more_than_the_cap_and_no_more_of_one_workload_than_it_says() -> None:
-    throttle = Throttle(2, PACE)
+    throttle = Throttle(2)
     assert throttle.start_blocker("a", 1, {}) is None
     throttle.begin("1", start("a"))
     assert "a has reached its limit of concurrent moves (1)" in throttle.start_blocker("a", 1, {})
@@ -29,7 +31,7 @@ def test_no_more_than_the_cap_and_no_more_of_one_workload_than_it_says() -> None
 
 
 def test_a_provider_gets_so_many_new_clients_at_once_and_none_while_it_is_unwell() -> None:
-    throttle = Throttle(9, PACE)
+    throttle = Throttle(9)
     needs = {"clients of redis": 2, "image pulls from docker.io": 9}
     for key in "12":
         assert throttle.start_blocker("a", 9, needs) is None
@@ -44,7 +46,7 @@ def test_a_provider_gets_so_many_new_clients_at_once_and_none_while_it_is_unwell
 
 
 def test_a_crash_begins_no_second_flight_and_an_unknown_one_lands_nowhere() -> None:
-    throttle = Throttle(2, PACE)
+    throttle = Throttle(2)
     throttle.begin("1", start(since=1.0))
     throttle.begin("1", start(since=5.0))
     assert throttle.starting["1"].since == 1.0
@@ -54,23 +56,23 @@ def test_a_crash_begins_no_second_flight_and_an_unknown_one_lands_nowhere() -> N
 
 
 def test_the_api_s_no_halves_once_for_one_cause_and_clean_batches_give_back() -> None:
-    throttle = Throttle(8, PACE)
-    for at in (0.0, 0.1, PACE.backoff_interval - 0.1):
+    throttle = Throttle(8)
+    for at in (0.0, 0.1, BACKOFF_INTERVAL_SECONDS - 0.1):
         throttle.slow_down("the API asks for fewer requests", at)
     assert throttle.allowed == 4
-    throttle.slow_down("again", PACE.backoff_interval)
+    throttle.slow_down("again", BACKOFF_INTERVAL_SECONDS)
     assert (throttle.allowed, throttle.why) == (2, "again")
     at, landed = 10.0, 0
     while throttle.allowed < 8:
         throttle.begin("x", start(since=at, expected=1.0))
         throttle.finish("x", at + 1.0)
         landed += 1
-    assert landed == PACE.recover_after * (2 + 3 + 4 + 5 + 6 + 7)
+    assert landed == RECOVERY_BATCHES * (2 + 3 + 4 + 5 + 6 + 7)
     assert throttle.why == ""
 
 
 def test_a_start_of_twice_its_time_is_a_sign() -> None:
-    throttle = Throttle(4, PACE)
+    throttle = Throttle(4)
     throttle.begin("1", start(since=0.0, expected=3.0))
     throttle.finish("1", 5.9)
     assert throttle.allowed == 4
@@ -80,27 +82,12 @@ def test_a_start_of_twice_its_time_is_a_sign() -> None:
     assert "took 6 s" in throttle.why
 
 
-def test_what_is_slow_how_often_it_is_cut_and_what_is_clean_are_settings() -> None:
-    throttle = Throttle(8, Pace(slow_start_ratio=1.5, backoff_interval=20.0, recover_after=1))
-    throttle.begin("1", start(since=0.0, expected=10.0))
-    throttle.finish("1", 16.0)
-    assert throttle.allowed == 4
-    throttle.slow_down("too soon", 35.0)
-    assert throttle.allowed == 4
-    throttle.slow_down("again", 36.0)
-    assert throttle.allowed == 2
-    for key in "ab":
-        throttle.begin(key, start(since=40.0))
-        throttle.finish(key, 41.0)
-    assert throttle.allowed == 3
-
-
 @given(
     st.integers(1, 40),
     st.lists(st.tuples(st.sampled_from(["begin", "land", "cut"]), st.integers(0, 9)), max_size=80),
 )
 def test_it_never_leaves_its_bounds(cap: int, steps: list[tuple[str, int]]) -> None:
-    throttle, at = Throttle(cap, PACE), 0.0
+    throttle, at = Throttle(cap), 0.0
     for verb, key in steps:
         at += 1.0
         if verb == "begin" and not throttle.start_blocker("w", 99, {}):

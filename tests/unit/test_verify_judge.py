@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from pawl.core.model.settings.metrics import GateConfig
+from pawl.core.model.settings.metrics import MetricCheckConfig
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.checks import MetricCheck, effective_checks, format_value
 from pawl.core.verify.analysis.evaluation import evaluate_checks
@@ -399,14 +399,16 @@ def test_numbers_are_overridden_and_gates_switched_off() -> None:
     made = effective_checks(
         CATALOG,
         {
-            "http-latency": GateConfig(ratio=1.5, required=True),
-            "cpu": GateConfig(enabled=False),
-            "queue": GateConfig(kind="limit", query="sum(queue_length)", by="cluster", limit=9.0),
+            "http-latency": MetricCheckConfig(ratio=1.5, required=True),
+            "cpu": MetricCheckConfig(enabled=False),
+            "queue": MetricCheckConfig(
+                kind="limit", query="sum(queue_length)", by="cluster", limit=9.0
+            ),
         },
     )
     by_name = {g.name: g for g in made}
     assert by_name["http-latency"].ratio == 1.5
-    assert by_name["http-latency"].change == GATES["http-latency"].change
+    assert by_name["http-latency"].min_change == GATES["http-latency"].min_change
     assert "cpu" not in by_name
     assert by_name["queue"].required
     assert by_name["queue"].limit == 9.0
@@ -417,9 +419,9 @@ def test_all_mistakes_in_gates_are_told_at_once() -> None:
         effective_checks(
             CATALOG,
             {
-                "mine": GateConfig(query="up"),
-                "http-latncy": GateConfig(enabled=False),
-                "cpu": GateConfig(ratio=0.9),
+                "mine": MetricCheckConfig(query="up"),
+                "http-latncy": MetricCheckConfig(enabled=False),
+                "cpu": MetricCheckConfig(ratio=0.9),
             },
         )
     lines = str(caught.value).splitlines()

@@ -50,7 +50,7 @@ def test_each_policy_chooses_with_reasons() -> None:
 
 
 def test_each_choice_names_the_first_window_from_its_day_on() -> None:
-    saturdays = Window(rule="FREQ=WEEKLY;BYDAY=SA;BYHOUR=22", lasts=28800, zone="Europe/Berlin")
+    saturdays = Window(rule="FREQ=WEEKLY;BYDAY=SA;BYHOUR=22", duration=28800, zone="Europe/Berlin")
     trade = Freeze(begin="2026-11-27", until="2026-12-24", reason="trade", zone="Europe/Berlin")
     schedule = Schedule(windows=(saturdays,), freezes=(trade,))
     answer = advise(ROWS, "1.35.3", "2026-11-24", "2026-10-28", schedule=schedule)

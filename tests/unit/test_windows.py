@@ -24,7 +24,7 @@ from pawl.core.scheduling.windows import (
 
 HOUR = 3600.0
 BERLIN = "Europe/Berlin"
-SATURDAYS = Window(rule="FREQ=WEEKLY;BYDAY=SA;BYHOUR=22", lasts=8 * HOUR, zone=BERLIN)
+SATURDAYS = Window(rule="FREQ=WEEKLY;BYDAY=SA;BYHOUR=22", duration=8 * HOUR, zone=BERLIN)
 TRADE = Freeze(begin="2026-12-18", until="2027-01-03", reason="Christmas trade", zone=BERLIN)
 
 
@@ -55,15 +55,15 @@ def test_a_window_keeps_to_the_clock_on_the_wall(now: str, expected: tuple[str, 
 
 
 def test_a_window_that_begins_in_the_skipped_hour_begins_after_it() -> None:
-    nights = Window(rule="FREQ=DAILY;BYHOUR=2;BYMINUTE=30", lasts=2 * HOUR, zone=BERLIN)
+    nights = Window(rule="FREQ=DAILY;BYHOUR=2;BYMINUTE=30", duration=2 * HOUR, zone=BERLIN)
     assert first(Schedule(windows=(nights,)), "2027-03-28") == ("03-28 01:30", "03-28 02:30")
-    short = Window(rule="FREQ=DAILY;BYHOUR=2;BYMINUTE=30", lasts=HOUR, zone=BERLIN)
+    short = Window(rule="FREQ=DAILY;BYHOUR=2;BYMINUTE=30", duration=HOUR, zone=BERLIN)
     assert first(Schedule(windows=(short,)), "2027-03-28") == ("03-29 00:30", "03-29 01:30")
 
 
 def test_windows_that_touch_are_one() -> None:
     days = tuple(
-        Window(rule=f"FREQ=WEEKLY;BYDAY={day}", lasts=24 * HOUR, zone=BERLIN)
+        Window(rule=f"FREQ=WEEKLY;BYDAY={day}", duration=24 * HOUR, zone=BERLIN)
         for day in ("SU", "SA")
     )
     assert first(Schedule(windows=days), "2027-01-12") == ("01-15 23:00", "01-17 23:00")
@@ -71,7 +71,7 @@ def test_windows_that_touch_are_one() -> None:
 
 def test_every_second_saturday_counts_from_its_first() -> None:
     for day, expected in (("2027-01-16", "01-16 00:00"), ("2027-01-23", "01-23 00:00")):
-        window = Window(rule="FREQ=WEEKLY;INTERVAL=2;BYDAY=SA", lasts=HOUR, first=day)
+        window = Window(rule="FREQ=WEEKLY;INTERVAL=2;BYDAY=SA", duration=HOUR, start_date=day)
         assert first(Schedule(windows=(window,)), day)[0] == expected
         assert first(Schedule(windows=(window,)), f"{day} 02:00")[0] != "01-23 00:00"
 
@@ -98,7 +98,7 @@ def test_a_moment_is_open_when_the_wall_clock_says_so(
     near = [now.replace(tzinfo=UTC) + timedelta(hours=h) for h in (-2, 2)]
     assume(len({t.astimezone(ZoneInfo(zone)).utcoffset() for t in near}) == 1)
     since = (there.replace(tzinfo=None) - datetime(2020, 1, 1, hour)) % timedelta(days=1)
-    nightly = Window(rule=f"FREQ=DAILY;BYHOUR={hour}", lasts=lasts * HOUR, zone=zone)
+    nightly = Window(rule=f"FREQ=DAILY;BYHOUR={hour}", duration=lasts * HOUR, zone=zone)
     moment = there.timestamp()
     opening = openings(Schedule(windows=(nightly,)), moment)[0]
     assert (opening.begin <= moment) == (since < timedelta(hours=lasts))
@@ -133,11 +133,11 @@ def test_each_opening_is_looked_at_once() -> None:
         ("FREQ=DAILY\nRDATE:20270101T000000", {}, "is not a supported rule"),
         ("FREQ=DAILY", {"zone": "Mars/Olympus"}, "is not a time zone"),
         ("FREQ=DAILY", {"zone": "../../etc/passwd"}, "is not a time zone"),
-        ("FREQ=DAILY", {"first": "Monday"}, "is not a date"),
+        ("FREQ=DAILY", {"start_date": "Monday"}, "is not a date"),
     ],
 )
 def test_a_mistake_in_a_window_is_told(rule: str, more: dict[str, str], why: str) -> None:
-    (told,) = window_errors(Window(rule=rule, lasts=HOUR, **more))  # type: ignore[arg-type]
+    (told,) = window_errors(Window(rule=rule, duration=HOUR, **more))  # type: ignore[arg-type]
     assert why in told
 
 
@@ -148,7 +148,7 @@ def test_a_freeze_with_an_offset_from_utc_keeps_to_it() -> None:
 
 def test_a_freeze_is_in_the_zone_of_the_windows_unless_it_names_its_own() -> None:
     """Black Friday was frozen in UTC: Thursday's window was shut, and Friday's open."""
-    nights = Window(rule="FREQ=DAILY;BYHOUR=22", lasts=4 * HOUR, zone="America/Los_Angeles")
+    nights = Window(rule="FREQ=DAILY;BYHOUR=22", duration=4 * HOUR, zone="America/Los_Angeles")
     friday = Freeze(begin="2026-11-27", until="2026-11-27", reason="Black Friday")
     schedule = Schedule(windows=(nights,), freezes=(friday,))
     assert first(schedule, "2026-11-27") == ("11-27 06:00", "11-27 08:00")
@@ -170,7 +170,7 @@ def test_a_freeze_is_in_the_zone_of_the_windows_unless_it_names_its_own() -> Non
 )
 def test_a_rule_is_read_as_calendars_write_it(rule: str, last: str) -> None:
     """They end it in UTC, where the window itself is on a clock on the wall; a last day counts."""
-    window = Window(rule=rule, lasts=HOUR, zone=BERLIN)
+    window = Window(rule=rule, duration=HOUR, zone=BERLIN)
     assert not list(window_errors(window))
     opened = openings(Schedule(windows=(window,)), at("2027-03-20"))
     assert f"{datetime.fromtimestamp(opened[-1].begin, UTC):%m-%d %H:%M}" == last
@@ -179,12 +179,12 @@ def test_a_rule_is_read_as_calendars_write_it(rule: str, last: str) -> None:
 def test_a_first_time_with_an_offset_keeps_to_the_clock_on_the_wall() -> None:
     """It opened an hour later in summer."""
     rule, begins = "FREQ=WEEKLY;BYDAY=SA;BYHOUR=22", "2027-01-09T22:00+01:00"
-    window = Window(rule=rule, lasts=HOUR, zone=BERLIN, first=begins)
+    window = Window(rule=rule, duration=HOUR, zone=BERLIN, start_date=begins)
     assert first(Schedule(windows=(window,)), "2027-07-01") == ("07-03 20:00", "07-03 21:00")
 
 
 def test_a_schedule_within_another_is_open_when_both_are() -> None:
-    nights = Window(rule="FREQ=DAILY;BYHOUR=23", lasts=4 * HOUR, zone=BERLIN)
+    nights = Window(rule="FREQ=DAILY;BYHOUR=23", duration=4 * HOUR, zone=BERLIN)
     for windows in ((nights,), ()):
         both = Schedule(windows=windows, outer=(SATURDAYS,))
         begin = "01-16 22:00" if windows else "01-16 21:00"
@@ -221,7 +221,7 @@ def test_why_something_waits_and_until_when() -> None:
 
 def test_a_run_that_is_a_little_too_long_for_its_windows_is_told_so() -> None:
     """It waited for the night in October that has an hour more, and nobody was told why."""
-    nights = Window(rule="FREQ=DAILY;BYHOUR=22", lasts=8 * HOUR, zone=BERLIN)
+    nights = Window(rule="FREQ=DAILY;BYHOUR=22", duration=8 * HOUR, zone=BERLIN)
     found = delay_for(Schedule(windows=(nights,)), 8.5 * HOUR, at("2027-01-06 11:00"))
     assert found is not None
     assert found.until == at("2027-10-30 20:00")

@@ -22,7 +22,7 @@ from pawl.output.suggested import with_user_options
 from support.fleet import Site, fleet_yaml
 from support.pki import credentials
 
-NEVER = {"window": [{"rule": "FREQ=YEARLY;BYMONTH=1;BYMONTHDAY=1", "lasts": 60}]}
+NEVER = {"window": [{"rule": "FREQ=YEARLY;BYMONTH=1;BYMONTHDAY=1", "duration": 60}]}
 """A minute a year, in which no upgrade fits."""
 
 
@@ -47,7 +47,7 @@ def test_what_cannot_be_read_for_a_while_ends_no_run_that_waits_for_its_window(
     """Somebody saved pawl.yaml half written on Thursday, or the fleet's database was started anew,
     and on Saturday nothing began."""
     day = (time.gmtime().tm_mday + 13) % 28 + 1  # two weeks from now
-    later = {"window": [{"rule": f"FREQ=MONTHLY;BYMONTHDAY={day}", "lasts": 86400}]}
+    later = {"window": [{"rule": f"FREQ=MONTHLY;BYMONTHDAY={day}", "duration": 86400}]}
     site = Site(tmp_path, "shop", later).planned().approved()
     credentials(site.at)
     whole, said = site.file.read_text(), list[str]()
@@ -98,7 +98,7 @@ def test_whoever_ends_a_wait_hears_how_to_go_on(
 ) -> None:
     """SIGTERM ends a command as Ctrl-C does, also in a background job, which ignores SIGINT."""
     day = (time.gmtime().tm_mday + 13) % 28 + 1  # two weeks from now
-    later = {"window": [{"rule": f"FREQ=MONTHLY;BYMONTHDAY={day}", "lasts": 86400}]}
+    later = {"window": [{"rule": f"FREQ=MONTHLY;BYMONTHDAY={day}", "duration": 86400}]}
     site = Site(tmp_path, "shop", later if waits_for == "window" else {}).planned()
     if waits_for == "window":
         site.approved()

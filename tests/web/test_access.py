@@ -6,12 +6,12 @@ import pytest
 from starlette.datastructures import Headers
 
 from pawl.core.model.settings.fleet import Wave
-from pawl.core.model.settings.page import WebUiConfig
+from pawl.core.model.settings.web_ui import WebUiConfig
 from pawl.web import access
 from pawl.web.access import Forbidden, WebUser, check_origin, permissions_for
 
 PAGE = WebUiConfig(
-    trusted_proxies=("10.0.0.0/28",), approve=("leads",), operate=("ops", "leads"), look=("staff",)
+    trusted_proxies=("10.0.0.0/28",), approve=("leads",), operate=("ops", "leads"), view=("staff",)
 )
 
 
@@ -26,9 +26,9 @@ def signed(name: str = "lea", groups: str = "staff") -> dict[str, str]:
 @pytest.mark.parametrize(
     ("groups", "roles"),
     [
-        ("staff", {"look"}),
-        ("ops", {"look", "operate"}),
-        ("staff, leads", {"look", "approve", "operate"}),
+        ("staff", {"view"}),
+        ("ops", {"view", "operate"}),
+        ("staff, leads", {"view", "approve", "operate"}),
     ],
 )
 def test_groups_grant_roles(groups: str, roles: set[str]) -> None:
@@ -68,7 +68,7 @@ def test_duplicate_identity_header_is_rejected(header: bytes) -> None:
 def test_loopback_client_is_read_only(host: str) -> None:
     """The identity headers of a loopback client are ignored."""
     who = visitor("127.0.0.1", signed(groups="leads") | {"host": host}, WebUiConfig())
-    assert (who.name, who.roles) == ("", {"look"})
+    assert (who.name, who.roles) == ("", {"view"})
 
 
 @pytest.mark.parametrize("host", ["evil.example", "127.0.0.1.evil.example", ""])

@@ -34,7 +34,7 @@ class Fleet:
 
 
 def _sites(at: Path) -> dict[str, Site]:
-    june = {"window": [{"rule": "FREQ=MONTHLY;BYMONTHDAY=1;BYHOUR=22", "lasts": 28800}]}
+    june = {"window": [{"rule": "FREQ=MONTHLY;BYMONTHDAY=1;BYHOUR=22", "duration": 28800}]}
     pays = Site(at, "prod-pay-1").planned()
     geo = Site(at, "prod-geo-3").planned().approved().with_started_run(6)
     geo.ended("paused", "pod shop/web-1: budget web needs 3 healthy pods and has 3, for 31 min.")

@@ -104,7 +104,7 @@ def test_newer_plan_is_shown_and_approved_in_the_web_ui(tmp_path: Path) -> None:
             record_plan_author(session, other, by=name)
 
     async def run() -> None:
-        page = {"two_people": True, "user_header": "X-Forwarded-User"}
+        page = {"require_second_approver": True, "user_header": "X-Forwarded-User"}
         await made_by("lea")
         async with client_with_decisions(tmp_path, launcher, page=page) as client:
             place = f"/cluster/dev-1/plan/{other.digest}"

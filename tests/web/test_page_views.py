@@ -59,7 +59,7 @@ def test_clusters_that_need_attention_are_listed_first_with_a_reason(tmp_path: P
     Site(tmp_path, "e-failed").planned().approved().with_started_run(3).ended(
         "failed", "The disk is full."
     )
-    june = {"window": [{"rule": "FREQ=YEARLY;BYMONTH=6;BYMONTHDAY=1", "lasts": 36000}]}
+    june = {"window": [{"rule": "FREQ=YEARLY;BYMONTH=6;BYMONTHDAY=1", "duration": 36000}]}
     far = time.gmtime().tm_mon != 6
     Site(tmp_path, "f-waits", june).planned().approved()
     unapproved = Site(tmp_path, "g-unapproved").planned()
@@ -129,7 +129,7 @@ def test_plan_author_cannot_approve_with_the_two_person_rule(tmp_path: Path) -> 
             response = await client.post("/cluster/shop/approve", data=form)
             assert response.status_code == (403 if error else 303)
 
-    two = {"two_people": True, "user_header": "X-Forwarded-User"}
+    two = {"require_second_approver": True, "user_header": "X-Forwarded-User"}
     anyio.run(partial(run, "The author of this plan is unknown", **two))
 
     async def sign_as(name: str) -> None:
@@ -138,7 +138,7 @@ def test_plan_author_cannot_approve_with_the_two_person_rule(tmp_path: Path) -> 
 
     anyio.run(sign_as, "lea@laptop")
     anyio.run(partial(run, "lea created this plan, so another user must approve it.", **two))
-    anyio.run(partial(run, "", two_people=False))
+    anyio.run(partial(run, "", require_second_approver=False))
 
 
 def test_finished_run_is_summarized_without_reading_all_events(tmp_path: Path) -> None:
@@ -251,16 +251,18 @@ def test_start_is_not_offered_while_a_runner_is_launched(tmp_path: Path) -> None
 
 def test_all_fleet_config_errors_are_reported_together(tmp_path: Path) -> None:
     page = {"listen": "nowhere", "trusted_proxies": ["proxy"], "aprove": ["x"]}
-    file = fleet_yaml(tmp_path, (), url="https://ops.example/pawl/", two_people=True, **page)
+    file = fleet_yaml(
+        tmp_path, (), url="https://ops.example/pawl/", require_second_approver=True, **page
+    )
     with pytest.raises(ConfigError) as caught:
         load_fleet(file)
     text = "\n".join(caught.value.problems)
     for words in (
-        "page.listen: `nowhere`",
+        "web_ui.listen: `nowhere`",
         "did you mean `approve`?",
         "trusted_proxies[0]: `proxy`",
-        "page.url: `https://ops.example/pawl/` has a path",
-        "page.user_header: is missing",
+        "web_ui.url: `https://ops.example/pawl/` has a path",
+        "web_ui.user_header: is missing",
     ):
         assert words in text
     with pytest.raises(ConfigError, match="no file matches"):
@@ -342,7 +344,7 @@ def test_times_use_the_time_zone_of_the_fleet_windows(tmp_path: Path) -> None:
     """Times include the day and zone, because a run can span nights and users may be elsewhere."""
     Site(tmp_path, "shop").planned().approved().with_started_run(3).with_probe_results()
     file = fleet_yaml(tmp_path, ["shop"])
-    window = {"rule": "FREQ=DAILY", "lasts": 90_000, "zone": "Asia/Kolkata"}
+    window = {"rule": "FREQ=DAILY", "duration": 90_000, "zone": "Asia/Kolkata"}
     file.write_text(yaml.safe_dump(yaml.safe_load(file.read_text()) | {"window": [window]}))
     board = Dashboard.from_fleet(load_fleet(file))
     here = httpx2.ASGITransport(application(board, RecordingLauncher()), client=("127.0.0.1", 1))
@@ -460,7 +462,7 @@ def test_stream_ends_so_that_revoked_users_get_no_updates(tmp_path: Path) -> Non
     """The proxy authenticates each request, so pawl cannot see a revocation during a stream."""
     site = Site(tmp_path, "shop").planned()
     board = Dashboard.from_fleet(
-        load_fleet(fleet_yaml(tmp_path, trusted_proxies=["10.0.0.5"], look=["leads"]))
+        load_fleet(fleet_yaml(tmp_path, trusted_proxies=["10.0.0.5"], view=["leads"]))
     )
     app = application(board, RecordingLauncher(), stream_lifetime=0.2)
     proxy = httpx2.ASGITransport(app, client=("10.0.0.5", 1))
@@ -528,9 +530,9 @@ def test_fleet_config_is_reloaded_and_its_errors_are_shown(tmp_path: Path) -> No
             assert "did you mean `approve`?" in shown
             assert set(board.clusters) == {"dev", "prod"}
             shutil.rmtree(tmp_path / "prod")
-            fleet_yaml(tmp_path, ["prod"], look=["staff"], trusted_proxies=["10.0.0.5"])
+            fleet_yaml(tmp_path, ["prod"], view=["staff"], trusted_proxies=["10.0.0.5"])
             await until(lambda: "prod" not in board.clusters)
-            assert (board.config_error, board.fleet.page.look) == (None, ("staff",))
+            assert (board.config_error, board.fleet.web_ui.view) == (None, ("staff",))
             assert (board.clusters["dev"], board.waves["dev"]) == (seen, None)
             group.cancel_scope.cancel()
 

@@ -18,15 +18,15 @@ from pawl.core.engine.identity import holder_identity
 from pawl.core.model.events import Aborted, Paused
 from support.fleet import RecordingLauncher, Site, client_with_decisions, fleet_yaml, make_board
 
-ALL_DAY = {"window": [{"rule": "FREQ=DAILY", "lasts": 86_400}]}
-NEVER = {"window": [{"rule": "FREQ=DAILY", "lasts": 60}]}
+ALL_DAY = {"window": [{"rule": "FREQ=DAILY", "duration": 86_400}]}
+NEVER = {"window": [{"rule": "FREQ=DAILY", "duration": 60}]}
 GONE = f"{socket.gethostname()}/earlier-boot/1/1/1"
 
 
 def tomorrow() -> dict[str, object]:
     day = time.gmtime(time.time() + 86_400.0)
     rule = f"FREQ=YEARLY;BYMONTH={day.tm_mon};BYMONTHDAY={day.tm_mday}"
-    return {"window": [{"rule": rule, "lasts": 86_400}]}
+    return {"window": [{"rule": rule, "duration": 86_400}]}
 
 
 def waiting(at: Path, policy: dict[str, object], by: str = GONE, *, waits: bool = True) -> Site:

@@ -37,7 +37,7 @@ def _key(config: Config, plan: Plan) -> str:
     inputs = (
         digest_of(plan),
         bundle.version(),
-        asdict(config) | {"policy": policy, "page": None},
+        asdict(config) | {"policy": policy, "web_ui": None},
         waivers.load_if_exists(Path(config.findings.waivers)) if plan.waivers else (),
     )
     return hashlib.sha256(msgspec.json.encode(inputs, order="sorted")).hexdigest()

@@ -302,9 +302,9 @@ def resolve_target(goal: Goal, release_by_minor: Mapping[str, str]) -> Target:
 def skipped_checks(options: Sequence[str], config: Config) -> dict[str, str]:
     """Return the reason for each compatibility check that an option or a setting disables."""
     disabled = {
-        check: f"findings.{check} is false in pawl.yaml"
+        check: "findings.skip in pawl.yaml"
         for check in PREFLIGHT_CHECKS
-        if not getattr(config.findings, check)
+        if check in config.findings.skip
     }
     return {**disabled, **{check: f"--no-{check}" for check in options}}
 

@@ -18,7 +18,7 @@ class RunResult(msgspec.Struct, frozen=True, kw_only=True):
         ended: The event that ended the run, or None if it was stopped in the middle of a step.
         aborted: Whether the run was aborted, in which case it cannot be resumed.
         checks: The outcomes of the verification packs that ran after the run completed.
-        back: The automatic node rollback after failed metric checks (`policy.gates.on_fail`).
+        back: The automatic node rollback (`policy.metric_checks.on_fail`).
         until: For the outcome "waiting", the Unix time at which the maintenance window opens.
     """
 

@@ -27,7 +27,7 @@ from pawl.core.model.run_state import ENDED
 from pawl.core.planning.rollback.paths import RollbackOption
 from pawl.core.ports.lock import check_free
 
-AUTOMATIC_ROLLBACK_ACTOR = "policy.gates.on_fail"
+AUTOMATIC_ROLLBACK_ACTOR = "policy.metric_checks.on_fail"
 """The name recorded as the approver of an automatic rollback."""
 
 
@@ -119,11 +119,11 @@ async def roll_back_if_checks_failed(
 ) -> RunResult:
     """Roll back the nodes automatically if failed metric checks paused the run.
 
-    This requires `policy.gates.on_fail: roll-back-nodes`. Returns the run's result, with the result
-    of the rollback attached if there was one.
+    This requires `policy.metric_checks.on_fail: roll-back-nodes`. Returns the run's result,
+    with the result of the rollback attached if there was one.
     """
     view = read_run_state(cluster.journal, result.run)
-    is_enabled = cluster.config.policy.gates.on_fail == "roll-back-nodes"
+    is_enabled = cluster.config.policy.metric_checks.on_fail == "roll-back-nodes"
     if not is_enabled or view.paused_by != "gates" or view.gates is None or not view.gates.failed:
         return result  # inconclusive or unavailable metrics do not trigger a rollback
     try:

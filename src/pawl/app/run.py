@@ -106,7 +106,7 @@ async def _run(
     probe: bool,
     hook: EffectHook | None,
 ) -> RunResult:
-    """Execute a run within its maintenance windows, then apply `policy.gates.on_fail`.
+    """Execute a run within its maintenance windows, then apply `policy.metric_checks.on_fail`.
 
     A step that an earlier process left incomplete is finished first, even outside a window.
     """

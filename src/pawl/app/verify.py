@@ -13,6 +13,7 @@ from pawl.core.model.similar_findings import describe_unread
 from pawl.core.ports.journal import Journal
 from pawl.core.ports.observer import Observer
 from pawl.core.verify.analysis import replay
+from pawl.core.verify.analysis.checks import MAX_LOOKBACK_SECONDS
 from pawl.core.verify.analysis.evaluation import evaluate_checks
 from pawl.core.verify.analysis.replay import BacktestResult, BacktestWindow
 from pawl.core.verify.analysis.results import MetricEvaluation, summarize_results
@@ -63,7 +64,7 @@ async def evaluate_now(
     else:
         groups = await split_nodes(session.observer, session.journal)
         if groups.since is not None and minutes is None:
-            since = max(groups.since, now - session.config.policy.gates.window)
+            since = max(groups.since, now - MAX_LOOKBACK_SECONDS)
             begun = groups.since
     measured = await measurer.collect(
         ComparisonScope(

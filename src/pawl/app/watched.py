@@ -40,7 +40,7 @@ async def open_watched(
                 observer=cluster.observer,
                 before=cluster.config.probes.baseline,
                 gating=cluster.health_checks,
-                check_interval_seconds=cluster.config.policy.gates.interval,
+                check_interval_seconds=cluster.config.policy.metric_checks.interval,
             )
         else:
             yield _from_kubeconfig(cluster, evidence)

@@ -126,7 +126,7 @@ def decide(
             decision = (
                 decision or _canary_blocker(member, canaries) or _cluster_blocker(member, now)
             )
-            if decision is None and len(occupying) >= wave.cap:
+            if decision is None and len(occupying) >= wave.max_concurrent:
                 decision = _wait_for_capacity(wave, occupying, stopped)
             elif decision is None:
                 occupying.append(member.name)
@@ -140,7 +140,7 @@ def _wait_for_capacity(wave: Wave, occupying: Sequence[str], stopped: Sequence[s
     A run that stopped partway still counts toward the limit, because `pawl resume` bypasses the
     scheduler.
     """
-    limit = f"{counted(wave.cap, 'cluster')} of {wave.name}"
+    limit = f"{counted(wave.max_concurrent, 'cluster')} of {wave.name}"
     why = f"At most {limit} may be upgraded at once; in progress: {abbreviate(occupying)}."
     if stopped:
         why += f" {stopped[0]} has stopped, and counts until its run is completed or aborted."
@@ -168,7 +168,7 @@ def _previous_wave_blocker(
         return None
     name, members = previous_wave.name, by_wave[previous_wave.name]
     failed = [m for m in members if m.failed]
-    if len(failed) > previous_wave.failures:
+    if len(failed) > previous_wave.max_failures:
         return Wait(f"{failed[0].name} of {name} has stopped: {failed[0].failed}")
     pending = [m for m in members if m.done is None and not m.failed]
     if pending:
@@ -217,7 +217,7 @@ def _failure_limit_blocker(wave: Wave, members: Sequence[RolloutMember]) -> Wait
     """Return a decision to wait if more clusters in the wave have failed than the wave
     tolerates."""
     failed = [m for m in members if m.failed]
-    if len(failed) <= wave.failures:
+    if len(failed) <= wave.max_failures:
         return None
     return Wait(f"{failed[0].name} has stopped and blocks {wave.name}: {failed[0].failed}")
 

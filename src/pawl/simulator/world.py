@@ -89,7 +89,7 @@ class World:
     health_check_balancer: HealthCheckBalancer = field(default_factory=HealthCheckBalancer)
     """The model of a load balancer that pawl cannot drain."""
     machines_provider: bool = True
-    epoch_file: str = LayoutConfig().for_cluster("sim").epoch
+    epoch_file: str = LayoutConfig().for_cluster("sim").epoch_file
     lease: LeaseRecord | None = None
     writes: int = 0
     """The number of writes to the Lease, which is used as its resource version."""

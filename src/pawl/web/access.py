@@ -1,7 +1,7 @@
 """Authentication and authorization for the web UI.
 
 An authenticating reverse proxy signs users in and passes their identity in HTTP headers. Because
-any client can set headers, pawl trusts them only from the addresses in `page.trusted_proxies`.
+any client can set headers, pawl trusts them only from the addresses in `web_ui.trusted_proxies`.
 Without a proxy, the web UI is read-only and available only on loopback.
 """
 
@@ -14,7 +14,7 @@ import msgspec
 from starlette.datastructures import Headers
 
 from pawl.core.model.settings.fleet import Wave
-from pawl.core.model.settings.page import APPROVE, LOOK, OPERATE, WebUiConfig
+from pawl.core.model.settings.web_ui import APPROVE, OPERATE, VIEW, WebUiConfig
 from pawl.core.model.text import single_line
 
 SHARED_ACCOUNT = "root"
@@ -26,18 +26,18 @@ class Forbidden(Exception):
 
 
 class WebUser(msgspec.Struct, frozen=True, kw_only=True):
-    """A user of the web UI. `name` is "" for an anonymous user; `roles` can contain "look",
+    """A user of the web UI. `name` is "" for an anonymous user; `roles` can contain "view",
     "approve" and "operate"."""
 
     name: str = ""
-    roles: frozenset[str] = frozenset({LOOK})
+    roles: frozenset[str] = frozenset({VIEW})
     groups: frozenset[str] = frozenset()
 
     def has_role(self, role: str) -> bool:
         return role in self.roles
 
 
-def authenticate(client: str, headers: Headers, page: WebUiConfig) -> WebUser:
+def authenticate(client: str, headers: Headers, web_ui: WebUiConfig) -> WebUser:
     """Identify the user from the client address and the headers of a trusted proxy.
 
     Raises:
@@ -45,32 +45,32 @@ def authenticate(client: str, headers: Headers, page: WebUiConfig) -> WebUser:
             means that the proxy appended its header instead of replacing the browser's.
     """
     is_local = _is_loopback(client) and _is_local_host_header(headers.get("host", ""))
-    if not _in_networks(client, page.trusted_proxies):
-        if is_local and not page.trusted_proxies:
+    if not _in_networks(client, web_ui.trusted_proxies):
+        if is_local and not web_ui.trusted_proxies:
             return WebUser()
         raise Forbidden(
-            "Open this page through the authenticating proxy (page.trusted_proxies)."
-            if page.trusted_proxies
-            else "Without page.trusted_proxies, this page is available only on localhost."
+            "Open this page through the authenticating proxy (web_ui.trusted_proxies)."
+            if web_ui.trusted_proxies
+            else "Without web_ui.trusted_proxies, this page is available only on localhost."
         )
     if _is_loopback(client) and not is_local and "sec-fetch-site" not in headers:
         # A DNS rebinding attack through an SSH tunnel (see `_is_local_host_header`) can forge any
         # header except
         # this one, which browsers send only over HTTPS.
         raise Forbidden("Open this page over HTTPS, through the authenticating proxy.")
-    for header in (page.user_header, page.groups_header):
+    for header in (web_ui.user_header, web_ui.groups_header):
         if len(headers.getlist(header)) > 1:
             raise Forbidden(
                 f"The request has more than one {header} header. Configure the proxy to replace it."
             )
-    name = single_line(_decode_header(headers.get(page.user_header, ""))).strip()
+    name = single_line(_decode_header(headers.get(web_ui.user_header, ""))).strip()
     if not name:
-        raise Forbidden(f"The proxy sent no user name in {page.user_header}. Sign in first.")
-    group_names = _decode_header(headers.get(page.groups_header, "")).split(",")
+        raise Forbidden(f"The proxy sent no user name in {web_ui.user_header}. Sign in first.")
+    group_names = _decode_header(headers.get(web_ui.groups_header, "")).split(",")
     groups = frozenset(g.strip() for g in group_names) - {""}
-    roles = {role for role in (APPROVE, OPERATE) if groups & set(getattr(page, role))}
-    if roles or not page.look or groups & set(page.look):
-        return WebUser(name=name, roles=frozenset({LOOK, *roles}), groups=groups)
+    roles = {role for role in (APPROVE, OPERATE) if groups & set(getattr(web_ui, role))}
+    if roles or not web_ui.view or groups & set(web_ui.view):
+        return WebUser(name=name, roles=frozenset({VIEW, *roles}), groups=groups)
     raise Forbidden(f"{name} is not in any group that has read access.")
 
 
@@ -133,13 +133,13 @@ def check_origin(headers: Mapping[str, str]) -> None:
         )
 
 
-def may_scrape(client: str, headers: Mapping[str, str], page: WebUiConfig) -> bool:
+def may_scrape(client: str, headers: Mapping[str, str], web_ui: WebUiConfig) -> bool:
     """Return whether a client may read /metrics without signing in.
 
     Loopback is not exempt when there is a proxy: a local proxy forwards remote requests from it.
     """
-    return _in_networks(client, page.scrapers) or (
-        not page.trusted_proxies
+    return _in_networks(client, web_ui.scrapers) or (
+        not web_ui.trusted_proxies
         and _is_loopback(client)
         and _is_local_host_header(headers.get("host", ""))
     )

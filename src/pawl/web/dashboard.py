@@ -296,7 +296,7 @@ class Dashboard:
                     continue
                 try:
                     if not launcher.is_alive(cluster.session.state_dir):
-                        url = self.fleet.page.url
+                        url = self.fleet.web_ui.url
                         await notify_status(cluster.session, cluster.summary, cluster.status, url)
                 except Exception as error:  # A notification error must not stop the web UI.
                     print(f"pawl: {cluster.name}: notification failed: {error}", file=sys.stderr)

@@ -83,7 +83,7 @@ class SecurityMiddleware:
                 message["headers"] = [*message["headers"], *SECURITY_HEADERS.items()]
             await send(message)
 
-        request, page = Request(scope), self._dashboard.fleet.page
+        request, page = Request(scope), self._dashboard.fleet.web_ui
         client = request.client.host if request.client else ""
         try:
             if scope["path"] == metrics.PATH and may_scrape(client, request.headers, page):
@@ -149,7 +149,9 @@ class PageCache:
 
     def permissions(self, user: WebUser, tracked: DashboardCluster, plan: str = "") -> Permissions:
         """Return a user's current permissions on a cluster and on one of its plans."""
-        authors = tracked.authors(plan) if self._dashboard.fleet.page.two_people else None
+        authors = (
+            tracked.authors(plan) if self._dashboard.fleet.web_ui.require_second_approver else None
+        )
         return permissions_for(user, self._dashboard.waves[tracked.name], authors)
 
     def _cached(self, key: object, version: object, make: Callable[[], Page]) -> Page:
@@ -200,12 +202,12 @@ def application(
 
         async def changes() -> AsyncIterator[str]:
             before: dict[str, str] | None = None
-            page = dashboard.fleet.page  # Close the stream if the access settings change.
+            page = dashboard.fleet.web_ui  # Close the stream if the access settings change.
             deadline = time.monotonic() + stream_lifetime
             yield "event: live\ndata:\n\n"  # Tells stale.js that the stream is connected.
             while (
                 not dashboard.closing
-                and dashboard.fleet.page == page
+                and dashboard.fleet.web_ui == page
                 and time.monotonic() < deadline
             ):
                 update = dashboard.updated

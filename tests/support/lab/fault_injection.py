@@ -40,7 +40,6 @@ QUICK: dict[str, Any] = {
         "member_healthy": 180,
         "apiserver_ready": 180,
         "eviction": 300,
-        "etcd_converge": 180,
     },
     "limits": {"min_api_servers": 1},
 }

@@ -13,7 +13,7 @@ from support.lab.fault_injection import Cluster
 from support.lab.pawl_process import Event, Pawl, PawlRun
 
 KUBECTL = ("kubectl", "--kubeconfig=/etc/kubernetes/admin.conf")
-PROBES = {"etcd_writes_per_second": 15, "etcd_writers": 3, "service_per_second": 1}
+PROBES = {"etcd_writes_per_second": 15, "service_per_second": 1}
 """Prober rates that are reduced to save CPU. The API request rate is unchanged."""
 
 

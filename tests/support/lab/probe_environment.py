@@ -257,7 +257,7 @@ class ProbeEnvironment:
             },
             "api": {"endpoint": server, "kubeconfig": str(self.directory / "kubeconfig")},
             # Real failures are reported immediately; slow responses on a busy host must not count.
-            "probes": {"deadline": 60},
+            "probes": {"timeout": 60},
         }
         self.config = msgspec.convert(config, Config)
 

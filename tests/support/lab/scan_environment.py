@@ -212,7 +212,7 @@ class ScanEnvironment:
                     },
                     "layout": {
                         "flags": f"{d}/{{component}}.env",
-                        "epoch": f"{d}/{{cluster}}.epoch",
+                        "epoch_file": f"{d}/{{cluster}}.epoch",
                     },
                 }
             )

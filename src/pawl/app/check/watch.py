@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from pawl.app.check.inventory import take_inventory
 from pawl.app.check.release_data import release_data_for
 from pawl.app.check.scanning import scan_with_state
-from pawl.app.check.waivers import WaiverSet, load, load_if_exists
+from pawl.app.check.waivers import WaiverSet, load_if_exists
 from pawl.app.check.watch_loop import Watcher, WatcherSettings
 from pawl.check.lint import waive
 from pawl.check.ownership import Ownership, decode
@@ -109,12 +109,8 @@ def make_scanner(cluster: Cluster, to: str) -> Callable[[], Awaitable[RoundResul
 
 
 def load_watch_waivers(config: Config) -> WaiverSet:
-    """Load the waivers from `watch.waivers`, or else from the shared `findings.waivers` file.
-
-    If `watch.waivers` is set, the file must exist.
-    """
-    path = config.watch.waivers
-    return load(Path(path)) if path else load_if_exists(Path(config.findings.waivers))
+    """Load the waivers from `findings.waivers`. A missing file is treated as empty."""
+    return load_if_exists(Path(config.findings.waivers))
 
 
 def ownership_loader(path: str) -> Callable[[], Ownership]:

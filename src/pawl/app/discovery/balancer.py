@@ -110,7 +110,7 @@ def detect_load_balancer(
         if plane.seen and (virtual_ips := endpoint_names & set(plane.seen.addresses)):
             vip_managers = {p.seen.mover for p in planes if p.seen}
             vip_settings = (
-                {"address": min(virtual_ips), "mover": vip_managers.pop()}
+                {"address": min(virtual_ips), "vip_service": vip_managers.pop()}
                 if len(vip_managers) == 1
                 else {}
             )
@@ -130,7 +130,7 @@ def detect_load_balancer(
             if vip_settings:
                 return (
                     api,
-                    {"load_balancer": {"kind": "address", **vip_settings}},
+                    {"load_balancer": {"kind": "virtual-ip", **vip_settings}},
                     [
                         f"clients reach the API at the virtual IP {name}, currently on "
                         f"{plane.name}. "

@@ -45,16 +45,16 @@ def detect_layout(hosts: Sequence[DiscoveredHost]) -> tuple[dict[str, Any], list
     default = LayoutConfig().manifests
     overrides: dict[str, Any] = {"manifests": manifests[0]} if manifests[0] != default else {}
     if programs:
-        overrides["programs"] = programs
+        overrides["binaries"] = programs
     return {"kind": "kubeadm", **overrides}, [*missing, *reasons]
 
 
 def _program_overrides(
     seen: Sequence[tuple[DiscoveredHost, SurveyedComponent]],
 ) -> tuple[dict[str, dict[str, str]], list[str]]:
-    """Return `layout.programs` entries for the components that differ from a kubeadm install.
+    """Return `layout.binaries` entries for the components that differ from a kubeadm install.
 
-    The second value lists the installations that `layout.programs` cannot describe.
+    The second value lists the installations that `layout.binaries` cannot describe.
     """
     found: dict[str, dict[str, str]] = {}
     reasons: list[str] = []
@@ -105,7 +105,7 @@ def _needs_override(installation: SurveyedComponent, loose: bool) -> bool:
 
 
 def _standalone_binary_entry(installation: SurveyedComponent) -> dict[str, str]:
-    """Return the `layout.programs` entry for a systemd unit that starts a standalone binary.
+    """Return the `layout.binaries` entry for a systemd unit that starts a standalone binary.
 
     Raises:
         ValueError: pawl does not support the unit. The message explains why.

@@ -32,7 +32,7 @@ def create_load_balancer(session: Session) -> Balancer | None:
         case "haproxy":
             seconds = session.config.policy.timeouts.read
             return HaproxyBalancer(config, hosts, servers, port, seconds)
-        case "address":
+        case "virtual-ip":
             return VirtualIpBalancer(config, hosts, servers, port)
         case "aws-nlb" | "aws-elb":
             from pawl.infra.aws.balancer import AwsBalancer

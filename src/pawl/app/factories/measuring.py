@@ -19,6 +19,7 @@ from pawl.core.ports.metrics import Metrics
 from pawl.core.verify.analysis import replay
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.checks import MetricCheck, effective_checks
+from pawl.core.verify.analysis.replay import MAX_FALSE_ALARM_RATE
 from pawl.core.verify.analysis.rules import Rule
 from pawl.core.verify.checks.collector import MetricsCollector
 from pawl.core.verify.checks.monitor import MetricCheckSetup
@@ -34,7 +35,7 @@ class MetricsWiring:
     def __init__(
         self, config: Config, journal: Journal, clock: Clock, stack: AsyncExitStack
     ) -> None:
-        self._config, self._policy = config.metrics, config.policy.gates
+        self._config, self._policy = config.metrics, config.policy.metric_checks
         self._journal, self._clock, self._stack = journal, clock, stack
 
     @cached_property
@@ -54,7 +55,7 @@ class MetricsWiring:
 
     @cached_property
     def gates(self) -> tuple[MetricCheck, ...]:
-        return effective_checks(CATALOG, self._config.gates if self._config else {})
+        return effective_checks(CATALOG, self._config.checks if self._config else {})
 
     @cached_property
     def rules(self) -> tuple[Rule, ...]:
@@ -66,7 +67,7 @@ class MetricsWiring:
         config, metrics = self._config, self.metrics
         if config is None or metrics is None:
             return None
-        return MetricsCollector(metrics, config, self.gates, self.rules, window=self._policy.window)
+        return MetricsCollector(metrics, config, self.gates, self.rules)
 
     def demand(self, only: Sequence[str] = ()) -> MetricsCollector:
         """Return a measurer for the metric checks named in `only`, or for all checks if it is
@@ -93,7 +94,7 @@ class MetricsWiring:
                 "--gate", [f"unknown metric check {name}; known: {names}" for name in unknown]
             )
         gates = [g for name, g in known.items() if name in only]
-        return MetricsCollector(measurer.metrics, self._config, gates, window=self._policy.window)
+        return MetricsCollector(measurer.metrics, self._config, gates)
 
     @property
     def digest(self) -> str:
@@ -120,12 +121,12 @@ class MetricsWiring:
         if self.measurer is None or policy.mode == "off":
             return None
         advisory_reason = None
-        if policy.mode == "watch":
-            advisory_reason = "because policy.gates.mode is watch."
-        elif policy.mode == "proven":
+        if policy.mode == "advisory":
+            advisory_reason = "because policy.metric_checks.mode is advisory."
+        elif policy.mode == "backtested":
             backtest, now = self.proofs.load(), self._clock.now()
             advisory_reason = replay.backtest_blocker(
-                backtest, self.digest, policy.false_alarms, now
+                backtest, self.digest, MAX_FALSE_ALARM_RATE, now
             )
         return MetricCheckSetup(collector=self.measurer, advisory_reason=advisory_reason)
 

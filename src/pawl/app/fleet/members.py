@@ -246,13 +246,13 @@ def _mark_canaries(
     clusters are selected instead.
     """
     in_wave = [m for m in snapshot if m.wave == wave.name]
-    if not wave.first:
+    if not wave.canaries:
         return in_wave
     eligible = {m.name for m in in_wave if m.name in plans and is_canary_candidate(m, in_wave, now)}
     features = {
         m.name: plan_features(plans[m.name]) if m.name in eligible else frozenset() for m in in_wave
     }
-    canaries = select_canaries(features, wave.first)
+    canaries = select_canaries(features, wave.canaries)
     return [replace(m, first=m.name in canaries) for m in in_wave]
 
 

@@ -45,7 +45,7 @@ async def notify_status(
         session: The cluster.
         journal_summary: The journal summary, which lists the delivered notifications.
         current_status: The cluster's current status.
-        url: The URL of the web UI, or "" to use the `page.url` setting.
+        url: The URL of the web UI, or "" to use the `web_ui.url` setting.
 
     Returns:
         Whether all notifications have been delivered.
@@ -58,7 +58,7 @@ async def notify_status(
     update = replace(update, command=with_user_options(update.command, options))
     current_status = replace(current_status, why=with_user_options(current_status.why, options))
     notifications = [
-        notification(config.cluster, update, current_status, reader, url or config.page.url)
+        notification(config.cluster, update, current_status, reader, url or config.web_ui.url)
         for reader in config.watch.runs
     ]
     delivered = True
@@ -128,7 +128,7 @@ async def run_notifications(
             stands = status_after_run(view)
         else:
             return True
-        return await notify_status(session, journal_summary, stands, session.config.page.url)
+        return await notify_status(session, journal_summary, stands, session.config.web_ui.url)
 
     async def notify_periodically() -> None:
         while True:

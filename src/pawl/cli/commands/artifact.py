@@ -89,7 +89,7 @@ def fetch(
         sources=(("local", *source) if from_ else source),
         go_cache=go_cache,
     )
-    kubelet = cluster.layout.kubelet if cluster else "program"
+    kubelet = cluster.layout.kubelet if cluster else "binary"
     store = artifact_store(settings, kubelet=kubelet, keep_go_cache=True)
 
     async def run() -> list[Artifact]:

@@ -234,7 +234,7 @@ def _print_summary(output: Path, config: dict[str, Any], notes: Sequence[str]) -
     layout = config.get("layout", {})
     if layout.get("kind") == "kubeadm":
         print("its components use the kubeadm layout: static pods and a kubelet from a package")
-        for component, program in layout.get("programs", {}).items():
+        for component, program in layout.get("binaries", {}).items():
             print(f"except {component}, which is a systemd unit that starts {program['file']}")
     else:
         print("its components run as systemd units")

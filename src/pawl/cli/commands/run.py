@@ -149,8 +149,8 @@ async def run(
         Ignore maintenance windows and change freezes until the run finishes. The value is the
         reason, which is recorded in the journal.
     fleet
-        A fleet.yaml whose windows and freezes also apply to this run, and whose `page.url` is used
-        for links in notifications.
+        A fleet.yaml whose windows and freezes also apply to this run, and whose `web_ui.url` is
+        used for links in notifications.
         links of notifications.
     """
     from pawl.cli.screen import RunScreen

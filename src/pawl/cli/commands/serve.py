@@ -38,7 +38,7 @@ def serve(*files: Path, listen: str = "", run: Annotated[bool, SWITCH] = False) 
     files
         A fleet.yaml, or the pawl.yaml of each cluster.
     listen
-        The address and port to listen on. Overrides `page.listen`.
+        The address and port to listen on. Overrides `web_ui.listen`.
     run
         Also start runs as their waves become due, like `pawl fleet run`. For clusters that share a
         database (`store`), use `pawl fleet work` instead.
@@ -62,7 +62,7 @@ def serve(*files: Path, listen: str = "", run: Annotated[bool, SWITCH] = False) 
     if run and any(stores_of(fleet)):
         how = "omit --run and start `pawl fleet work` alongside the web UI"
         raise ConfigError("pawl serve --run", [f"does not support clusters with `store`; {how}"])
-    listen = listen or fleet.page.listen
+    listen = listen or fleet.web_ui.listen
     raise_open_file_limit()  # each cluster's open journal uses three file descriptors
     board = Dashboard.from_fleet(fleet, starts_runs=run)
     host, _, port = listen.rpartition(":")

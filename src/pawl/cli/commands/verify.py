@@ -20,7 +20,7 @@ from pawl.core.model.plural import counted
 from pawl.core.verify.analysis import charts, replay
 from pawl.core.verify.analysis.checks import format_value
 from pawl.core.verify.analysis.pack import worst
-from pawl.core.verify.analysis.replay import BacktestResult, BacktestWindow
+from pawl.core.verify.analysis.replay import MAX_FALSE_ALARM_RATE, BacktestResult, BacktestWindow
 from pawl.core.verify.analysis.results import WORST_FIRST, MetricEvaluation, MetricResult
 from pawl.core.verify.checks.collector import MetricsCollector
 
@@ -165,7 +165,7 @@ async def _backtest(
         sys.stdout.write(tabular.document(history, output))
     if history.rate is None or history.errors:
         return exit_codes.INCOMPLETE
-    is_too_noisy = history.rate > session.config.policy.gates.false_alarms
+    is_too_noisy = history.rate > MAX_FALSE_ALARM_RATE
     return exit_codes.FINDINGS if is_too_noisy else exit_codes.DONE
 
 
@@ -191,9 +191,8 @@ def _print_history(history: BacktestResult, session: Session, *, save: bool) -> 
         f"{replay.WINDOW_SECONDS / 60:.0f} min, {history.rate:.1%}{confidence}."
     )
     if save:
-        policy = session.config.policy.gates
         advisory_reason = replay.backtest_blocker(
-            history, session.measuring.digest, policy.false_alarms, history.at
+            history, session.measuring.digest, MAX_FALSE_ALARM_RATE, history.at
         )
         print(
             f"The checks cannot block a run: {advisory_reason}"
@@ -222,7 +221,9 @@ async def gates(*, output: Output = "table", config: ConfigFile = None) -> int:
             "gate": g.name,
             "kind": g.kind,
             "by": g.by,
-            "allowed": _format_threshold(g.kind, g.worse, g.ratio, g.ratio_down, g.limit, g.unit),
+            "allowed": _format_threshold(
+                g.kind, g.direction, g.ratio, g.ratio_down, g.limit, g.unit
+            ),
             "query": " ".join(g.query.split()),
             "why": g.why,
         }
@@ -280,13 +281,13 @@ async def pack(
 
 
 def _format_threshold(
-    kind: str, worse: str, ratio: float, ratio_down: float, limit: float, unit: object
+    kind: str, direction: str, ratio: float, ratio_down: float, limit: float, unit: object
 ) -> str:
     if kind == "limit":
-        sign = "≥" if worse == "down" else "≤"
+        sign = "≥" if direction == "down" else "≤"
         return f"{sign} {format_value(limit, unit)}"  # type: ignore[arg-type]
     if kind == "trend":
         return f"+{ratio - 1:.0%} an hour"
-    up = f"×{ratio:g}" if worse != "down" else ""
-    down = f"×{ratio_down:g}" if worse != "up" else ""
+    up = f"×{ratio:g}" if direction != "down" else ""
+    down = f"×{ratio_down:g}" if direction != "up" else ""
     return " to ".join(p for p in (down, up) if p)

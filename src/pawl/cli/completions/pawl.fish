@@ -675,7 +675,7 @@ complete -c pawl -n '__fish_pawl_using_command run' -l dry-run -d 'Run against a
 complete -c pawl -n '__fish_pawl_using_command run' -l probe -d 'Send small synthetic requests during the run to measure the user impact.'
 complete -c pawl -n '__fish_pawl_using_command run' -l no-probe -d 'Send small synthetic requests during the run to measure the user impact.'
 complete -c pawl -n '__fish_pawl_using_command run' -l now -r -d 'Ignore maintenance windows and change freezes until the run finishes. The value…'
-complete -c pawl -n '__fish_pawl_using_command run' -l fleet -r -F -d 'A fleet.yaml whose windows and freezes also apply to this run, and whose page.u…'
+complete -c pawl -n '__fish_pawl_using_command run' -l fleet -r -F -d 'A fleet.yaml whose windows and freezes also apply to this run, and whose web_ui…'
 complete -c pawl -n '__fish_pawl_using_command run' -l output -x -a 'table json' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command run' -s o -x -a 'table json' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command run' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
@@ -710,7 +710,7 @@ complete -c pawl -n '__fish_pawl_using_command scan' -l corrections -r -F -d 'A 
 complete -c pawl -n '__fish_pawl_using_command serve' -l help -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command serve' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command serve' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command serve' -l listen -r -d 'The address and port to listen on. Overrides page.listen.'
+complete -c pawl -n '__fish_pawl_using_command serve' -l listen -r -d 'The address and port to listen on. Overrides web_ui.listen.'
 complete -c pawl -n '__fish_pawl_using_command serve' -l run -d 'Also start runs as their waves become due, like pawl fleet run. For clusters th…'
 
 # Options for: status

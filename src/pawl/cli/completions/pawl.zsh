@@ -1135,7 +1135,7 @@ _cyclopts_pawl() {
             '--probe[Send small synthetic requests during the run to measure the user impact.]' \
             '--no-probe[Send small synthetic requests during the run to measure the user impact.]' \
             '*--now[Ignore maintenance windows and change freezes until the run finishes. The value…]:now' \
-            '*--fleet[A fleet.yaml whose windows and freezes also apply to this run, and whose page.u…]:fleet:_files' \
+            '*--fleet[A fleet.yaml whose windows and freezes also apply to this run, and whose web_ui…]:fleet:_files' \
             "*--output[The output format.]:output:(table json)" \
             "*-o[The output format.]:o:(table json)" \
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
@@ -1501,7 +1501,7 @@ _cyclopts_pawl() {
         serve)
           _arguments \
             '*:A fleet.yaml, or the pawl.yaml of each cluster.:_files' \
-            '*--listen[The address and port to listen on. Overrides page.listen.]:listen' \
+            '*--listen[The address and port to listen on. Overrides web_ui.listen.]:listen' \
             '--run[Also start runs as their waves become due, like pawl fleet run. For clusters th…]' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \

@@ -273,9 +273,9 @@ def _wait_for_metric_checks(
     """Return a Wait or Halt if metric checks hold back the next batch of nodes, otherwise None.
 
     A failed check has already paused the run. If the checks are still inconclusive after
-    `policy.gates.soak_extension`, the run halts so that an operator can decide. Events are ordered
-    by sequence number, and the timeout restarts with each runner process, because another runner's
-    clock may be wrong.
+    `policy.metric_checks.soak_extension`, the run halts so that an operator can decide. Events are
+    ordered by sequence number, and the timeout restarts with each runner process, because another
+    runner's clock may be wrong.
     """
     gates = view.gates
     if gates is None or not gates.blocking or not isinstance(step.action, AddNode | UpgradeNode):
@@ -295,7 +295,7 @@ def _wait_for_metric_checks(
             step=step.id,
         )
     since = max(last.ended_at or 0.0, view.resumed_at or 0.0)
-    if now - since >= policy.gates.soak_extension:
+    if now - since >= policy.metric_checks.soak_extension:
         return Halt(
             why=f"{step.id} has waited for {now - since:.0f} s, and the metric checks are still "
             f"inconclusive: {gates.why} Review them with `pawl verify`. To continue, run "

@@ -149,7 +149,7 @@ def _next_epoch(epoch: int) -> int:
                 f"the fencing epoch has reached its maximum ({epoch}), so it was probably set "
                 "manually. While no pawl process is running, delete the Lease (kubectl -n "
                 "kube-system delete lease pawl) and, on every host, the file configured as "
-                "`layout.epoch`."
+                "`layout.epoch_file`."
             ]
         )
     return epoch + 1

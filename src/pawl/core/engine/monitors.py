@@ -29,7 +29,7 @@ class Monitors:
                 run.plan,
                 record,
                 tools.clock,
-                tools.config.policy.gates,
+                tools.config.policy.metric_checks,
                 lambda: run.cluster.state,
                 lambda: frozenset(run.live.hosts()),
             )

@@ -32,7 +32,7 @@ def disruption(host: str, state: ClusterState, config: Config) -> str:
         f"if this host holds the virtual IP {balancer.address}, the address fails over first: "
         "requests are delayed by a few seconds, and in-flight writes fail"
     )
-    if balancer.kind == "address":
+    if balancer.kind == "virtual-ip":
         return failover
     if balancer.kind != "health":
         return "none through the load balancer: the server is drained first and re-added when ready"

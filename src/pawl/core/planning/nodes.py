@@ -75,7 +75,7 @@ def plan_nodes(draft: Draft, target: Version) -> None:
 def _last_soak(draft: Draft, target: Version) -> None:
     """Add a final soak, so that metric checks also cover the last batch of nodes."""
     policy = draft.config.policy
-    checks_enabled = draft.config.metrics is not None and policy.gates.mode != "off"
+    checks_enabled = draft.config.metrics is not None and policy.metric_checks.mode != "off"
     changed = any(isinstance(s.action, UpgradeNode | RetireNode) for s in draft.steps)
     if checks_enabled and changed and policy.soak.final:
         draft.add(

@@ -18,6 +18,9 @@ WITHOUT_ETCDUTL = Minor(3, 4)
 """The only supported minor version that has no etcdutl (CHANGELOG-3.5)."""
 ETCDCTL_RESTORE_REMOVED = Minor(3, 6)
 """The first minor version whose etcdctl cannot restore snapshots (CHANGELOG-3.6)."""
+MAX_LAG_ENTRIES = 5000
+"""Maximum number of Raft entries by which a member may lag. etcd keeps this many entries for slow
+followers (DefaultSnapshotCatchUpEntries), and must send a snapshot to a member that lags more."""
 
 
 def snapshot_tools(version: Version) -> tuple[str, ...]:

@@ -18,7 +18,7 @@ DAY = 86_400.0
 
 
 def due(host: Host, state: ClusterState, target: Target, config: Config) -> tuple[Certificate, ...]:
-    """Return the host's certificates that expire within `policy.limits.certificate_renewal` days.
+    """Return the host's certificates that expire within `policy.limits.certificate_renewal_days`.
 
     The result is empty unless the host's API server is upgraded. Expired certificates are excluded
     and must be renewed by an operator, because the API may already be down.
@@ -30,5 +30,5 @@ def due(host: Host, state: ClusterState, target: Target, config: Config) -> tupl
     current = version_of("kube-apiserver", server, state)
     if current is None or current >= Version.parse(target.kubernetes):
         return ()
-    until = state.taken_at + config.policy.limits.certificate_renewal * DAY
+    until = state.taken_at + config.policy.limits.certificate_renewal_days * DAY
     return tuple(c for c in certificates.renewable(host) if state.taken_at < c.not_after < until)

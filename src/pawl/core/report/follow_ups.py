@@ -98,7 +98,7 @@ def _after_completion(plan: Plan, layout: LayoutConfig) -> Iterator[str]:
         versions = versions.replace("kubernetes", "Kubernetes")
         place = (
             "kubespray's inventory (kube_version, etcd_version)"
-            if layout.kubelet == "programs"
+            if layout.kubelet == "binaries"
             else "your configuration management and machine images"
         )
         yield f"Record {versions} in {place}, so that the previous versions are not reinstalled."

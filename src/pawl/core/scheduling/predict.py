@@ -67,8 +67,8 @@ def load_balancer_seconds(
     """
     if times is None:
         return 0.0
-    leaves = max(times.leaves, times.silent) if action.leaves_balancer(state) else 0.0
-    return leaves + (times.returns if action.enters_balancer(state) else 0.0)
+    leaves = max(times.drain_delay, times.idle_time) if action.leaves_balancer(state) else 0.0
+    return leaves + (times.registration_time if action.enters_balancer(state) else 0.0)
 
 
 def schedule(

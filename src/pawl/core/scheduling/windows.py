@@ -108,9 +108,9 @@ def window_errors(window: Window) -> Iterator[str]:
         yield problem
         return
     try:
-        datetime.fromisoformat(window.first)
+        datetime.fromisoformat(window.start_date)
     except ValueError:
-        yield f"first: `{window.first}` is not a date; use the format 2027-01-31"
+        yield f"start_date: `{window.start_date}` is not a date; use the format 2027-01-31"
         return
     rule = _plain(window.rule)
     if not _RULE.fullmatch(rule):
@@ -122,8 +122,8 @@ def window_errors(window: Window) -> Iterator[str]:
     if _NO_INTERVAL.search(rule):  # dateutil would loop forever.
         yield f"rule: `{window.rule}`: INTERVAL must be at least 1; correct or remove it"
         return
-    if "COUNT=" in rule and window.first == FIRST_DAY:
-        yield "first: is missing; COUNT needs a start date"
+    if "COUNT=" in rule and window.start_date == FIRST_DAY:
+        yield "start_date: is missing; COUNT needs a start date"
         return
     try:
         happens = _matches_any_date(window) and next(_occurrences(window, 0.0, FOREVER), None)
@@ -190,7 +190,7 @@ def _occurrences(window: Window, since: float, until: float) -> Iterator[Opening
     from dateutil.rrule import rrulestr
 
     rule, first = _recurrence(window)
-    lasts = timedelta(seconds=window.lasts)
+    lasts = timedelta(seconds=window.duration)
     past = datetime.fromtimestamp(since, UTC).replace(tzinfo=None) - lasts - timedelta(days=2)
     for begin in rrulestr(rule, dtstart=first):
         if begin < past:  # Past in every zone, so skip the conversion.
@@ -225,7 +225,7 @@ def _recurrence(window: Window) -> tuple[str, datetime]:
         end = datetime.strptime(day + utc, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC)
         return end.astimezone(zone).strftime("%Y%m%dT%H%M%S")
 
-    first = datetime.fromisoformat(window.first)
+    first = datetime.fromisoformat(window.start_date)
     first = first.astimezone(zone).replace(tzinfo=None) if first.tzinfo else first
     return _UNTIL.sub(until, _plain(window.rule)), first
 

@@ -247,9 +247,9 @@ async def _wait_for_idle(ctx: Context, balancer: Balancer, entry: BalancerMember
         if count is None or count != last_count:
             last_count, last_connection_at = count, now
         elapsed = now - drained_at
-        if elapsed >= times.leaves and now - last_connection_at >= times.silent:
+        if elapsed >= times.drain_delay and now - last_connection_at >= times.idle_time:
             return
-        if elapsed >= times.gives_up:
+        if elapsed >= times.drain_timeout:
             verb = "may still be" if count is None else "are still"
             ctx.waiting(
                 f"New connections {verb} arriving {elapsed:.0f} s after {host} was drained. "
@@ -263,7 +263,7 @@ async def _wait_for_idle(ctx: Context, balancer: Balancer, entry: BalancerMember
             async with ctx.effect("enable-balancer", host) as epoch:
                 await balancer.enable(entry.name, epoch)
             raise
-        await ctx.sleep(times.apart)
+        await ctx.sleep(times.poll_interval)
 
 
 def _balancer_times(ctx: Context) -> BalancerTiming:
@@ -323,8 +323,8 @@ async def _join(ctx: Context, balancer: Balancer, entry: BalancerMember, ready: 
     times = _balancer_times(ctx)
     await ctx.until(
         up,
-        seconds=ctx.timeouts.apiserver_ready + 2 * times.returns,
-        times=times.looks,
-        every=times.apart,
+        seconds=ctx.timeouts.apiserver_ready + 2 * times.registration_time,
+        times=times.ready_polls,
+        every=times.poll_interval,
         parts=SERVING,
     )

@@ -17,6 +17,9 @@ from pawl.core.preflight.versions import version_of
 from pawl.core.steps import etcd_health, staging
 from pawl.core.steps.executors import performs
 
+MAX_SNAPSHOT_AGE_SECONDS = 600.0
+"""Maximum age of the snapshot at a point of no return, which a late approval can exceed."""
+
 
 def backup_directory(ctx: Context) -> Path:
     configured = ctx.tools.config.backup.directory
@@ -81,7 +84,7 @@ def _source(state: ClusterState, planned: str) -> str:
 
 
 async def refresh_snapshot(ctx: Context) -> str:
-    """Take a new snapshot if the preceding step's is older than `backup.max_age`.
+    """Take a new snapshot if the preceding step's is older than 10 minutes.
 
     Returns a note about the new snapshot, or "" if none was needed.
     """
@@ -93,7 +96,7 @@ async def refresh_snapshot(ctx: Context) -> str:
                 if (k.run, k.backup.step) == (ctx.run, step.id)
             ]
             age = ctx.tools.clock.now() - own[-1].at if own else float("inf")
-            if not 0 <= age <= ctx.tools.config.backup.max_age:
+            if not 0 <= age <= MAX_SNAPSHOT_AGE_SECONDS:
                 note = await _back_up(step.action, ctx, step.id)
                 return f"Its snapshot was too old, so there is a new one: {note}"
     return ""

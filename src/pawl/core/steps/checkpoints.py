@@ -215,7 +215,7 @@ async def soak(action: Soak, ctx: Context) -> str:
     ends_at = began + action.seconds
     hashed_at = healthy_at = stable_at = began
     recovery_timeout = max(TRANSIENT_SECONDS, ctx.policy.recovery_timeout)
-    is_final, extension = action.gate == FINAL_SOAK, ctx.policy.gates.soak_extension
+    is_final, extension = action.gate == FINAL_SOAK, ctx.policy.metric_checks.soak_extension
     while True:
         remaining = ends_at - ctx.now()
         blocker = ctx.gates(ends_at) if remaining <= 0 else ""

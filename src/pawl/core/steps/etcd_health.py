@@ -14,6 +14,7 @@ from pawl.core.model.errors import Temporary, UnexpectedState, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, EtcdMember, Host
 from pawl.core.ports.observer import StatePart
 from pawl.core.preflight import quorum
+from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 
 STABLE_QUORUM_SECONDS = 2.0
 MOVE_SECONDS = 5.0
@@ -82,7 +83,7 @@ def stop_blocker(host: str, limit: int, state: ClusterState) -> str | None:
 
 async def prepare_stop(ctx: Context, host: str, prefer: tuple[str, ...] = ()) -> None:
     """Wait until this member can be stopped safely, and move leadership away from it."""
-    limit = ctx.policy.limits.etcd_lag_entries
+    limit = MAX_LAG_ENTRIES
     while True:
         await ctx.wait_until_stable(
             partial(_quorum_blocker, host, limit),

@@ -22,6 +22,7 @@ from pawl.core.model.binaries import checksums_for
 from pawl.core.model.errors import Refused, StepFailed, Temporary, UnexpectedState, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.machines import MachineImage, Machines
+from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 from pawl.core.steps import binaries, component, etcd_health, startup_failure
 from pawl.core.steps.etcd_member import member_unhealthy_reason, old_binary_blocker, upgraded_hosts
 from pawl.core.steps.executors import performs
@@ -99,7 +100,7 @@ async def _stop_member(ctx: Context, action: ReplaceEtcdMachine) -> None:
         action.host,
         "etcd",
         found.component("etcd").runs or action.source,
-        partial(etcd_health.stop_blocker, action.host, ctx.policy.limits.etcd_lag_entries),
+        partial(etcd_health.stop_blocker, action.host, MAX_LAG_ENTRIES),
         etcd_health.ETCD,
     )
 

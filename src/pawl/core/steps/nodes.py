@@ -30,6 +30,9 @@ from pawl.core.steps.etcd_replace import claim, require_provider
 from pawl.core.steps.executors import performs
 from pawl.core.steps.reachability import wait_for_host
 
+KUBE_PROXY_TIMEOUT_SECONDS = 30.0
+"""Timeout for kube-proxy on a new machine, which is usually healthy a second after its node."""
+
 
 class NodeQuarantined(Exception):
     """The node cannot be drained. It stays cordoned, and the run continues without it."""
@@ -246,8 +249,8 @@ async def _wait_for_kube_proxy(ctx: Context, host: str) -> str:
 
     Returns a note if that times out. A kube-proxy that runs as a pod is not checked here.
     """
-    seconds, port = ctx.timeouts.kube_proxy_ready, ctx.tools.config.layout.kube_proxy_health_port
-    if not seconds or not any(n.kube_proxy for n in ctx.state.nodes if n.host != host):
+    seconds, port = KUBE_PROXY_TIMEOUT_SECONDS, ctx.tools.config.layout.kube_proxy_health_port
+    if not any(n.kube_proxy for n in ctx.state.nodes if n.host != host):
         return ""
 
     async def blocker() -> str | None:

@@ -18,6 +18,7 @@ from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.observer import StatePart
+from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 from pawl.core.steps import api_server, controllers, etcd_health, startup_failure
 from pawl.core.steps.component import (
     HOST_POLL_SECONDS,
@@ -110,7 +111,7 @@ def _start_groups(pods: Collection[str]) -> list[list[str]]:
 
 def stop_blocker(ctx: Context, host: str, components: Collection[str]) -> Condition:
     """Return a check that reports why these components on the host cannot be stopped now."""
-    limit = ctx.policy.limits.etcd_lag_entries
+    limit = MAX_LAG_ENTRIES
 
     def blocker(state: ClusterState) -> str | None:
         if "etcd" in components and (reason := etcd_health.stop_blocker(host, limit, state)):

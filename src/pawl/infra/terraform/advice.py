@@ -113,7 +113,8 @@ def unused_epoch(
         yield Advice(
             what="the module does not pass pawl's epoch to a new machine, so a stale pawl process "
             "could change the machine before pawl claims it",
-            place="the user data, which must write the epoch to `layout.epoch` before sshd starts",
+            place="the user data, which must write the epoch to `layout.epoch_file` before sshd "
+            "starts",
             lines=('try(var.image[each.key].epoch, "0")',),
             refuses=False,
         )

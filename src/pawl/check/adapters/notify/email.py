@@ -18,6 +18,9 @@ from pawl.core.model.errors import ConfigError
 from pawl.core.model.notification import Notification
 from pawl.core.model.settings.watch import NotifierConfig
 
+TIMEOUT_SECONDS = 10.0
+"""Timeout for each operation on the SMTP connection."""
+
 
 class EmailNotifier:
     """Sends notifications by email through an SMTP server."""
@@ -93,6 +96,6 @@ class EmailNotifier:
         config = self._config
         if config.tls == "implicit":
             return smtplib.SMTP_SSL(
-                config.server, config.port, timeout=config.timeout, context=self._context
+                config.server, config.port, timeout=TIMEOUT_SECONDS, context=self._context
             )
-        return smtplib.SMTP(config.server, config.port, timeout=config.timeout)
+        return smtplib.SMTP(config.server, config.port, timeout=TIMEOUT_SECONDS)

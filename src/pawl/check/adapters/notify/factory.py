@@ -66,4 +66,4 @@ def _build_notifier(config: NotifierConfig, agent: str, environment: Mapping[str
     if url is None:
         raise ConfigError(where, ["the webhook URL is missing; set url_file or url_env"])
     notifier_class = SlackNotifier if config.kind == "slack" else WebhookNotifier
-    return notifier_class(config.name, url, timeout=config.timeout, ca=config.ca, agent=agent)
+    return notifier_class(config.name, url, ca=config.ca, agent=agent)

@@ -71,7 +71,7 @@ class ArtifactStore:
 def artifact_store(
     config: ArtifactsConfig | None = None,
     *,
-    kubelet: KubeletInstallMethod = "program",
+    kubelet: KubeletInstallMethod = "binary",
     environment: Mapping[str, str] = os.environ,
     keep_go_cache: bool = False,
     checksums: ChecksumLookup = published_checksums,
@@ -110,7 +110,7 @@ def artifact_store(
     max_bytes = int(config.max_cache_gb * GIGABYTE)
     resolver = Resolver(cache, order, max_bytes=max_bytes)
     artifacts: Artifacts = resolver
-    if kubelet == "programs":
+    if kubelet == "binaries":
         artifacts = WithKubeadm(resolver)
     if kubelet == "packages":
         online = "download" in config.sources

@@ -63,7 +63,15 @@ class VirtualIpBalancer:
 
     async def _member(self, host: str) -> BalancerMember:
         address = self._config.address
-        argv = ["/bin/sh", "-c", STATUS_SCRIPT, "sh", address, str(self._port), self._config.mover]
+        argv = [
+            "/bin/sh",
+            "-c",
+            STATUS_SCRIPT,
+            "sh",
+            address,
+            str(self._port),
+            self._config.vip_service,
+        ]
         tokens = (await self._guard.query(host, argv)).split()
         return BalancerMember(
             name=host,
@@ -89,7 +97,7 @@ class VirtualIpBalancer:
                 raise StepFailed(
                     f"no other control plane host took over {self._config.address} within "
                     f"{self._seconds:g} s, so {name} was re-enabled; check the logs of "
-                    f"{self._config.mover} on the other hosts"
+                    f"{self._config.vip_service} on the other hosts"
                 )
             await asyncio.sleep(POLL_SECONDS)
 
@@ -103,4 +111,4 @@ class VirtualIpBalancer:
         """Do nothing: a host stops competing for the address when its machine is deleted."""
 
     async def _run_guarded(self, verb: str, name: str, epoch: int) -> None:
-        await self._guard.guarded(name, epoch, "address", verb, name, self._config.mover)
+        await self._guard.guarded(name, epoch, "address", verb, name, self._config.vip_service)

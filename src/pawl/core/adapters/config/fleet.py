@@ -31,11 +31,11 @@ def load_fleet(path: Path) -> Fleet:
 
 def _parse_fleet(data: object, path: Path) -> Fleet:
     if isinstance(data, dict) and "cluster" in data:
-        page = load_config(path, offline=True).page
-        return Fleet(clusters=(str(path.resolve()),), page=page)
+        web_ui = load_config(path, offline=True).web_ui
+        return Fleet(clusters=(str(path.resolve()),), web_ui=web_ui)
     problems = structure.problems_of(data, Fleet)
     if isinstance(data, dict):
-        problems += semantics.page_problems(semantics.section(data, "page"))
+        problems += semantics.web_ui_problems(semantics.section(data, "web_ui"))
         problems += semantics.schedule_problems(data, "")
         problems += _wave_problems(semantics.as_list(data.get("waves")))
         problems += _approver_problems(data)
@@ -68,8 +68,8 @@ def load_merged_fleet(files: Sequence[Path]) -> Fleet:
         raise ConfigError(
             str(others[0]),
             [
-                f"page, waves, window, freeze, skip: differ from those of {files[0]}, but one web "
-                "UI applies them to all its clusters; list the clusters in a single fleet.yaml"
+                f"web_ui, waves, window, freeze, skip: differ from those of {files[0]}, but one "
+                "web UI applies them to all its clusters; list the clusters in a single fleet.yaml"
             ],
         )
     clusters = tuple(c for fleet in fleets.values() for c in fleet.clusters)
@@ -147,13 +147,13 @@ def _wave_problems(waves: list[Any]) -> Iterator[str]:
 
 
 def _approver_problems(data: Mapping[str, Any]) -> Iterator[str]:
-    """Yield an error for each wave with an approver that is not listed in `page.approve`."""
-    known = semantics.as_list(semantics.section(data, "page").get("approve"))
+    """Yield an error for each wave with an approver that is not listed in `web_ui.approve`."""
+    known = semantics.as_list(semantics.section(data, "web_ui").get("approve"))
     for index, wave in enumerate(semantics.as_list(data.get("waves"))):
         named = semantics.as_list(wave.get("approve")) if isinstance(wave, Mapping) else []
         if unknown_groups := [str(g) for g in named if g not in known]:
             yield (
-                f"waves[{index}].approve: `{unknown_groups[0]}` is not listed in page.approve, "
+                f"waves[{index}].approve: `{unknown_groups[0]}` is not listed in web_ui.approve, "
                 "and a "
                 "wave can only restrict that list; add it there"
             )

@@ -12,7 +12,7 @@ from pawl.core.adapters.config.renamed import check_name
 from pawl.core.adapters.yaml_file import invalid_values_as_errors, read
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.config import Config
-from pawl.core.model.settings.metrics import GateConfig
+from pawl.core.model.settings.metrics import MetricCheckConfig
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.checks import effective_checks
 
@@ -46,46 +46,50 @@ def parse_config(data: Any, path: Path, *, offline: bool = False) -> Config:
         config = structure.convert(data, Config)
     except msgspec.ValidationError as error:
         raise ConfigError(str(path), [str(error)]) from error
-    return _with_gates(_with_absolute_paths(config, base), path)
+    return _with_metric_checks(_with_absolute_paths(config, base), path)
 
 
-def _with_gates(config: Config, path: Path) -> Config:
-    """Merge the health checks of `metrics.gates_file` into the config; pawl.yaml overrides them."""
+def _with_metric_checks(config: Config, path: Path) -> Config:
+    """Merge the checks of `metrics.checks_file` into the config; pawl.yaml overrides them."""
     metrics = config.metrics
     if metrics is None:
         return config
-    if metrics.gates_file:
-        from_file = _gates_of(Path(metrics.gates_file))
+    if metrics.checks_file:
+        from_file = _read_checks(Path(metrics.checks_file))
         merged = {
-            name: _merge_gate(from_file.get(name), metrics.gates.get(name))
-            for name in {**from_file, **metrics.gates}
+            name: _merge_check(from_file.get(name), metrics.checks.get(name))
+            for name in {**from_file, **metrics.checks}
         }
-        metrics = msgspec.structs.replace(metrics, gates=merged)
+        metrics = msgspec.structs.replace(metrics, checks=merged)
     try:
-        effective_checks(CATALOG, metrics.gates)
+        effective_checks(CATALOG, metrics.checks)
     except ValueError as error:
         raise ConfigError(str(path), str(error).splitlines()) from error
     return msgspec.structs.replace(config, metrics=metrics)
 
 
-def _gates_of(path: Path) -> dict[str, GateConfig]:
+def _read_checks(path: Path) -> dict[str, MetricCheckConfig]:
     data = read(path) or {}
     if not isinstance(data, dict):
-        raise ConfigError(str(path), ["must map names to health checks, like `metrics.gates`"])
+        raise ConfigError(str(path), ["must map names to metric checks, like `metrics.checks`"])
     problems = [
         f"{name}: a health check name must be a string"
         for name in data
         if not isinstance(name, str)
     ]
-    problems += [p for gate in data.values() for p in structure.problems_of(gate, GateConfig)]
+    problems += [
+        p for check in data.values() for p in structure.problems_of(check, MetricCheckConfig)
+    ]
     if problems:
         raise ConfigError(str(path), problems)
-    return msgspec.convert(data, dict[str, GateConfig])
+    return msgspec.convert(data, dict[str, MetricCheckConfig])
 
 
-def _merge_gate(base: GateConfig | None, override: GateConfig | None) -> GateConfig:
+def _merge_check(
+    base: MetricCheckConfig | None, override: MetricCheckConfig | None
+) -> MetricCheckConfig:
     if base is None or override is None:
-        return override or base or GateConfig()
+        return override or base or MetricCheckConfig()
     overrides = {
         f.name: value
         for f in msgspec.structs.fields(override)

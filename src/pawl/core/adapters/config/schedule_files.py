@@ -23,8 +23,8 @@ def load_with_fleet(path: Path, fleet: Path | None, *, offline: bool) -> Config:
     from pawl.core.adapters.config.fleet import load_fleet
 
     fleet_config = load_fleet(fleet)
-    page = fleet_config.page if fleet_config.page.url else config.page
-    return replace(config, policy=fleet_config.effective_policy(config.policy), page=page)
+    web_ui = fleet_config.web_ui if fleet_config.web_ui.url else config.web_ui
+    return replace(config, policy=fleet_config.effective_policy(config.policy), web_ui=web_ui)
 
 
 class ScheduleFiles:

@@ -67,7 +67,7 @@ def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:
         *_duration_problems(section(section(data, "policy"), "durations")),
         *schedule_problems(section(data, "policy"), "policy."),
         *_watch_problems(section(data, "watch")),
-        *page_problems(section(data, "page")),
+        *web_ui_problems(section(data, "web_ui")),
         *_metrics_problems(section(data, "metrics")),
     ]
 
@@ -176,7 +176,7 @@ def _load_balancer_problems(
     if kind != "haproxy":
         if name:
             yield f"load_balancer.host: is not used with kind `{kind}`; remove `host`"
-        has_virtual_ip = kind == "address" or (kind == "health" and balancer.get("address"))
+        has_virtual_ip = kind == "virtual-ip" or (kind == "health" and balancer.get("address"))
         if has_virtual_ip and not is_ip(str(balancer.get("address"))):
             yield "load_balancer.address: set it to the virtual IP address of the control plane"
         return
@@ -196,32 +196,32 @@ def _layout_problems(layout: Mapping[str, Any]) -> Iterator[str]:
                 f"layout.{key}: `{given}` is the same for all components; "
                 "include the placeholder `{component}`"
             )
-    epoch = layout.get("epoch")
+    epoch = layout.get("epoch_file")
     if isinstance(epoch, str) and "{cluster}" not in epoch:
         yield (
-            f"layout.epoch: `{epoch}` is the same for all clusters; include the placeholder "
+            f"layout.epoch_file: `{epoch}` is the same for all clusters; include the placeholder "
             "`{cluster}`"
         )
-    for key in ("root", "flags", "etcd_flags", "epoch"):
+    for key in ("root", "flags", "etcd_flags", "epoch_file"):
         given = layout.get(key)
         if isinstance(given, str) and not given.startswith("/"):
             yield f"layout.{key}: `{given}` is a path on the hosts and must start with /"
-    for name, program in section(layout, "programs").items():
-        yield from _binary_problems(f"layout.programs.{name}", str(name), program)
+    for name, binary in section(layout, "binaries").items():
+        yield from _binary_problems(f"layout.binaries.{name}", str(name), binary)
 
 
-def _binary_problems(where: str, name: str, program: object) -> Iterator[str]:
+def _binary_problems(where: str, name: str, binary: object) -> Iterator[str]:
     if name not in COMPONENTS:
         yield f"{where}: unknown component; {spelling_hint(name, COMPONENTS)}"
-    if not isinstance(program, Mapping):
+    if not isinstance(binary, Mapping):
         return
     for key in ("file", "flags"):
-        given = program.get(key)
+        given = binary.get(key)
         if isinstance(given, str) and not given.startswith("/"):
             yield f"{where}.{key}: `{given}` is a path on the hosts and must start with /"
-    if name != "etcd" and "flags" not in program:
+    if name != "etcd" and "flags" not in binary:
         yield f"{where}.flags: is missing; set it to the unit's EnvironmentFile"
-    file = program.get("file")
+    file = binary.get("file")
     if isinstance(file, str) and posixpath.basename(file) != name:
         yield f"{where}.file: `{file}` is a different binary; the path must end in /{name}"
 
@@ -404,31 +404,34 @@ def is_loopback(host: str) -> bool:
         return False
 
 
-def page_problems(page: Mapping[str, Any]) -> Iterator[str]:
-    """Yield the errors in the web UI settings (the `page` section)."""
-    listen, url = page.get("listen"), page.get("url")
+def web_ui_problems(web_ui: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the errors in the web UI settings (the `web_ui` section)."""
+    listen, url = web_ui.get("listen"), web_ui.get("url")
     if isinstance(listen, str) and not is_endpoint(listen):
-        yield f"page.listen: `{listen}` is not an address and port, such as 127.0.0.1:8484"
+        yield f"web_ui.listen: `{listen}` is not an address and port, such as 127.0.0.1:8484"
     if isinstance(url, str) and url and not url.startswith(("https://", "http://")):
-        yield f"page.url: `{url}` is not a URL, such as https://pawl.example.com"
+        yield f"web_ui.url: `{url}` is not a URL, such as https://pawl.example.com"
     elif isinstance(url, str) and "/" in url.partition("://")[2].strip("/"):
-        yield f"page.url: `{url}` has a path; the web UI needs its own host name"
+        yield f"web_ui.url: `{url}` has a path; the web UI needs its own host name"
     for key in ("trusted_proxies", "scrapers"):
-        for index, each in enumerate(as_list(page.get(key))):
+        for index, each in enumerate(as_list(web_ui.get(key))):
             try:
                 ipaddress.ip_network(str(each))
             except ValueError:
                 yield (
-                    f"page.{key}[{index}]: `{each}` is not an IP address or network, such as "
+                    f"web_ui.{key}[{index}]: `{each}` is not an IP address or network, such as "
                     "10.0.0.5 or 10.0.0.0/28"
                 )
-    if not as_list(page.get("trusted_proxies")) and (page.get("approve") or page.get("operate")):
+    if not as_list(web_ui.get("trusted_proxies")) and (
+        web_ui.get("approve") or web_ui.get("operate")
+    ):
         yield (
-            "page.trusted_proxies: is missing; without it, users cannot sign in to approve plans "
+            "web_ui.trusted_proxies: is missing; without it, users cannot sign in to approve plans "
             "or operate runs"
         )
-    if page.get("two_people") and not page.get("user_header"):
+    if web_ui.get("require_second_approver") and not web_ui.get("user_header"):
         yield (
-            "page.user_header: is missing; `two_people` requires the header that carries user "
-            "names as `pawl plan` records them, because X-Forwarded-User often contains an ID"
+            "web_ui.user_header: is missing; `require_second_approver` requires the header that "
+            "carries user names as `pawl plan` records them, because X-Forwarded-User often "
+            "contains an ID"
         )

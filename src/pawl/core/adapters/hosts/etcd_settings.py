@@ -44,7 +44,7 @@ class EtcdSettingsReader:
             return await self.of_unit(
                 host, layout.unit_of("etcd"), file, layout.variable_of("etcd")
             )
-        stopped = f"{layout.epoch}.stopped/etcd/pod.yaml"
+        stopped = f"{layout.epoch_file}.stopped/etcd/pod.yaml"
         return await self.of_pod(host, file, f"{RESTORE_MANIFESTS}/etcd.yaml", stopped)
 
     async def of_pod(self, host: str, *manifests: str) -> EtcdSettings | None:

@@ -157,7 +157,7 @@ class HostReader:
         etcd = settings or EtcdSettings()
         member = etcd.member_dir or f"{self._etcd_data}/member"
         paths = (*DISKS, *etcd.directories(self._etcd_data))
-        arguments = [self._layout.root, self._layout.epoch]
+        arguments = [self._layout.root, self._layout.epoch_file]
         arguments += [":".join(paths) if not brief else "", "no" if brief else "yes"]
         known = self._pods.get(host.name, {}) if brief else {}
         arguments += [member, known.get("tasks", ""), known.get("in-use", "")]

@@ -146,7 +146,7 @@ class SshHosts:
         self._timeouts = timeouts
         self._digest = hashlib.sha256(GUARD.encode()).hexdigest()
         name = f"guard-{self._digest[:12]}"
-        self._guard = posixpath.join(posixpath.dirname(layout.epoch), name)
+        self._guard = posixpath.join(posixpath.dirname(layout.epoch_file), name)
         self._installed: set[str] = set()
         """The hosts on which this process has verified the guard script."""
         self._extended_ttl: dict[str, float] = {}
@@ -203,7 +203,14 @@ class SshHosts:
             begin, end = window
             lock_seconds = min(lock_seconds, math.ceil(end - begin))
             when = f"{round(begin * 100)}-{round(end * 100)}"
-        script = ["/bin/sh", self._guard, self._layout.epoch, str(epoch), str(lock_seconds), when]
+        script = [
+            "/bin/sh",
+            self._guard,
+            self._layout.epoch_file,
+            str(epoch),
+            str(lock_seconds),
+            when,
+        ]
         return [*script, verb, *args]
 
     def _output_or_raise(self, host: str, verb: str, result: RemoteResult) -> str:
@@ -216,7 +223,7 @@ class SshHosts:
                 "cluster, so this process must stop",
                 host=host,
                 epoch=int(result.out) if _EPOCH.fullmatch(result.out) else 0,
-                file=self._layout.epoch,
+                file=self._layout.epoch_file,
             )
         if result.code in (EXIT_AGAIN, EXIT_LATE):
             kind = CheckExpired if result.code == EXIT_LATE else Temporary
@@ -231,7 +238,8 @@ class SshHosts:
         if result.code != 0:
             raise StepFailed(
                 f"cannot install pawl's guard script as {self._guard} on {host}: "
-                f"{result.error_line}; check that root can write to that directory (`layout.epoch`)"
+                f"{result.error_line}; check that root can write to that directory "
+                "(`layout.epoch_file`)"
             )
         self._installed.add(host)
 
@@ -248,7 +256,7 @@ class SshHosts:
         await self.guarded(host, epoch, "plan", digest, status)
 
     async def plan_status(self, host: str, digest: str) -> PlanStatus | None:
-        path = f"{self._layout.epoch}.plans/{digest}"
+        path = f"{self._layout.epoch_file}.plans/{digest}"
         text = (await self.query(host, ["/bin/sh", "-c", _READ, "sh", path])).strip()
         return "running" if text == "running" else "ended" if text == "ended" else None
 

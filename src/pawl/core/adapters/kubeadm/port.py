@@ -77,7 +77,7 @@ class LiveKubeadm:
         The settings are saved on the host until they are restored, so that a run that is
         interrupted in between does not mistake kubeadm's defaults for them.
         """
-        record = f"{self._layout.epoch}.add-ons/pawl-{add_on}-{release.version}.json"
+        record = f"{self._layout.epoch_file}.add-ons/pawl-{add_on}-{release.version}.json"
         if not (text := await self._hosts.read_file(host, record)):
             current = msgspec.json.encode(await cluster.read_settings(self._client, add_on))
             await self._hosts.write_file(host, record, text, current.decode(), epoch)

@@ -11,6 +11,8 @@ from pawl.core.engine.context import Context
 POLL_INTERVAL_SECONDS = 10.0
 """Seconds between queries of CPU usage. This is not a setting, because metrics-server only samples
 every 15 s (--metric-resolution)."""
+BUSY_CPU_RATIO = 0.8
+"""The fraction of its CPU limit above which a dependency is short of CPU."""
 
 
 class DependencyLoad:
@@ -26,7 +28,7 @@ class DependencyLoad:
         drains, now = self._ctx.drains, self._ctx.now()
         if not settings.dependencies or now - self._polled_at < POLL_INTERVAL_SECONDS:
             return
-        self._polled_at, threshold = now, drains.pace.busy_cpu_share
+        self._polled_at = now
         dependency_pods = {
             f"{p.namespace}/{p.name}"
             for p in drains.cache.pods.values()
@@ -34,5 +36,5 @@ class DependencyLoad:
         }
         for namespace in {name.partition("/")[0] for name in dependency_pods}:
             for pod, load in (await self._ctx.tools.kube.cpu_utilization(namespace)).items():
-                if load > threshold and f"{namespace}/{pod}" in dependency_pods:
+                if load > BUSY_CPU_RATIO and f"{namespace}/{pod}" in dependency_pods:
                     drains.throttle.slow_down(f"{pod} uses {load:.0%} of its CPU", now)

@@ -16,8 +16,6 @@ pod carries a marker, so a resumed run continues the surge instead of detaching 
 
 from __future__ import annotations
 
-import random
-
 from pawl.core.drain.execution.dependency_load import DependencyLoad
 from pawl.core.drain.execution.drain_order import (
     DrainOrder,
@@ -25,7 +23,7 @@ from pawl.core.drain.execution.drain_order import (
     drain_order,
     workload_of,
 )
-from pawl.core.drain.execution.eviction import MAX_CONCURRENT_EVICTIONS, evict
+from pawl.core.drain.execution.eviction import MAX_CONCURRENT_EVICTIONS, evict, next_retry_delay
 from pawl.core.drain.execution.node_markers import restore_markers
 from pawl.core.drain.execution.surge import can_surge, reattach_pods
 from pawl.core.drain.execution.temporary_changes import DrainChanges
@@ -39,6 +37,9 @@ from pawl.core.model.plural import abbreviate, counted
 from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
 from pawl.core.ports.watch import WatchedBudget, WatchedNode, WatchEvent
 from pawl.core.report.drain_times import EVIDENCE, DrainTimes
+
+MIN_READY_TIMEOUT_SECONDS = 60.0
+"""The last replacement pods get at least this long, even with a shorter drain timeout."""
 
 
 class DrainTimeout(StepFailed):
@@ -140,7 +141,7 @@ class _Drain:
                 reasons = self._report_wait(pods, blocker)
                 timeout = ctx.timeouts.eviction
                 if not pods:
-                    timeout = max(timeout, ctx.drains.pace.last_ready_timeout)
+                    timeout = max(timeout, MIN_READY_TIMEOUT_SECONDS)
                 if ctx.now() - progressed_at >= timeout:
                     raise DrainTimeout(self._timeout_message(pods, timeout, reasons.rstrip(".")))
                 await self.subscription.wait(self._sleep_seconds(pods, progressed_at + timeout))
@@ -374,9 +375,7 @@ class _Drain:
         self.reasons.pop(pod.uid, None)
 
     def _retry_later(self, pod: Pod, response: EvictionResult) -> None:
-        pace = self.ctx.drains.pace
-        wait = self.retry_delays.get(pod.uid, pace.retry_delay)
-        wait = min(pace.max_retry_delay, random.uniform(pace.retry_delay, wait * 3))
+        wait = next_retry_delay(self.retry_delays.get(pod.uid, 0.0))
         self.retry_delays[pod.uid] = wait
         self.next_try[pod.uid] = self.ctx.now() + wait
         self.reasons[pod.uid] = f"pod {pod.namespace}/{pod.name}: {response.why}"

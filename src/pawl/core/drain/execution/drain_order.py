@@ -175,7 +175,7 @@ def _workload_drains(
             dependencies=tuple(p for p in w.providers if p not in broken),
             needs=(
                 *((f"clients of {p}", pace.clients(move_plan.clients[p])) for p in w.providers),
-                *((f"image pulls from {r}", pace.pulls) for r in w.registries),
+                *((f"image pulls from {r}", pace.max_pulls) for r in w.registries),
             ),
             resolutions=w.resolutions,
             pinned=w.pinned,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import anyio
 
 from pawl.core.engine.context import Context
@@ -11,6 +13,8 @@ from pawl.core.ports.kube import EvictionResult, Pod
 MAX_CONCURRENT_EVICTIONS = 8
 """Limits the load on an API server during its upgrade. This is not a setting, because the limits in
 `policy.pace` apply first and rejected evictions are retried."""
+MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 1.0, 30.0
+"""Bounds of the delay before a rejected eviction is retried. `kubectl drain` uses 5 s."""
 
 
 class _EvictionRejected(Exception):
@@ -49,3 +53,9 @@ async def evict(ctx: Context, pods: list[Pod]) -> list[tuple[Pod, EvictionResult
     if errors:
         raise next((e for e in errors if not isinstance(e, Temporary | Unreachable)), errors[0])
     return responses
+
+
+def next_retry_delay(previous: float) -> float:
+    """Return a random delay of up to three times the previous one, to spread out retries."""
+    longest = 3 * max(previous, MIN_RETRY_SECONDS)
+    return min(MAX_RETRY_SECONDS, random.uniform(MIN_RETRY_SECONDS, longest))

@@ -36,7 +36,7 @@ def plan_pod_moves(
     Args:
         facts: The workloads and nodes of the cluster.
         scenario: The nodes to drain and their replacements.
-        pace: Concurrency limits and assumed durations. None selects the defaults.
+        pace: Concurrency limits. None selects the defaults.
         eviction_timeout: Seconds that a drain waits for one pod (policy.timeouts.eviction).
     """
     pace = pace or Pace()

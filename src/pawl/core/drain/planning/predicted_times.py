@@ -19,6 +19,23 @@ MAX_STARTUP_SECONDS = 600.0
 MAX_SPEC_SECONDS = 86_400.0
 """The cap on durations from a pod spec. The API accepts up to 292 billion years, which would
 overflow the predicted end date of the run."""
+# Assumed durations, for the phases that pawl cannot measure from the cluster's pods.
+SCHEDULE_SECONDS = 1.0
+"""Time to schedule a pod."""
+PULL_SECONDS = 5.0
+"""Time to pull one image."""
+READY_SECONDS = 10.0
+"""Time from pod start to Ready, if no existing pod of the workload provides a measurement."""
+STOP_SECONDS = 5.0
+"""Time for a pod to terminate."""
+DETACH_SECONDS = 10.0
+"""Time to detach a volume from its node."""
+ATTACH_SECONDS = 15.0
+"""Time to attach a volume to the new node."""
+BOOT_SECONDS = 60.0
+"""Time for a new machine to become a Ready node."""
+MACHINE_REMOVAL_SECONDS = 15.0
+"""Time to delete an old machine after its last pod is relocated."""
 
 
 class MoveTimes(FrozenStruct, frozen=True, kw_only=True):
@@ -45,13 +62,13 @@ def predict_move_times(
     """
     observed = _observed_startup_seconds(all_pods)
     # An observed startup time already includes any image pulls.
-    start = observed[len(observed) // 4] if observed else _assumed_startup_seconds(controller, pace)
-    startup = pace.schedule + start + min(controller.min_ready, MAX_SPEC_SECONDS)
-    termination = _termination_seconds(controller, pace)
+    start = observed[len(observed) // 4] if observed else _assumed_startup_seconds(controller)
+    startup = SCHEDULE_SECONDS + start + min(controller.min_ready, MAX_SPEC_SECONDS)
+    termination = _termination_seconds(controller)
     if method in SURGE_METHODS:
         hold = _handover_seconds(controller, method, pace)
         return MoveTimes(seconds=startup, handover_seconds=hold, gone=startup + hold + termination)
-    before_startup = termination + claims * (pace.detach + pace.attach)
+    before_startup = termination + claims * (DETACH_SECONDS + ATTACH_SECONDS)
     return MoveTimes(seconds=before_startup + startup, gone=termination)
 
 
@@ -63,8 +80,10 @@ def _observed_startup_seconds(all_pods: Sequence[Pod]) -> list[float]:
     )
 
 
-def _assumed_startup_seconds(controller: Controller, pace: Pace) -> float:
-    return pace.pull + pace.ready + min(controller.shape.probe_delay_seconds, MAX_SPEC_SECONDS)
+def _assumed_startup_seconds(controller: Controller) -> float:
+    return (
+        PULL_SECONDS + READY_SECONDS + min(controller.shape.probe_delay_seconds, MAX_SPEC_SECONDS)
+    )
 
 
 def _handover_seconds(controller: Controller, method: Method, pace: Pace) -> float:
@@ -72,6 +91,8 @@ def _handover_seconds(controller: Controller, method: Method, pace: Pace) -> flo
     return pace.handover if method == "surge" and controller.replicas == 1 else 0.0
 
 
-def _termination_seconds(controller: Controller, pace: Pace) -> float:
+def _termination_seconds(controller: Controller) -> float:
     """Return the seconds that a pod takes to terminate, at most its grace period."""
-    return min(controller.shape.grace, MAX_SPEC_SECONDS, max(controller.shape.pre_stop, pace.stop))
+    return min(
+        controller.shape.grace, MAX_SPEC_SECONDS, max(controller.shape.pre_stop, STOP_SECONDS)
+    )

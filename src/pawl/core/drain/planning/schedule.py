@@ -16,7 +16,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
 from pawl.core.drain.inventory.facts import FrozenStruct
-from pawl.core.drain.planning.predicted_times import MoveTimes
+from pawl.core.drain.planning.predicted_times import PULL_SECONDS, MoveTimes
 from pawl.core.model.settings.pace import Pace
 
 
@@ -80,7 +80,7 @@ def schedule(
 
     Args:
         jobs: The batches, sorted by rank and with dependencies first.
-        pace: Concurrency limits and assumed durations.
+        pace: Concurrency limits.
         clients: The number of client pods of each dependency.
         cap: The limit on concurrent pod starts, or 0 to derive it from `pace`.
     """
@@ -107,7 +107,7 @@ class _Simulator:
         for j in jobs:
             for p in j.dependencies:
                 self.limit[p] = pace.clients(clients.get(p, 1))
-            self.limit[f"pull {j.registry}"] = pace.pulls
+            self.limit[f"pull {j.registry}"] = pace.max_pulls
         self.used: Counter[str] = Counter()
         self.parked: dict[str, list[tuple[float, str]]] = defaultdict(list)
         self.queue: list[tuple[float, str]] = []
@@ -203,7 +203,7 @@ class _Simulator:
         if s.pulls:
             s.pulls -= 1
             self.used[f"pull {s.job.registry}"] += 1
-            self._add_event(min(self.pace.pull, s.job.seconds), "pulled", workload)
+            self._add_event(min(PULL_SECONDS, s.job.seconds), "pulled", workload)
         self.starts[workload].append(self.clock)
         self.end = max(self.end, self.clock + max(s.job.seconds, s.job.gone))
         self._add_event(s.job.seconds, "end", workload)

@@ -15,7 +15,13 @@ from collections.abc import Iterable, Mapping
 
 from pawl.core.drain.inventory.facts import FrozenStruct
 from pawl.core.model.plural import counted
-from pawl.core.model.settings.pace import Pace
+
+SLOW_START_RATIO = 2.0
+"""A pod that takes this many times longer than predicted to start indicates overload."""
+BACKOFF_INTERVAL_SECONDS = 5.0
+"""Minimum time between two reductions, because one cause often produces several signals."""
+RECOVERY_BATCHES = 3
+"""Number of batches without a reduction after which one more concurrent start is allowed."""
 
 
 class PodStart(FrozenStruct, frozen=True, kw_only=True):
@@ -36,13 +42,11 @@ class PodStart(FrozenStruct, frozen=True, kw_only=True):
 class Throttle:
     """The limit on concurrent pod starts, shared by all drains of a run.
 
-    `cap` is the maximum. `pace` defines when a start counts as slow and how fast the limit
-    recovers.
+    `cap` is the maximum.
     """
 
-    def __init__(self, cap: int, pace: Pace) -> None:
+    def __init__(self, cap: int) -> None:
         self.cap = max(1, cap)
-        self._pace = pace
         self.allowed = float(self.cap)
         self.starting: dict[str, PodStart] = {}
         self.peak = 0
@@ -98,14 +102,11 @@ class Throttle:
         if start is None:
             return None
         took = now - start.since
-        if start.expected and took > self._pace.slow_start_ratio * start.expected:
+        if start.expected and took > SLOW_START_RATIO * start.expected:
             self.slow_down(f"a pod of {start.workload} took {took:.0f} s to be Ready", now)
             return start
         self._good_starts += 1
-        if (
-            self._good_starts >= self._pace.recover_after * int(self.allowed)
-            and self.allowed < self.cap
-        ):
+        if self._good_starts >= RECOVERY_BATCHES * int(self.allowed) and self.allowed < self.cap:
             self.allowed = min(float(self.cap), int(self.allowed) + 1.0)
             self._good_starts = 0
             if self.allowed >= self.cap:
@@ -120,7 +121,7 @@ class Throttle:
     def slow_down(self, why: str, now: float) -> None:
         """Halve the number of pods that may start at once, because the cluster is under strain."""
         self._good_starts = 0
-        if now - self._reduced_at >= self._pace.backoff_interval:
+        if now - self._reduced_at >= BACKOFF_INTERVAL_SECONDS:
             self._reduced_at = now
             self.allowed = max(1.0, self.allowed / 2)
             self.why = why

@@ -12,7 +12,12 @@ from pawl.core.drain.inventory.constraints import PASSIVE_METHODS
 from pawl.core.drain.inventory.facts import Pod
 from pawl.core.drain.planning.methods import MethodChoice
 from pawl.core.drain.planning.move_plan import Move, Wave
-from pawl.core.drain.planning.predicted_times import MoveTimes
+from pawl.core.drain.planning.predicted_times import (
+    ATTACH_SECONDS,
+    BOOT_SECONDS,
+    MACHINE_REMOVAL_SECONDS,
+    MoveTimes,
+)
 from pawl.core.drain.planning.schedule import MoveBatch, Schedule, schedule
 from pawl.core.drain.planning.scope import MoveScope
 from pawl.core.model.facts.images import registry_of
@@ -64,20 +69,20 @@ class Timetable:
         ]
         old, new = self.scope.scenario.old[a:b], self.scope.scenario.new[a:b]
         existing = {n.name for n in self.scope.facts.nodes}
-        boot = self.pace.boot if any(n.name not in existing for n in new) else 0.0
+        boot = BOOT_SECONDS if any(n.name not in existing for n in new) else 0.0
         # A node attaches its volumes one at a time, which the schedule does not simulate.
         volumes = sum(
             len(p.claims) for moving_pods in moving_workloads.values() for p in moving_pods
         )
         per_node = math.ceil(volumes / max(1, len(self.scope.remaining_nodes) + b))
-        moving = max(simulated.seconds, per_node * self.pace.attach)
+        moving = max(simulated.seconds, per_node * ATTACH_SECONDS)
         self.waves.append(
             Wave(
                 old=old,
                 new=tuple(n.name for n in new),
                 moves=sum(j.moves for j in jobs),
                 moving=moving,
-                seconds=boot + self.pace.machine_removal + moving,
+                seconds=boot + MACHINE_REMOVAL_SECONDS + moving,
                 peak=simulated.peak,
             )
         )

@@ -55,7 +55,7 @@ class DrainState:
             pause=pause,
             recovery_seconds=recovery_seconds,
         )
-        self.throttle = Throttle(self.pace.min_starts, self.pace)
+        self.throttle = Throttle(self.pace.min_starts)
         self.in_use: Counter[str] = Counter()
         """Temporarily changed object -> the number of drains that need the change."""
         self.temporary_changes: dict[ChangeKey, TemporaryChange] | None = None
@@ -110,4 +110,4 @@ class DrainState:
             p.node in nodes and not p.finished and kinds.get(p.owner) not in ("DaemonSet", STATIC)
             for p in facts.pods
         )
-        self.throttle = Throttle(self.pace.starts(moves), self.pace)
+        self.throttle = Throttle(self.pace.starts(moves))

@@ -8,6 +8,7 @@ secrets, only the paths of files that do.
 from __future__ import annotations
 
 import re
+from typing import Literal
 
 from msgspec import field
 
@@ -20,11 +21,11 @@ from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.machines import HostConfig, MachinesConfig, Role
 from pawl.core.model.settings.metrics import MetricsConfig
-from pawl.core.model.settings.page import WebUiConfig
 from pawl.core.model.settings.policy import BackupConfig, PolicyConfig
 from pawl.core.model.settings.probes import ProbesConfig
 from pawl.core.model.settings.section import LocalFile, LocalPath, Section
 from pawl.core.model.settings.watch import WatchConfig
+from pawl.core.model.settings.web_ui import WebUiConfig
 
 CLUSTER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 """Valid cluster names. The name is used in file names, both locally and on the hosts."""
@@ -44,19 +45,11 @@ class FindingsConfig(Section, frozen=True, kw_only=True):
     `addons` are file paths (see docs/findings.md, docs/knowledge.md and docs/inventory.md). A
     missing waivers file is treated as empty."""
 
-    scan: bool = True
-    """Scan API objects, their field managers, Helm releases, metrics and audit logs, like `pawl
-    scan`."""
-    hosts: bool = True
-    """Check the flags and configuration files in use on the hosts."""
-    binaries: bool = True
-    """Validate the configuration in use against the target version's binaries, if they are
-    available locally."""
-    changelog: bool = True
-    """Report urgent release notes between the current and the target version."""
-    inventory: bool = True
-    """Check that add-ons and charts are compatible with each minor version in the upgrade, like
-    `pawl inventory`."""
+    skip: tuple[Literal["scan", "hosts", "binaries", "changelog", "inventory"], ...] = ()
+    """Checks to disable. `scan` inspects API objects, Helm releases, metrics and audit logs, like
+    `pawl scan`. `hosts` checks the flags and configuration files on the hosts. `binaries` validates
+    them against the target version's binaries. `changelog` reports urgent release notes.
+    `inventory` checks the compatibility of add-ons and charts, like `pawl inventory`."""
     addons: tuple[LocalFile, ...] = ()
     """Files with your own add-on compatibility entries. `pawl inventory` and `pawl watch` also use
     them."""
@@ -89,7 +82,7 @@ class Config(Section, frozen=True, kw_only=True):
     findings: FindingsConfig = field(default_factory=FindingsConfig)
     probes: ProbesConfig = field(default_factory=ProbesConfig)
     watch: WatchConfig = field(default_factory=WatchConfig)
-    page: WebUiConfig = field(default_factory=WebUiConfig)
+    web_ui: WebUiConfig = field(default_factory=WebUiConfig)
     metrics: MetricsConfig | None = None
     gitops: GitopsConfig = field(default_factory=GitopsConfig)
     state: str = ".pawl/{cluster}"

@@ -8,10 +8,10 @@ from typing import Annotated
 from msgspec import Meta, field
 from msgspec.structs import asdict, replace
 
-from pawl.core.model.settings.page import WebUiConfig
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.model.settings.schedule import Freeze, Schedule, Window
 from pawl.core.model.settings.section import Duration, Section
+from pawl.core.model.settings.web_ui import WebUiConfig
 
 
 class Wave(Section, frozen=True, kw_only=True):
@@ -23,20 +23,20 @@ class Wave(Section, frozen=True, kw_only=True):
     clusters: tuple[str, ...]
     """Cluster names or glob patterns, such as `prod-*`. A cluster belongs to the first wave that
     matches it."""
-    cap: Annotated[int, Meta(ge=1)] = 1
+    max_concurrent: Annotated[int, Meta(ge=1)] = 1
     """Maximum number of clusters that are upgraded concurrently."""
-    first: Annotated[int, Meta(ge=0)] = 0
+    canaries: Annotated[int, Meta(ge=0)] = 0
     """Maximum number of canary clusters to upgrade before the rest of the wave. pawl picks the
     clusters that together give the widest coverage."""
     soak: Annotated[Duration, Meta(ge=0)] = 0.0
     """Time to monitor this wave before the next wave starts."""
-    failures: Annotated[int, Meta(ge=0)] = 0
+    max_failures: Annotated[int, Meta(ge=0)] = 0
     """Number of failed clusters that the wave tolerates."""
     after: str = ""
     """Name of the wave that must complete first. Defaults to the previous wave in the list."""
     approve: tuple[str, ...] = ()
-    """Groups from `page.approve` that may approve this wave's plans. If empty, all of those groups
-    may."""
+    """Groups from `web_ui.approve` that may approve this wave's plans. If empty, all of those
+    groups may."""
 
     def has(self, cluster: str) -> bool:
         """Return whether the cluster matches one of the wave's names or patterns."""
@@ -79,7 +79,7 @@ class Fleet(Section, frozen=True, kw_only=True):
     skip: tuple[Skip, ...] = ()
     """Clusters to exclude from upgrades for now. Remove an entry to include the cluster again. A
     run that has already started on a skipped cluster continues."""
-    page: WebUiConfig = field(default_factory=WebUiConfig)
+    web_ui: WebUiConfig = field(default_factory=WebUiConfig)
 
     def wave_of(self, cluster: str) -> Wave | None:
         """Return the first wave that matches the cluster, or None."""

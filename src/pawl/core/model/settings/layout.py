@@ -21,9 +21,9 @@ RESTORE_MANIFESTS = "/etc/kubernetes/pawl-restore"
 """Where static pod manifests are kept while an etcd restore has the pods stopped."""
 
 
-KubeletInstallMethod = Literal["program", "programs", "packages"]
-"""How the kubelet is installed: as a single binary (`program`), as binaries together with kubeadm
-and kubectl (`programs`), or from the packages of all three (`packages`)."""
+KubeletInstallMethod = Literal["binary", "binaries", "packages"]
+"""How the kubelet is installed: as a single binary (`binary`), as binaries together with kubeadm
+and kubectl (`binaries`), or from the packages of all three (`packages`)."""
 
 
 KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
@@ -70,10 +70,10 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
     """Variable in the flags file that holds the flags."""
     unit: str = "{component}.service"
     """Name of a component's systemd unit."""
-    programs: dict[str, BinaryConfig] = field(default_factory=dict)
+    binaries: dict[str, BinaryConfig] = field(default_factory=dict)
     """Overrides, by component name, for components that are not installed the way `kind` implies.
     See docs/kubespray.md."""
-    epoch: str = "/var/lib/pawl/{cluster}.epoch"
+    epoch_file: str = "/var/lib/pawl/{cluster}.epoch"
     """File in which a host stores the highest fencing epoch that it has accepted (see
     docs/concepts.md). `{cluster}` expands to the cluster name, because two clusters can share a
     load balancer host."""
@@ -83,26 +83,26 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
     def is_pod(self, component: str) -> bool:
         """Return whether the component runs as a static pod."""
         pods = self.kind == "kubeadm" and component in STATIC_PODS
-        return pods and component not in self.programs
+        return pods and component not in self.binaries
 
     @property
     def kubelet(self) -> KubeletInstallMethod:
         """Return how the kubelet is installed."""
         if self.kind != "kubeadm":
-            return "program"
-        return "programs" if "kubelet" in self.programs else "packages"
+            return "binary"
+        return "binaries" if "kubelet" in self.binaries else "packages"
 
     def binary_path(self, component: str) -> str:
         """Return the fixed path of the component's binary, or "" if it is not listed in
-        `programs`."""
-        program = self.programs.get(component)
-        return program.file if program else ""
+        `binaries`."""
+        binary = self.binaries.get(component)
+        return binary.file if binary else ""
 
     def flags_file(self, component: str) -> str:
         """Return the file that holds a component's flags, which is the manifest for a static
         pod."""
-        if program := self.programs.get(component):
-            return program.flags
+        if binary := self.binaries.get(component):
+            return binary.flags
         if self.is_pod(component):
             return f"{self.manifests}/{component}.yaml"
         if self.kind == "kubeadm" and component == "kubelet":
@@ -111,18 +111,18 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
 
     def variable_of(self, component: str) -> str:
         """Return the variable, or variable prefix, that holds the component's flags."""
-        if program := self.programs.get(component):
-            return program.variable
+        if binary := self.binaries.get(component):
+            return binary.variable
         kubeadm = self.kind == "kubeadm" and component == "kubelet"
         return KUBEADM_FLAGS[1] if kubeadm else self.flags_variable
 
     def unit_of(self, component: str) -> str:
         """Return the component's systemd unit, or "" for a static pod."""
-        if (program := self.programs.get(component)) and program.unit:
-            return program.unit
+        if (binary := self.binaries.get(component)) and binary.unit:
+            return binary.unit
         return "" if self.is_pod(component) else self.unit.format(component=component)
 
     def for_cluster(self, cluster: str) -> LayoutConfig:
         """Return the layout with `{cluster}` expanded in its paths."""
-        epoch = self.epoch.replace("{cluster}", cluster)
-        return msgspec.structs.replace(self, epoch=epoch)
+        epoch = self.epoch_file.replace("{cluster}", cluster)
+        return msgspec.structs.replace(self, epoch_file=epoch)

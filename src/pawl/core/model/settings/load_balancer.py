@@ -19,7 +19,7 @@ class LoadBalancerConfig(Section, frozen=True, kw_only=True):
     provider's. If it checks /readyz, it removes an API server during that server's shutdown delay.
     If `address` is also set, the load balancer runs on each control plane node, and pawl moves the
     virtual IP away before it changes a node. `local`: a proxy that tries the next API server when a
-    connection is refused, such as kubespray's per-node proxy or nginx (`stream`). `address`: a
+    connection is refused, such as kubespray's per-node proxy or nginx (`stream`). `virtual-ip`: a
     virtual IP managed by keepalived or kube-vip, which pawl moves off a node before it stops the
     API server. `aws-nlb` and `aws-elb`: an AWS Network or Classic Load Balancer, whose targets pawl
     deregisters and registers through the AWS API (see docs/aws.md)."""
@@ -29,8 +29,8 @@ class LoadBalancerConfig(Section, frozen=True, kw_only=True):
     host: str = ""
     """Name of the HAProxy host in `hosts`."""
     address: str = ""
-    """The virtual IP address, for the kinds `address` and `health`."""
-    mover: str = "keepalived.service"
+    """The virtual IP address, for the kinds `virtual-ip` and `health`."""
+    vip_service: str = "keepalived.service"
     """The service that assigns the virtual IP to a control plane node: a systemd unit, or a static
     pod manifest such as /etc/kubernetes/manifests/kube-vip.yaml."""
     name: str = ""
@@ -48,16 +48,14 @@ class LoadBalancerConfig(Section, frozen=True, kw_only=True):
     """Path to HAProxy's runtime socket, which must have `level admin`."""
     config: str = "/etc/haproxy/haproxy.cfg"
     """Path to HAProxy's configuration file. pawl updates it when it adds or removes servers."""
-    leaves: Seconds | None = None
+    drain_delay: Seconds | None = None
     """Minimum time that an API server keeps serving after it is drained. The defaults of this
-    and the next three settings depend on `kind`: 1, 0.2, 10 and 0 for `haproxy`; 180, 30, 300 and
-    240 for `aws-nlb`; 30, 30, 300 and 30 for `aws-elb`."""
-    silent: Seconds | None = None
-    """Time that a drained API server must receive no new connections before it is stopped."""
-    gives_up: Seconds | None = None
+    and the next two settings depend on `kind`: 1s, 10s and 0s for `haproxy`; 3m, 5m and 4m for
+    `aws-nlb`; 30s, 5m and 30s for `aws-elb`."""
+    drain_timeout: Seconds | None = None
     """Time after which a drained API server is stopped even if it still receives new
     connections."""
-    returns: Seconds | None = None
+    registration_time: Seconds | None = None
     """Time until the load balancer sends connections to an API server that is ready again. Used
     for the plan's duration estimate."""
 
@@ -80,10 +78,9 @@ class LoadBalancerConfig(Section, frozen=True, kw_only=True):
     def times(self) -> balancing.BalancerTiming:
         """Return the default timing for this kind of load balancer, with overrides applied."""
         configured = {
-            "leaves": self.leaves,
-            "silent": self.silent,
-            "gives_up": self.gives_up,
-            "returns": self.returns if self.is_managed else self.detection_time,
+            "drain_delay": self.drain_delay,
+            "drain_timeout": self.drain_timeout,
+            "registration_time": self.registration_time if self.is_managed else self.detection_time,
         }
         overrides = {name: value for name, value in configured.items() if value is not None}
         return msgspec.structs.replace(balancing.DEFAULT_TIMING[self.kind], **overrides)

@@ -1,4 +1,4 @@
-"""The `metrics` section of pawl.yaml: a Prometheus-compatible server and its health checks."""
+"""The `metrics` section of pawl.yaml: a Prometheus-compatible server and its metric checks."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from pawl.core.model.settings.section import (
 
 Kind = Literal["compare", "trend", "limit"]
 By = Literal["pod", "node", "cluster"]
-Worse = Literal["up", "down", "both"]
-Level = Literal["median", "mean"]
+Direction = Literal["up", "down", "both"]
+Statistic = Literal["median", "mean"]
 Unit = Literal["s", "bytes", "ratio", "cores", "1/s", "count"]
 
 
-class GateConfig(Section, frozen=True, kw_only=True):
-    """A metric-based health check. Use the name of a built-in check to override its settings;
+class MetricCheckConfig(Section, frozen=True, kw_only=True):
+    """A metric check. Use the name of a built-in check to override its settings;
     omitted settings keep their defaults. A custom check requires `kind` and `query`. See
     docs/verify.md for the effect of each threshold."""
 
@@ -36,18 +36,18 @@ class GateConfig(Section, frozen=True, kw_only=True):
     """PromQL query. `$window` expands to the range for rate functions."""
     by: By | None = None
     """Whether the query returns a series per pod, per node or for the whole cluster."""
-    worse: Worse | None = None
+    direction: Direction | None = None
     """Direction of change that counts as a regression."""
     ratio: Annotated[float, Meta(gt=0)] | None = None
     """Maximum allowed ratio of treatment (upgraded) to control (old). For a `trend` check, the
     maximum growth per hour."""
     ratio_down: Annotated[float, Meta(gt=0)] | None = None
     """Like `ratio`, but for a decrease of the metric."""
-    change: Annotated[float, Meta(ge=0)] | None = None
+    min_change: Annotated[float, Meta(ge=0)] | None = None
     """Differences smaller than this value, in the query's unit, never fail the check."""
     limit: float | None = None
     """Threshold of a `limit` check. The check fails if the metric crosses it twice in a row."""
-    level: Level | None = None
+    statistic: Statistic | None = None
     """Statistic of each series to compare."""
     spread: Annotated[float, Meta(gt=0)] | None = None
     """Expected variation between identical nodes, as a fraction of the median or mean."""
@@ -60,8 +60,8 @@ class GateConfig(Section, frozen=True, kw_only=True):
 
 class MetricsConfig(Section, frozen=True, kw_only=True):
     """A Prometheus-compatible server (Prometheus, Thanos, Mimir, VictoriaMetrics) that pawl queries
-    for health checks during a run and in `pawl verify`. pawl never writes to it. Without this
-    section, metric-based health checks are disabled."""
+    for metric checks during a run and in `pawl verify`. pawl never writes to it. Without this
+    section, metric checks are disabled."""
 
     url: str
     """Base URL of the server without /api/v1, such as https://prometheus.shop.example:9090."""
@@ -100,16 +100,16 @@ class MetricsConfig(Section, frozen=True, kw_only=True):
     )
     """PromQL query that maps pods to nodes. Its series must have the labels namespace, pod and
     node."""
-    gates: dict[str, GateConfig] = field(default_factory=dict)
-    """Custom health checks and overrides of built-in ones, by name. See docs/verify.md."""
-    gates_file: AccessFile = ""
-    """File with health checks in the same format as `gates`. Entries in pawl.yaml take
+    checks: dict[str, MetricCheckConfig] = field(default_factory=dict)
+    """Custom metric checks and overrides of built-in ones, by name. See docs/verify.md."""
+    checks_file: AccessFile = ""
+    """File with metric checks in the same format as `checks`. Entries in pawl.yaml take
     precedence."""
     rules: tuple[LocalFile, ...] = ()
-    """Files with Prometheus alerting rules to evaluate as health checks. Their `for` clauses are
+    """Files with Prometheus alerting rules to evaluate as metric checks. Their `for` clauses are
     ignored."""
     server_rules: bool = False
-    """Also use the server's own alerting rules as health checks. Pending alerts count as well as
+    """Also use the server's own alerting rules as metric checks. Pending alerts count as well as
     firing ones."""
     expected_alerts: tuple[str, ...] = ("Watchdog", "InfoInhibitor", "KubeVersionMismatch")
     """Alerts that are expected during an upgrade. KubeVersionMismatch, for example, fires in every

@@ -20,9 +20,6 @@ class BackupConfig(Section, frozen=True, kw_only=True):
     keep: Annotated[int, Meta(ge=1)] = 10
     """Number of most recent snapshots to keep for this cluster. pawl never deletes other clusters'
     snapshots or a snapshot that a run may still need."""
-    max_age: Seconds = 600.0
-    """Maximum age of the snapshot at a point of no return. If the latest snapshot is
-    older, for example after a late approval, pawl takes a new one."""
 
 
 class SoakConfig(Section, frozen=True, kw_only=True):
@@ -34,12 +31,12 @@ class SoakConfig(Section, frozen=True, kw_only=True):
     control_plane: Seconds = 900.0
     """Soak time while the control plane runs the new binaries and emulates the old version."""
     node: Seconds = 300.0
-    """Soak time after the canary node of a pool. Health checks include a pod only once it has run
+    """Soak time after the canary node of a pool. Metric checks include a pod only once it has run
     for `metrics.warm_up`."""
     add_on: Seconds = 300.0
     """Soak time after each add-on in `add_ons` is upgraded."""
     final: Seconds = 300.0
-    """Soak time after the last nodes are upgraded, if metric-based health checks are enabled.
+    """Soak time after the last nodes are upgraded, if metric checks are enabled.
     Without it, those nodes are never checked. Set it to 0 to complete the run immediately."""
 
 
@@ -58,7 +55,8 @@ class TimeoutConfig(Section, frozen=True, kw_only=True):
     """Timeout for a component to stop. An API server without
     --shutdown-watch-termination-grace-period waits 60 s for open watches."""
     member_healthy: Seconds = 60.0
-    """Timeout for an upgraded etcd member to serve requests."""
+    """Timeout for an upgraded etcd member to serve requests. pawl waits half as long for
+    etcd's cluster version or storage version to change."""
     member_caught_up: Seconds = 300.0
     """Timeout for an etcd member to catch up with the leader."""
     apiserver_ready: Seconds = 120.0
@@ -69,10 +67,6 @@ class TimeoutConfig(Section, frozen=True, kw_only=True):
     """Timeout for the DaemonSet pods on a new machine to become Ready before workloads move there.
     A DaemonSet that is not Ready on any other node is ignored. Also the longest time that an add-on
     rollout may go without a new pod. 0 disables the check."""
-    kube_proxy_ready: Seconds = 30.0
-    """Timeout for kube-proxy on a new machine to pass its health check, which happens shortly after
-    the node is Ready (half a second in test clusters). After the timeout, pawl reports the delay
-    and moves pods there anyway. 0 disables the check."""
     eviction: Seconds = 900.0
     """How long a drain waits without any pod leaving the node. pawl waits for pods of Jobs to
     complete."""
@@ -81,10 +75,13 @@ class TimeoutConfig(Section, frozen=True, kw_only=True):
     timeout, pawl keeps the machine so that you can inspect the VolumeAttachments."""
     machine_ready: Seconds = 600.0
     """Timeout for a recreated machine to become reachable."""
-    etcd_converge: Seconds = 30.0
-    """Timeout for etcd's cluster version or storage version to change."""
     stage: Seconds = 300.0
     """Timeout for one upload or one long-running operation on a host."""
+
+    @property
+    def etcd_converge(self) -> float:
+        """Return the timeout for etcd's cluster version or storage version to change."""
+        return self.member_healthy / 2
 
 
 class LimitConfig(Section, frozen=True, kw_only=True):
@@ -92,19 +89,15 @@ class LimitConfig(Section, frozen=True, kw_only=True):
 
     certificate_days: Annotated[float, Meta(ge=0)] = 30.0
     """Minimum remaining validity of each certificate, in days."""
-    certificate_renewal: Annotated[float, Meta(ge=0)] = 180.0
+    certificate_renewal_days: Annotated[float, Meta(ge=0)] = 180.0
     """In a kubeadm cluster, certificates that expire within this many days are renewed just before
     the control plane restarts for its upgrade. 0 disables renewal."""
     clock_offset: Seconds = 1.0
     """Maximum clock skew of a host."""
-    disk_free_ratio_of_db: Annotated[float, Meta(ge=1)] = 3.0
-    """Minimum free disk space on an etcd member, as a multiple of its database size."""
     disk_free_bytes: Annotated[int, Meta(ge=0)] = 2_000_000_000
     """Minimum free disk space on every host, in bytes."""
     etcd_quota_ratio: Annotated[float, Meta(gt=0, le=1)] = 0.8
     """Maximum size of an etcd database, as a fraction of its quota."""
-    etcd_lag_entries: Annotated[int, Meta(ge=0)] = 5000
-    """Maximum number of Raft entries by which an etcd member may lag behind the leader."""
     min_api_servers: Annotated[int, Meta(ge=1)] = 2
     """Minimum number of API servers that must remain in the load balancer while one is being
     upgraded. A cluster with a single API server is upgraded with announced downtime instead."""
@@ -117,29 +110,24 @@ class LimitConfig(Section, frozen=True, kw_only=True):
     be drained. pawl reports each one and continues. If the limit is exceeded, the run pauses."""
 
 
-class GatesConfig(Section, frozen=True, kw_only=True):
-    """Whether metric-based health checks can pause a run. Has no effect unless `metrics` is set.
+class MetricChecksPolicy(Section, frozen=True, kw_only=True):
+    """Whether metric checks can pause a run. Has no effect unless `metrics` is set.
 
-    `off`: the checks do not run. `watch`: results are reported but never pause the run. `block`: a
-    failed or inconclusive check pauses the run. `proven`: like `watch` until `pawl verify
-    --history` shows a false alarm rate of at most `false_alarms` on historical data, then like
-    `block`.
+    `off`: the checks do not run. `advisory`: results are reported but never pause the run. `block`:
+    a failed or inconclusive check pauses the run. `backtested`: like `advisory` until a backtest
+    with `pawl verify` shows a false alarm rate of at most 2%, then like `block`.
     """
 
-    mode: Literal["off", "watch", "proven", "block"] = "proven"
-    """How health check results affect a run: `off`, `watch`, `proven` or `block`."""
-    false_alarms: Annotated[float, Meta(ge=0, le=1)] = 0.02
-    """Maximum fraction of historical time windows with a false alarm, for the `proven` mode."""
+    mode: Literal["off", "advisory", "backtested", "block"] = "backtested"
+    """How metric check results affect a run."""
     interval: Annotated[Duration, Meta(ge=1)] = 30.0
-    """Time between evaluations of the health checks. A failure counts only if the next
+    """Time between evaluations of the metric checks. A failure counts only if the next
     evaluation confirms it."""
-    window: Annotated[Duration, Meta(ge=60)] = 3600.0
-    """Maximum lookback of a health check evaluation."""
     soak_extension: Seconds = 900.0
-    """Maximum time by which a soak is extended while the health checks are inconclusive. After
+    """Maximum time by which a soak is extended while the metric checks are inconclusive. After
     that, an operator must decide."""
     on_fail: Literal["pause", "roll-back-nodes"] = "pause"
-    """Action when a health check fails. `pause` pauses the run. `roll-back-nodes` automatically
+    """Action when a metric check fails. `pause` pauses the run. `roll-back-nodes` automatically
     rolls back the nodes that run the new kubelet."""
 
 
@@ -156,7 +144,7 @@ class PolicyConfig(Section, frozen=True, kw_only=True):
     soak: SoakConfig = field(default_factory=SoakConfig)
     timeouts: TimeoutConfig = field(default_factory=TimeoutConfig)
     limits: LimitConfig = field(default_factory=LimitConfig)
-    gates: GatesConfig = field(default_factory=GatesConfig)
+    metric_checks: MetricChecksPolicy = field(default_factory=MetricChecksPolicy)
     pace: Pace = field(default_factory=Pace)
     window: tuple[Window, ...] = ()
     freeze: tuple[Freeze, ...] = ()

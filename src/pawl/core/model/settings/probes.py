@@ -39,16 +39,11 @@ class ProbesConfig(Section, frozen=True, kw_only=True):
     service_per_second: Annotated[float, Meta(ge=0)] = 5.0
     """Requests per second to each probed service."""
     etcd_writes_per_second: Annotated[float, Meta(ge=0)] = 50.0
-    """Total etcd writes per second across all writers."""
-    etcd_writers: Annotated[int, Meta(ge=1)] = 6
-    """Number of concurrent etcd writers."""
-    deadline: Seconds = 10.0
+    """etcd writes per second. 0 disables them."""
+    timeout: Seconds = 10.0
     """Time after which a probe request counts as failed."""
     baseline: Seconds = 10.0
     """Time of traffic to measure before a run starts. The report compares the run with this
     baseline."""
     max_hours: Annotated[float, Meta(gt=0)] = 12.0
     """Hours after which the prober exits automatically."""
-    give_up: Seconds = 1800.0
-    """The prober exits after this time without any response, because the cluster may have
-    been deleted. `pawl resume` restarts it."""

@@ -24,12 +24,12 @@ class Window(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     rule: str
     """When the window opens, as an RFC 5545 (iCalendar) RRULE, such as
     `FREQ=WEEKLY;BYDAY=SA;BYHOUR=22`."""
-    lasts: Annotated[Duration, Meta(ge=60, le=2_678_400)]
+    duration: Annotated[Duration, Meta(ge=60, le=2_678_400)]
     """Length of the window in wall-clock time. A window of `8h` that opens at 22:00 closes at
     06:00, even across a daylight saving time change."""
     zone: str = "UTC"
     """Time zone, such as Europe/Berlin."""
-    first: str = FIRST_DAY
+    start_date: str = FIRST_DAY
     """Start date from which the rule's `INTERVAL` is counted, for example for every second
     Saturday."""
 

@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from pawl.core.model.settings.section import Duration, LocalFile, LocalPath, Port, Seconds, Section
+from pawl.core.model.settings.section import Duration, LocalFile, LocalPath, Port, Section
 
 
 class NotifierConfig(Section, frozen=True, kw_only=True):
@@ -45,8 +45,6 @@ class NotifierConfig(Section, frozen=True, kw_only=True):
     domains: tuple[str, ...] = ()
     """Email domains. An owner whose name is an email address in one of these domains is notified
     even without an entry in the ownership file."""
-    timeout: Seconds = 10.0
-    """Timeout for delivering one notification."""
 
 
 class RunSubscriberConfig(Section, frozen=True, kw_only=True):
@@ -69,9 +67,6 @@ class WatchConfig(Section, frozen=True, kw_only=True):
     """Time between scans of the cluster."""
     owners: LocalFile = ""
     """Path to the ownership file. See docs/inventory.md for its format."""
-    waivers: LocalFile = ""
-    """File with waivers for findings of `pawl scan` and `pawl inventory`. Defaults to
-    `findings.waivers`."""
     digest_days: Annotated[float, Meta(ge=0)] = 7.0
     """Days after an owner's last notification until pawl sends a digest of all open findings. 0
     disables digests."""

@@ -55,7 +55,7 @@ def command(
     arguments = ["sh", manifest, ASIDE, component]
     match do:
         case "stop":
-            return ["sh", "-ec", STOP, *arguments, f"{layout.epoch}.stopped/{component}"]
+            return ["sh", "-ec", STOP, *arguments, f"{layout.epoch_file}.stopped/{component}"]
         case "start":
             return ["sh", "-ec", START, *arguments]
         case "select":

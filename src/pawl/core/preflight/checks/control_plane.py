@@ -360,7 +360,7 @@ def manifests(facts: Facts) -> Iterator[Finding]:
     could not stop the pod, and an outdated control plane component would start instead.
     """
     balancer = facts.config.load_balancer
-    mover = balancer.mover if balancer else ""
+    mover = balancer.vip_service if balancer else ""
     for host in facts.state.hosts:
         for pod, files in sorted(host.manifests.items()):
             if len(files) > 1 and (host.component(pod).pod or mover in files):

@@ -14,6 +14,7 @@ from pawl.core.model.integers import parse_int
 from pawl.core.model.version import Version, minor_of
 from pawl.core.preflight import etcd, interrupted, quorum
 from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 
 DEFAULT_QUOTA = 2 * 1024**3
 """The quota in bytes if `--quota-backend-bytes` is 0 or unset (etcd docs, system limits). A
@@ -121,7 +122,7 @@ def caught_up(facts: Facts) -> Iterator[Finding]:
     A lagging member does not help to keep the cluster available while another member restarts.
     """
     latest_index = max((m.raft_index for m in facts.state.voters), default=0)
-    limit = facts.config.policy.limits.etcd_lag_entries
+    limit = MAX_LAG_ENTRIES
     for m in facts.state.voters:
         if m.healthy and latest_index - m.applied_index > limit:
             yield finding(

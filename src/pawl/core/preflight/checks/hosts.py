@@ -15,6 +15,9 @@ from pawl.core.model.settings.config import Config
 from pawl.core.preflight import interrupted
 from pawl.core.preflight.checks.facts import Facts, check
 
+FREE_DISK_PER_ETCD_DATABASE = 3.0
+"""Free disk space that an etcd member needs for snapshots, as a multiple of its database size."""
+
 
 @check(H001="part of the cluster state could not be read")
 def complete(facts: Facts) -> Iterator[Finding]:
@@ -60,7 +63,11 @@ def reachable(facts: Facts) -> Iterator[Finding]:
 @check(H004="a disk is too full")
 def disks(facts: Facts) -> Iterator[Finding]:
     """Report disks with too little space for the new binaries, or for copies of etcd's database."""
-    limits = facts.config.policy.limits
+    return _full_disks(facts, 1.0)
+
+
+def _full_disks(facts: Facts, fraction: float) -> Iterator[Finding]:
+    """Report disks with less than `fraction` of the free space that a plan requires."""
     for host in facts.state.hosts:
         m = facts.state.member(host.name)
         settings = host.component("etcd").etcd_settings
@@ -68,9 +75,9 @@ def disks(facts: Facts) -> Iterator[Finding]:
         parents = [path for path in host.disk_free if database.startswith(f"{path.rstrip('/')}/")]
         database_disk = max(parents, key=len, default=None)
         for path, free in sorted(host.disk_free.items()):
-            need = limits.disk_free_bytes
+            need = int(fraction * facts.config.policy.limits.disk_free_bytes)
             if m is not None and path == database_disk:
-                need = max(need, int(limits.disk_free_ratio_of_db * m.db_size))
+                need = max(need, int(fraction * FREE_DISK_PER_ETCD_DATABASE * m.db_size))
             if free < need:
                 yield finding(
                     "H004",
@@ -88,17 +95,8 @@ def disk_blockers(
 
     Half of the space required at plan time is enough, because pawl has staged binaries since.
     """
-    limits = replace(
-        config.policy.limits,
-        disk_free_bytes=config.policy.limits.disk_free_bytes // 2,
-        disk_free_ratio_of_db=config.policy.limits.disk_free_ratio_of_db / 2,
-    )
-    facts = Facts(
-        state=replace(state, hosts=(host,)),
-        target=target,
-        config=replace(config, policy=replace(config.policy, limits=limits)),
-    )
-    return tuple(disks(facts))
+    facts = Facts(state=replace(state, hosts=(host,)), target=target, config=config)
+    return tuple(_full_disks(facts, 0.5))
 
 
 @check(H005="a host's clock is out of sync", H006="a host's clock could not be read")
@@ -174,7 +172,7 @@ def fences(facts: Facts) -> Iterator[Finding]:
                 f"host {host.name}",
                 f"has the fencing epoch {host.epoch}, but the other hosts have at most {highest}.",
                 "If no other pawl process is working on this cluster, run "
-                f"`rm {facts.config.layout.epoch}` on the host.",
+                f"`rm {facts.config.layout.epoch_file}` on the host.",
                 warn=True,
             )
 

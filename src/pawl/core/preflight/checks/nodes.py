@@ -180,7 +180,11 @@ def soak_lengths(facts: Facts) -> Iterator[Finding]:
     A final soak of 0 seconds is accepted, because that value disables the soak on purpose.
     """
     metrics, policy = facts.config.metrics, facts.config.policy
-    if metrics is None or policy.gates.mode in ("off", "watch") or not facts.touches_nodes:
+    if (
+        metrics is None
+        or policy.metric_checks.mode in ("off", "advisory")
+        or not facts.touches_nodes
+    ):
         return
     needs = first_sample_deadline(metrics)
     soaks = {

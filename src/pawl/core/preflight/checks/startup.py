@@ -133,7 +133,8 @@ def _renewed(host: Host, renewed: Collection[Certificate], now: float) -> Findin
         "H013",
         f"certificates on {host.name}",
         f"expire {ends}. kubeadm renews them just before a planned restart.",
-        "No action is required. To skip the renewal, set policy.limits.certificate_renewal to 0.",
+        "No action is required. To skip the renewal, set "
+        "policy.limits.certificate_renewal_days to 0.",
         warn=True,
     )
 
@@ -324,7 +325,7 @@ def restart_blockers(
         for h in state.hosts
         if h.api_server_trust and h.name != host.name
     )
-    limits = replace(config.policy.limits, certificate_days=0.0, certificate_renewal=0.0)
+    limits = replace(config.policy.limits, certificate_days=0.0, certificate_renewal_days=0.0)
     facts = Facts(
         state=replace(state, hosts=(running, *others)),
         target=target,

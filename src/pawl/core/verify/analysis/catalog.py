@@ -3,7 +3,7 @@
 The thresholds of comparisons are about twice the normal difference between identical nodes. The
 etcd limits come from the etcd mixin (P99 of 0.5 s for fsync, 0.25 s for commit and 0.15 s for round
 trip). The API server limits are the Kubernetes SLO (1 s for a single object) and an error rate of 1
-%. You can override each value in pawl.yaml under `metrics.gates`.
+%. You can override each value in pawl.yaml under `metrics.checks`.
 """
 
 from __future__ import annotations
@@ -73,66 +73,66 @@ CATALOG: tuple[MetricCheck, ...] = (
     _comparison(
         name="cpu",
         query=_pod_rate("container_cpu_usage_seconds_total", _CONTAINERS),
-        worse="both", ratio=1.3, ratio_down=0.5, change=0.02, unit="cores",
+        direction="both", ratio=1.3, ratio_down=0.5, min_change=0.02, unit="cores",
         why="The same workload should use the same amount of CPU.",
     ),
     _comparison(
         name="memory",
         query=f"sum by (namespace, pod) (container_memory_working_set_bytes{{{_CONTAINERS}}})",
-        worse="both", ratio=1.3, ratio_down=0.25, change=32 * MIB, unit="bytes",
+        direction="both", ratio=1.3, ratio_down=0.25, min_change=32 * MIB, unit="bytes",
         why="Recently started pods use less memory, so the lower threshold is generous.",
     ),
     MetricCheck(
         name="memory-leak", kind="trend",
         query=f"sum by (namespace, pod) (container_memory_working_set_bytes{{{_CONTAINERS}}})",
-        ratio=1.1, change=8 * MIB, unit="bytes",
+        ratio=1.1, min_change=8 * MIB, unit="bytes",
         why="Memory growth that does not slow down and does not occur on old nodes.",
     ),
     _comparison(
         name="cpu-throttled",
         query=f"{_pod_rate('container_cpu_cfs_throttled_periods_total', _CONTAINERS)} / "
         f"{_pod_rate('container_cpu_cfs_periods_total', _CONTAINERS)}",
-        ratio=1.5, change=0.05, level="mean", unit="ratio",
+        ratio=1.5, min_change=0.05, statistic="mean", unit="ratio",
         why="CPU limits that were sufficient before the upgrade must still be sufficient.",
     ),
     _comparison(
         name="http-5xx", query=_status_ratio('=~"5.."'),
-        ratio=1.5, change=0.001, level="mean", unit="ratio",
+        ratio=1.5, min_change=0.001, statistic="mean", unit="ratio",
         why="Server errors reported by the service itself.",
     ),
     _comparison(
         name="http-non-2xx", query=_status_ratio('!~"2..|"'),
-        ratio=1.5, change=0.01, level="mean", unit="ratio",
+        ratio=1.5, min_change=0.01, statistic="mean", unit="ratio",
         why="Redirects and client errors are normal, but a sudden increase is not.",
     ),
     _comparison(
         name="http-latency",
         query=f"{_pod_rate('http_request_duration_seconds_sum')} / "
         f"{_pod_rate('http_request_duration_seconds_count')}",
-        ratio=1.1, change=0.002, unit="s",
+        ratio=1.1, min_change=0.002, unit="s",
         why="Every request affects the mean, so it shows small changes first.",
     ),
     _comparison(
         name="http-latency-p99",
         query=_p99("namespace, pod, le", "http_request_duration_seconds"),
-        ratio=1.25, change=0.005, spread=0.1, unit="s",
+        ratio=1.25, min_change=0.005, spread=0.1, unit="s",
         why="Latency of the slowest requests; histogram buckets make it coarser than the mean.",
     ),
     _comparison(
         name="http-traffic", query=_pod_rate("http_requests_total"),
-        worse="down", ratio_down=0.5, change=0.1, spread=0.15, unit="1/s",
+        direction="down", ratio_down=0.5, min_change=0.1, spread=0.15, unit="1/s",
         why="New pods that receive no traffic would otherwise pass the error checks.",
     ),
     _comparison(
         name="websocket-errors", query=_pod_rate("websocket_errors_total"),
-        ratio=1.5, change=0.01, level="mean", unit="1/s",
+        ratio=1.5, min_change=0.01, statistic="mean", unit="1/s",
         why="Dropped and refused connections, which HTTP status codes do not show.",
     ),
     _comparison(
         name="redis-latency",
         query=f"{_pod_rate('redis_commands_duration_seconds_total')} / "
         f"{_pod_rate('redis_commands_processed_total')}",
-        ratio=1.25, change=0.0002, unit="s",
+        ratio=1.25, min_change=0.0002, unit="s",
         why="A slow data store slows down all of its clients.",
     ),
     _limit(
@@ -196,7 +196,7 @@ CATALOG: tuple[MetricCheck, ...] = (
         query=_p99("instance, le", "etcd_network_peer_round_trip_time_seconds"),
     ),
     _cluster_limit(
-        name="etcd-leader", worse="down", limit=0.5, unit="count",
+        name="etcd-leader", direction="down", limit=0.5, unit="count",
         query="max(etcd_server_has_leader)",
         why="No etcd member has a leader.",
     ),

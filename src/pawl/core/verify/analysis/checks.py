@@ -16,12 +16,22 @@ from collections.abc import Mapping
 
 import msgspec
 
-from pawl.core.model.settings.metrics import By, GateConfig, Kind, Level, MetricsConfig, Unit, Worse
+from pawl.core.model.settings.metrics import (
+    By,
+    Direction,
+    Kind,
+    MetricCheckConfig,
+    MetricsConfig,
+    Statistic,
+    Unit,
+)
 
 WINDOW = "$window"
 """Placeholder in a query for the range used in rate calculations."""
 LAG_STEPS = 3
 """Number of query steps that a metric may be late before it is reported as missing."""
+MAX_LOOKBACK_SECONDS = 3600.0
+"""The longest time range that one evaluation of the metric checks covers."""
 
 
 def first_sample_deadline(metrics: MetricsConfig) -> float:
@@ -43,9 +53,9 @@ class MetricCheck(msgspec.Struct, frozen=True, kw_only=True):
         ratio: The highest allowed treatment/control ratio. For a trend, the allowed growth per
             hour.
         ratio_down: The lowest allowed treatment/control ratio.
-        change: The absolute threshold for a difference, in the query's unit.
+        min_change: The absolute threshold for a difference, in the query's unit.
         limit: The threshold of a limit check, in the query's unit.
-        level: How samples are aggregated. Use "mean" if most samples are zero, as with errors.
+        statistic: How samples are aggregated. Use "mean" if most samples are zero, as with errors.
         spread: The expected difference between identical nodes, as a fraction of the value.
         required: Whether missing data blocks the run even if the metric has never existed.
     """
@@ -54,12 +64,12 @@ class MetricCheck(msgspec.Struct, frozen=True, kw_only=True):
     kind: Kind
     query: str
     by: By = "pod"
-    worse: Worse = "up"
+    direction: Direction = "up"
     ratio: float = 1.25
     ratio_down: float = 0.5
-    change: float = 0.0
+    min_change: float = 0.0
     limit: float = 0.0
-    level: Level = "median"
+    statistic: Statistic = "median"
     spread: float = 0.05
     unit: Unit = "ratio"
     required: bool = False
@@ -71,11 +81,11 @@ class MetricCheck(msgspec.Struct, frozen=True, kw_only=True):
 
     def violates_limit(self, value: float) -> bool:
         """Return whether a value is beyond the threshold of a limit check."""
-        return value < self.limit if self.worse == "down" else value > self.limit
+        return value < self.limit if self.direction == "down" else value > self.limit
 
 
 def effective_checks(
-    builtin: tuple[MetricCheck, ...], overrides: Mapping[str, GateConfig]
+    builtin: tuple[MetricCheck, ...], overrides: Mapping[str, MetricCheckConfig]
 ) -> tuple[MetricCheck, ...]:
     """Apply the user's overrides and custom checks to the built-in metric checks.
 
@@ -92,12 +102,12 @@ def effective_checks(
         }
         if not change.enabled:
             if known.pop(name, None) is None:
-                problems.append(f"metrics.gates.{name}: cannot be disabled: no such check exists")
+                problems.append(f"metrics.checks.{name}: cannot be disabled: no such check exists")
         elif name in known:
             known[name] = msgspec.structs.replace(known[name], **values)
         elif not change.query or change.kind is None:
             problems.append(
-                f"metrics.gates.{name}: is not a built-in check ({', '.join(known)}), so it "
+                f"metrics.checks.{name}: is not a built-in check ({', '.join(known)}), so it "
                 "needs `kind` and `query`"
             )
         else:
@@ -109,16 +119,16 @@ def effective_checks(
 
 
 def _problems(gate: MetricCheck) -> list[str]:
-    setting = f"metrics.gates.{gate.name}"
+    setting = f"metrics.checks.{gate.name}"
     found = []
     if gate.kind != "limit" and gate.ratio <= 1:
         found.append(f"{setting}.ratio: {gate.ratio:g} allows no difference; use a value above 1")
-    if gate.kind != "limit" and gate.worse != "up" and not 0 < gate.ratio_down < 1:
+    if gate.kind != "limit" and gate.direction != "up" and not 0 < gate.ratio_down < 1:
         found.append(f"{setting}.ratio_down: must be between 0 and 1, not {gate.ratio_down:g}")
-    if gate.kind == "limit" and gate.worse == "both":
-        found.append(f"{setting}.worse: must be up or down for a limit, not both")
-    if gate.kind == "trend" and (gate.worse != "up" or gate.by == "cluster"):
-        found.append(f"{setting}: a trend needs `worse: up` and `by: pod` or `by: node`")
+    if gate.kind == "limit" and gate.direction == "both":
+        found.append(f"{setting}.direction: must be up or down for a limit, not both")
+    if gate.kind == "trend" and (gate.direction != "up" or gate.by == "cluster"):
+        found.append(f"{setting}: a trend needs `direction: up` and `by: pod` or `by: node`")
     return found
 
 

@@ -70,7 +70,7 @@ def check_label(comparison: MetricComparison) -> str:
 
 
 def aggregate(gate: MetricCheck, values: Sequence[float]) -> float:
-    return statistics.fmean(values) if gate.level == "mean" else statistics.median(values)
+    return statistics.fmean(values) if gate.statistic == "mean" else statistics.median(values)
 
 
 def align_control(comparison: MetricComparison) -> MetricComparison:

@@ -33,7 +33,7 @@ def compare(comparison: MetricComparison) -> list[HypothesisResult]:
     if min(counts) < MIN_SAMPLES:
         return [insufficient_samples(comparison, counts, length)]
     tests = []
-    for up in {"up": (True,), "down": (False,), "both": (True, False)}[gate.worse]:
+    for up in {"up": (True,), "down": (False,), "both": (True, False)}[gate.direction]:
         tests.append(_test(gate, "", list(new.values()), old, up))
         if len(new) > 1:
             tests += [
@@ -56,10 +56,10 @@ def _test(
     base = aggregate(gate, control)
     effect = (
         statistics.fmean(treated) - statistics.fmean(control)
-        if gate.level == "mean"
+        if gate.statistic == "mean"
         else robust.shift(treated, control)
     )
-    spread = max(gate.spread * abs(base), gate.change / 4)
+    spread = max(gate.spread * abs(base), gate.min_change / 4)
     nodes = (
         [aggregate(gate, v) for v in new if v],
         [aggregate(gate, v) for v in old.values() if v],
@@ -71,7 +71,7 @@ def _test(
         p = max(ranks.less, node_variance.moderated_t_test(nodes[1], nodes[0], spread))
     return HypothesisResult(
         subject=subject,
-        p=min(1.0, p * (2 if gate.worse == "both" else 1)),
+        p=min(1.0, p * (2 if gate.direction == "both" else 1)),
         effect=effect,
         level=base + effect,
         base=base,
@@ -88,7 +88,7 @@ def exceeds_thresholds(gate: MetricCheck, effect: float, base: float, up: bool) 
 
     `up` selects whether an increase or a decrease is tested.
     """
-    if abs(effect) < gate.change or effect == 0 or (effect > 0) != up:
+    if abs(effect) < gate.min_change or effect == 0 or (effect > 0) != up:
         return False
     if base <= 0:
         return up

@@ -28,7 +28,7 @@ def evaluate_limit(comparison: MetricComparison) -> MetricResult:
         if run < MIN_CONSECUTIVE_SAMPLES:
             continue
         where = f" on {line.subject}" if gate.by != "cluster" else ""
-        sign = "below" if gate.worse == "down" else "above"
+        sign = "below" if gate.direction == "down" else "above"
         message = (
             f"{check_label(comparison)} is "
             f"{format_value(_worst(gate, line.values), gate.unit)}{where}, {sign} "
@@ -43,7 +43,7 @@ def evaluate_limit(comparison: MetricComparison) -> MetricResult:
     if all(len(line.values) < MIN_CONSECUTIVE_SAMPLES for line in comparison.treated):
         why = f"{check_label(comparison)}: {MIN_CONSECUTIVE_SAMPLES} samples are needed."
         return _build_result(comparison, "inconclusive", why, comparison.treated[0])
-    direction = -1 if gate.worse == "down" else 1
+    direction = -1 if gate.direction == "down" else 1
     line = max(comparison.treated, key=lambda candidate: direction * _worst(gate, candidate.values))
     at_worst = format_value(_worst(gate, line.values), gate.unit)
     return _build_result(
@@ -52,7 +52,7 @@ def evaluate_limit(comparison: MetricComparison) -> MetricResult:
 
 
 def _worst(gate: MetricCheck, values: Sequence[float]) -> float:
-    return min(values) if gate.worse == "down" else max(values)
+    return min(values) if gate.direction == "down" else max(values)
 
 
 def _longest_violation(gate: MetricCheck, line: Line) -> int:
@@ -79,7 +79,7 @@ def _preexisting_reason(gate: MetricCheck, line: Line, comparison: MetricCompari
         previous = _median_violation(gate, other)
         worse = (
             current < previous / gate.ratio
-            if gate.worse == "down"
+            if gate.direction == "down"
             else current > previous * gate.ratio
         )
         if not worse:

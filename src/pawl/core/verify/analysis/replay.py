@@ -31,6 +31,8 @@ MIN_WINDOWS = 20
 """Minimum number of conclusive windows for a reliable false alarm rate."""
 MAX_AGE_SECONDS = 30 * 24 * 3600.0
 """A backtest expires after a month, because workloads change over time."""
+MAX_FALSE_ALARM_RATE = 0.02
+"""Maximum fraction of backtest windows with a false alarm for the checks to pause a run."""
 
 
 class BacktestWindow(msgspec.Struct, frozen=True, kw_only=True):
@@ -109,7 +111,7 @@ def backtest_blocker(
             f"the metric checks raised false alarms in {history.alarms} of "
             f"{history.conclusive_windows} past "
             f"windows ({history.rate:.1%}; the limit is {allowed:.1%}): relax "
-            f"{', '.join(history.by_gate)} in metrics.gates, then backtest again."
+            f"{', '.join(history.by_gate)} in metrics.checks, then backtest again."
         )
     return None
 

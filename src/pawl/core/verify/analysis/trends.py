@@ -80,7 +80,7 @@ def trend(comparison: MetricComparison) -> list[HypothesisResult]:
         return [HypothesisResult(skip_reason=why, optional=True)]
     old = [_growth(c, length) for c in controls]
     base = statistics.median([v for c in controls for v in c.values])
-    spread = max((gate.ratio - 1) / 4 * abs(base), gate.change / 4)
+    spread = max((gate.ratio - 1) / 4 * abs(base), gate.min_change / 4)
     new = {line.subject: _growth(line, length) for line in treated}
     combined = _growth(pooled("", treated), length)
     counts = (len(treated[0].values) // length, len(controls[0].values) // length)
@@ -106,7 +106,7 @@ def _test(
     gate = comparison.gate
     control_growth = statistics.median([o.overall for o in old])
     control_late_growth = statistics.median([o.late for o in old])
-    bound = max((gate.ratio - 1) * abs(base), gate.change)
+    bound = max((gate.ratio - 1) * abs(base), gate.min_change)
     node_p = max(
         node_variance.moderated_t_test([n.overall for n in new], [o.overall for o in old], spread),
         node_variance.moderated_t_test([n.late for n in new], [o.late for o in old], spread),

@@ -15,7 +15,7 @@ import msgspec
 from pawl.core.model.errors import PawlError
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.ports.metrics import Metrics
-from pawl.core.verify.analysis.checks import LAG_STEPS, WINDOW, MetricCheck
+from pawl.core.verify.analysis.checks import LAG_STEPS, MAX_LOOKBACK_SECONDS, WINDOW, MetricCheck
 from pawl.core.verify.analysis.hypothesis import MIN_SAMPLES, align_control
 from pawl.core.verify.analysis.placement import pod_placements
 from pawl.core.verify.analysis.promql import add_matchers
@@ -102,7 +102,7 @@ class MetricsCollector:
         gates: Sequence[MetricCheck],
         rules: Sequence[Rule] = (),
         *,
-        window: float = HOUR,
+        window: float = MAX_LOOKBACK_SECONDS,
     ) -> None:
         self.gates = tuple(gates)
         self.rules = tuple(rules)

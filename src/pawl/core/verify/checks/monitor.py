@@ -5,10 +5,10 @@ to the journal, and the run stops at its next safe point, as it does for any oth
 
 - fail: If a check fails in two consecutive polls, the run pauses and shows the rollback path.
 - inconclusive: The next batch of nodes and the end of a soak wait for a conclusive result. After
-  `policy.gates.soak_extension`, an operator must decide.
+  `policy.metric_checks.soak_extension`, an operator must decide.
 - errors: If the metrics server is unavailable, the result is inconclusive and the query is retried
   after 10 s. The server may run on the nodes being upgraded and be down for minutes while it moves.
-  The run pauses after `policy.gates.soak_extension`, but does not roll back.
+  The run pauses after `policy.metric_checks.soak_extension`, but does not roll back.
 """
 
 from __future__ import annotations
@@ -27,12 +27,13 @@ from pawl.core.model.events import Evidence, HealthChecksEvaluated, HealthChecks
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import GATES, RunState
-from pawl.core.model.settings.policy import GatesConfig
+from pawl.core.model.settings.policy import MetricChecksPolicy
 from pawl.core.model.version import Version
 from pawl.core.planning.rollback import paths
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.journal import RunLog
 from pawl.core.preflight.versions import version_of
+from pawl.core.verify.analysis.checks import MAX_LOOKBACK_SECONDS
 from pawl.core.verify.analysis.evaluation import evaluate_checks
 from pawl.core.verify.analysis.results import MetricEvaluation, MetricResult, summarize_results
 from pawl.core.verify.analysis.series import MetricComparison
@@ -77,7 +78,7 @@ class MetricCheckMonitor:
         plan: Plan,
         journal: RunLog,
         clock: Clock,
-        policy: GatesConfig,
+        policy: MetricChecksPolicy,
         state: Callable[[], ClusterState],
         active_hosts: Callable[[], frozenset[str]],
     ) -> None:
@@ -249,7 +250,7 @@ class MetricCheckMonitor:
         until: dict[str, float] = {}
         for step in self._plan.steps:  # the queries cover the last `window` seconds
             ended = run_state.step(step.id).ended_at
-            if ended is not None and now - ended < ALERT_GRACE_SECONDS + self._policy.window:
+            if ended is not None and now - ended < ALERT_GRACE_SECONDS + MAX_LOOKBACK_SECONDS:
                 for name in step.action.affected_hosts:
                     until[name] = max(until.get(name, 0.0), ended + ALERT_GRACE_SECONDS)
         until |= dict.fromkeys(self._active_hosts(), math.inf)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
 import secrets
 import signal
@@ -31,6 +32,13 @@ from pawl.core.verify.prober.sink import Sink
 from pawl.core.verify.prober.takeover import machine_of, wait_for_takeover
 from pawl.core.verify.prober.transport import AttemptFailed, HttpRequest
 
+MAX_ETCD_WRITERS = 6
+"""Maximum number of concurrent etcd writers, which is two per member of a typical cluster."""
+MIN_WRITES_PER_WRITER = 5.0
+"""Writes per second for each writer. A low `probes.etcd_writes_per_second` needs fewer writers."""
+UNRESPONSIVE_SECONDS = 1800.0
+"""Time without any response after which the prober assumes that the cluster is gone, and exits."""
+
 
 def read_config(path: Path) -> Config:
     """Load the configuration that pawl wrote for the prober. Raise `ConfigError` if it is
@@ -44,16 +52,24 @@ def read_config(path: Path) -> Config:
 class Prober:
     """Runs the API, etcd and Service probes against one cluster and records the results."""
 
-    def __init__(self, config: Config, sink: Sink, holder: str = "") -> None:
+    def __init__(
+        self,
+        config: Config,
+        sink: Sink,
+        holder: str = "",
+        *,
+        unresponsive_seconds: float = UNRESPONSIVE_SECONDS,
+    ) -> None:
         """Create a prober. `holder` is the Lease identity of the upgrade process, or "" if none."""
         self._config = config
         self._sink = sink
         self._holder = holder
+        self._unresponsive_seconds = unresponsive_seconds
         self._name = secrets.token_hex(3)
         machine = f"{crc32(machine_of(holder).encode()):08x}"
         self._machine = f"{UPGRADE_PREFIX}{machine}-" if holder else ""
         self._run = f"{self._machine}{int(time.time())}-{self._name}"
-        self._deadline = config.probes.deadline
+        self._deadline = config.probes.timeout
         access = kubeconfig.load(Path(config.api.kubeconfig), config.api.endpoint)
         self._pools = [Pool(access), Pool(access), Pool(access)]
         members = () if config.ssh.forward else config.with_role("etcd")
@@ -115,7 +131,7 @@ class Prober:
             self._run,
             self._gateways,
             self._sink,
-            count=p.etcd_writers if writes else 0,
+            count=min(MAX_ETCD_WRITERS, math.ceil(writes / MIN_WRITES_PER_WRITER)),
             per_second=writes,
             deadline=self._deadline,
         )
@@ -188,9 +204,9 @@ class Prober:
     async def _stop_if_abandoned(self) -> None:
         """Stop the prober if its output file is deleted or the cluster appears to be gone.
 
-        A cluster that has not responded for `probes.give_up` seconds is assumed to be shut down.
+        A cluster that has not responded for `unresponsive_seconds` is assumed to be shut down.
         """
-        silence = self._config.probes.give_up
+        silence = self._unresponsive_seconds
         while True:
             await asyncio.sleep(1.0)
             if self._sink.gone:

@@ -403,4 +403,4 @@ class StaticPods:
 
     def _saved_manifest_path(self, component: str, which: str) -> str:
         """Return the path at which guard.sh saves the next ("pod") or old ("before") manifest."""
-        return f"{self._layout.epoch}.stopped/{component}/{which}.yaml"
+        return f"{self._layout.epoch_file}.stopped/{component}/{which}.yaml"

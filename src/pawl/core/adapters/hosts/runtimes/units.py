@@ -2,7 +2,7 @@
 
 Each version has its own directory under `layout.root`. The `current` link points to the version
 that the unit starts, and an environment file contains the flags (docs/configuration.md, "layout").
-If the unit starts a regular file instead (`layout.programs`), pawl replaces that file and saves the
+If the unit starts a regular file instead (`layout.binaries`), pawl replaces that file and saves the
 previous binary in a version directory.
 """
 

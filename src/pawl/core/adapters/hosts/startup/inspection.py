@@ -134,7 +134,7 @@ def _launch(inspector: Inspector, installed: Installed, layout: LayoutConfig) ->
         manifest = inspector.files.get("text", where)
         if manifest.status == "missing":  # pawl has stopped the pod; see guard.sh
             manifest = inspector.files.get(
-                "text", f"{layout.epoch}.stopped/{installed.component}/pod.yaml"
+                "text", f"{layout.epoch_file}.stopped/{installed.component}/pod.yaml"
             )
         _check_rewrite(inspector, manifest)
         launch = of_pod(inspector, manifest)

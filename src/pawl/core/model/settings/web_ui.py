@@ -1,10 +1,10 @@
-"""The `page` section of fleet.yaml and pawl.yaml: the web UI and its access control."""
+"""The `web_ui` section of fleet.yaml and pawl.yaml: the web UI and its access control."""
 
 from __future__ import annotations
 
 from pawl.core.model.settings.section import Section
 
-LOOK, APPROVE, OPERATE = "look", "approve", "operate"
+VIEW, APPROVE, OPERATE = "view", "approve", "operate"
 
 
 class WebUiConfig(Section, frozen=True, kw_only=True):
@@ -24,13 +24,13 @@ class WebUiConfig(Section, frozen=True, kw_only=True):
     """HTTP header in which the proxy passes the user name."""
     groups_header: str = "X-Forwarded-Groups"
     """HTTP header in which the proxy passes the user's groups, separated by commas."""
-    look: tuple[str, ...] = ()
+    view: tuple[str, ...] = ()
     """Groups that may view the web UI. If empty, every signed-in user may."""
     approve: tuple[str, ...] = ()
     """Groups that may approve plans and points of no return."""
     operate: tuple[str, ...] = ()
     """Groups that may run, pause, resume and abort."""
-    two_people: bool = False
+    require_second_approver: bool = False
     """Require that a plan is approved by someone other than its author."""
     scrapers: tuple[str, ...] = ()
     """Addresses or networks that may read /metrics. Without a proxy, loopback is allowed too."""
