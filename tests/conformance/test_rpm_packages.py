@@ -54,7 +54,7 @@ def build(place: Path, name: str, version: str, revision: str = "1.1", requires:
     """Build an xz-compressed package with a fake binary in the repository `place`."""
     work = place.parent / f"build-{name}-{version}-{revision}"
     work.mkdir(parents=True)
-    (work / "program").write_bytes(fake_binary(name, version))
+    (work / "binary").write_bytes(fake_binary(name, version))
     fields = {"name": name, "version": version, "revision": revision, "requires": requires}
     (work / "spec").write_text(SPEC.format(binary=work / "binary", **fields))
     defined = {"_topdir": work, "_rpmdir": place, "_binary_payload": "w6.xzdio"}
