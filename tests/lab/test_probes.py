@@ -10,12 +10,12 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from failed_requests import failed_requests
 
 from pawl.core.report import evidence as ev
 from pawl.core.report.measured import measure
 from pawl.core.report.report import Report
 from pawl.core.verify.prober import process
+from support.failed_requests import failed_requests
 from support.lab.probe_environment import STARTUP_TIMEOUT_SECONDS, ProbeEnvironment
 
 pytestmark = pytest.mark.alone
