@@ -43,7 +43,7 @@ class ProbesConfig(Section, frozen=True, kw_only=True):
     timeout: Seconds = 10.0
     """Time after which a probe request counts as failed."""
     baseline: Seconds = 10.0
-    """Time of traffic to measure before a run starts. The report compares the run with this
+    """How long to measure traffic before a run starts. The report compares the run with this
     baseline."""
     max_hours: Annotated[float, Meta(gt=0)] = 12.0
     """Hours after which the prober exits automatically."""
