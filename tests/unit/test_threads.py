@@ -1,4 +1,4 @@
-"""pawl decodes in several threads at once: what hosts tell, its cache, the journals of a fleet."""
+"""pawl decodes host responses, its cache and fleet journals in several threads at once."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ threading.Timer(1, decoded.set).start()
 decode()
 first.join()
 """
-"""One thread stands still while msgspec reads a type's annotations; another decodes that type."""
+"""One thread blocks while msgspec reads a type's annotations, and another decodes that type."""
 
 
-def test_two_threads_may_be_the_first_to_decode_a_type() -> None:
+def test_two_threads_can_decode_a_new_type_concurrently() -> None:
     """With msgspec 0.22 this ends in a segmentation fault."""
     done = subprocess.run(
         [sys.executable, "-c", FIRST_USE], capture_output=True, text=True, check=False

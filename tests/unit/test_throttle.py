@@ -1,4 +1,4 @@
-"""Additive increase, multiplicative decrease, between one and the plan's cap."""
+"""The throttle uses additive increase and multiplicative decrease, between 1 and the plan's cap."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def start(workload: str = "shop/Deployment/web", since: float = 0.0, **fields: o
     return PodStart(workload=workload, since=since, **fields)  # type: ignore[arg-type]
 
 
-def test_no_more_than_the_cap_and_no_more_of_one_workload_than_it_says() -> None:
+def test_global_and_per_workload_limits_are_enforced() -> None:
     throttle = Throttle(2)
     assert throttle.start_blocker("a", 1, {}) is None
     throttle.begin("1", start("a"))
@@ -30,7 +30,7 @@ def test_no_more_than_the_cap_and_no_more_of_one_workload_than_it_says() -> None
     assert throttle.peak == 2
 
 
-def test_a_provider_gets_so_many_new_clients_at_once_and_none_while_it_is_unwell() -> None:
+def test_dependency_limits_new_clients_and_blocks_them_while_unhealthy() -> None:
     throttle = Throttle(9)
     needs = {"clients of redis": 2, "image pulls from docker.io": 9}
     for key in "12":
@@ -45,7 +45,7 @@ def test_a_provider_gets_so_many_new_clients_at_once_and_none_while_it_is_unwell
     assert throttle.start_blocker("b", 9, needs, "redis-0 is not Ready") == "redis-0 is not Ready"
 
 
-def test_a_crash_begins_no_second_flight_and_an_unknown_one_lands_nowhere() -> None:
+def test_repeated_begin_and_unknown_finish_are_ignored() -> None:
     throttle = Throttle(2)
     throttle.begin("1", start(since=1.0))
     throttle.begin("1", start(since=5.0))
@@ -55,23 +55,23 @@ def test_a_crash_begins_no_second_flight_and_an_unknown_one_lands_nowhere() -> N
     assert throttle.starting == {}
 
 
-def test_the_api_s_no_halves_once_for_one_cause_and_clean_batches_give_back() -> None:
+def test_backoff_halves_once_per_interval_and_recovers_after_clean_batches() -> None:
     throttle = Throttle(8)
     for at in (0.0, 0.1, BACKOFF_INTERVAL_SECONDS - 0.1):
         throttle.slow_down("the API asks for fewer requests", at)
     assert throttle.allowed == 4
     throttle.slow_down("again", BACKOFF_INTERVAL_SECONDS)
     assert (throttle.allowed, throttle.why) == (2, "again")
-    at, landed = 10.0, 0
+    at, completed = 10.0, 0
     while throttle.allowed < 8:
         throttle.begin("x", start(since=at, expected=1.0))
         throttle.finish("x", at + 1.0)
-        landed += 1
-    assert landed == RECOVERY_BATCHES * (2 + 3 + 4 + 5 + 6 + 7)
+        completed += 1
+    assert completed == RECOVERY_BATCHES * (2 + 3 + 4 + 5 + 6 + 7)
     assert throttle.why == ""
 
 
-def test_a_start_of_twice_its_time_is_a_sign() -> None:
+def test_start_that_takes_twice_as_long_triggers_backoff() -> None:
     throttle = Throttle(4)
     throttle.begin("1", start(since=0.0, expected=3.0))
     throttle.finish("1", 5.9)
@@ -86,7 +86,7 @@ def test_a_start_of_twice_its_time_is_a_sign() -> None:
     st.integers(1, 40),
     st.lists(st.tuples(st.sampled_from(["begin", "land", "cut"]), st.integers(0, 9)), max_size=80),
 )
-def test_it_never_leaves_its_bounds(cap: int, steps: list[tuple[str, int]]) -> None:
+def test_allowance_stays_within_bounds(cap: int, steps: list[tuple[str, int]]) -> None:
     throttle, at = Throttle(cap), 0.0
     for verb, key in steps:
         at += 1.0

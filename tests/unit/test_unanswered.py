@@ -1,4 +1,4 @@
-"""What is said of a server that does not answer: one short sentence, in the system's words."""
+"""A failed request is described in one short sentence that uses the system's error text."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ import pytest
 from pawl.core.adapters.deadlines import describe_request_failure
 
 
-def _said(url: str) -> str:
+def _failure_message(url: str) -> str:
     with httpx2.Client(trust_env=False) as client, pytest.raises(httpx2.HTTPError) as failed:
         client.get(url)
     return describe_request_failure(url, failed.value, 10.0)
 
 
-def test_a_closed_port_is_one_sentence_for_all_paths() -> None:
+def test_closed_port_message_omits_the_path() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
-    said = _said(f"https://127.0.0.1:{port}/api/v1/nodes")
-    assert said == f"https://127.0.0.1:{port} cannot be reached: Connection refused"
+    message = _failure_message(f"https://127.0.0.1:{port}/api/v1/nodes")
+    assert message == f"https://127.0.0.1:{port} cannot be reached: Connection refused"
 
 
-def test_a_certificate_that_is_not_trusted_is_told_without_openssls_words() -> None:
+def test_untrusted_certificate_message_omits_openssl_internals() -> None:
     error = httpx2.ConnectError("[SSL: CERTIFICATE_VERIFY_FAILED] … (_ssl.c:1006)")
     error.__cause__ = refused = ssl.SSLCertVerificationError(1, "…")
     refused.verify_message = "certificate has expired"
@@ -33,8 +33,8 @@ def test_a_certificate_that_is_not_trusted_is_told_without_openssls_words() -> N
     )
 
 
-def test_a_late_answer_names_what_was_asked() -> None:
-    """A long list may be late where everything else is quick."""
+def test_read_timeout_names_the_requested_path() -> None:
+    """A long list can time out while all other requests are fast."""
     late = describe_request_failure("https://a:6443/api/v1/pods", httpx2.ReadTimeout(""), 10.0)
     assert late == "https://a:6443/api/v1/pods did not respond within 10 s"
     gone = describe_request_failure("https://a:6443/api/v1/pods", httpx2.ConnectTimeout(""), 10.0)

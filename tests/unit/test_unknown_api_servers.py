@@ -1,4 +1,4 @@
-"""API servers that pawl.yaml does not name."""
+"""Detecting API servers that are not listed in pawl.yaml."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pawl.core.adapters.kube.objects import EndpointSlice, Failure
 
 
 class Client:
-    """An API whose servers announce themselves at these addresses."""
+    """A fake client whose API servers advertise the given addresses."""
 
     def __init__(self, *addresses: str) -> None:
         self._addresses = addresses
@@ -26,15 +26,15 @@ class Client:
         return [msgspec.convert({"endpoints": endpoints, "ports": [{"port": 6443}]}, item)]
 
 
-def test_one_that_pawl_yaml_does_not_name_makes_the_reading_incomplete() -> None:
-    """A plan once left it at the old minor, and took the others past the point of no return."""
+def test_unlisted_api_server_makes_the_observation_incomplete() -> None:
+    """Regression test: a plan left it on the old minor and finalized the other API servers."""
     client = cast(KubeClient, Client("10.0.0.1", "10.0.0.2", "10.0.0.3"))
     assert anyio.run(unlisted_api_servers, client, 3) == ()
     (unread,) = anyio.run(unlisted_api_servers, client, 2)
     assert "10.0.0.3:6443, but `hosts` in pawl.yaml has 2 control planes" in unread.why
 
 
-def test_an_api_that_is_busy_does_not_say_that_there_is_no_other() -> None:
+def test_busy_api_is_not_treated_as_having_no_unlisted_servers() -> None:
     class Busy(Client):
         async def list_all(
             self, path: str, item: type[EndpointSlice], params: Any
@@ -45,5 +45,5 @@ def test_an_api_that_is_busy_does_not_say_that_there_is_no_other() -> None:
         anyio.run(unlisted_api_servers, cast(KubeClient, Busy()), 3)
 
 
-def test_all_may_announce_the_one_address_of_their_balancer() -> None:
+def test_api_servers_may_all_advertise_the_load_balancer_address() -> None:
     assert anyio.run(unlisted_api_servers, cast(KubeClient, Client("10.0.0.100")), 3) == ()

@@ -1,4 +1,4 @@
-"""`pawl verify`: what cannot be told is exit code 3, a mistake is 4; neither is a verdict."""
+"""`pawl verify` exits with 3 for missing data and 4 for usage errors. Neither is a verdict."""
 
 from __future__ import annotations
 
@@ -19,25 +19,25 @@ from pawl.core.model.settings.metrics import MetricsConfig
 from support.cluster_states import cluster, config
 
 
-def test_a_silent_cluster_is_no_refusal() -> None:
+def test_unreachable_cluster_exits_3() -> None:
     lost = Unread(source="kube-apiserver on cp-1", why="cannot be reached")
 
     async def observe() -> ClusterState:
         return ClusterState(cluster="c", taken_at=0.0, unread=(lost,))
 
     observer: Any = SimpleNamespace(observe=observe)
-    with pytest.raises(Unreachable, match="list them with --new") as told:
+    with pytest.raises(Unreachable, match="list them with --new") as caught:
         anyio.run(split_nodes, observer, None)
-    assert exit_code(told.value) == 3
+    assert exit_code(caught.value) == 3
 
 
-def test_nothing_to_judge_by_and_a_gate_that_is_none_are_mistakes() -> None:
-    nobody: Any = None
+def test_missing_metrics_and_unknown_checks_are_config_errors() -> None:
+    unused: Any = None
     configured = config(cluster())
     with pytest.raises(ConfigError, match="no metrics are configured"):
-        MetricsWiring(configured, nobody, nobody, AsyncExitStack()).demand()
+        MetricsWiring(configured, unused, unused, AsyncExitStack()).demand()
     configured = replace(configured, metrics=MetricsConfig(url="https://127.0.0.1:1"))
-    measuring = MetricsWiring(configured, nobody, nobody, AsyncExitStack())
-    assert [g.name for g in measuring.demand(["http-latency"]).gates] == ["http-latency"]
+    wiring = MetricsWiring(configured, unused, unused, AsyncExitStack())
+    assert [g.name for g in wiring.demand(["http-latency"]).gates] == ["http-latency"]
     with pytest.raises(ConfigError, match="unknown metric check cpuu; known: "):
-        measuring.demand(["cpuu"])
+        wiring.demand(["cpuu"])

@@ -1,4 +1,4 @@
-"""The judge on series whose truth is known. (How often it errs is measured in bench/judge.py.)"""
+"""Metric evaluation on series with known properties. The benchmarks measure its error rate."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from pawl.core.verify.analysis.series import (
     weekly_control,
 )
 
-GATES = {g.name: g for g in CATALOG}
+CHECKS = {g.name: g for g in CATALOG}
 STEP = 15.0
 APP = "shop/Deployment/web"
 
@@ -40,14 +40,14 @@ def line(subject: str, value: Callable[[int], float], count: int = 60, start: fl
     )
 
 
-def sides(
+def comparison(
     gate: str,
     treated: Sequence[Line],
     control: Sequence[Line],
     **more: object,
 ) -> MetricComparison:
     return MetricComparison(
-        gate=GATES[gate],
+        gate=CHECKS[gate],
         group=APP,
         treated=tuple(treated),
         control=tuple(control),
@@ -56,9 +56,9 @@ def sides(
     )
 
 
-def one(given: MetricComparison) -> MetricResult:
-    (reading,) = evaluate_checks([given])
-    return reading
+def evaluate_one(given: MetricComparison) -> MetricResult:
+    (result,) = evaluate_checks([given])
+    return result
 
 
 def nodes(level: float, names: str, seed: int = 1, count: int = 60) -> list[Line]:
@@ -67,114 +67,124 @@ def nodes(level: float, names: str, seed: int = 1, count: int = 60) -> list[Line
 
 
 def test_equal_nodes_pass() -> None:
-    reading = one(sides("http-latency", nodes(0.1, "abc"), nodes(0.1, "xyz")))
-    assert reading.verdict == "pass"
-    assert "100 ms" in reading.why or "99" in reading.why or "101" in reading.why
-    assert reading.smallest is not None
-    assert 0 < reading.smallest < 0.2
+    result = evaluate_one(comparison("http-latency", nodes(0.1, "abc"), nodes(0.1, "xyz")))
+    assert result.verdict == "pass"
+    assert "100 ms" in result.why or "99" in result.why or "101" in result.why
+    assert result.smallest is not None
+    assert 0 < result.smallest < 0.2
 
 
 def test_twenty_percent_more_latency_fails_with_both_numbers() -> None:
-    reading = one(sides("http-latency", nodes(0.12, "abc"), nodes(0.1, "xyz")))
-    assert reading.verdict == "fail"
-    assert reading.change == pytest.approx(0.2, abs=0.03)
-    assert reading.why.startswith(f"http latency of {APP} is 1")
-    assert "on new nodes" in reading.why
-    assert "on old nodes (+" in reading.why
+    result = evaluate_one(comparison("http-latency", nodes(0.12, "abc"), nodes(0.1, "xyz")))
+    assert result.verdict == "fail"
+    assert result.change == pytest.approx(0.2, abs=0.03)
+    assert result.why.startswith(f"http latency of {APP} is 1")
+    assert "on new nodes" in result.why
+    assert "on old nodes (+" in result.why
 
 
-def test_a_difference_within_the_bound_passes_however_certain_it_is() -> None:
-    reading = one(sides("http-latency", nodes(0.106, "abc", count=400), nodes(0.1, "xyz", 2, 400)))
-    assert reading.verdict == "pass"
-    assert reading.change == pytest.approx(0.06, abs=0.02)
+def test_significant_difference_within_the_tolerance_passes() -> None:
+    result = evaluate_one(
+        comparison("http-latency", nodes(0.106, "abc", count=400), nodes(0.1, "xyz", 2, 400))
+    )
+    assert result.verdict == "pass"
+    assert result.change == pytest.approx(0.06, abs=0.02)
 
 
-def test_nodes_that_differ_anyway_do_not_blame_a_new_one() -> None:
-    """Samples alone would: each is certain. Old nodes reach from 70 to 130 ms."""
+def test_variance_between_nodes_makes_a_difference_inconclusive() -> None:
+    """The samples alone look significant, but the old nodes range from 70 to 130 ms."""
     old = [*nodes(0.07, "w"), *nodes(0.09, "x"), *nodes(0.11, "y"), *nodes(0.13, "z")]
-    reading = one(sides("http-latency", nodes(0.125, "a"), old))
-    assert reading.verdict == "inconclusive"
-    assert "not significant" in reading.why
+    result = evaluate_one(comparison("http-latency", nodes(0.125, "a"), old))
+    assert result.verdict == "inconclusive"
+    assert "not significant" in result.why
 
 
 def test_one_bad_node_of_many_is_named() -> None:
     treated = [*nodes(0.1, "abcde"), *nodes(0.16, "f")]
-    reading = one(sides("http-latency", treated, nodes(0.1, "uvwxyz")))
-    assert reading.verdict == "fail"
-    assert reading.subject == "f"
-    assert " on f" in reading.why
+    result = evaluate_one(comparison("http-latency", treated, nodes(0.1, "uvwxyz")))
+    assert result.verdict == "fail"
+    assert result.subject == "f"
+    assert " on f" in result.why
 
 
-def test_errors_from_none_to_half_a_percent() -> None:
+def test_error_rate_rising_to_half_a_percent_fails() -> None:
     def errors(rng: random.Random, rate: float) -> Callable[[int], float]:
         return lambda i: sum(rng.random() < rate for _ in range(300)) / 300
 
     rng = random.Random(3)
     treated = [line(n, errors(rng, 0.005)) for n in "ab"]
     clean = [line(n, lambda i: 0.0) for n in "xyz"]
-    assert one(sides("http-5xx", treated, clean)).verdict == "fail"
-    assert one(sides("http-5xx", clean, clean)).verdict == "pass"
+    assert evaluate_one(comparison("http-5xx", treated, clean)).verdict == "fail"
+    assert evaluate_one(comparison("http-5xx", clean, clean)).verdict == "pass"
 
 
-def test_a_single_burst_of_errors_is_no_failure() -> None:
+def test_single_burst_of_errors_passes() -> None:
     treated = [line(n, lambda i: 0.03 if i == 20 else 0.0) for n in "ab"]
-    reading = one(sides("http-5xx", treated, [line(n, lambda i: 0.0) for n in "xyz"]))
-    assert reading.verdict == "pass"
+    result = evaluate_one(comparison("http-5xx", treated, [line(n, lambda i: 0.0) for n in "xyz"]))
+    assert result.verdict == "pass"
 
 
-def test_less_is_worse_too_where_the_gate_says_so() -> None:
-    reading = one(sides("http-traffic", nodes(2.0, "abc"), nodes(10.0, "xyz")))
-    assert reading.verdict == "fail"
-    assert one(sides("http-traffic", nodes(30.0, "abc"), nodes(10.0, "xyz"))).verdict == "pass"
-    assert one(sides("cpu", nodes(2.0, "abc"), nodes(1.0, "xyz"))).verdict == "fail"
-    assert one(sides("cpu", nodes(0.2, "abc"), nodes(1.0, "xyz"))).verdict == "fail"
+def test_decrease_fails_if_the_check_is_configured_for_it() -> None:
+    result = evaluate_one(comparison("http-traffic", nodes(2.0, "abc"), nodes(10.0, "xyz")))
+    assert result.verdict == "fail"
+    assert (
+        evaluate_one(comparison("http-traffic", nodes(30.0, "abc"), nodes(10.0, "xyz"))).verdict
+        == "pass"
+    )
+    assert evaluate_one(comparison("cpu", nodes(2.0, "abc"), nodes(1.0, "xyz"))).verdict == "fail"
+    assert evaluate_one(comparison("cpu", nodes(0.2, "abc"), nodes(1.0, "xyz"))).verdict == "fail"
 
 
-def test_too_few_samples_are_inconclusive_and_said() -> None:
-    reading = one(sides("http-latency", nodes(0.2, "a", count=5), nodes(0.1, "xyz")))
-    assert reading.verdict == "inconclusive"
-    assert "too few samples" in reading.why
-    assert "5 on new nodes" in reading.why
+def test_too_few_samples_are_inconclusive_with_a_reason() -> None:
+    result = evaluate_one(comparison("http-latency", nodes(0.2, "a", count=5), nodes(0.1, "xyz")))
+    assert result.verdict == "inconclusive"
+    assert "too few samples" in result.why
+    assert "5 on new nodes" in result.why
 
 
-def test_without_any_control_nothing_is_told() -> None:
-    reading = one(sides("http-latency", nodes(0.2, "a"), []))
-    assert reading.verdict == "inconclusive"
-    assert "no history to compare with" in reading.why
+def test_result_is_inconclusive_without_a_control_group() -> None:
+    result = evaluate_one(comparison("http-latency", nodes(0.2, "a"), []))
+    assert result.verdict == "inconclusive"
+    assert "no history to compare with" in result.why
 
 
-def test_what_is_missing_now_and_was_there_holds() -> None:
-    gone = one(sides("http-latency", [], nodes(0.1, "xyz")))
-    never = one(sides("http-latency", [], []))
+def test_data_missing_only_on_new_nodes_is_inconclusive() -> None:
+    gone = evaluate_one(comparison("http-latency", [], nodes(0.1, "xyz")))
+    never = evaluate_one(comparison("http-latency", [], []))
     assert gone.verdict == "inconclusive"
     assert "has data on old nodes but not on new nodes" in gone.why
     assert never.verdict == "absent"
 
 
-def test_a_node_that_was_bad_before_is_recorded_and_not_blamed() -> None:
-    def given(now: float, then: float, beside: float) -> MetricComparison:
-        before = [*nodes(then, "ab", 9), *nodes(beside, "xyz", 9)]
-        return sides("http-latency", nodes(now, "ab"), nodes(0.1, "xyz"), before=before)
+def test_preexisting_regression_is_recorded_but_passes() -> None:
+    def given(now: float, then: float, old_nodes_before: float) -> MetricComparison:
+        before = [*nodes(then, "ab", 9), *nodes(old_nodes_before, "xyz", 9)]
+        return comparison("http-latency", nodes(now, "ab"), nodes(0.1, "xyz"), before=before)
 
-    reading = one(given(0.2, 0.2, 0.1))
-    assert reading.verdict == "pass"
-    assert reading.known
-    assert "not counted as a regression" in reading.why
-    assert one(given(0.3, 0.2, 0.1)).verdict == "fail", "it got worse again"
-    assert one(given(0.2, 0.2, 0.2)).verdict == "fail", "an hour ago all were busier"
+    result = evaluate_one(given(0.2, 0.2, 0.1))
+    assert result.verdict == "pass"
+    assert result.known
+    assert "not counted as a regression" in result.why
+    assert evaluate_one(given(0.3, 0.2, 0.1)).verdict == "fail", "it got worse during the upgrade"
+    assert evaluate_one(given(0.2, 0.2, 0.2)).verdict == "fail", (
+        "all nodes were equally slow an hour ago"
+    )
 
 
-def test_the_control_counts_only_in_the_same_minutes() -> None:
-    """Traffic tripled before the new pods came; that is no improvement of theirs."""
+def test_control_is_compared_over_the_same_time_range() -> None:
+    """Latency was three times higher before the new pods started, which must not mask a
+    regression."""
     rng = random.Random(5)
 
     def stepped(i: int) -> float:
         return (0.3 if i < 60 else 0.1) * (1 + rng.gauss(0, 0.05))
 
     treated = [line(n, noisy(rng, 0.12), 60, start=60 * STEP) for n in "abc"]
-    reading = one(sides("http-latency", treated, [line(n, stepped, 120) for n in "xyz"]))
-    assert reading.verdict == "fail"
-    assert reading.control == pytest.approx(0.1, abs=0.01)
+    result = evaluate_one(
+        comparison("http-latency", treated, [line(n, stepped, 120) for n in "xyz"])
+    )
+    assert result.verdict == "fail"
+    assert result.control == pytest.approx(0.1, abs=0.01)
 
 
 # -- trends ------------------------------------------------------------------------------------
@@ -197,7 +207,7 @@ def leaking(
 ) -> MetricComparison:
     rng = random.Random(8)
     return MetricComparison(
-        gate=GATES["memory-leak"],
+        gate=CHECKS["memory-leak"],
         group=APP,
         treated=tuple(line(n, memory(rng, **new), count) for n in "abc"),
         control=tuple(line(n, memory(rng, **old), count) for n in "wxyz"),
@@ -205,24 +215,26 @@ def leaking(
     )
 
 
-def test_a_leak_is_found_beside_pods_that_were_as_young() -> None:
-    reading = one(leaking({"leak": 0.3, "fills": 200}, {"fills": 200}))
-    assert reading.verdict == "fail"
-    assert "grows by" in reading.why
-    assert "at the same pod age" in reading.why
+def test_leak_is_found_by_comparing_pods_of_the_same_age() -> None:
+    result = evaluate_one(leaking({"leak": 0.3, "fills": 200}, {"fills": 200}))
+    assert result.verdict == "fail"
+    assert "grows by" in result.why
+    assert "at the same pod age" in result.why
 
 
-def test_a_cache_that_fills_is_no_leak() -> None:
-    assert one(leaking({"fills": 300}, {"fills": 300})).verdict == "pass"
+def test_filling_cache_is_not_a_leak() -> None:
+    assert evaluate_one(leaking({"fills": 300}, {"fills": 300})).verdict == "pass"
 
 
-def test_beside_old_pods_alone_a_trend_needs_patience_and_holds_nobody() -> None:
-    early = one(leaking({"fills": 300}, {}, against="old nodes"))
+def test_trend_needs_more_data_without_same_age_pods_and_does_not_block() -> None:
+    early = evaluate_one(leaking({"fills": 300}, {}, against="old nodes"))
     assert early.verdict == "absent"
     assert "40 min" in early.why
-    late = one(leaking({"leak": 0.3}, {}, against="old nodes", count=170))
+    late = evaluate_one(leaking({"leak": 0.3}, {}, against="old nodes", count=170))
     assert late.verdict == "fail"
-    assert one(leaking({"fills": 300}, {}, against="old nodes", count=170)).verdict == "pass"
+    assert (
+        evaluate_one(leaking({"fills": 300}, {}, against="old nodes", count=170)).verdict == "pass"
+    )
 
 
 # -- limits ------------------------------------------------------------------------------------
@@ -233,62 +245,66 @@ def bounded(gate: str, values: Sequence[float], before: Sequence[float] = ()) ->
         return (line("etcd-1", lambda i: given[i], len(given)),) if given else ()
 
     return MetricComparison(
-        gate=GATES[gate], group="instance=etcd-1", treated=own(values), before=own(before)
+        gate=CHECKS[gate], group="instance=etcd-1", treated=own(values), before=own(before)
     )
 
 
 def test_a_limit_needs_two_samples_in_a_row() -> None:
-    assert one(bounded("etcd-fsync", [0.1, 0.9, 0.1, 0.9, 0.1])).verdict == "pass"
-    failed = one(bounded("etcd-fsync", [0.1, 0.9, 0.8, 0.1]))
+    assert evaluate_one(bounded("etcd-fsync", [0.1, 0.9, 0.1, 0.9, 0.1])).verdict == "pass"
+    failed = evaluate_one(bounded("etcd-fsync", [0.1, 0.9, 0.8, 0.1]))
     assert failed.verdict == "fail"
     assert "900 ms, above 500 ms, 2 samples in a row" in failed.why
     assert "instance=etcd-1" in failed.why
 
 
-def test_a_limit_from_below() -> None:
-    assert one(bounded("etcd-leader", [1, 1, 0, 0])).verdict == "fail"
-    assert one(bounded("etcd-leader", [1, 1, 0, 1])).verdict == "pass"
+def test_lower_limit_is_enforced() -> None:
+    assert evaluate_one(bounded("etcd-leader", [1, 1, 0, 0])).verdict == "fail"
+    assert evaluate_one(bounded("etcd-leader", [1, 1, 0, 1])).verdict == "pass"
 
 
-def test_a_limit_that_was_passed_before_is_known_until_it_gets_worse() -> None:
-    known = one(bounded("etcd-fsync", [0.8] * 5, before=[0.7] * 5))
+def test_limit_exceeded_before_the_run_passes_until_it_gets_worse() -> None:
+    known = evaluate_one(bounded("etcd-fsync", [0.8] * 5, before=[0.7] * 5))
     assert known.verdict == "pass"
     assert known.known
-    assert one(bounded("etcd-fsync", [1.8] * 5, before=[0.7] * 5)).verdict == "fail"
+    assert evaluate_one(bounded("etcd-fsync", [1.8] * 5, before=[0.7] * 5)).verdict == "fail"
 
 
-def test_a_hiccup_before_the_run_excuses_no_outage_in_it() -> None:
-    """Most of the hour was well both times, and tells nothing of the rest."""
-    was = [0.0] * 200 + [0.015] * 2
-    assert one(bounded("api-errors", [0.0] * 200 + [0.4] * 12, before=was)).verdict == "fail"
-    assert one(bounded("api-errors", [0.0] * 200 + [0.016] * 12, before=was)).known
+def test_brief_spike_before_the_run_does_not_excuse_an_outage() -> None:
+    """Most samples are healthy in both periods, so the typical values alone would match."""
+    baseline = [0.0] * 200 + [0.015] * 2
+    assert (
+        evaluate_one(bounded("api-errors", [0.0] * 200 + [0.4] * 12, before=baseline)).verdict
+        == "fail"
+    )
+    assert evaluate_one(bounded("api-errors", [0.0] * 200 + [0.016] * 12, before=baseline)).known
 
 
-def test_what_old_nodes_have_too_is_not_the_new_ones_fault() -> None:
-    given = sides("not-ready", [line("a", lambda i: 1.0, 5)], [line("x", lambda i: 1.0, 5)])
-    reading = one(given)
-    assert reading.verdict == "pass"
-    assert reading.known
-    assert "this also occurs on x" in reading.why
+def test_problem_shared_with_old_nodes_is_not_a_regression() -> None:
+    given = comparison("not-ready", [line("a", lambda i: 1.0, 5)], [line("x", lambda i: 1.0, 5)])
+    result = evaluate_one(given)
+    assert result.verdict == "pass"
+    assert result.known
+    assert "this also occurs on x" in result.why
 
 
-# -- many at once, and the sum -----------------------------------------------------------------
+# -- multiple comparisons and the overall verdict --
 
 
-def test_many_tests_are_corrected_for() -> None:
-    """A p-value of about 0.01 convinces alone, and not as one of forty."""
-    weak = sides("http-latency", nodes(0.117, "a", 4, 16), nodes(0.1, "wxyz", 4, 16))
+def test_multiple_comparisons_are_corrected() -> None:
+    """A p-value of about 0.01 is significant alone, but not as one of forty tests."""
+    weak = comparison("http-latency", nodes(0.117, "a", 4, 16), nodes(0.1, "wxyz", 4, 16))
     (alone,) = evaluate_checks([weak])
     assert alone.p is not None
     assert 0.0005 < alone.p < 0.02
     assert alone.verdict == "fail"
     quiet = [
-        sides("http-latency", nodes(0.1, "abc", s), nodes(0.1, "xyz", s)) for s in range(20, 60)
+        comparison("http-latency", nodes(0.1, "abc", s), nodes(0.1, "xyz", s))
+        for s in range(20, 60)
     ]
     assert evaluate_checks([weak, *quiet])[0].verdict == "inconclusive"
 
 
-def reading(gate: str, group: str, verdict: str, **more: object) -> MetricResult:
+def make_result(gate: str, group: str, verdict: str, **more: object) -> MetricResult:
     return MetricResult(
         gate=gate, group=group, kind="compare", unit="s", verdict=verdict,  # type: ignore[arg-type]
         why=f"{gate} of {group}: {verdict}.", **more,  # type: ignore[arg-type]
@@ -309,25 +325,25 @@ def reading(gate: str, group: str, verdict: str, **more: object) -> MetricResult
         ([("a", "x", "pass")], ("lost",), "inconclusive"),
     ],
 )  # fmt: skip
-def test_the_sum(
+def test_results_combine_into_an_overall_verdict(
     readings: list[tuple[str, str, str]], errors: tuple[str, ...], verdict: str
 ) -> None:
-    made = [reading(*r) for r in readings]
+    made = [make_result(*r) for r in readings]
     assert summarize_results(made, at=1.0, since=0.0, errors=errors).verdict == verdict
 
 
-def test_a_required_gate_without_data_holds() -> None:
-    made = [reading("a", "x", "pass"), reading("b", "x", "absent", required=True)]
+def test_required_check_without_data_is_inconclusive() -> None:
+    made = [make_result("a", "x", "pass"), make_result("b", "x", "absent", required=True)]
     assert summarize_results(made, at=1.0, since=0.0).verdict == "inconclusive"
 
 
-def test_what_a_person_accepted_is_not_blamed_again() -> None:
-    made = [reading("a", "x", "fail"), reading("b", "x", "pass")]
+def test_accepted_failure_does_not_fail_again() -> None:
+    made = [make_result("a", "x", "fail"), make_result("b", "x", "pass")]
     assert summarize_results(made, at=1.0, since=0.0).verdict == "fail"
     assert summarize_results(made, at=1.0, since=0.0, accepted=frozenset({"a/x"})).verdict == "pass"
 
 
-# -- laying out ----------------------------------------------------------------------------------
+# -- grouping series --
 
 
 def series(pod: str, value: float, count: int = 20) -> Series:
@@ -338,7 +354,7 @@ def series(pod: str, value: float, count: int = 20) -> Series:
     )
 
 
-def test_pods_are_gathered_by_workload_and_node_after_their_warm_up() -> None:
+def test_pods_are_grouped_by_workload_and_node_after_warm_up() -> None:
     split = NodeSplit(
         new=frozenset({"n1"}),
         old=frozenset({"o1"}),
@@ -350,7 +366,7 @@ def test_pods_are_gathered_by_workload_and_node_after_their_warm_up() -> None:
         ),
     )
     made = group_series(
-        GATES["cpu"],
+        CHECKS["cpu"],
         [series("web-1", 1.0), series("web-2", 3.0), series("web-3", 5.0), series("lost", 9.0),
          series("unknown", 9.0)],
         split,
@@ -363,21 +379,24 @@ def test_pods_are_gathered_by_workload_and_node_after_their_warm_up() -> None:
     assert control.values == (5.0,) * 20
 
 
-def test_how_long_a_pod_warms_up_is_a_setting_and_a_trend_takes_longer() -> None:
+def test_warm_up_is_configurable_and_longer_for_trends() -> None:
     web = PodPlacement(namespace="shop", pod="web-1", node="n1", workload=APP, since=0.0)
     split = NodeSplit(new=frozenset({"n1"}), old=frozenset(), placements=(web,))
     for gate, first in (("cpu", 60.0), ("memory-leak", 135.0)):
-        made = group_series(GATES[gate], [series("web-1", 1.0)], split, warm_up=54.0)
+        made = group_series(CHECKS[gate], [series("web-1", 1.0)], split, warm_up=54.0)
         (treated,), _ = made[APP]
         assert treated.at[0] == first, gate
 
 
-def test_cluster_series_are_groups_of_their_own() -> None:
+def test_cluster_level_series_form_their_own_groups() -> None:
     none = NodeSplit(new=frozenset(), old=frozenset())
     bare = Series(labels={}, at=(0.0,), values=(1.0,))
-    told = [Series(labels={"instance": n}, at=(0.0,), values=(1.0,)) for n in ("e1", "e2")]
-    assert list(group_series(GATES["api-errors"], [bare], none)) == ["the cluster"]
-    assert list(group_series(GATES["etcd-fsync"], told, none)) == ["instance=e1", "instance=e2"]
+    instances = [Series(labels={"instance": n}, at=(0.0,), values=(1.0,)) for n in ("e1", "e2")]
+    assert list(group_series(CHECKS["api-errors"], [bare], none)) == ["the cluster"]
+    assert list(group_series(CHECKS["etcd-fsync"], instances, none)) == [
+        "instance=e1",
+        "instance=e2",
+    ]
 
 
 def test_an_earlier_week_is_scaled_by_the_hour_before() -> None:
@@ -395,7 +414,7 @@ def test_an_earlier_week_is_scaled_by_the_hour_before() -> None:
 # -- declarations ------------------------------------------------------------------------------
 
 
-def test_numbers_are_overridden_and_gates_switched_off() -> None:
+def test_checks_can_be_overridden_disabled_and_added() -> None:
     made = effective_checks(
         CATALOG,
         {
@@ -408,13 +427,13 @@ def test_numbers_are_overridden_and_gates_switched_off() -> None:
     )
     by_name = {g.name: g for g in made}
     assert by_name["http-latency"].ratio == 1.5
-    assert by_name["http-latency"].min_change == GATES["http-latency"].min_change
+    assert by_name["http-latency"].min_change == CHECKS["http-latency"].min_change
     assert "cpu" not in by_name
     assert by_name["queue"].required
     assert by_name["queue"].limit == 9.0
 
 
-def test_all_mistakes_in_gates_are_told_at_once() -> None:
+def test_all_check_config_errors_are_reported_together() -> None:
     with pytest.raises(ValueError, match="metrics") as caught:
         effective_checks(
             CATALOG,
@@ -432,7 +451,7 @@ def test_all_mistakes_in_gates_are_told_at_once() -> None:
 
 
 @pytest.mark.parametrize("gate", CATALOG, ids=lambda g: g.name)
-def test_the_shipped_gates_are_sound(gate: MetricCheck) -> None:
+def test_built_in_checks_are_valid(gate: MetricCheck) -> None:
     assert effective_checks((gate,), {}) == (gate,)
     assert gate.query.count("(") == gate.query.count(")")
     assert gate.query.count("{") == gate.query.count("}")
@@ -443,5 +462,5 @@ def test_the_shipped_gates_are_sound(gate: MetricCheck) -> None:
     [(0.231, "s", "231 ms"), (1.5, "s", "1.50 s"), (0.005, "ratio", "0.5 %"),
      (312 * MIB, "bytes", "312 MiB"), (0.25, "cores", "250 mCPU"), (3, "count", "3")],
 )  # fmt: skip
-def test_values_as_a_person_reads_them(value: float, unit: str, text: str) -> None:
+def test_values_are_formatted_for_display(value: float, unit: str, text: str) -> None:
     assert format_value(value, unit) == text  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""Verification packs: one format, and exit codes told apart from errors, with real commands."""
+"""Verification packs: the file format, failures versus errors, and running real commands."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ from support.pki import credentials
         ({"run": ("x",)}, {"code": None, "trouble": "late"}, "error"),
     ],
 )
-def test_what_an_exit_code_means(
+def test_exit_code_maps_to_a_verdict(
     check: dict[str, object], ended: dict[str, object], verdict: str
 ) -> None:
     made = Check(name="c", **check)  # type: ignore[arg-type]
@@ -72,23 +72,23 @@ THREW = (
         ("no such file", 255, "", "error"),
     ],
 )
-def test_what_an_exit_code_of_k6_means(what: str, code: int, output: str, verdict: str) -> None:
-    """Each was seen with k6 1.8.1 (`k6 run --quiet`)."""
-    ended = CommandResult(code=code, seconds=1.0, output=output)
-    outcome = to_outcome(Check(name="load", k6="l.js"), "during", ended)
+def test_k6_exit_code_maps_to_a_verdict(what: str, code: int, output: str, verdict: str) -> None:
+    """Each case was observed with k6 1.8.1 (`k6 run --quiet`)."""
+    result = CommandResult(code=code, seconds=1.0, output=output)
+    outcome = to_outcome(Check(name="load", k6="l.js"), "during", result)
     assert outcome.verdict == verdict, what
     assert ("could not run" in outcome.why) == (verdict == "error")
 
 
-def test_what_k6_sums_up_at_its_end_hides_no_exception() -> None:
+def test_long_k6_summary_does_not_hide_an_exception() -> None:
     script = "echo source=stacktrace; for i in $(seq 300); do echo 'checks......: 100.00%'; done"
-    ended = asyncio.run(commands.run(["/bin/sh", "-c", script], Path("/"), {}, 30.0))
-    outcome = to_outcome(Check(name="load", k6="l.js"), "during", ended)
+    result = asyncio.run(commands.run(["/bin/sh", "-c", script], Path("/"), {}, 30.0))
+    outcome = to_outcome(Check(name="load", k6="l.js"), "during", result)
     assert outcome.verdict == "error"
     assert len(outcome.output) <= 4000
 
 
-def test_the_sum_of_a_pack() -> None:
+def test_pack_verdict_is_the_worst_outcome() -> None:
     def of(*verdicts: str) -> str:
         return worst(
             tuple(Outcome(check="c", phase="after", verdict=v, why="") for v in verdicts)  # type: ignore[arg-type]
@@ -109,14 +109,14 @@ checks:
 """
 
 
-def written(directory: Path, text: str) -> Path:
+def write_pack(directory: Path, text: str) -> Path:
     (directory / "load.js").touch()
     path = directory / "pack.yaml"
     path.write_text(text)
     return path
 
 
-def test_of_a_check_that_was_made_again_the_last_outcome_counts() -> None:
+def test_last_outcome_of_a_retried_check_counts() -> None:
     made = [
         Outcome(check="may begin", phase="before", verdict="fail", why="no"),
         Outcome(check="may begin", phase="before", verdict="pass", why="yes"),
@@ -128,14 +128,14 @@ def test_of_a_check_that_was_made_again_the_last_outcome_counts() -> None:
     assert final_outcomes(made) == (made[1], made[2], made[3], made[5])
 
 
-def test_a_pack_from_a_file(tmp_path: Path) -> None:
-    pack = load_pack(written(tmp_path, GOOD))
+def test_pack_is_loaded_from_a_file(tmp_path: Path) -> None:
+    pack = load_pack(write_pack(tmp_path, GOOD))
     assert [c.name for c in pack.checks_for("before")] == ["smoke"]
     assert [c.name for c in pack.checks_for("after")] == ["smoke", "a pod dies"]
     assert pack.checks_for("during")[0].command() == ("k6", "run", "--quiet", "load.js")
 
 
-def test_all_mistakes_of_a_pack_at_once(tmp_path: Path) -> None:
+def test_all_pack_errors_are_reported_together(tmp_path: Path) -> None:
     text = (
         "pack: shop\nchecks:\n"
         "  - {name: a, run: [x], k6: load.js}\n"
@@ -145,10 +145,10 @@ def test_all_mistakes_of_a_pack_at_once(tmp_path: Path) -> None:
         "  - {name: d, k6: missing.js}\n"
     )
     with pytest.raises(ConfigError) as caught:
-        load_pack(written(tmp_path, text))
+        load_pack(write_pack(tmp_path, text))
     assert len(caught.value.problems) == 7
     with pytest.raises(ConfigError, match="did you mean `run`"):
-        load_pack(written(tmp_path, "pack: x\nchecks: [{name: a, rum: [x]}]\n"))
+        load_pack(write_pack(tmp_path, "pack: x\nchecks: [{name: a, rum: [x]}]\n"))
 
 
 # -- real commands -----------------------------------------------------------------------------
@@ -160,34 +160,32 @@ def script(directory: Path, text: str) -> None:
     path.chmod(0o755)
 
 
-def end_of(directory: Path, text: str, timeout: float = 10.0) -> CommandResult:
+def run_script(directory: Path, text: str, timeout: float = 10.0) -> CommandResult:
     script(directory, text)
     command = ("./check.sh", "a b")
     return asyncio.run(commands.run(command, directory, {"WORD": "w"}, timeout, grace=1.0))
 
 
-def test_a_command_gets_its_words_its_place_and_its_environment(tmp_path: Path) -> None:
-    ended = end_of(tmp_path, 'echo "$1 $WORD $(pwd)"; exit 7')
-    assert ended.code == 7
-    assert ended.output == f"a b w {tmp_path}"
+def test_command_gets_its_arguments_directory_and_environment(tmp_path: Path) -> None:
+    result = run_script(tmp_path, 'echo "$1 $WORD $(pwd)"; exit 7')
+    assert result.code == 7
+    assert result.output == f"a b w {tmp_path}"
 
 
 def test_only_the_last_output_is_kept(tmp_path: Path) -> None:
-    ended = end_of(tmp_path, "i=0; while [ $i -lt 3000 ]; do echo line $i; i=$((i+1)); done")
-    assert ended.code == 0
-    assert len(ended.output) <= commands.MAX_OUTPUT_BYTES
-    assert ended.output.endswith("line 2999")
+    result = run_script(tmp_path, "i=0; while [ $i -lt 3000 ]; do echo line $i; i=$((i+1)); done")
+    assert result.code == 0
+    assert len(result.output) <= commands.MAX_OUTPUT_BYTES
+    assert result.output.endswith("line 2999")
 
 
 @pytest.mark.parametrize("starts", ["sleep 60", "(trap '' TERM; exec sleep 60) >/dev/null 2>&1"])
-def test_at_its_timeout_a_command_is_ended_with_all_its_children(
-    tmp_path: Path, starts: str
-) -> None:
-    began = time.monotonic()
-    ended = end_of(tmp_path, f"{starts} & echo $! > {tmp_path}/child; wait", timeout=0.5)
-    assert ended.code is None
-    assert "0.5 s" in ended.trouble
-    assert time.monotonic() - began < 20
+def test_timeout_kills_the_command_and_its_children(tmp_path: Path, starts: str) -> None:
+    started = time.monotonic()
+    result = run_script(tmp_path, f"{starts} & echo $! > {tmp_path}/child; wait", timeout=0.5)
+    assert result.code is None
+    assert "0.5 s" in result.trouble
+    assert time.monotonic() - started < 20
     child = int((tmp_path / "child").read_text())
     for _ in range(100):
         status = Path(f"/proc/{child}/stat")
@@ -197,13 +195,13 @@ def test_at_its_timeout_a_command_is_ended_with_all_its_children(
     raise AssertionError("its child lives on")
 
 
-def test_a_signal_and_a_missing_program_are_errors(tmp_path: Path) -> None:
-    assert end_of(tmp_path, "kill -9 $$").code == -9
+def test_signal_and_missing_executable_are_errors(tmp_path: Path) -> None:
+    assert run_script(tmp_path, "kill -9 $$").code == -9
     missing = asyncio.run(commands.run(("./nowhere",), tmp_path, {}, 1.0))
     assert "cannot start" in missing.trouble
 
 
-def test_the_command_makes_the_checks_of_a_phase(
+def test_pack_command_runs_the_checks_of_one_phase(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     from pawl.cli.commands.verify import pack
@@ -218,7 +216,7 @@ def test_the_command_makes_the_checks_of_a_phase(
         "api: {endpoint: 'https://198.18.0.1:6443', kubeconfig: kubeconfig}\n"
     )
     script(tmp_path, 'echo "it was $1"; exit "$1"')
-    path = written(
+    path = write_pack(
         tmp_path,
         "pack: shop\nchecks:\n"
         '  - {name: good, when: [before], run: [./check.sh, "0"]}\n'
@@ -230,71 +228,71 @@ def test_the_command_makes_the_checks_of_a_phase(
         for phase in ("before", "after", "during")
     ]
     assert codes == [0, 1, 3]
-    said = capsys.readouterr().out
-    assert "failed (exit code 1)" in said
-    assert "it was 7" in said
+    output = capsys.readouterr().out
+    assert "failed (exit code 1)" in output
+    assert "it was 7" in output
 
 
 # -- experiments -------------------------------------------------------------------------------
 
 
 def experiment(fails: bool = False, ends: int = 0) -> tuple[Outcome, list[str]]:
-    done: list[str] = []
+    calls: list[str] = []
 
     @asynccontextmanager
     async def chaos(check: Check) -> AsyncIterator[str]:
         if fails:
             raise PawlError("no such machine")
-        done.append("begun")
+        calls.append("begun")
         try:
             yield "100 ms of delay"
         finally:
-            done.append("taken back")
+            calls.append("taken back")
 
     async def command(check: Check) -> CommandResult:
-        done.append("command")
+        calls.append("command")
         return CommandResult(code=ends, seconds=0.0)
 
     check = Check(name="slow", chaos="network-delay", machine="w", run=("x",), seconds=1.0)
-    packer = PackRunner(pack=Pack(pack="p", checks=(check,)), commands=command, experiments=chaos)
-    (outcome,) = asyncio.run(packer.make("before"))
-    return outcome, done
+    runner = PackRunner(pack=Pack(pack="p", checks=(check,)), commands=command, experiments=chaos)
+    (outcome,) = asyncio.run(runner.make("before"))
+    return outcome, calls
 
 
-def test_an_experiment_is_taken_back_whatever_its_command_says() -> None:
+def test_experiment_is_reverted_regardless_of_the_result() -> None:
     for code, verdict in ((0, "pass"), (1, "fail"), (5, "error")):
-        outcome, done = experiment(ends=code)
+        outcome, calls = experiment(ends=code)
         assert outcome.verdict == verdict
-        assert done == ["begun", "command", "taken back"]
+        assert calls == ["begun", "command", "taken back"]
         assert "100 ms of delay" in outcome.why
 
 
-def test_an_experiment_that_cannot_begin_is_an_error() -> None:
-    outcome, done = experiment(fails=True)
-    assert (outcome.verdict, done) == ("error", [])
+def test_experiment_that_cannot_start_is_an_error() -> None:
+    outcome, calls = experiment(fails=True)
+    assert (outcome.verdict, calls) == ("error", [])
     assert "no such machine" in outcome.why
 
 
-def test_no_experiments_outside_a_lab() -> None:
+def test_experiments_are_rejected_outside_a_lab() -> None:
     async def never(check: Check) -> CommandResult:
         raise AssertionError
 
     check = Check(name="x", chaos="pod-kill", selector="app=web")
-    packer = PackRunner(pack=Pack(pack="p", checks=(check,)), commands=never)
-    (outcome,) = asyncio.run(packer.make("after"))
+    runner = PackRunner(pack=Pack(pack="p", checks=(check,)), commands=never)
+    (outcome,) = asyncio.run(runner.make("after"))
     assert outcome.verdict == "error"
     assert "need a machines.provider that can inject faults" in outcome.why
 
 
-def test_checks_of_during_are_repeated() -> None:
-    told: list[str] = []
+def test_checks_of_the_during_phase_are_repeated() -> None:
+    verdicts: list[str] = []
 
     async def command(check: Check) -> CommandResult:
         return CommandResult(code=0, seconds=0.0)
 
     async def go() -> None:
         check = Check(name="again", when=("during",), run=("x",))
-        packer = PackRunner(pack=Pack(pack="p", checks=(check,)), commands=command)
+        runner = PackRunner(pack=Pack(pack="p", checks=(check,)), commands=command)
 
         async def no_sleep(seconds: float) -> None:
             assert seconds == 60.0
@@ -302,12 +300,12 @@ def test_checks_of_during_are_repeated() -> None:
 
         async with anyio.create_task_group() as group:
 
-            def hear(outcome: Outcome) -> None:
-                told.append(outcome.verdict)
-                if len(told) == 3:
+            def on_outcome(outcome: Outcome) -> None:
+                verdicts.append(outcome.verdict)
+                if len(verdicts) == 3:
                     group.cancel_scope.cancel()
 
-            group.start_soon(packer.repeat, hear, no_sleep)
+            group.start_soon(runner.repeat, on_outcome, no_sleep)
 
     asyncio.run(go())
-    assert told == ["pass"] * 3
+    assert verdicts == ["pass"] * 3

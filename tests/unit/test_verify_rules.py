@@ -1,4 +1,4 @@
-"""Alerting rules judged by their expressions; placement, pictures, silences, the proof."""
+"""Alert rule evaluation, pod placement, charts, silences and backtesting."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ STEP = 15.0
 RULE = Rule(name="KubePodCrashLooping", expr="x", hold=900.0, labels={"severity": "warning"})
 
 
-def true(at: tuple[float, ...], **labels: str) -> Series:
+def firing(at: tuple[float, ...], **labels: str) -> Series:
     return Series(labels=labels, at=at, values=(1.0,) * len(at))
 
 
@@ -28,70 +28,74 @@ def verdict(now: list[Series], before: list[Series] = [], **more: object) -> Met
     return evaluate_rule(rule, now, before, step=STEP, **more)  # type: ignore[arg-type]
 
 
-def test_an_expression_that_is_true_twice_fails_without_waiting_for_its_for() -> None:
-    failed = verdict([true((0, 15), namespace="shop", pod="web-1")])
+def test_expression_true_twice_fails_without_waiting_for_its_for_clause() -> None:
+    failed = verdict([firing((0, 15), namespace="shop", pod="web-1")])
     assert failed.verdict == "fail"
     assert "namespace=shop, pod=web-1" in failed.why
     assert "would wait 15 min" in failed.why
-    assert verdict([true((0,), pod="a")]).verdict == "absent"
-    assert verdict([true((0, 60), pod="a")]).verdict == "absent", "not in a row"
+    assert verdict([firing((0,), pod="a")]).verdict == "absent"
+    assert verdict([firing((0, 60), pod="a")]).verdict == "absent", (
+        "the samples are not consecutive"
+    )
 
 
-def test_what_moves_may_be_pending_for_as_long_as_a_pod_warms_up() -> None:
-    """KubePodNotReady and KubeDeploymentReplicasMismatch are true in every move."""
+def test_workload_alert_may_be_pending_during_pod_warm_up() -> None:
+    """KubePodNotReady and KubeDeploymentReplicasMismatch are true whenever a pod moves."""
 
     def seen(seconds: int, hold: float = 900.0, source: str = "rules.yaml") -> str:
         rule = Rule(name="KubePodNotReady", expr="x", hold=hold, source=source)
-        series = true(tuple(range(0, seconds + 1, 15)), namespace="shop", pod="web-1")
+        series = firing(tuple(range(0, seconds + 1, 15)), namespace="shop", pod="web-1")
         return verdict([series], rule=rule, warm_up=120.0).verdict
 
     assert seen(105) == "absent"
     assert seen(120) == "fail"
     assert seen(15, hold=0.0) == "fail", "its own `for` is shorter"
     assert seen(105, source="server", hold=0.0) == "absent", "its `for` is not known"
-    gap = true((0, 15, 30, 45, 60, 105, 120, 135, 150, 165), deployment="web")
-    assert verdict([gap], warm_up=120.0).verdict == "absent", "not in a row"
-    down = true((0, 15), instance="198.18.0.101:2379")
-    assert verdict([down], warm_up=120.0).verdict == "fail", "no workload"
+    gap = firing((0, 15, 30, 45, 60, 105, 120, 135, 150, 165), deployment="web")
+    assert verdict([gap], warm_up=120.0).verdict == "absent", "the samples are not consecutive"
+    down = firing((0, 15), instance="198.18.0.101:2379")
+    assert verdict([down], warm_up=120.0).verdict == "fail", "the alert is not about a workload"
 
 
-def test_a_silent_rule_is_no_pass() -> None:
+def test_rule_without_samples_is_absent_rather_than_passing() -> None:
     assert verdict([]).verdict == "absent"
 
 
-def test_the_same_trouble_under_a_new_pod_name_is_known() -> None:
-    now = [true((60, 75), namespace="shop", pod="web-new", container="web")]
-    before = [true((0, 15), namespace="shop", pod="web-old", container="web")]
+def test_preexisting_alert_under_a_new_pod_name_is_known() -> None:
+    now = [firing((60, 75), namespace="shop", pod="web-new", container="web")]
+    before = [firing((0, 15), namespace="shop", pod="web-old", container="web")]
     assert verdict(now, before).verdict == "absent"
     assert verdict(now, before).known
-    more = [*now, true((60, 75), namespace="shop", pod="web-other", container="web")]
+    more = [*now, firing((60, 75), namespace="shop", pod="web-other", container="web")]
     assert verdict(more, before).verdict == "fail", "one more than before"
-    other = [true((0, 15), namespace="blog", pod="x", container="web")]
+    other = [firing((0, 15), namespace="blog", pod="x", container="web")]
     assert verdict(now, other).verdict == "fail"
 
 
-def test_alerts_about_the_machine_that_is_worked_on_are_expected() -> None:
-    about = [true((0, 15), node="worker-1"), true((0, 15), instance="198.18.0.101:9100")]
+def test_alerts_about_the_host_being_upgraded_are_expected() -> None:
+    about = [firing((0, 15), node="worker-1"), firing((0, 15), instance="198.18.0.101:9100")]
     excused = {"worker-1": math.inf, "198.18.0.101": 100.0}
     assert verdict(about, expected_until=excused).verdict == "absent"
     assert verdict(about, expected_until={"worker-10": math.inf}).verdict == "fail"
-    lasting = [true((75, 90, 105, 120), instance="198.18.0.101:9100")]
-    assert verdict(lasting, expected_until=excused).verdict == "fail", "the work was over"
+    lasting = [firing((75, 90, 105, 120), instance="198.18.0.101:9100")]
+    assert verdict(lasting, expected_until=excused).verdict == "fail", (
+        "the alert outlasted the work on the host"
+    )
 
 
-def test_an_alert_that_names_no_machine_is_expected_while_one_is_worked_on() -> None:
-    """TargetDown and etcdMembersDown count targets, and an API server that is swapped is one."""
-    about, other = [true((0, 15), job="apiserver")], [true((0, 15), node="worker-2")]
+def test_alert_without_a_host_label_is_expected_during_any_host_upgrade() -> None:
+    """TargetDown and etcdMembersDown count targets, including an API server that is restarting."""
+    about, other = [firing((0, 15), job="apiserver")], [firing((0, 15), node="worker-2")]
     worked_on = {"cp-1": 60.0}
     assert verdict(about, expected_until=worked_on, expected_for_any_host=True).verdict == "absent"
     assert verdict(about, expected_until=worked_on).verdict == "fail"
-    assert verdict(about, expected_for_any_host=True).verdict == "fail", "nobody works on anything"
+    assert verdict(about, expected_for_any_host=True).verdict == "fail", "no host is being upgraded"
     assert verdict(other, expected_until=worked_on, expected_for_any_host=True).verdict == "fail"
 
 
-def test_nobody_is_stopped_for_information() -> None:
+def test_info_alerts_never_fail() -> None:
     quiet = Rule(name="CPUThrottlingHigh", expr="x", labels={"severity": "info"})
-    assert verdict([true((0, 15), pod="a")], rule=quiet).verdict == "absent"
+    assert verdict([firing((0, 15), pod="a")], rule=quiet).verdict == "absent"
 
 
 @pytest.mark.parametrize(
@@ -107,13 +111,15 @@ def test_nobody_is_stopped_for_information() -> None:
         ("etcd-cp-1", "<none>", "<none>", "Pod/etcd-cp"),
     ],
 )
-def test_the_workload_of_a_pod(pod: str, kind: str, name: str, workload: str) -> None:
+def test_workload_is_derived_from_pod_name_and_owner(
+    pod: str, kind: str, name: str, workload: str
+) -> None:
     assert workload_of(pod, {"created_by_kind": kind, "created_by_name": name}) == workload
 
 
-def test_since_when_a_pod_runs() -> None:
+def test_pod_start_time_is_derived_from_samples() -> None:
     def info(pod: str, at: tuple[float, ...]) -> Series:
-        return true(at, namespace="shop", pod=pod, node="n1")
+        return firing(at, namespace="shop", pod=pod, node="n1")
 
     seen = [info("old-0", (0, 60)), info("new-0", (60, 120)), info("known-0", (0, 60, 120))]
     made = pod_placements(seen, {("shop", "known-0"): -500.0}, range_start=0.0, running_after=60.0)
@@ -122,28 +128,28 @@ def test_since_when_a_pod_runs() -> None:
     assert found == {"old-0": float("-inf"), "new-0": 60, "known-0": -500.0}
 
 
-def test_pictures() -> None:
-    def reading(**more: object) -> MetricResult:
+def test_charts_render_as_text_and_svg() -> None:
+    def make_result(**more: object) -> MetricResult:
         return MetricResult(
             gate="g", group="<x>", kind="compare", unit="s", verdict="fail", why="", **more,  # type: ignore[arg-type]
         )  # fmt: skip
 
     new = Curve(subject="new", at=(0.0, 1.0, 2.0), values=(0.0, 1.0, 2.0))
     old = Curve(subject="old", at=(0.0, 1.0, 2.0), values=(0.0, 0.0, 0.0))
-    assert charts.text(reading(new=new, old=old)) == "▁▅█ / ▁▁▁" or charts.text(
-        reading(new=new, old=old)
+    assert charts.text(make_result(new=new, old=old)) == "▁▅█ / ▁▁▁" or charts.text(
+        make_result(new=new, old=old)
     ).startswith("▁")
-    assert charts.text(reading()) == ""
-    drawn = charts.svg(reading(new=new, old=old, limit=1.5))
+    assert charts.text(make_result()) == ""
+    drawn = charts.svg(make_result(new=new, old=old, limit=1.5))
     assert drawn.count("<polyline") == 2
     assert 'class="bound"' in drawn
     assert "&lt;x&gt;" in drawn
     assert "<x>" not in drawn
     flat = Curve(subject="new", at=(0.0, 1.0), values=(5.0, 5.0))
-    assert len(charts.text(reading(new=flat))) == 2
+    assert len(charts.text(make_result(new=flat))) == 2
 
 
-def test_silences_name_alerts_and_one_machine() -> None:
+def test_silence_matches_the_alerts_of_one_host() -> None:
     by_node, by_instance = silence.matchers(("KubeletDown", "TargetDown"), {"w-1", "198.18.0.1"})
     alert, node = by_node
     assert re.fullmatch(alert[1], "TargetDown")
@@ -158,21 +164,23 @@ def test_silences_name_alerts_and_one_machine() -> None:
     assert silence.matchers(("A",), set()) == ()
 
 
-def test_a_silence_lapses() -> None:
+def test_silence_expires() -> None:
     assert silence.expiry_time(0.0, 100.0) == 100.0 + silence.TTL
     assert silence.expiry_time(0.0, silence.MAX_SILENCE_SECONDS - 1) == silence.MAX_SILENCE_SECONDS
     assert silence.expiry_time(0.0, silence.MAX_SILENCE_SECONDS) is None
 
 
-# -- the proof -----------------------------------------------------------------------------------
+# -- backtesting --
 
 
 def window(outcome: str) -> replay.BacktestWindow:
     return replay.BacktestWindow(start=0.0, end=1.0, called_new=("a",), outcome=outcome, why="")  # type: ignore[arg-type]
 
 
-def history(alarms: int, judged: int, gates: str = "d", at: float = 0.0) -> replay.BacktestResult:
-    made = [window("fail")] * alarms + [window("pass")] * (judged - alarms)
+def history(
+    alarms: int, evaluated_count: int, gates: str = "d", at: float = 0.0
+) -> replay.BacktestResult:
+    made = [window("fail")] * alarms + [window("pass")] * (evaluated_count - alarms)
     return replay.BacktestResult(at=at, gates=gates, windows=(*made, window("inconclusive")))
 
 
@@ -187,15 +195,15 @@ def history(alarms: int, judged: int, gates: str = "d", at: float = 0.0) -> repl
         (history(0, 40), 0.0, ""),
     ],
 )
-def test_only_quiet_gates_may_block(
+def test_only_checks_with_a_clean_backtest_may_block(
     found: replay.BacktestResult | None, now: float, why: str
 ) -> None:
-    said = replay.backtest_blocker(found, "d", 0.02, now)
-    assert why in said
-    assert bool(said) == bool(why)
+    blocker = replay.backtest_blocker(found, "d", 0.02, now)
+    assert why in blocker
+    assert bool(blocker) == bool(why)
 
 
-def test_a_proof_holds_for_these_numbers_alone() -> None:
+def test_backtest_digest_covers_thresholds_and_rules() -> None:
     from msgspec.structs import replace
 
     changed = (replace(CATALOG[0], ratio=9.0), *CATALOG[1:])
@@ -204,7 +212,7 @@ def test_a_proof_holds_for_these_numbers_alone() -> None:
     assert replay.digest(CATALOG, ()) != replay.digest(CATALOG, (RULE,))
 
 
-def test_windows_do_not_overlap_and_reach_back() -> None:
+def test_backtest_windows_cover_the_period_without_overlap() -> None:
     made = replay.windows(1e6, 40, 7.0)
     assert len(made) == 40
     assert all(b - a == replay.WINDOW_SECONDS for a, b in made)
@@ -212,7 +220,7 @@ def test_windows_do_not_overlap_and_reach_back() -> None:
     assert made[-1][0] < 1e6 - 6.7 * 86400
 
 
-def test_nodes_are_called_new_in_turn() -> None:
+def test_backtest_rotates_the_nodes_treated_as_new() -> None:
     nodes = [f"n{i}" for i in range(8)]
     assert len(replay.pick_new_nodes(nodes, 0)) == 4
     assert len(replay.pick_new_nodes(nodes, 1)) == 1
@@ -220,16 +228,18 @@ def test_nodes_are_called_new_in_turn() -> None:
     assert replay.pick_new_nodes(["alone"], 0) == ()
 
 
-def test_a_fail_in_the_past_must_be_seen_twice_too() -> None:
+def test_backtest_failure_must_be_seen_twice() -> None:
     gate = next(g for g in CATALOG if g.name == "etcd-fsync")
 
-    def one(values: dict[float, float]) -> replay.BacktestWindow:
+    def replay_values(values: dict[float, float]) -> replay.BacktestWindow:
         at = tuple(i * STEP for i in range(80))
         line = Line(subject="x", at=at, values=tuple(values.get(t, 0.01) for t in at))
-        sides = [MetricComparison(gate=gate, group="x", treated=(line,))]
-        return replay.replay(sides, (), 0.0, at[-1], ("a",))
+        comparisons = [MetricComparison(gate=gate, group="x", treated=(line,))]
+        return replay.replay(comparisons, (), 0.0, at[-1], ("a",))
 
-    assert one({}).outcome == "pass"
-    assert one({300.0: 0.9, 315.0: 0.9}).outcome == "fail"
-    assert one({1170.0: 0.9, 1185.0: 0.9}).outcome == "pass", "only the last look sees it"
+    assert replay_values({}).outcome == "pass"
+    assert replay_values({300.0: 0.9, 315.0: 0.9}).outcome == "fail"
+    assert replay_values({1170.0: 0.9, 1185.0: 0.9}).outcome == "pass", (
+        "only the last evaluation sees it"
+    )
     assert replay.replay([], (), 0.0, 1200.0, ("a",)).outcome == "inconclusive"

@@ -1,4 +1,4 @@
-"""The statistics against complete enumeration, published tables and other people's programs."""
+"""The statistical tests, checked against enumeration, published tables, R and SciPy."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ PERMEABILITY = (
 )
 
 
-def test_the_example_of_r() -> None:
+def test_mann_whitney_matches_the_r_example() -> None:
     found = mann_whitney(*PERMEABILITY)
     assert found.exact
     assert found.u == 35
     assert found.greater == pytest.approx(0.1272, abs=5e-5)
 
 
-def test_the_example_of_scipy() -> None:
+def test_mann_whitney_matches_the_scipy_example() -> None:
     # scipy.stats.mannwhitneyu's documentation: U1 = 17, two-sided p = 1/9
     found = mann_whitney([19, 22, 16, 29, 24], [20, 11, 17, 12])
     assert found.u == 17
@@ -38,12 +38,12 @@ def test_the_example_of_scipy() -> None:
     # The largest U that is significant at 5 %, two-sided; e.g. Siegel 1956, table K.
     [(5, 5, 2), (6, 8, 8), (7, 7, 8), (8, 8, 13), (9, 10, 20), (10, 10, 23)],
 )
-def test_the_critical_values_of_the_tables(n: int, m: int, critical: int) -> None:
+def test_mann_whitney_matches_published_critical_values(n: int, m: int, critical: int) -> None:
     assert 2 * _p_of(n, m, critical) <= 0.05 < 2 * _p_of(n, m, critical + 1)
 
 
 def _p_of(n: int, m: int, u: int) -> float:
-    """P(U <= u), through samples without ties that have exactly this U."""
+    """Return P(U <= u), using tie-free samples that have exactly this U."""
     first = [float(2 * i) for i in range(n)]  # all below the second: U = 0
     second = [float(100 + 2 * i) for i in range(m)]
     left = u
@@ -62,7 +62,7 @@ small = st.lists(st.integers(0, 6).map(float), min_size=1, max_size=5)
 
 
 @given(small, small)
-def test_the_exact_distribution_is_complete_enumeration(a: list[float], b: list[float]) -> None:
+def test_exact_distribution_matches_complete_enumeration(a: list[float], b: list[float]) -> None:
     found = mann_whitney(a, b)
     values = [*a, *b]
     us = []
@@ -75,8 +75,8 @@ def test_the_exact_distribution_is_complete_enumeration(a: list[float], b: list[
     assert found.less == pytest.approx(sum(u <= found.u for u in us) / len(us))
 
 
-def test_the_normal_approximation_meets_the_exact_one() -> None:
-    """At the size where it takes over, with ties, to the few thousandths that are promised."""
+def test_normal_approximation_takes_over_beyond_the_exact_limit() -> None:
+    """Check the switch at EXACT_UP_TO, and compare with a manual calculation that includes ties."""
     a = [1, 2, 3, 3, 5, 6, 7, 8, 9, 10]
     b = [2, 4, 4, 5, 6, 6, 7, 9, 11, 12]
     assert len(a) + len(b) == EXACT_UP_TO
@@ -93,7 +93,7 @@ def test_the_normal_approximation_meets_the_exact_one() -> None:
     assert again.greater == pytest.approx(0.5 * math.erfc(z / math.sqrt(2)))
 
 
-def test_equal_values_tell_nothing() -> None:
+def test_equal_values_are_not_significant() -> None:
     found = mann_whitney([1.0] * 30, [1.0] * 30)
     assert found.greater == found.less == 1.0
 
@@ -104,7 +104,7 @@ def test_an_empty_side_is_refused() -> None:
 
 
 @given(st.lists(st.floats(0, 1), min_size=1, max_size=30))
-def test_q_values_are_benjamini_and_hochbergs(p_values: list[float]) -> None:
+def test_q_values_match_benjamini_hochberg(p_values: list[float]) -> None:
     """Against the definition: reject the k smallest, k the largest with p(k) <= k a / m."""
     q = hypothesis.benjamini_hochberg(p_values)
     for a in (0.01, 0.05, 0.2):
@@ -123,11 +123,11 @@ def test_q_values_are_benjamini_and_hochbergs(p_values: list[float]) -> None:
         (2.042, 30, 0.025), (3.182, 3, 0.025), (0.0, 7, 0.5), (-2.015, 5, 0.95),
     ],
 )  # fmt: skip
-def test_students_tail(t: float, freedom: int, p: float) -> None:
+def test_student_tail_matches_the_published_table(t: float, freedom: int, p: float) -> None:
     assert node_variance.student_tail(t, freedom) == pytest.approx(p, abs=2e-4)
 
 
-def test_nodes_that_differ_as_much_among_themselves_prove_nothing() -> None:
+def test_difference_within_node_variance_is_not_significant() -> None:
     unequal = node_variance.moderated_t_test([130.0], [70.0, 100.0, 130.0, 100.0], 5.0)
     equal = node_variance.moderated_t_test([130.0], [99.0, 100.0, 101.0, 100.0], 5.0)
     assert equal < 0.01 < 0.05 < unequal
@@ -138,7 +138,7 @@ def test_shift_and_slope_ignore_an_outlier() -> None:
     assert robust.slope(range(10), [2.0 * i for i in range(9)] + [500.0]) == pytest.approx(2)
 
 
-def test_blocks_are_as_long_as_samples_depend_on_each_other() -> None:
+def test_block_length_grows_with_autocorrelation() -> None:
     smooth, value = [], 0.0
     noise = [math.sin(12.9898 * i) * 43758.5453 % 1 - 0.5 for i in range(400)]
     for n in noise:
@@ -150,12 +150,12 @@ def test_blocks_are_as_long_as_samples_depend_on_each_other() -> None:
     assert robust.blocks([1, 2, 3, 4, 5, 6, 7, 8], 3) == [2, 5, 7.5]
 
 
-def test_a_line_is_no_dependence() -> None:
+def test_linear_trend_is_not_autocorrelation() -> None:
     noise = [math.sin(78.233 * i) * 43758.5453 % 1 for i in range(200)]
     assert robust.block_length([[i + n for i, n in enumerate(noise)]]) == 1
 
 
-def test_rising() -> None:
+def test_mann_kendall_detects_a_rising_trend() -> None:
     assert robust.mann_kendall([float(i) for i in range(12)]) < 1e-4
     assert robust.mann_kendall([float(-i) for i in range(12)]) > 0.99
     assert robust.mann_kendall([1.0] * 12) == 1.0

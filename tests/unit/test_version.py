@@ -1,4 +1,4 @@
-"""Versions and minors have the order of semantic versioning."""
+"""Versions and minor versions follow semantic versioning order."""
 
 from __future__ import annotations
 
@@ -15,25 +15,31 @@ PRE = st.sampled_from(["", "alpha.0", "alpha.1", "beta.0", "rc.1", "rc.10"])
 VERSIONS = st.builds(Version, NUMBERS, NUMBERS, NUMBERS, PRE)
 
 
-def test_the_order_of_semver() -> None:
-    told = ["1.37.0-alpha.1", "1.37.0-alpha.beta", "1.37.0-beta.2", "1.37.0-beta.11", "1.37.0-rc.1"]
-    ordered = [Version.parse(v) for v in [*told, "1.37.0", "1.37.1", "1.38.0"]]
+def test_versions_sort_in_semver_order() -> None:
+    prereleases = [
+        "1.37.0-alpha.1",
+        "1.37.0-alpha.beta",
+        "1.37.0-beta.2",
+        "1.37.0-beta.11",
+        "1.37.0-rc.1",
+    ]
+    ordered = [Version.parse(v) for v in [*prereleases, "1.37.0", "1.37.1", "1.38.0"]]
     assert all(a < b for a, b in itertools.pairwise(ordered))
 
 
 @pytest.mark.parametrize("text", ["v1.36.0", "1.36.0+k3s1", " 1.36.0 "])
-def test_what_components_print_is_read(text: str) -> None:
+def test_component_version_strings_are_parsed(text: str) -> None:
     assert str(Version.parse(text)) == "1.36.0"
     assert Minor.parse(text) == Minor(1, 36)
 
 
 @pytest.mark.parametrize("text", ["", "latest", "1", "1.x", "1.36.0.1", "01"])
-def test_anything_else_is_refused_with_the_text(text: str) -> None:
+def test_invalid_version_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="is not a version"):
         Minor.parse(text)
 
 
-def test_minors_count() -> None:
+def test_minors_support_arithmetic() -> None:
     assert Minor(1, 36) + 1 == Minor(1, 37)
     assert Minor(1, 37) - Minor(1, 33) == 4
     with pytest.raises(ValueError, match="different majors"):
@@ -42,7 +48,7 @@ def test_minors_count() -> None:
 
 @given(version=VERSIONS)
 @settings(max_examples=50, derandomize=True)
-def test_text_and_value_agree(version: Version) -> None:
+def test_version_round_trips_through_text(version: Version) -> None:
     assert Version.parse(str(version)) == version
 
 
@@ -69,7 +75,7 @@ def test_the_order_is_total(versions: list[Version]) -> None:
         (f"1.36.{'9' * 5000}", None),
     ],
 )
-def test_what_a_program_says_of_itself_is_a_version_or_nothing(text: str, said: str | None) -> None:
+def test_reported_version_parses_to_a_version_or_none(text: str, said: str | None) -> None:
     assert parse_reported_version(text) == said
     if said:
         Version.parse(said)

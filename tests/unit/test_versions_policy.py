@@ -1,4 +1,4 @@
-"""Which version to go to next: three policies over a fixed table and fixed days."""
+"""Choosing the next version: three policies, with fixed release data and dates."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ ROWS = (
 )
 
 
-def ask(current: str, today: str = "2026-11-24", **ages: int) -> VersionAdvice:
+def advice_for(current: str, today: str = "2026-11-24", **ages: int) -> VersionAdvice:
     return advise(ROWS, current, today, "2026-10-28", ages=MinimumAges(**ages))
 
 
 def test_each_policy_chooses_with_reasons() -> None:
-    quarter, year, stay = ask("1.35.3").choices
+    quarter, year, stay = advice_for("1.35.3").choices
     assert (quarter.target, quarter.when) == ("1.36.6", "2026-11-24")
     assert [h.minor for h in year.hops] == ["1.36", "1.37", "1.38"]
     assert year.when > "2027-01-01"  # 1.38 is only expected
@@ -49,29 +49,30 @@ def test_each_policy_chooses_with_reasons() -> None:
     assert [h.release for h in stay.hops] == ["1.36.6", "1.37.2"]
 
 
-def test_each_choice_names_the_first_window_from_its_day_on() -> None:
+def test_each_choice_names_the_first_window_after_its_date() -> None:
     saturdays = Window(rule="FREQ=WEEKLY;BYDAY=SA;BYHOUR=22", duration=28800, zone="Europe/Berlin")
     trade = Freeze(begin="2026-11-27", until="2026-12-24", reason="trade", zone="Europe/Berlin")
     schedule = Schedule(windows=(saturdays,), freezes=(trade,))
-    answer = advise(ROWS, "1.35.3", "2026-11-24", "2026-10-28", schedule=schedule)
-    quarter, _, stay = answer.choices
+    advice = advise(ROWS, "1.35.3", "2026-11-24", "2026-10-28", schedule=schedule)
+    quarter, _, stay = advice.choices
     assert quarter.window == "Sat 2026-12-26 22:00 CET, for 8 h"
     assert stay.window == "Sat 2027-01-30 22:00 CET, for 8 h"
-    assert {c.window for c in ask("1.35.3").choices} == {""}
+    assert {c.window for c in advice_for("1.35.3").choices} == {""}
 
 
-def test_a_cluster_without_support_goes_now_and_not_to_another_dead_end() -> None:
-    answer = ask("1.34.1")
-    assert answer.days_left is not None
-    assert answer.days_left < 0
+def test_unsupported_cluster_upgrades_now_to_a_supported_minor() -> None:
+    advice = advice_for("1.34.1")
+    assert advice.days_left is not None
+    assert advice.days_left < 0
     rows = (row("1.33", "2025-04-23", "2026-06-28", "1.33.13", "2026-06-11"), *ROWS)
     quarter = advise(rows, "1.33", "2026-11-24", "2026-10-28").choices[0]
     assert quarter.target == "1.35.10"
     assert "1.34 will also be out of support" in quarter.reasons[0]
 
 
-def test_three_minors_at_once_are_named_for_what_they_are() -> None:
-    """What can be done today does not "not fit"; what lands outside support goes on."""
+def test_three_minor_jump_is_explained_and_ends_on_a_supported_minor() -> None:
+    """An upgrade that is possible today is not called unsuitable, and an unsupported target is
+    extended."""
     old = (
         row("1.31", "2024-08-13", "2025-10-28", "1.31.14", "2025-11-11"),
         row("1.32", "2024-12-11", "2026-02-28", "1.32.13", "2026-02-27"),
@@ -93,33 +94,35 @@ def test_three_minors_at_once_are_named_for_what_they_are() -> None:
     assert "4 control plane upgrades; workers are upgraded 2 times" in why
 
 
-def test_a_day_in_the_past_knows_no_later_patch() -> None:
-    answer = advise(ROWS, "1.35.3", "2026-05-01", "2026-10-28", ages=MinimumAges(minor=0))
-    quarter = answer.choices[0]
+def test_past_date_does_not_use_later_patches() -> None:
+    advice = advise(ROWS, "1.35.3", "2026-05-01", "2026-10-28", ages=MinimumAges(minor=0))
+    quarter = advice.choices[0]
     assert quarter.when == "2026-05-01"
     assert [(h.release, h.age) for h in quarter.hops] == [
         ("1.36.x (the latest patch on that date)", None)
     ]
-    assert answer.latest_patch == ""
-    hops = {h.minor: h.release for h in answer.choices[1].hops}
+    assert advice.latest_patch == ""
+    hops = {h.minor: h.release for h in advice.choices[1].hops}
     assert hops["1.37"] == "1.37.x (not released yet)"
 
 
-def test_without_the_internet_a_refresh_leaves_the_answer(
+def test_failed_refresh_still_prints_the_advice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:9")  # nobody listens there
+    monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:9")  # nothing listens on this port
     assert command(current="1.36.0", at=default_release_data().as_of, refresh=True) == 3
-    said = capsys.readouterr()
-    assert next(r.latest for r in default_release_data().releases if r.minor == "1.37") in said.out
-    assert "refresh failed:" in said.err
+    captured = capsys.readouterr()
+    assert (
+        next(r.latest for r in default_release_data().releases if r.minor == "1.37") in captured.out
+    )
+    assert "refresh failed:" in captured.err
 
 
-def test_a_release_grows_older_from_one_refresh_to_the_next(
+def test_release_date_is_kept_across_refreshes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The site tells versions without their days: each refresh began to wait anew."""
+    """The site lists no release dates, so each refresh used to reset the release's age."""
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     for minor, newest in (("1.36", "1.36.6"), ("1.37", "1.37.3"), ("1.38", "1.38.0")):
         (tmp_path / f"stable-{minor}.txt").write_text(f"v{newest}")
@@ -133,48 +136,50 @@ def test_a_release_grows_older_from_one_refresh_to_the_next(
     assert (later[-1].released, later[-1].latest_released) == ("2026-12-23", "2027-03-02")
 
 
-def test_a_new_minor_is_supported_though_no_table_names_its_end() -> None:
+def test_new_minor_without_an_end_of_life_date_is_supported() -> None:
     new = row("1.38", "2026-12-16", "", "1.38.0", "2026-12-16")
-    answer = advise((*ROWS, new), "1.37.2", "2027-05-01", "2027-05-01")
-    assert (answer.choices[0].target, answer.choices[0].when) == ("1.38.0", "2027-05-01")
-    assert "out of support" not in render_text(answer)
-    assert "1.38.0, 136 days old, end of life unknown" in render_text(answer)
+    advice = advise((*ROWS, new), "1.37.2", "2027-05-01", "2027-05-01")
+    assert (advice.choices[0].target, advice.choices[0].when) == ("1.38.0", "2027-05-01")
+    assert "out of support" not in render_text(advice)
+    assert "1.38.0, 136 days old, end of life unknown" in render_text(advice)
 
 
-def test_a_minor_whose_expected_day_has_passed_is_still_only_expected() -> None:
-    answer = ask("1.37.2", "2027-03-01")
-    (hop,) = answer.choices[0].hops
+def test_overdue_minor_is_still_only_expected() -> None:
+    advice = advice_for("1.37.2", "2027-03-01")
+    (hop,) = advice.choices[0].hops
     assert hop.release == "1.38.x (expected, release not confirmed)"
-    (event,) = [e for e in answer.calendar if e.title.startswith("Policy n+1")]
+    (event,) = [e for e in advice.calendar if e.title.startswith("Policy n+1")]
     assert not event.certain
 
 
-def test_what_is_too_young_waits() -> None:
-    quarter, _, _ = ask("1.36.6", minor=120).choices
+def test_release_below_the_minimum_age_is_deferred() -> None:
+    quarter, _, _ = advice_for("1.36.6", minor=120).choices
     assert quarter.when == "2027-01-01"  # 1.37 is 120 days old on 2026-12-24; quarters begin later
-    assert ask("1.36.6", minor=30).choices[0].when == "2026-11-24"
-    young = ask("1.36.6", "2026-10-29").choices[0]
+    assert advice_for("1.36.6", minor=30).choices[0].when == "2026-11-24"
+    young = advice_for("1.36.6", "2026-10-29").choices[0]
     assert young.when > "2026-10-29"
     (hop,) = young.hops
     assert hop.ready == "2026-11-03"
 
 
-def test_the_calendar_tells_certain_from_expected() -> None:
-    answer = ask("1.35.3")
-    days = {e.title: e for e in answer.calendar}
+def test_calendar_distinguishes_confirmed_from_expected_dates() -> None:
+    advice = advice_for("1.35.3")
+    days = {e.title: e for e in advice.calendar}
     assert days["Kubernetes 1.35: end of life"].certain
     assert not days["Kubernetes 1.38 is released"].certain
-    assert all("2026-11-24" <= e.day <= "2027-11-24" for e in answer.calendar)
-    assert list(answer.calendar) == sorted(answer.calendar)
+    assert all("2026-11-24" <= e.day <= "2027-11-24" for e in advice.calendar)
+    assert list(advice.calendar) == sorted(advice.calendar)
 
 
 def test_ics_is_well_formed() -> None:
-    text = to_icalendar(ask("1.35.3"))
+    text = to_icalendar(advice_for("1.35.3"))
     lines = text.split("\r\n")
     assert lines[0] == "BEGIN:VCALENDAR"
     assert lines[-2:] == ["END:VCALENDAR", ""]
     assert all(len(line.encode()) <= 75 for line in lines)
-    assert text.count("BEGIN:VEVENT") == text.count("END:VEVENT") == len(ask("1.35.3").calendar)
+    assert (
+        text.count("BEGIN:VEVENT") == text.count("END:VEVENT") == len(advice_for("1.35.3").calendar)
+    )
     uids = [line for line in lines if line.startswith("UID:")]
     assert len(uids) == len(set(uids))
 
@@ -197,7 +202,7 @@ def test_running_versions_come_from_the_state() -> None:
     }
 
 
-def test_the_command_works_offline_and_says_how_old_it_is(
+def test_command_works_offline_and_shows_the_data_age(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
@@ -230,9 +235,9 @@ def test_the_command_works_offline_and_says_how_old_it_is(
         command(current="1.36", at="soon", min_age=-5)
 
 
-def test_a_later_patch_than_the_tables_know_is_not_told_to_go_back() -> None:
-    assert "latest patch of this minor" in render_text(ask("1.35.3"))
-    assert "latest patch of this minor" in render_text(ask("1.35"))
-    assert "latest patch of this minor" not in render_text(ask("1.35.99"))
+def test_patch_newer_than_the_release_data_is_not_advised_to_downgrade() -> None:
+    assert "latest patch of this minor" in render_text(advice_for("1.35.3"))
+    assert "latest patch of this minor" in render_text(advice_for("1.35"))
+    assert "latest patch of this minor" not in render_text(advice_for("1.35.99"))
     with pytest.raises(ValueError, match=r"1\.35\.x"):
-        ask("1.35.x")
+        advice_for("1.35.x")

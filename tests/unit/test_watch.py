@@ -1,4 +1,4 @@
-"""The watch: what is new, what is gone, whom to tell and when; and the loop around it."""
+"""`pawl watch`: new and resolved findings, notifications, and the polling loop."""
 
 from __future__ import annotations
 
@@ -68,8 +68,8 @@ def seen(*keys: str, unread: bool = False, owner: str = "ada") -> RoundResult:
 
 def after(*rounds: RoundResult) -> WatchState:
     state = WatchState()
-    for number, one in enumerate(rounds):
-        for event in compare(state, one, NOW + number, 1.0):
+    for number, item in enumerate(rounds):
+        for event in compare(state, item, NOW + number, 1.0):
             state.apply(event)
     return state
 
@@ -77,7 +77,7 @@ def after(*rounds: RoundResult) -> WatchState:
 # -- what a round changes --------------------------------------------------------------------
 
 
-def test_new_gone_and_back_again() -> None:
+def test_findings_appear_resolve_and_reappear() -> None:
     state = after(seen("a", "b"))
     events = compare(state, seen("b", "c"), NOW, 1.0)
     assert [e.sighting.key for e in events if isinstance(e, Appeared)] == ["c"]
@@ -85,7 +85,7 @@ def test_new_gone_and_back_again() -> None:
     assert "a" in after(seen("a"), seen(), seen("a")).open
 
 
-def test_a_round_that_could_not_read_something_resolves_nothing() -> None:
+def test_incomplete_round_resolves_nothing() -> None:
     events = compare(after(seen("a")), seen("b", unread=True), NOW, 1.0)
     assert not [e for e in events if isinstance(e, Gone)]
     assert [e.unread for e in events if isinstance(e, Looked)] == [("CRDs",)]
@@ -93,7 +93,7 @@ def test_a_round_that_could_not_read_something_resolves_nothing() -> None:
 
 @settings(max_examples=60)
 @given(st.lists(st.tuples(st.sets(st.sampled_from("abcde")), st.booleans()), max_size=6))
-def test_what_is_open_is_what_was_seen_since_the_last_complete_round(
+def test_open_findings_are_those_seen_since_the_last_complete_round(
     rounds: list[tuple[set[str], bool]],
 ) -> None:
     expected: set[str] = set()
@@ -103,7 +103,7 @@ def test_what_is_open_is_what_was_seen_since_the_last_complete_round(
     assert set(state.open) == expected
 
 
-def test_a_key_stays_while_counts_and_times_change_and_changes_with_the_severity() -> None:
+def test_finding_key_ignores_timestamps_but_includes_severity() -> None:
     def key(message: str, severity: Severity = Severity.WARNING) -> str:
         finding = Finding(code="PAWL-A007", severity=severity, subject="Deployment web/x",
                           message=message, remedy="r")  # fmt: skip
@@ -116,7 +116,7 @@ def test_a_key_stays_while_counts_and_times_change_and_changes_with_the_severity
     assert first != key("x called v1beta1/y (last 2026-11-20T10:00:00Z).", Severity.BLOCKER)
 
 
-def test_sightings_have_their_owners_and_leave_information_out() -> None:
+def test_tracked_findings_have_owners_and_exclude_info() -> None:
     client = Client(kind="Deployment", namespace="web", name="x", service_account="x", owner="ada",
                     release="web/x")  # fmt: skip
 
@@ -136,8 +136,8 @@ def test_sightings_have_their_owners_and_leave_information_out() -> None:
     lint = LintFinding(rule="api-removed", severity=Severity.BLOCKER, path="live/web/CronJob/r",
                        line=0, api_version="batch/v1beta1", kind="CronJob", message="gone",
                        owner="ada", waived="waived by bob")  # fmt: skip
-    (one,) = from_scan((lint, msgspec.structs.replace(lint, severity=Severity.INFO)))
-    assert one.severity is Severity.WARNING, "a waived blocker is a warning"
+    (item,) = from_scan((lint, msgspec.structs.replace(lint, severity=Severity.INFO)))
+    assert item.severity is Severity.WARNING, "a waived blocker is a warning"
 
 
 # -- notifications ---------------------------------------------------------------------------
@@ -151,12 +151,14 @@ def notifications(
 
 
 def delivered(state: WatchState, sent: Iterable[FindingsNotification], at: float = NOW) -> None:
-    for one in sent:
-        keys = tuple(s.key for s in one.new)
-        state.apply(Told(at=at, notification=one.id, route=one.route, owner=one.owner, keys=keys))
+    for item in sent:
+        keys = tuple(s.key for s in item.new)
+        state.apply(
+            Told(at=at, notification=item.id, route=item.route, owner=item.owner, keys=keys)
+        )
 
 
-def test_each_owner_once_by_each_way_with_all_that_is_new() -> None:
+def test_each_owner_gets_one_notification_per_route() -> None:
     state = after(seen("a", "b"))
     first = notifications(state)
     assert [(x.route, [s.key for s in x.new]) for x in first] == [
@@ -172,7 +174,7 @@ def test_each_owner_once_by_each_way_with_all_that_is_new() -> None:
     assert "Still open:" in again[0].text
 
 
-def test_a_notification_that_failed_goes_out_again_with_the_same_id() -> None:
+def test_failed_notification_is_resent_with_the_same_id() -> None:
     state = after(seen("a"))
     chat, mail = notifications(state)
     delivered(state, [chat])
@@ -180,16 +182,16 @@ def test_a_notification_that_failed_goes_out_again_with_the_same_id() -> None:
     assert notifications(state, at=NOW + DAY)[0].id == mail.id
 
 
-def test_what_came_back_is_told_again() -> None:
+def test_reappearing_finding_is_notified_again() -> None:
     state = after(seen("a"))
     delivered(state, notifications(state))
-    for number, one in enumerate((seen(), seen("a"))):
-        for event in compare(state, one, NOW + number, 1.0):
+    for number, item in enumerate((seen(), seen("a"))):
+        for event in compare(state, item, NOW + number, 1.0):
             state.apply(event)
     assert [[s.key for s in x.new] for x in notifications(state)] == [["a"], ["a"]]
 
 
-def test_another_owner_is_told_too() -> None:
+def test_new_owner_is_notified() -> None:
     state = after(seen("a", owner="ada"))
     delivered(state, notifications(state))
     for event in compare(state, seen("a", owner="bob"), NOW, 1.0):
@@ -197,7 +199,7 @@ def test_another_owner_is_told_too() -> None:
     assert [x.route for x in notifications(state)] == ["mail bob@example.com"]
 
 
-def test_a_digest_repeats_what_is_open_and_only_after_its_days() -> None:
+def test_digest_repeats_open_findings_after_its_interval() -> None:
     state = after(seen("a"))
     delivered(state, notifications(state))
     assert notifications(state, at=NOW + 6.9 * DAY) == ()
@@ -209,10 +211,10 @@ def test_a_digest_repeats_what_is_open_and_only_after_its_days() -> None:
     assert notifications(state, at=NOW + 20 * DAY, digest_days=0.0) == ()
     for event in compare(state, seen(), NOW, 1.0):
         state.apply(event)
-    assert notifications(state, at=NOW + 90 * DAY) == (), "nothing is open: nothing to repeat"
+    assert notifications(state, at=NOW + 90 * DAY) == (), "no digest without open findings"
 
 
-def test_the_deadline_stands_in_the_notification() -> None:
+def test_notification_includes_the_deadline() -> None:
     notification = notifications(after(seen("a")), deadline="2026-12-18")[0]
     assert notification.days_left == 30
     assert "planned for 2026-12-18, in 30 days" in notification.text
@@ -221,7 +223,7 @@ def test_the_deadline_stands_in_the_notification() -> None:
     assert "was planned for" in notifications(after(seen("a")), deadline="2026-11-01")[0].text
 
 
-def test_an_address_is_written_to_only_in_a_domain_that_is_allowed() -> None:
+def test_email_is_sent_only_to_allowed_domains() -> None:
     mail = {"mail": ("example.com",)}
     assert contacts_for("eve@example.com", OWNERSHIP, mail)[0].to == ("eve@example.com",)
     assert contacts_for("eve@elsewhere.org", OWNERSHIP, mail) == OWNERSHIP.default
@@ -257,8 +259,8 @@ def test_the_exposition_counts_and_escapes() -> None:
 # -- the loop --------------------------------------------------------------------------------
 
 
-class Chat:
-    """A notifier that keeps what it was sent, or fails as told."""
+class FakeNotifier:
+    """A notifier that records its notifications, or fails while `broken` is set."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -276,8 +278,8 @@ class Chat:
         self.sent.append(notification)
 
 
-class Turning:
-    """A clock in which time passes only by sleeping; it calls `then` after `rounds` sleeps."""
+class FakeClock:
+    """A clock that advances only in sleep(), and sets `stop` after `rounds` sleeps."""
 
     def __init__(self) -> None:
         self.time, self.sleeps = NOW, 0
@@ -295,8 +297,8 @@ class Turning:
         await anyio.sleep(0)
 
 
-class Cluster:
-    """What each look gives; the last one stays. An error is raised."""
+class FakeScan:
+    """Returns each result in turn and repeats the last one. A result that is an error is raised."""
 
     def __init__(self, *answers: RoundResult | PawlError) -> None:
         self.answers = list(answers)
@@ -309,57 +311,60 @@ class Cluster:
 
 
 def watcher(
-    path: Path, look: Callable[[], Awaitable[RoundResult]], clock: Turning, *ways: Chat
+    path: Path,
+    scan: Callable[[], Awaitable[RoundResult]],
+    clock: FakeClock,
+    *notifiers: FakeNotifier,
 ) -> Watcher:
     return Watcher(
-        scan=look, history=SqliteHistory(path / "watch.db"), notifiers={w.name: w for w in ways},
+        scan=scan, history=SqliteHistory(path / "watch.db"), notifiers={w.name: w for w in notifiers},
         ownership=lambda: OWNERSHIP, clock=clock, log=lambda line: None,
         settings=WatcherSettings(cluster="shop", deadline="2027-01-31"),
     )  # fmt: skip
 
 
 @pytest.mark.anyio
-async def test_it_tells_once_also_after_a_restart(tmp_path: Path) -> None:
-    chat, mail = Chat("chat"), Chat("mail")
-    await watcher(tmp_path, Cluster(seen("a")), Turning(), chat, mail).run_round()
-    await watcher(tmp_path, Cluster(seen("a")), Turning(), chat, mail).run_round()
+async def test_finding_is_notified_once_across_restarts(tmp_path: Path) -> None:
+    chat, mail = FakeNotifier("chat"), FakeNotifier("mail")
+    await watcher(tmp_path, FakeScan(seen("a")), FakeClock(), chat, mail).run_round()
+    await watcher(tmp_path, FakeScan(seen("a")), FakeClock(), chat, mail).run_round()
     assert [len(chat.sent), len(mail.sent)] == [1, 1]
     assert mail.sent[0].to == ("ada@example.com",)
 
 
 @pytest.mark.anyio
-async def test_a_notifier_that_fails_hinders_no_other_and_is_tried_again(tmp_path: Path) -> None:
-    chat, mail = Chat("chat"), Chat("mail")
+async def test_failed_notifier_is_retried_and_does_not_block_others(tmp_path: Path) -> None:
+    chat, mail = FakeNotifier("chat"), FakeNotifier("mail")
     chat.broken = True
-    one = watcher(tmp_path, Cluster(seen("a")), Turning(), chat, mail)
-    await one.run_round()
-    assert one.state.failed == {"chat": 1}
+    item = watcher(tmp_path, FakeScan(seen("a")), FakeClock(), chat, mail)
+    await item.run_round()
+    assert item.state.failed == {"chat": 1}
     assert len(mail.sent) == 1
     chat.broken = False
-    await one.run_round()
+    await item.run_round()
     assert [len(chat.sent), len(mail.sent)] == [1, 1]
 
 
 @pytest.mark.anyio
-async def test_a_look_that_fails_is_written_down_and_the_next_one_comes(tmp_path: Path) -> None:
-    clock, stop = Turning(), anyio.Event()
+async def test_failed_scan_is_recorded_and_the_loop_continues(tmp_path: Path) -> None:
+    clock, stop = FakeClock(), anyio.Event()
     clock.stop = stop
-    chat, mail = Chat("chat"), Chat("mail")
-    look = Cluster(Unreachable("no answer"), seen("a"), seen("a", "b"))
-    one = watcher(tmp_path, look, clock, chat, mail)
-    await one.run(3600.0, stop)
-    assert one.state.rounds == {"failed": 1, "complete": 2}
+    chat, mail = FakeNotifier("chat"), FakeNotifier("mail")
+    scan = FakeScan(Unreachable("no answer"), seen("a"), seen("a", "b"))
+    item = watcher(tmp_path, scan, clock, chat, mail)
+    await item.run(3600.0, stop)
+    assert item.state.rounds == {"failed": 1, "complete": 2}
     assert [[s.key for s in x.new] for x in chat.sent] == [["a"], ["b"]]
     assert clock.time == NOW + 3 * 3600.0
 
 
 @pytest.mark.anyio
-async def test_a_stop_breaks_off_a_look_but_never_a_notification(tmp_path: Path) -> None:
-    chat, mail, stop = Chat("chat"), Chat("mail"), anyio.Event()
+async def test_stop_interrupts_a_scan_but_never_a_notification(tmp_path: Path) -> None:
+    chat, mail, stop = FakeNotifier("chat"), FakeNotifier("mail"), anyio.Event()
     chat.gate = anyio.Event()
-    one = watcher(tmp_path, Cluster(seen("a")), Turning(), chat, mail)
+    item = watcher(tmp_path, FakeScan(seen("a")), FakeClock(), chat, mail)
     async with anyio.create_task_group() as group:
-        group.start_soon(one.run, 3600.0, stop)
+        group.start_soon(item.run, 3600.0, stop)
         await chat.entered.wait()
         stop.set()
         await anyio.wait_all_tasks_blocked()
@@ -378,20 +383,20 @@ async def test_a_stop_breaks_off_a_look_but_never_a_notification(tmp_path: Path)
 
     stop_later = anyio.Event()
     with anyio.fail_after(5):
-        await watcher(tmp_path / "2", endless, Turning()).run(3600.0, stop_later)
+        await watcher(tmp_path / "2", endless, FakeClock()).run(3600.0, stop_later)
 
 
 @pytest.mark.anyio
-async def test_an_unknown_notifier_is_told_not_passed_over(tmp_path: Path) -> None:
-    one = watcher(tmp_path, Cluster(seen("a")), Turning(), Chat("mail"))
-    await one.run_round()
-    assert one.state.failed == {"chat": 1}
+async def test_unknown_notifier_counts_as_a_failure(tmp_path: Path) -> None:
+    item = watcher(tmp_path, FakeScan(seen("a")), FakeClock(), FakeNotifier("mail"))
+    await item.run_round()
+    assert item.state.failed == {"chat": 1}
 
 
 # -- the history and the endpoint ------------------------------------------------------------
 
 
-def test_the_history_is_private_append_only_and_whole(tmp_path: Path) -> None:
+def test_history_is_private_append_only_and_validated(tmp_path: Path) -> None:
     import sqlite3
 
     path = tmp_path / "state" / "watch.db"

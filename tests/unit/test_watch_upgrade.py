@@ -1,4 +1,4 @@
-"""Another tool's upgrade, watched: what is reported, whatever the command does."""
+"""The report of an upgrade that another tool performs, for any outcome of its command."""
 
 from __future__ import annotations
 
@@ -28,7 +28,8 @@ from pawl.core.verify.checks.external_upgrade import upgraded_nodes
 
 
 def state(at: float, **kubelets: str) -> ClusterState:
-    """`kubelets`: by node; with a "!" it is closed."""
+    """Return a state with the given kubelet version per node. A "!" suffix marks a cordoned
+    node."""
     nodes = tuple(
         Node(name=name, kubelet=v.strip("!"), ready=True, unschedulable=v.endswith("!"))
         for name, v in kubelets.items()
@@ -72,7 +73,7 @@ def report(code: int = 0, failed: float = 0.0) -> Report:
     return build_external_report("r", ran(code), ROLLED, seen)
 
 
-def test_the_report_tells_what_the_command_did_to_nodes_and_versions() -> None:
+def test_report_shows_node_and_version_changes() -> None:
     made = report()
     rows = {s.id: (s.start, s.end, s.state) for s in made.steps}
     assert rows == {
@@ -107,14 +108,16 @@ def test_a_report_shows_the_command_without_its_secrets(words: str, told: str) -
     assert not {"hunter2", "abc.def", "99"} & {*re.split(r"[ =:@]", line)}
 
 
-def test_what_users_felt_is_the_verdict_and_not_the_exit_code() -> None:
+def test_verdict_reflects_user_impact_as_well_as_the_exit_code() -> None:
     assert "ended with exit code 0. Targets were missed" in report(failed=130.0).verdict.sentence
     assert report(failed=130.0).verdict.good is False
-    assert report(failed=80.0).verdict.good is None, "it was so before, and etcd is not known"
+    assert report(failed=80.0).verdict.good is None, (
+        "the failure predates the command, and etcd was not measured"
+    )
     assert report(code=3).verdict.good is False
 
 
-def test_all_formats_tell_of_a_command_and_of_no_plan() -> None:
+def test_all_formats_describe_a_command_rather_than_a_plan() -> None:
     made = report()
     assert "Run `r`, by ada@host; 1 min 10 s, started 1970-01-01 00:01 UTC." in markdown.render(
         made
@@ -145,7 +148,7 @@ class FakeProber:
 
 
 class Api:
-    """Answers the first time, and then never again."""
+    """A fake observer that responds a given number of times and then fails."""
 
     def __init__(self, answers: int) -> None:
         self._left = answers
@@ -163,24 +166,24 @@ class Api:
 
 
 def _watch(words: Sequence[str], prober: FakeProber, api: Api) -> tuple[int, Report, list[str]]:
-    told: list[str] = []
+    messages: list[str] = []
     cluster = WatchedCluster(clock=SystemClock(), prober=prober, observer=api, before=0.0)
 
     async def go() -> tuple[int, Report]:
         command = Foreground(words)
-        return await watch(cluster, command, run="r", by="ada", after=0.0, notify=told.append)
+        return await watch(cluster, command, run="r", by="ada", after=0.0, notify=messages.append)
 
-    return (*anyio.run(go), told)
+    return (*anyio.run(go), messages)
 
 
-def test_the_exit_code_is_the_command_s_and_a_silent_api_ends_nothing() -> None:
+def test_command_exit_code_is_returned_even_if_the_api_is_down() -> None:
     prober = FakeProber()
-    code, made, told = _watch((sys.executable, "-c", "raise SystemExit(9)"), prober, Api(1))
+    code, made, messages = _watch((sys.executable, "-c", "raise SystemExit(9)"), prober, Api(1))
     assert (code, made.outcome, prober.calls) == (9, "failed", ["start", "stop"])
-    assert "could not read the cluster state: nothing answers" in told
+    assert "could not read the cluster state: nothing answers" in messages
 
 
-def test_nothing_begins_where_nothing_can_be_measured(tmp_path: Path) -> None:
+def test_command_does_not_start_if_measurement_fails(tmp_path: Path) -> None:
     words = (sys.executable, "-c", f"open({str(tmp_path / 'ran')!r}, 'w')")
     with pytest.raises(PawlError, match="no certificate"):
         _watch(words, FakeProber(broken="no certificate"), Api(1))
@@ -191,8 +194,8 @@ def test_nothing_begins_where_nothing_can_be_measured(tmp_path: Path) -> None:
     assert prober.calls == []
 
 
-def test_readings_of_a_day_keep_each_node_once() -> None:
-    """A thousand nodes, read every 10 s while they are rolled, had taken gigabytes."""
+def test_unchanged_nodes_are_shared_between_observations() -> None:
+    """Regression test: polling a thousand nodes every 10 s used gigabytes of memory."""
     first, then = state(1.0, a="1.36.0", b="1.36.0"), state(2.0, a="1.36.0", b="1.37.0")
     kept = _reuse_unchanged_nodes(first, then)
     assert kept == then

@@ -1,4 +1,4 @@
-"""Windows and freezes: which moments they open, also in the nights in which clocks change."""
+"""When maintenance windows and freezes are open, including across daylight saving changes."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ TRADE = Freeze(begin="2026-12-18", until="2027-01-03", reason="Christmas trade",
 
 
 def at(text: str) -> float:
-    """A moment of UTC."""
+    """Return the timestamp of a UTC date and time."""
     return datetime.fromisoformat(text).replace(tzinfo=UTC).timestamp()
 
 
 def first(schedule: Schedule, now: str) -> tuple[str, str]:
-    """Begin and end of the next opening, in UTC."""
+    """Return the start and end of the next opening, in UTC."""
     opening = openings(schedule, at(now))[0]
     begin, end = (datetime.fromtimestamp(t, UTC) for t in (opening.begin, opening.end))
     return f"{begin:%m-%d %H:%M}", f"{end:%m-%d %H:%M}"
@@ -50,18 +50,18 @@ def first(schedule: Schedule, now: str) -> tuple[str, str]:
         ("2027-10-30", ("10-30 20:00", "10-31 05:00")),  # an hour comes twice: 9 h
     ],
 )
-def test_a_window_keeps_to_the_clock_on_the_wall(now: str, expected: tuple[str, str]) -> None:
+def test_window_follows_local_wall_clock_time(now: str, expected: tuple[str, str]) -> None:
     assert first(Schedule(windows=(SATURDAYS,)), now) == expected
 
 
-def test_a_window_that_begins_in_the_skipped_hour_begins_after_it() -> None:
+def test_window_starting_in_the_skipped_hour_starts_after_it() -> None:
     nights = Window(rule="FREQ=DAILY;BYHOUR=2;BYMINUTE=30", duration=2 * HOUR, zone=BERLIN)
     assert first(Schedule(windows=(nights,)), "2027-03-28") == ("03-28 01:30", "03-28 02:30")
     short = Window(rule="FREQ=DAILY;BYHOUR=2;BYMINUTE=30", duration=HOUR, zone=BERLIN)
     assert first(Schedule(windows=(short,)), "2027-03-28") == ("03-29 00:30", "03-29 01:30")
 
 
-def test_windows_that_touch_are_one() -> None:
+def test_adjacent_windows_are_merged() -> None:
     days = tuple(
         Window(rule=f"FREQ=WEEKLY;BYDAY={day}", duration=24 * HOUR, zone=BERLIN)
         for day in ("SU", "SA")
@@ -69,14 +69,14 @@ def test_windows_that_touch_are_one() -> None:
     assert first(Schedule(windows=days), "2027-01-12") == ("01-15 23:00", "01-17 23:00")
 
 
-def test_every_second_saturday_counts_from_its_first() -> None:
+def test_biweekly_window_counts_from_its_first_date() -> None:
     for day, expected in (("2027-01-16", "01-16 00:00"), ("2027-01-23", "01-23 00:00")):
         window = Window(rule="FREQ=WEEKLY;INTERVAL=2;BYDAY=SA", duration=HOUR, start_date=day)
         assert first(Schedule(windows=(window,)), day)[0] == expected
         assert first(Schedule(windows=(window,)), f"{day} 02:00")[0] != "01-23 00:00"
 
 
-def test_a_freeze_takes_its_days_out_with_the_last_one() -> None:
+def test_freeze_includes_its_last_day() -> None:
     always = openings(Schedule(freezes=(TRADE,)), at("2026-12-01"))
     assert [o.end for o in always] == [at("2026-12-17 23:00"), FOREVER]
     assert always[1].begin == at("2027-01-03 23:00")
@@ -91,7 +91,7 @@ def test_a_freeze_takes_its_days_out_with_the_last_one() -> None:
     lasts=st.integers(1, 23),
     zone=st.sampled_from([BERLIN, "UTC", "America/New_York", "Australia/Lord_Howe"]),
 )
-def test_a_moment_is_open_when_the_wall_clock_says_so(
+def test_window_is_open_according_to_the_local_wall_clock(
     now: datetime, hour: int, lasts: int, zone: str
 ) -> None:
     there = now.replace(tzinfo=UTC).astimezone(ZoneInfo(zone))
@@ -104,15 +104,15 @@ def test_a_moment_is_open_when_the_wall_clock_says_so(
     assert (opening.begin <= moment) == (since < timedelta(hours=lasts))
 
 
-def test_what_is_common_to_two_schedules() -> None:
+def test_schedules_are_intersected() -> None:
     one = (Opening(0, 10), Opening(20, 30))
     assert intersect(one, (Opening(5, 25), Opening(30, 40))) == [Opening(5, 10), Opening(20, 25)]
     assert intersect(one, (Opening(0, FOREVER),)) == list(one)
     assert intersect(one, ()) == []
 
 
-def test_each_opening_is_looked_at_once() -> None:
-    """Nights of a fleet and of its clusters, each with each, took a second for every cluster."""
+def test_intersection_scales_to_many_openings() -> None:
+    """Regression test: comparing every pair of openings took one second per cluster."""
     many = tuple(Opening(begin, begin + 2) for begin in range(0, 100_000, 4))
     assert intersect(many, many) == list(many)
 
@@ -136,18 +136,19 @@ def test_each_opening_is_looked_at_once() -> None:
         ("FREQ=DAILY", {"start_date": "Monday"}, "is not a date"),
     ],
 )
-def test_a_mistake_in_a_window_is_told(rule: str, more: dict[str, str], why: str) -> None:
-    (told,) = window_errors(Window(rule=rule, duration=HOUR, **more))  # type: ignore[arg-type]
-    assert why in told
+def test_invalid_window_is_reported(rule: str, more: dict[str, str], why: str) -> None:
+    (error,) = window_errors(Window(rule=rule, duration=HOUR, **more))  # type: ignore[arg-type]
+    assert why in error
 
 
-def test_a_freeze_with_an_offset_from_utc_keeps_to_it() -> None:
+def test_freeze_honors_an_explicit_utc_offset() -> None:
     offset = Freeze(begin="2027-01-02T00:00+01:00", until="2027-01-03T08:00-08:00", reason="x")
     assert bounds(offset, "UTC") == (at("2027-01-01 23:00"), at("2027-01-03 16:00"))
 
 
-def test_a_freeze_is_in_the_zone_of_the_windows_unless_it_names_its_own() -> None:
-    """Black Friday was frozen in UTC: Thursday's window was shut, and Friday's open."""
+def test_freeze_defaults_to_the_time_zone_of_the_windows() -> None:
+    """Regression test: a Black Friday freeze in UTC closed Thursday's window instead of
+    Friday's."""
     nights = Window(rule="FREQ=DAILY;BYHOUR=22", duration=4 * HOUR, zone="America/Los_Angeles")
     friday = Freeze(begin="2026-11-27", until="2026-11-27", reason="Black Friday")
     schedule = Schedule(windows=(nights,), freezes=(friday,))
@@ -168,22 +169,23 @@ def test_a_freeze_is_in_the_zone_of_the_windows_unless_it_names_its_own() -> Non
         ("freq=weekly; byday=sa; byhour=22; until=20270403", "04-03 20:00"),
     ],
 )
-def test_a_rule_is_read_as_calendars_write_it(rule: str, last: str) -> None:
-    """They end it in UTC, where the window itself is on a clock on the wall; a last day counts."""
+def test_rule_accepts_icalendar_until_formats(rule: str, last: str) -> None:
+    """Calendars write UNTIL in UTC although the window is in local time. The last day is
+    included."""
     window = Window(rule=rule, duration=HOUR, zone=BERLIN)
     assert not list(window_errors(window))
     opened = openings(Schedule(windows=(window,)), at("2027-03-20"))
     assert f"{datetime.fromtimestamp(opened[-1].begin, UTC):%m-%d %H:%M}" == last
 
 
-def test_a_first_time_with_an_offset_keeps_to_the_clock_on_the_wall() -> None:
-    """It opened an hour later in summer."""
+def test_first_date_with_an_offset_follows_local_time() -> None:
+    """Regression test: the window opened an hour late in summer."""
     rule, begins = "FREQ=WEEKLY;BYDAY=SA;BYHOUR=22", "2027-01-09T22:00+01:00"
     window = Window(rule=rule, duration=HOUR, zone=BERLIN, start_date=begins)
     assert first(Schedule(windows=(window,)), "2027-07-01") == ("07-03 20:00", "07-03 21:00")
 
 
-def test_a_schedule_within_another_is_open_when_both_are() -> None:
+def test_nested_schedule_is_open_when_both_are() -> None:
     nights = Window(rule="FREQ=DAILY;BYHOUR=23", duration=4 * HOUR, zone=BERLIN)
     for windows in ((nights,), ()):
         both = Schedule(windows=windows, outer=(SATURDAYS,))
@@ -192,15 +194,15 @@ def test_a_schedule_within_another_is_open_when_both_are() -> None:
     assert first(Schedule(outer=(SATURDAYS,), freezes=(TRADE,)), "2026-12-18")[0] == "01-09 21:00"
 
 
-def test_a_mistake_in_a_freeze_is_told() -> None:
+def test_invalid_freeze_is_reported() -> None:
     assert list(freeze_errors(TRADE)) == []
-    (told,) = freeze_errors(Freeze(begin="2027-01-02", until="2027-01-01", reason="x"))
-    assert "is before the start" in told
-    (told,) = freeze_errors(Freeze(begin="soon", until="later", reason="x"))
-    assert "use 2027-01-31" in told
+    (error,) = freeze_errors(Freeze(begin="2027-01-02", until="2027-01-01", reason="x"))
+    assert "is before the start" in error
+    (error,) = freeze_errors(Freeze(begin="soon", until="later", reason="x"))
+    assert "use 2027-01-31" in error
 
 
-def test_why_something_waits_and_until_when() -> None:
+def test_delay_gives_a_reason_and_an_end_time() -> None:
     schedule = Schedule(windows=(SATURDAYS,), freezes=(TRADE,))
     assert delay_for(schedule, 3 * HOUR, at("2027-01-16 21:30")) is None
     late = delay_for(schedule, 3 * HOUR, at("2027-01-17 02:50"))
@@ -219,8 +221,8 @@ def test_why_something_waits_and_until_when() -> None:
     assert "pawl run --now" in never.why
 
 
-def test_a_run_that_is_a_little_too_long_for_its_windows_is_told_so() -> None:
-    """It waited for the night in October that has an hour more, and nobody was told why."""
+def test_run_slightly_longer_than_its_windows_is_explained() -> None:
+    """Regression test: the run silently waited for the October night with an extra hour."""
     nights = Window(rule="FREQ=DAILY;BYHOUR=22", duration=8 * HOUR, zone=BERLIN)
     found = delay_for(Schedule(windows=(nights,)), 8.5 * HOUR, at("2027-01-06 11:00"))
     assert found is not None
@@ -237,22 +239,23 @@ def test_a_run_that_is_a_little_too_long_for_its_windows_is_told_so() -> None:
     assert "lengthen" not in later.why
 
 
-def test_a_freeze_that_comes_ends_what_is_open() -> None:
+def test_upcoming_freeze_ends_the_current_opening() -> None:
     soon = delay_for(Schedule(freezes=(TRADE,)), 2 * HOUR, at("2026-12-17 22:00"))
     assert soon is not None
     assert "a freeze begins (Christmas trade) on Fri 2026-12-18 00:00 CET, in 1 h." in soon.why
 
 
 @pytest.mark.parametrize("zone", ["America/Los_Angeles", "Pacific/Kiritimati"])
-def test_the_last_minute_that_a_freeze_can_name_has_a_date_in_every_zone(zone: str) -> None:
+def test_latest_possible_freeze_end_is_valid_in_every_zone(zone: str) -> None:
     forever = Freeze(begin="2026-12-18", until="9999-12-31 23:59", reason="Sold", zone=zone)
     found = delay_for(Schedule(freezes=(forever,)), HOUR, at("2027-01-07"))
     assert found is not None
     assert found.why.startswith("Frozen until Fri 9999-12-31")
 
 
-def test_a_freeze_may_have_no_end_in_sight() -> None:
-    """`until: 9999-12-31` ended pawl with a traceback, and who waited was to lengthen windows."""
+def test_freeze_may_be_indefinite() -> None:
+    """Regression test: `until: 9999-12-31` crashed pawl, and the advice was to extend the
+    windows."""
     forever = Freeze(begin="2026-12-18", until="9999-12-31", reason="Sold", zone=BERLIN)
     assert list(freeze_errors(forever)) == []
     found = delay_for(Schedule(windows=(SATURDAYS,), freezes=(forever,)), HOUR, at("2027-01-07"))

@@ -1,4 +1,4 @@
-"""A worker of a fleet beside its clusters: what must not end the runs that it drives."""
+"""A fleet worker: which runs it starts or resumes, and which failures must not stop them."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ from support.fleet import Site, fleet_yaml
 from support.pki import credentials
 
 
-class Alone(Counter[str]):
-    """`pawl.fleet.work_claims.WorkClaims` of the only worker."""
+class SoleWorkerClaims(Counter[str]):
+    """Fake `pawl.fleet.work_claims.WorkClaims` for a fleet with a single worker."""
 
     def claim(self, name: str) -> bool:
         self[name] += 1
@@ -56,30 +56,30 @@ class Alone(Counter[str]):
         return ""
 
 
-def test_a_mistake_in_fleet_yaml_ends_no_run(tmp_path: Path) -> None:
+def test_invalid_fleet_yaml_does_not_stop_a_run(tmp_path: Path) -> None:
     Site(tmp_path, "dev-1").planned().approved()
-    file, ends, ended = fleet_yaml(tmp_path, ["dev"]), StopRequest(), []
-    told: list[str] = []
+    file, shutdown, ended = fleet_yaml(tmp_path, ["dev"]), StopRequest(), []
+    messages: list[str] = []
 
-    async def drive(cluster: Path, what: str, orders: StopListener) -> RunResult:
+    async def drive(cluster: Path, what: str, stop_listener: StopListener) -> RunResult:
         stop = StopRequest()
         async with anyio.create_task_group() as group:
-            await orders(stop, group.cancel_scope)
+            await stop_listener(stop, group.cancel_scope)
         file.write_text("clusters: none\n")
-        while not any("cannot pick up new runs" in line for line in told):
+        while not any("cannot pick up new runs" in line for line in messages):
             await anyio.sleep(0.01)
-        ends.request("SIGTERM was received.")
+        shutdown.request("SIGTERM was received.")
         while not stop.reason():
             await anyio.sleep(0.01)
         ended.append(stop.reason())
         return RunResult(run="a", ended=None)
 
-    anyio.run(Worker(file, ["*"], Alone(), drive, told.append, 0.01).work, ends)
+    anyio.run(Worker(file, ["*"], SoleWorkerClaims(), drive, messages.append, 0.01).work, shutdown)
     assert ended == ["SIGTERM was received."]
 
 
-class Heard(Alone):
-    """The database misses who does not ask it anything for a while."""
+class CountingClaims(SoleWorkerClaims):
+    """Counts queries, because the database considers a worker dead if it stops sending them."""
 
     times = 0
 
@@ -89,31 +89,36 @@ class Heard(Alone):
 
 
 @pytest.mark.parametrize("why", ["mistake", "end"])
-def test_a_worker_is_heard_of_as_long_as_it_has_runs(tmp_path: Path, why: str) -> None:
-    """Others would take its runs while it looks at nothing: in a long last step, say."""
+def test_worker_sends_heartbeats_while_it_has_runs(tmp_path: Path, why: str) -> None:
+    """Otherwise other workers would take over its runs, for example during a long final step."""
     Site(tmp_path, "dev-1").planned().approved()
-    file, ends, turns, heard = fleet_yaml(tmp_path, ["dev"]), StopRequest(), Heard(), list[bool]()
+    file, shutdown, claims, heartbeats = (
+        fleet_yaml(tmp_path, ["dev"]),
+        StopRequest(),
+        CountingClaims(),
+        list[bool](),
+    )
 
-    async def drive(cluster: Path, what: str, orders: StopListener) -> RunResult:
+    async def drive(cluster: Path, what: str, stop_listener: StopListener) -> RunResult:
         if why == "mistake":
             file.write_text("clusters: none\n")
         else:
-            ends.request("SIGTERM was received.")
-        await anyio.sleep(0.1)  # by then it has noticed
-        before = turns.times
+            shutdown.request("SIGTERM was received.")
+        await anyio.sleep(0.1)  # give the worker time to notice
+        before = claims.times
         with anyio.move_on_after(10):
-            while turns.times < before + 3:
+            while claims.times < before + 3:
                 await anyio.sleep(0.01)
-        heard.append(turns.times >= before + 3)
-        ends.request("SIGTERM was received.")
+        heartbeats.append(claims.times >= before + 3)
+        shutdown.request("SIGTERM was received.")
         return RunResult(run="a", ended=None)
 
-    anyio.run(Worker(file, ["*"], turns, drive, print, 0.01).work, ends)
-    assert heard == [True]
+    anyio.run(Worker(file, ["*"], claims, drive, print, 0.01).work, shutdown)
+    assert heartbeats == [True]
 
 
-class Looks(Alone):
-    """Ends the worker after its third look; `meanwhile` is called when a cluster is taken."""
+class ThreePollClaims(SoleWorkerClaims):
+    """Stops the worker after its third poll, and calls a callback when a cluster is claimed."""
 
     def __init__(self, meanwhile: Callable[[], object] = lambda: None) -> None:
         super().__init__()
@@ -129,107 +134,111 @@ class Looks(Alone):
         return super().claim(name)
 
 
-def taken_up(at: Path, turns: Looks, names: str = "*") -> list[str]:
-    """What a worker takes up at its first looks."""
+def started_runs(at: Path, claims: ThreePollClaims, names: str = "*") -> list[str]:
+    """Return the plans and runs that a worker picks up during its first polls."""
     found: list[str] = []
 
-    async def drive(cluster: Path, what: str, orders: StopListener) -> RunResult:
+    async def drive(cluster: Path, what: str, stop_listener: StopListener) -> RunResult:
         found.append(what)
         return RunResult(run=what, ended=None)
 
-    worker = Worker(fleet_yaml(at, ["dev"]), [names], turns, drive, print, 0.01)
-    anyio.run(worker.work, turns.ends)
+    worker = Worker(fleet_yaml(at, ["dev"]), [names], claims, drive, print, 0.01)
+    anyio.run(worker.work, claims.ends)
     return found
 
 
-def test_a_run_that_has_failed_since_its_journal_was_read_is_left_to_people(tmp_path: Path) -> None:
+def test_run_that_failed_after_the_journal_was_read_is_not_resumed(tmp_path: Path) -> None:
     site = Site(tmp_path, "dev-1").planned().approved()
 
     def failed() -> None:
         site.with_started_run(1).ended("failed", "The disk is full.")
 
-    assert taken_up(tmp_path, Looks(failed)) == []
+    assert started_runs(tmp_path, ThreePollClaims(failed)) == []
 
 
-def test_a_cluster_that_cannot_be_read_keeps_no_other_from_going_on(tmp_path: Path) -> None:
-    left = Site(tmp_path, "dev-1").planned().approved().with_started_run(1, alive=False)
+def test_unreadable_cluster_does_not_block_resuming_others(tmp_path: Path) -> None:
+    orphaned = Site(tmp_path, "dev-1").planned().approved().with_started_run(1, alive=False)
     Site(tmp_path, "dev-2").planned().approved()
     (Site(tmp_path, "dev-3").state / "journal.db").write_bytes(b"no journal")
-    assert set(taken_up(tmp_path, Looks())) == {left.run}, "nothing new begins"
+    assert set(started_runs(tmp_path, ThreePollClaims())) == {orphaned.run}, "no new run may start"
 
 
-def test_a_worker_needs_no_keys_of_clusters_that_it_is_not_started_for(tmp_path: Path) -> None:
-    """It takes none of them, and counts them for the cap all the same."""
+def test_worker_needs_no_credentials_for_clusters_outside_its_selection(tmp_path: Path) -> None:
+    """It does not claim those clusters, but they still count toward the cap."""
     mine = Site(tmp_path, "dev-eu").planned().approved()
     credentials(mine.at)
     other = Site(tmp_path, "dev-us").planned().approved().with_started_run(1)
     with pytest.raises(ConfigError, match=r"ssh\.key"):
         load_config(other.file)
-    assert taken_up(tmp_path, Looks(), "*-eu") == []
+    assert started_runs(tmp_path, ThreePollClaims(), "*-eu") == []
     other.ended("done", "All done.")
     (other.state / "lock").unlink()  # its process has ended
-    assert set(taken_up(tmp_path, Looks(), "*-eu")) == {mine.plan.digest}
+    assert set(started_runs(tmp_path, ThreePollClaims(), "*-eu")) == {mine.plan.digest}
 
 
-class Hangs(Alone):
-    """Another worker decides what begins, and does not come to an end."""
+class NonSchedulerClaims(SoleWorkerClaims):
+    """Simulates another worker that holds the scheduler lock indefinitely."""
 
     def claim(self, name: str) -> bool:
         return name != SCHEDULER_LOCK and super().claim(name)
 
 
-def test_a_run_goes_on_while_reports_are_read_and_nobody_decides(tmp_path: Path) -> None:
+def test_run_is_resumed_while_scheduling_and_report_reading_are_blocked(tmp_path: Path) -> None:
     site = Site(tmp_path, "dev-1").planned().approved()
     slow = Site(tmp_path, "dev-2").with_completed_run().state / "probes/probe-1.ndjson"
     slow.parent.mkdir()
     os.mkfifo(slow)
-    ends, found = StopRequest(), list[str]()
+    shutdown, found = StopRequest(), list[str]()
 
-    async def drive(cluster: Path, what: str, orders: StopListener) -> RunResult:
+    async def drive(cluster: Path, what: str, stop_listener: StopListener) -> RunResult:
         found.append(what)
         return RunResult(run=what, ended=None)
 
     async def work() -> None:
         async with anyio.create_task_group() as group:
-            worker = Worker(fleet_yaml(tmp_path, ["dev"]), ["*"], Hangs(), drive, print, 0.01)
-            group.start_soon(worker.work, ends)
+            worker = Worker(
+                fleet_yaml(tmp_path, ["dev"]), ["*"], NonSchedulerClaims(), drive, print, 0.01
+            )
+            group.start_soon(worker.work, shutdown)
             with await to_thread.run_sync(slow.open, "w"):  # returns when it is being read
                 site.with_started_run(1, alive=False)
                 with anyio.move_on_after(30):
                     while not found:
                         await anyio.sleep(0.01)
-                ends.request("SIGTERM was received.")
+                shutdown.request("SIGTERM was received.")
 
     anyio.run(work)
     assert set(found) == {site.run}
 
 
 @pytest.mark.parametrize("error", [Fenced("Another has it."), JournalLost("It is away.")])
-def test_a_run_that_another_has_had_is_taken_up_again_soon(
+def test_run_is_retried_soon_after_fencing_or_a_journal_outage(
     tmp_path: Path, error: PawlError
 ) -> None:
-    """That one may be killed too."""
+    """The worker that took over the run may be killed too."""
     Site(tmp_path, "dev-1").planned().approved().with_started_run(1, alive=False)
-    ends, tries = StopRequest(), list[str]()
+    shutdown, tries = StopRequest(), list[str]()
 
-    async def drive(cluster: Path, what: str, orders: StopListener) -> RunResult:
+    async def drive(cluster: Path, what: str, stop_listener: StopListener) -> RunResult:
         tries.append(what)
         if len(tries) == 1:
             raise error
-        ends.request("SIGTERM was received.")
+        shutdown.request("SIGTERM was received.")
         return RunResult(run=what, ended=None)
 
     async def work() -> None:
-        worker = Worker(fleet_yaml(tmp_path, ["dev"]), ["*"], Alone(), drive, print, 0.01)
+        worker = Worker(
+            fleet_yaml(tmp_path, ["dev"]), ["*"], SoleWorkerClaims(), drive, print, 0.01
+        )
         with anyio.move_on_after(30):
-            await worker.work(ends)
+            await worker.work(shutdown)
 
     anyio.run(work)
     assert tries[1:]
 
 
-class Sleeps(Looks):
-    """Others may have decided since this process did."""
+class SuspendedClaims(ThreePollClaims):
+    """Simulates a suspended process, during which other workers may have made decisions."""
 
     def refresh(self) -> None:
         self["slept"] += 1
@@ -238,8 +247,9 @@ class Sleeps(Looks):
         return self["slept"]
 
 
-class Restarts(Looks):
-    """An outage is noticed with the next question, and the others come back a moment later."""
+class RecoveringClaims(ThreePollClaims):
+    """Simulates an outage that the next query detects, before the other workers have
+    reconnected."""
 
     def refresh(self) -> None:
         self["asked"] += 1
@@ -248,41 +258,41 @@ class Restarts(Looks):
         return not self["asked"]
 
 
-def test_after_an_outage_nobody_takes_what_others_come_back_to(tmp_path: Path) -> None:
+def test_runs_are_not_taken_over_right_after_a_database_outage(tmp_path: Path) -> None:
     Site(tmp_path, "dev-1").planned().approved().with_started_run(1, alive=False)
-    assert taken_up(tmp_path, Restarts()) == []
+    assert started_runs(tmp_path, RecoveringClaims()) == []
 
 
-def test_what_was_decided_before_a_sleep_begins_nothing(tmp_path: Path) -> None:
+def test_decision_made_before_a_suspend_starts_nothing(tmp_path: Path) -> None:
     Site(tmp_path, "dev-1").planned().approved()
-    assert taken_up(tmp_path, Sleeps()) == []
-    assert taken_up(tmp_path, Looks()) != []
+    assert started_runs(tmp_path, SuspendedClaims()) == []
+    assert started_runs(tmp_path, ThreePollClaims()) != []
 
 
-class Ahead(Looks):
-    """By a clock that is ahead, the wave before has been watched for long enough."""
+class SkewedClaims(ThreePollClaims):
+    """Simulates a clock that is ahead, which would make the previous wave's soak look complete."""
 
     def clock_skew_error(self) -> str:
         return "this machine's clock is +7200 s off"
 
 
-def test_a_worker_whose_clock_is_off_goes_on_with_runs_and_begins_none(tmp_path: Path) -> None:
+def test_worker_with_clock_skew_resumes_runs_but_starts_none(tmp_path: Path) -> None:
     site = Site(tmp_path, "dev-1").planned().approved()
-    assert taken_up(tmp_path, Ahead()) == []
+    assert started_runs(tmp_path, SkewedClaims()) == []
     site.with_started_run(1, alive=False)
-    assert set(taken_up(tmp_path, Ahead())) == {site.run}
+    assert set(started_runs(tmp_path, SkewedClaims())) == {site.run}
 
 
-def test_a_plan_of_another_pawl_holds_its_own_cluster_alone(tmp_path: Path) -> None:
-    """Workers were updated under running upgrades, and plans have another schema by now."""
+def test_plan_from_another_pawl_version_blocks_only_its_cluster(tmp_path: Path) -> None:
+    """The workers were updated during running upgrades, and the plan schema has changed."""
     Site(tmp_path, "dev-1").with_old_plan_schema().planned().approved().with_started_run(
         1, alive=False
     )
-    left = Site(tmp_path, "dev-2").planned().approved().with_started_run(1, alive=False)
-    assert set(taken_up(tmp_path, Looks())) == {left.run}
+    orphaned = Site(tmp_path, "dev-2").planned().approved().with_started_run(1, alive=False)
+    assert set(started_runs(tmp_path, ThreePollClaims())) == {orphaned.run}
 
 
-def test_a_plan_that_was_approved_after_the_campaign_was_asked_waits_for_its_answer(
+def test_plan_approved_after_the_scheduling_decision_waits_for_the_next_one(
     tmp_path: Path,
 ) -> None:
     site = Site(tmp_path, "dev-1").planned().approved()
@@ -292,32 +302,32 @@ def test_a_plan_that_was_approved_after_the_campaign_was_asked_waits_for_its_ans
         site.plan = replace(site.plan, source=source).with_digest()
         site.planned().approved()
 
-    assert taken_up(tmp_path, Looks(approved)) == []
+    assert started_runs(tmp_path, ThreePollClaims(approved)) == []
 
 
-def test_an_order_to_run_now_begins_no_plan_that_nobody_has_approved(tmp_path: Path) -> None:
-    """Who began it would wait for the approval, and hold the cluster and its own end meanwhile."""
+def test_schedule_override_does_not_start_an_unapproved_plan(tmp_path: Path) -> None:
+    """The worker would wait for the approval, which blocks the cluster and its own shutdown."""
     site = Site(tmp_path, "dev-1").planned().approved(scheduling.OVERRIDE_APPROVAL)
-    assert taken_up(tmp_path, Looks()) == []
+    assert started_runs(tmp_path, ThreePollClaims()) == []
     site.approved()
-    assert set(taken_up(tmp_path, Looks())) == {site.plan.digest}
+    assert set(started_runs(tmp_path, ThreePollClaims())) == {site.plan.digest}
 
 
 @pytest.mark.parametrize(
     ("right", "wrong"), [("roles:", "rolls:"), ("cluster:", "<<<<<<< HEAD\ncluster:")]
 )
-def test_a_pawl_yaml_that_is_broken_from_the_start_holds_its_own_cluster(
+def test_config_invalid_at_startup_blocks_only_its_cluster(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], right: str, wrong: str
 ) -> None:
-    broken, whole = (Site(tmp_path, name).planned().approved() for name in ("dev-1", "dev-2"))
+    broken, valid = (Site(tmp_path, name).planned().approved() for name in ("dev-1", "dev-2"))
     broken.file.write_text(broken.file.read_text().replace(right, wrong, 1))
-    assert set(taken_up(tmp_path, Looks())) == {whole.plan.digest}
+    assert set(started_runs(tmp_path, ThreePollClaims())) == {valid.plan.digest}
     with pytest.raises(SystemExit):
         main(["fleet", "status", "-f", str(tmp_path / "fleet.yaml")])
     assert re.search("dev-1 .*dev-1/pawl.yaml is invalid", capsys.readouterr().out)
 
 
-def test_to_hand_a_run_on_is_no_order_of_a_person(tmp_path: Path) -> None:
+def test_handover_is_not_recorded_as_an_operator_resume(tmp_path: Path) -> None:
     site = Site(tmp_path, "dev-1").planned().approved().with_started_run(1)
     stamp = {"at": time.time(), "run": site.run}
     site.journal.append(HealthChecksStarted(blocking=True, **stamp))
@@ -336,7 +346,7 @@ def test_to_hand_a_run_on_is_no_order_of_a_person(tmp_path: Path) -> None:
 
     prober = Prober()
 
-    async def hands_on() -> None:
+    async def hand_over_run() -> None:
         async with open_session(site.file, offline=True) as session:
             session.prober = prober  # type: ignore[assignment]
             paused = replace(ended, run="a", outcome="paused")
@@ -344,10 +354,10 @@ def test_to_hand_a_run_on_is_no_order_of_a_person(tmp_path: Path) -> None:
                 session, RunResult(run="a", ended=paused, back=RunResult(run=site.run, ended=ended))
             )
 
-    anyio.run(hands_on)
-    view = read_run_state(site.journal, site.run)
-    assert scheduling.should_resume(site.plan, view, 0.0, Schedule())
-    assert view.gates
-    assert (view.paused, view.resumes, view.gates.open) == ("Lunch.", 0, False)
+    anyio.run(hand_over_run)
+    state = read_run_state(site.journal, site.run)
+    assert scheduling.should_resume(site.plan, state, 0.0, Schedule())
+    assert state.gates
+    assert (state.paused, state.resumes, state.gates.open) == ("Lunch.", 0, False)
     assert site.journal.events("a") == ()
-    assert prober.ended, "who goes on may be on another machine, and measures there"
+    assert prober.ended, "the next worker may be on another host and starts its own prober"

@@ -1,4 +1,4 @@
-"""The shipped workflows, as far as they can be tried without their forge."""
+"""The shipped CI workflows, as far as they can be tested without GitHub or GitLab."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def git(at: Path, *words: str) -> str:
 
 
 @pytest.mark.parametrize("named", ["prod", "prod/pawl.yaml"])
-def test_all_files_of_an_environment_must_be_merged_however_it_is_named(
+def test_all_files_of_an_environment_must_be_merged_for_either_path_form(
     tmp_path: Path, named: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     site = Site(tmp_path, "prod")
@@ -51,21 +51,21 @@ def test_all_files_of_an_environment_must_be_merged_however_it_is_named(
     assert f"{site.at} differs from commit" in capsys.readouterr().err
 
 
-def test_a_job_of_github_that_comes_late_sees_the_newer_merge(tmp_path: Path) -> None:
-    forge, runner = tmp_path / "forge", tmp_path / "runner"
-    for place in (forge, runner):
+def test_delayed_github_job_sees_the_newer_merge(tmp_path: Path) -> None:
+    origin, runner = tmp_path / "forge", tmp_path / "runner"
+    for place in (origin, runner):
         place.mkdir()
         git(place, "init", "-q", "-b", "main")
-    (forge / "prod").mkdir()
+    (origin / "prod").mkdir()
     commits = []
     for version in ("3.6.13", "3.6.14"):
-        (forge / "prod/versions.json").write_text(version)
-        git(forge, "add", "-A")
-        git(forge, "commit", "-qm", f"prod: etcd {version}")
-        commits.append(git(forge, "rev-parse", "HEAD"))
+        (origin / "prod/versions.json").write_text(version)
+        git(origin, "add", "-A")
+        git(origin, "commit", "-qm", f"prod: etcd {version}")
+        commits.append(git(origin, "rev-parse", "HEAD"))
 
     # What actions/checkout does for a commit that is no longer the branch's last.
-    git(runner, "remote", "add", "origin", str(forge))
+    git(runner, "remote", "add", "origin", str(origin))
     git(runner, "fetch", "-q", "origin", "+refs/heads/*:refs/remotes/origin/*")
     git(runner, "fetch", "-q", "origin", f"+{commits[0]}:refs/remotes/origin/main")
     git(runner, "checkout", "-q", "--force", "-B", "main", "refs/remotes/origin/main")
@@ -81,18 +81,20 @@ def test_a_job_of_github_that_comes_late_sees_the_newer_merge(tmp_path: Path) ->
         if "pawl" in command:
             break
         subprocess.run(["sh", "-ec", command], cwd=runner, check=True)
-    assert [file.exists() for file in left] == [False, True], "what Terraform would read, and keeps"
+    assert [file.exists() for file in left] == [False, True], (
+        "stray Terraform files are removed, but the module cache is kept"
+    )
     with pytest.raises(Refused, match=r"\(prod: etcd 3\.6\.14\) is newer"):
         require_merged(Git(runner), runner / "prod", "main")
 
 
-def test_gitlab_plans_the_commit_that_was_read_and_not_what_a_branch_is_now(tmp_path: Path) -> None:
+def test_gitlab_plans_the_reviewed_commit_rather_than_a_branch(tmp_path: Path) -> None:
     git(tmp_path, "init", "-q", "-b", "main")
     git(tmp_path, "commit", "-q", "--allow-empty", "-m", "read")
     script = yaml.safe_load(GITLAB.read_text())["cluster plan"]["script"]
     before = [line for line in script if not line.startswith("pawl")]
 
-    def taken(plan: str) -> bool:
+    def is_accepted(plan: str) -> bool:
         line = f"set -eo pipefail\n{chr(10).join(before)}"
         done = subprocess.run(
             ["bash", "-c", line], cwd=tmp_path, env={**os.environ, "PLAN": plan}, check=False
@@ -100,12 +102,12 @@ def test_gitlab_plans_the_commit_that_was_read_and_not_what_a_branch_is_now(tmp_
         return done.returncode == 0
 
     commit = git(tmp_path, "rev-parse", "HEAD")
-    assert taken(commit)
-    assert not any(taken(other) for other in ("main", "HEAD", commit[:12], "--orphan=x", ""))
+    assert is_accepted(commit)
+    assert not any(is_accepted(other) for other in ("main", "HEAD", commit[:12], "--orphan=x", ""))
 
 
 def test_prod_follows_dev_in_every_workflow() -> None:
-    """Both at once would have what is broken in prod too before anybody has seen it in dev."""
+    """Applying both at once would break prod before the problem is seen in dev."""
     apply = yaml.safe_load(GITHUB.read_text())["jobs"]["apply"]["strategy"]
     assert apply == {"max-parallel": 1, "matrix": {"env": ["dev", "prod"]}}
     jobs = yaml.safe_load(GITLAB.read_text())

@@ -1,5 +1,5 @@
-"""The catalogue of workload cases, tests/cases/workloads, as a whole; what must be found in each is
-tested in test_cases.py."""
+"""Properties of the whole catalog in tests/cases/workloads. Each case is also tested through the
+CLI."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ CASES = cases("workloads")
 
 def planned(case: Case) -> MovePlan:
     facts = cluster_of(case.path.read_text())
-    told = [line for line in case.lines("expect") if line.startswith("not read ")]
-    assert len(facts.unread) == len(told), facts.unread
+    expected_unread = [line for line in case.lines("expect") if line.startswith("not read ")]
+    assert len(facts.unread) == len(expected_unread), facts.unread
     return plan_pod_moves(facts, replace_all(facts))
 
 
-def test_the_catalogue_covers_what_blocks_for_ever() -> None:
-    """At least 30 cases, and every code that can block for ever stands in one."""
+def test_catalog_covers_every_permanent_blocker() -> None:
+    """There are at least 30 cases, and every code that can block indefinitely appears in one."""
     lines = [line for case in CASES for line in case.lines("expect")]
     assert len(CASES) >= 30
     assert {line.split()[0] for line in lines if "forever" in line} >= {
@@ -35,7 +35,7 @@ def test_the_catalogue_covers_what_blocks_for_ever() -> None:
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda c: c.path.stem)
-def test_what_moves_starts_once_and_lands_on_a_new_node(case: Case) -> None:
+def test_each_pod_moves_once_to_a_new_node(case: Case) -> None:
     made = planned(case)
     pods = [m.pod for m in made.moves]
     assert len(pods) == len(set(pods))

@@ -13,7 +13,7 @@ def deployment(name: str = "web", spec: str = "", container: str = "", meta: str
     )
 
 
-def test_an_object_that_the_api_would_refuse_is_named_and_the_others_count() -> None:
+def test_invalid_object_is_reported_and_the_others_are_collected() -> None:
     budget = "apiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata: {name: %s}\nspec: {%s}\n"
     quota = "apiVersion: v1\nkind: ResourceQuota\nmetadata: {name: q}\nspec: {hard: {pods: many}}\n"
     texts = (

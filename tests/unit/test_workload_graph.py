@@ -1,4 +1,4 @@
-"""Every kind of evidence makes its edge, and nothing else does."""
+"""Each kind of evidence creates a dependency edge, and nothing else does."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ BASE = """
 
 
 def facts(text: str) -> Workloads:
-    gatherer = WorkloadCollector()
+    collector = WorkloadCollector()
     found: dict[str, list[object]] = {k: [] for k in KIND_SCHEMAS}
     for item in yaml.safe_load_all(BASE + text):
         if item:
             found[item["kind"]].append(msgspec.convert(item, KIND_SCHEMAS[item["kind"]]))
     for kind in KIND_SCHEMAS:
-        gatherer.add(kind, found[kind])
-    return gatherer.facts()
+        collector.add(kind, found[kind])
+    return collector.facts()
 
 
 def app(container: str = "", spec: str = "", meta: str = "", extra: str = "") -> str:
@@ -109,7 +109,7 @@ CONFIG = """
          + CONFIG % "redis:6379", "redis", "config"),
     ],
 )  # fmt: skip
-def test_a_template_names_its_provider(text: str, provider: str, source: str) -> None:
+def test_pod_template_reference_creates_an_edge(text: str, provider: str, source: str) -> None:
     assert edges(dependency_graph.build_graph(facts(text))) == {("app", provider): (source,)}
 
 
@@ -121,24 +121,24 @@ def test_a_template_names_its_provider(text: str, provider: str, source: str) ->
         app(env("X", "pg.dat:5432")),
         app(env("X", "/var/lib/redis")),
         app(", envFrom: [{configMapRef: {name: conf}}]") + CONFIG % "redis",
-        app() + CONFIG % "redis:6379",  # nobody reads it
+        app() + CONFIG % "redis:6379",  # no workload references this ConfigMap
         # only another key of it is read
         app(", env: [{name: X, valueFrom: {configMapKeyRef: {name: conf, key: b}}}]")
         + CONFIG % "redis:6379",
         app(spec="volumes: [{name: v, configMap: {name: conf, items: [{key: b, path: b}]}}],")
         + CONFIG % "redis:6379",
-        # no number, though `str.isdigit` takes it for one
+        # not a number, although `str.isdigit` accepts it
         app(
             meta=", annotations: {argocd.argoproj.io/sync-wave: '--²'}, labels: "
             "{app.kubernetes.io/instance: a}"
         ),
     ],
 )
-def test_what_names_nothing_makes_no_edge(text: str) -> None:
+def test_unrelated_text_creates_no_edge(text: str) -> None:
     assert edges(dependency_graph.build_graph(facts(text))) == {}
 
 
-def test_waves_of_one_application_and_flux_units() -> None:
+def test_argo_sync_waves_and_flux_dependencies_create_edges() -> None:
     argo = (
         ", annotations: {argocd.argoproj.io/tracking-id: 'a:x', argocd.argoproj.io/sync-wave: '%s'}"
     )
@@ -187,12 +187,12 @@ POLICY = """
         ("app", "egress: [{to: [{podSelector: {matchLabels: {app: pg}}}]}]", None),
     ],
 )
-def test_a_policy_tells_who_reaches_whom(subject: str, rule: str, found: str | None) -> None:
+def test_network_policy_creates_an_edge(subject: str, rule: str, found: str | None) -> None:
     made = edges(dependency_graph.build_graph(facts(app() + POLICY % (subject, rule))))
     assert made == ({("app", found): ("policy",)} if found else {})
 
 
-def test_a_store_of_the_same_application_is_a_hint_where_nothing_is_known() -> None:
+def test_data_store_label_of_the_same_application_is_a_hint() -> None:
     labels = ", labels: {app.kubernetes.io/part-of: s, app.kubernetes.io/component: %s}"
     text = (
         app(meta=labels % "web")
@@ -204,7 +204,7 @@ def test_a_store_of_the_same_application_is_a_hint_where_nothing_is_known() -> N
     assert edges(dependency_graph.build_graph(facts(known)))["app", "redis"] == ("host",)
 
 
-def test_evidence_adds_up_strongest_first() -> None:
+def test_evidence_is_ordered_strongest_first() -> None:
     made = dependency_graph.build_graph(
         facts(app(env("REDIS_HOST", "redis"), meta=", annotations: {pawl.dev/depends-on: redis}"))
     )
@@ -229,7 +229,7 @@ def test_evidence_adds_up_strongest_first() -> None:
         ("registry.example/hotels/hotel-api:2", Category.APPLICATIONS),
     ],
 )
-def test_infrastructure_is_told_by_its_image(image: str, tier: Category) -> None:
+def test_infrastructure_is_recognized_by_its_image(image: str, tier: Category) -> None:
     c = Controller(kind="Deployment", namespace="x", name="x")
     c = msgspec.structs.replace(c, shape=msgspec.structs.replace(c.shape, images=(image,)))
     assert category_of(c, (), ()) is tier
@@ -247,7 +247,7 @@ def test_infrastructure_is_told_by_its_image(image: str, tier: Category) -> None
         ("Rollout", "", "Rollout"),
     ],
 )
-def test_classes(kind: str, owner: str, found: str) -> None:
+def test_controllers_are_classified(kind: str, owner: str, found: str) -> None:
     assert class_of(Controller(kind=kind, namespace="n", name="x", owner=owner)) == found
 
 
@@ -256,7 +256,7 @@ def test_classes(kind: str, owner: str, found: str) -> None:
     [("250m", 1e-3, 250), ("1.5", 1e-3, 1500), ("2Gi", 1, 2 << 30), ("1e3", 1, 1000), (3, 1, 3),
      ("100n", 1e-3, 1), ("128974848", 1, 128974848), ("1E", 1, 10**18), ("0.1", 1e-3, 100)],
 )  # fmt: skip
-def test_quantities(text: str | int, unit: float, value: int) -> None:
+def test_quantities_are_parsed(text: str | int, unit: float, value: int) -> None:
     assert quantity(text, unit) == value
 
 
@@ -265,7 +265,7 @@ def test_cycles_are_found_in_any_order() -> None:
     assert found == [("a", "b", "c"), ("d",)]
 
 
-def test_what_a_budget_can_reach() -> None:
+def test_pdb_allowance_is_computed() -> None:
     from pawl.core.drain.inventory.pdb_analysis import analyze_pdb
 
     c = Controller(kind="Deployment", namespace="n", name="d", replicas=7)
@@ -286,8 +286,8 @@ def test_what_a_budget_can_reach() -> None:
 
 
 @pytest.mark.parametrize(("started", "took"), [("10:00:05", 15.0), ("10:30:00", 34.0)])
-def test_the_first_pods_of_a_node_tell_how_long_the_node_took(started: str, took: float) -> None:
-    """CoreDNS waits for the kube-proxy beside it, and is Ready at once when it moves later."""
+def test_startup_time_of_first_pods_excludes_node_startup(started: str, took: float) -> None:
+    """CoreDNS waits for kube-proxy on a new node, but is Ready immediately when it moves later."""
     begun = f"2026-08-01T{started}Z"
     ready = f"2026-08-01T{started[:6]}{int(started[6:]) + 34}Z"
     read = facts(f"""

@@ -35,15 +35,17 @@ SHOP = """
 @pytest.mark.parametrize(
     ("case", "code"), [("plain", 0), ("budget-one-of-one", 1), ("pod-bare", 2), ("pod-no-probe", 0)]
 )
-def test_exit_codes(case: str, code: int, capsys: pytest.CaptureFixture[str]) -> None:
+def test_exit_code_reflects_the_worst_finding(
+    case: str, code: int, capsys: pytest.CaptureFixture[str]
+) -> None:
     read = reader((CASES / f"{case}.yaml").read_text())
     assert preview(read, surge="all") == code
-    said = capsys.readouterr().out
-    assert "Permanent blockers" in said
-    assert "PAWL-W119" in said or case != "pod-no-probe"
+    output = capsys.readouterr().out
+    assert "Permanent blockers" in output
+    assert "PAWL-W119" in output or case != "pod-no-probe"
 
 
-def test_what_is_not_read_is_never_clean(capsys: pytest.CaptureFixture[str]) -> None:
+def test_unread_object_makes_the_result_incomplete(capsys: pytest.CaptureFixture[str]) -> None:
     odd = "kind: ResourceQuota\nmetadata: {name: q}\nspec: {hard: {pods: many}}\n"
     read = reader(odd + (CASES / "plain.yaml").read_text())
     assert preview(read) == 3
@@ -52,20 +54,20 @@ def test_what_is_not_read_is_never_clean(capsys: pytest.CaptureFixture[str]) -> 
     assert preview(read) == 2
 
 
-def test_usage_mistakes_are_named() -> None:
+def test_invalid_options_are_reported() -> None:
     with pytest.raises(ConfigError, match="there is no node worker-9"):
         preview(reader(SHOP), node=("worker-9",))
     with pytest.raises(ConfigError, match="neither a number of nodes nor `all`"):
         preview(reader(SHOP), surge="-1")
 
 
-def test_a_minor_is_its_newest_release_as_for_a_plan(capsys: pytest.CaptureFixture[str]) -> None:
+def test_minor_resolves_to_its_newest_release(capsys: pytest.CaptureFixture[str]) -> None:
     preview(reader(SHOP), to="1.36", output="json")
     nodes = {move["target"] for move in json.loads(capsys.readouterr().out)["moves"]}
     assert any("v136" in node for node in nodes), nodes
 
 
-def test_json_holds_the_whole_plan(capsys: pytest.CaptureFixture[str]) -> None:
+def test_json_contains_the_whole_plan(capsys: pytest.CaptureFixture[str]) -> None:
     assert preview(reader(SHOP), output="json", surge="1") == 1
     made = json.loads(capsys.readouterr().out)
     tiers = {w["key"].rpartition("/")[2]: w["tier"] for w in made["workloads"]}
@@ -84,13 +86,13 @@ def test_only_named_nodes_are_replaced(capsys: pytest.CaptureFixture[str]) -> No
     assert {m["source"] for m in moves} == {"worker-1"}
 
 
-def test_what_holds_of_many_objects_is_said_once(capsys: pytest.CaptureFixture[str]) -> None:
+def test_finding_shared_by_many_objects_is_shown_once(capsys: pytest.CaptureFixture[str]) -> None:
     job = (
         "apiVersion: batch/v1\nkind: Job\nmetadata: {name: job-%s}\n"
         "spec: {template: {spec: {containers: [{name: c, image: x}]}}}\n"
     )
     read = reader("---\n".join(job % i for i in range(30)))
     preview(read)
-    said = [line for line in capsys.readouterr().out.splitlines() if "PAWL-W108" in line]
-    assert len(said) == 1
-    assert "and 29 more (" in said[0]
+    output = [line for line in capsys.readouterr().out.splitlines() if "PAWL-W108" in line]
+    assert len(output) == 1
+    assert "and 29 more (" in output[0]
