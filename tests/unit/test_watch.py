@@ -314,10 +314,10 @@ def watcher(
     path: Path,
     scan: Callable[[], Awaitable[RoundResult]],
     clock: FakeClock,
-    *notifiers: FakeNotifier,
+    *fakes: FakeNotifier,
 ) -> Watcher:
     return Watcher(
-        scan=scan, history=SqliteHistory(path / "watch.db"), notifiers={w.name: w for w in notifiers},
+        scan=scan, history=SqliteHistory(path / "watch.db"), notifiers={w.name: w for w in fakes},
         ownership=lambda: OWNERSHIP, clock=clock, log=lambda line: None,
         settings=WatcherSettings(cluster="shop", deadline="2027-01-31"),
     )  # fmt: skip
