@@ -19,8 +19,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from lab.artifacts import FETCH
 from lab.labs import LAB_COMMAND
-from lab.versions import FETCH
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.verify.prober import kubeconfig

@@ -36,12 +36,13 @@ from typing import Any
 import httpx2
 from _movewatch import NAMESPACE, Api, Measurement, fixtures
 
+from lab.artifacts import FETCH
 from lab.cluster import Lab
 from lab.labs import open_lab
 from lab.probe import NotReady, wait
 from lab.roles.load_balancer import NODE_PORTS
 from lab.spec import LabSpec
-from lab.versions import FETCH, resolve
+from lab.versions import resolve
 from pawl.core.model.settings.pace import Pace
 
 PAWL = (sys.executable, "-m", "pawl")

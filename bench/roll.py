@@ -36,8 +36,9 @@ from typing import Any
 
 import _needs
 
+from lab.artifacts import FETCH
 from lab.labs import LAB_COMMAND
-from lab.versions import FETCH, intermediate_releases
+from lab.versions import intermediate_releases
 from pawl.core.adapters.config import load_config
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.machines import HostConfig

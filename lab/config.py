@@ -8,13 +8,14 @@ import msgspec
 import yaml
 
 from lab import monitoring
+from lab.artifacts import LAB_ARTIFACTS
 from lab.kubeadm import kubespray, packages
 from lab.machines.cloudinit import USER
 from lab.roles.load_balancer import NODE_PORTS
 from lab.spec import CLUSTER_ROLES, LabSpec, MachineSpec
 from lab.store import LabDir, write
 from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
-from pawl.core.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
+from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig

@@ -23,9 +23,10 @@ from typing import Annotated, Literal
 import anyio
 from cyclopts import Parameter
 
+from lab.artifacts import lab_store, prebuilt_releases
 from lab.demo_releases import Choice, choose
 from lab.kubeadm.releases import CRICTL_OPTIONAL_SINCE, default_etcd
-from lab.labs import LAB_COMMAND, lab_store
+from lab.labs import LAB_COMMAND
 from lab.store import LabDir, default_root
 from lab.versions import ETCD, intermediate_releases, resolve
 from pawl.cli.options import SWITCH
@@ -155,7 +156,7 @@ def demo(
         raise PawlError("the demo creates machines and network namespaces, so run it as root")
     if layout == "kubeadm" and node_strategy == "replace":
         raise PawlError("--node-strategy replace requires --layout systemd")
-    releases = choose(from_, to, lambda: anyio.run(lab_store().prebuilt_releases))
+    releases = choose(from_, to, lambda: anyio.run(prebuilt_releases, lab_store()))
     print(f"The demo upgrades Kubernetes {releases.source} to {releases.target}. {releases.reason}")
     if layout == "kubeadm":
         etcd = (default_etcd(releases.source), default_etcd(releases.target))

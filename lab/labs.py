@@ -2,32 +2,24 @@
 
 from __future__ import annotations
 
-import os
 import sys
 
 import anyio
-import msgspec
 
+from lab.artifacts import lab_store
 from lab.cluster import Lab
 from lab.kubeadm import mirror
 from lab.machines import host
+from lab.sources.gobuild import GoModules
 from lab.spec import LabSpec
-from pawl.core.adapters.artifacts.factory import ArtifactStore, artifact_store
 from pawl.core.adapters.files import cache_home
 from pawl.core.model.errors import ArtifactError
-from pawl.core.model.settings.artifacts import LAB_ARTIFACTS
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifact, ProgressCallback
 from pawl.output.artifact_progress import ProgressLines
 
 LAB_COMMAND = (sys.executable, "-m", "lab")
 """The command line that starts the lab's CLI from the current Python environment."""
-
-
-def lab_store(*, keep_go_cache: bool = False) -> ArtifactStore:
-    """Return the artifact store for labs, which searches PAWL_LAB_ARTIFACTS first."""
-    config = msgspec.structs.replace(LAB_ARTIFACTS, local=os.environ.get("PAWL_LAB_ARTIFACTS", ""))
-    return artifact_store(config, keep_go_cache=keep_go_cache)
 
 
 def prefetch(lab: LabSpec) -> None:
@@ -69,7 +61,7 @@ def prefetch(lab: LabSpec) -> None:
     if failures:
         raise failures[0]
     if has_fetched:
-        store.builder.clean()
+        GoModules(store.cache.root).clean()
 
 
 def open_lab(name: str) -> Lab:

@@ -26,10 +26,6 @@ MONITORING = {"kube-state-metrics": "2.15.0"}
 CRI_O = {"cri-o": "1.34.0"}
 """The CRI-O release for machines that do not use containerd. It also works with newer kubelets."""
 
-_SOURCES = ("cache", "download", "conda-forge", "build")
-FETCH = ("artifact", "fetch", *(word for source in _SOURCES for word in ("--source", source)))
-"""The `pawl` arguments that fetch binaries for a lab, with local builds allowed as a source."""
-
 
 def intermediate_releases(source: str, target: str) -> list[str]:
     """Return the `pawl plan` options that route an upgrade through the lab's releases.

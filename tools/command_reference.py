@@ -47,7 +47,6 @@ described with each command below.
 | `PAWL_CACHE` | the cache; else `$XDG_CACHE_HOME/pawl`, else `~/.cache/pawl` |
 | `PAWL_DATA` | installed release data; else `$XDG_DATA_HOME/pawl`, else `~/.local/share/pawl` |
 | `PAWL_DATA_URL` | default of `pawl data update --from` |
-| `PAWL_GO_CACHE` | default of `artifacts.go_cache` |
 | `PAWL_KUBERNETES_RELEASES` | a mirror with the layout of `https://dl.k8s.io`; HTTPS only |
 | `PAWL_ETCD_RELEASES` | a mirror with the layout of etcd's release pages; HTTPS only |
 

@@ -13,12 +13,13 @@ from typing import Any
 import anyio
 import pytest
 
+from lab.artifacts import LAB_ARTIFACTS
 from pawl.core.adapters.artifacts.catalog import Platform
 from pawl.core.adapters.artifacts.factory import artifact_store
 from pawl.core.adapters.artifacts.local import ChecksumLookup
 from pawl.core.adapters.artifacts.packages import aptindex, openpgp, rpmindex
 from pawl.core.model.errors import ArtifactError
-from pawl.core.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
+from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifact
 from pawl.core.release_data.checksums import published_checksums
@@ -147,7 +148,7 @@ def test_missing_or_empty_directory_is_reported(tmp_path: Path, make: object) ->
 
 def test_repository_is_not_contacted_without_the_download_source(tmp_path: Path) -> None:
     with pytest.raises(ArtifactError, match="`download` is not among the sources"):
-        fetch(tmp_path, sources=("local", "cache"))  # type: ignore[arg-type]
+        fetch(tmp_path, sources=("local", "cache"))
 
 
 @contextmanager

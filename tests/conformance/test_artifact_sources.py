@@ -16,10 +16,10 @@ from pathlib import Path
 import anyio
 import pytest
 
+from lab.sources.conda import PACKAGES, CondaForge
+from lab.sources.gobuild import GoModules
 from pawl.core.adapters.artifacts.catalog import Platform, expand
-from pawl.core.adapters.artifacts.conda import PACKAGES, CondaForge
 from pawl.core.adapters.artifacts.download import OfficialRelease
-from pawl.core.adapters.artifacts.gobuild import GoModules
 from pawl.core.adapters.artifacts.identity import check_identity
 from pawl.core.adapters.artifacts.local import LocalDirectory
 from pawl.core.adapters.artifacts.source import Provided, Request, Source, SourceUnavailable

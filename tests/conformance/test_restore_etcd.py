@@ -97,7 +97,7 @@ class Rig:
             | {"port": api},
             "layout": {"root": f"{at}/opt", "epoch_file": f"{at}/host/{{cluster}}.epoch"},
             "backup": {"directory": "backups"},
-            "artifacts": {"sources": ["cache", "build"]},
+            "artifacts": {"sources": ["cache", "lab.sources.gobuild:SingleBuild"]},
             "state": f"{at}/state",
         }
         self.config.write_text(yaml.safe_dump(config))

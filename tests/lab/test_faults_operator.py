@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from lab.versions import FETCH
+from lab.artifacts import FETCH
 from pawl.cli.exit_codes import BUSY
 from support.lab.fault_injection import (
     NEW,

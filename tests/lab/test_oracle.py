@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from lab.artifacts import LAB_ARTIFACTS
 from pawl.core.adapters.artifacts.factory import artifact_store
 from pawl.core.adapters.hosts.oracle import CachedOracle
-from pawl.core.model.settings.artifacts import LAB_ARTIFACTS
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.version import Version
 from pawl.core.model.yaml_node import Node

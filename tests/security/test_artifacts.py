@@ -20,16 +20,18 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID, ObjectIdentifier
 
+from lab.artifacts import LAB_ARTIFACTS
 from pawl.core.adapters.artifacts import signature
 from pawl.core.adapters.artifacts.cache import Cache
 from pawl.core.adapters.artifacts.catalog import Platform, expand
 from pawl.core.adapters.artifacts.download import OfficialRelease
+from pawl.core.adapters.artifacts.factory import artifact_store
 from pawl.core.adapters.artifacts.local import LocalDirectory
 from pawl.core.adapters.artifacts.resolver import CACHE, Resolver
 from pawl.core.adapters.artifacts.source import Files, Provided, Source
 from pawl.core.adapters.artifacts.unreachable import ReachabilityCache
 from pawl.core.model.errors import ArtifactError
-from pawl.core.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
+from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.release_data.checksums import ReleaseChecksums
 from support.fake_releases import (
     QuietHandler,
@@ -346,13 +348,8 @@ def test_full_disk_is_reported(tmp_path: Path) -> None:
         fetch_binary(tmp_path, DiskFullSource())
 
 
-@pytest.mark.parametrize(
-    ("source", "origin"),
-    [("build", "was built on this machine"), ("conda-forge", "was built by conda-forge")],
-)
-def test_production_never_uses_cached_unofficial_builds(
-    source: str, origin: str, tmp_path: Path
-) -> None:
+@pytest.mark.parametrize("source", ["build", "conda-forge"])
+def test_production_never_uses_cached_unofficial_builds(source: str, tmp_path: Path) -> None:
     """A lab and production share a cache."""
 
     class Builder:
@@ -362,12 +359,13 @@ def test_production_never_uses_cached_unofficial_builds(
             return {"kubelet": Files(write_binaries(into, ["kubelet"], V), "a build")}
 
     assert source not in ArtifactsConfig().sources
-    assert source in LAB_ARTIFACTS.sources
+    store = artifact_store(LAB_ARTIFACTS, environment={"PAWL_CACHE": str(tmp_path)})
+    assert source in [getattr(each, "name", each) for each in store.sources]
     cache = Cache(tmp_path / "cache")
     lab = Resolver(cache, (CACHE, Builder()), max_bytes=1 << 30)
     anyio.run(lab.fetch, "kubelet", V)
     assert anyio.run(lab.local_versions, "kubelet")
     production = Resolver(cache, (CACHE,), max_bytes=1 << 30)
     assert anyio.run(production.local_versions, "kubelet") == ()
-    with pytest.raises(ArtifactError, match=origin):
+    with pytest.raises(ArtifactError, match=f"came from {source} .*not among the sources"):
         anyio.run(production.fetch, "kubelet", V)

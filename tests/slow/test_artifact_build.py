@@ -22,7 +22,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.full]
 def test_etcd_is_built_from_modules_and_runs(tmp_path: Path) -> None:
     seen: list[ArtifactProgress] = []
     store = artifact_store(
-        ArtifactsConfig(sources=("cache", "build")), environment={"PAWL_CACHE": str(tmp_path)}
+        ArtifactsConfig(sources=("cache", "lab.sources.gobuild:SingleBuild")),
+        environment={"PAWL_CACHE": str(tmp_path)},
     )
 
     async def fetch_with_retries() -> Artifact:

@@ -16,8 +16,8 @@ def binaries(component: str, version: str, into: Path) -> Path:
     """Return a directory with the component's binaries, or skip the test if they are not cached."""
     if not (Path(os.environ.get("PAWL_CACHE", Path.home() / ".cache/pawl")) / "artifacts").is_dir():
         pytest.skip("the artifact cache does not exist; run `pawl artifact fetch` to populate it")
+    from lab.artifacts import LAB_ARTIFACTS
     from pawl.core.adapters.artifacts.factory import artifact_store
-    from pawl.core.model.settings.artifacts import LAB_ARTIFACTS
 
     async def fetch() -> None:
         artifact = await artifact_store(LAB_ARTIFACTS).resolver.fetch(component, version)

@@ -6,9 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from pawl.core.adapters.artifacts import plugins
-from pawl.core.adapters.artifacts.catalog import expand
-from pawl.core.adapters.artifacts.gomodule import (
+from lab.sources import plugins
+from lab.sources.gomodule import (
     KUBERNETES_MODULE,
     go_at_least,
     go_directive,
@@ -16,7 +15,8 @@ from pawl.core.adapters.artifacts.gomodule import (
     throwaway_go_mod,
     upstream_modules,
 )
-from pawl.core.adapters.artifacts.gorun import PackageCounter
+from lab.sources.gorun import PackageCounter
+from pawl.core.adapters.artifacts.catalog import expand
 from pawl.core.adapters.artifacts.local import parse_checksums
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import ArtifactProgress

@@ -8,11 +8,11 @@ from pathlib import Path
 import anyio
 import pytest
 
+from lab.sources.gobuild import GoModules
 from pawl.core.adapters.artifacts.cache import Cache
 from pawl.core.adapters.artifacts.catalog import COMPONENTS, Platform, expand, parse_version
 from pawl.core.adapters.artifacts.download import OfficialRelease
 from pawl.core.adapters.artifacts.factory import artifact_store, cache_home
-from pawl.core.adapters.artifacts.gobuild import GoModules
 from pawl.core.adapters.artifacts.local import LocalDirectory
 from pawl.core.adapters.artifacts.resolver import CACHE, Resolver
 from pawl.core.adapters.artifacts.source import Files, Provided, Request, Source, SourceUnavailable
@@ -368,3 +368,11 @@ def test_settings_control_source_order_and_cache_location(tmp_path: Path) -> Non
     assert served.startswith("kubelet 1.37.0: served by local")
     with pytest.raises(ConfigError, match="not an absolute path"):
         artifact_store(environment={"PAWL_CACHE": "here"})
+
+
+@pytest.mark.parametrize(
+    ("name", "problem"), [("no_such_module:Source", "PYTHONPATH"), ("os:remove", "not a class")]
+)
+def test_custom_source_must_be_an_importable_class(name: str, problem: str, tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match=problem):
+        artifact_store(ArtifactsConfig(sources=(name,)), environment={"PAWL_CACHE": str(tmp_path)})

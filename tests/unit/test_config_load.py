@@ -76,14 +76,6 @@ def test_package_repository_accepts_paths_and_trusted_urls(
     assert load(good, tmp_path).artifacts.packages == read.format(here=tmp_path)
 
 
-@pytest.mark.parametrize(("given", "read"), [("", ""), ("default", "default"), ("go", "{here}/go")])
-def test_go_cache_path_is_resolved(
-    good: dict[str, Any], tmp_path: Path, given: str, read: str
-) -> None:
-    good["artifacts"] = {"go_cache": given}
-    assert load(good, tmp_path).artifacts.go_cache == read.format(here=tmp_path)
-
-
 @pytest.mark.parametrize(
     ("given", "why"),
     [

@@ -10,7 +10,7 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.core.adapters.artifacts.gorun import Go
+from lab.sources.gorun import Go
 from pawl.core.model.settings.machines import TerraformConfig
 from pawl.infra.terraform_cli.command import Terraform
 

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from pawl.core.adapters.artifacts.gomodule import KUBERNETES_MODULE, throwaway_go_mod
+from lab.sources.gomodule import KUBERNETES_MODULE, throwaway_go_mod
 from pawl.core.model.version import Version
 
 from . import extract, sources

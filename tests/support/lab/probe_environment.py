@@ -23,8 +23,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
+from lab.artifacts import LAB_ARTIFACTS
 from pawl.core.adapters.artifacts.factory import artifact_store
-from pawl.core.model.settings.artifacts import LAB_ARTIFACTS
 from pawl.core.model.settings.config import Config
 from support.ports import free_ports
 

@@ -39,8 +39,8 @@ STARTUP_TIMEOUT_SECONDS = 300.0
 
 
 def binary(component: str, version: str, into: Path) -> Path:
+    from lab.artifacts import LAB_ARTIFACTS
     from pawl.core.adapters.artifacts.factory import artifact_store
-    from pawl.core.model.settings.artifacts import LAB_ARTIFACTS
 
     async def fetch() -> Path:
         artifact = await artifact_store(LAB_ARTIFACTS).resolver.fetch(component, version)

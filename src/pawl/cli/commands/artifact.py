@@ -27,8 +27,6 @@ from pawl.core.ports.artifacts import Artifact
 from pawl.output import terminal
 from pawl.output.artifact_progress import ProgressLines
 
-SourceName = Literal["cache", "download", "conda-forge", "build"]
-
 app = App(
     name="artifact",
     help="Download and cache Kubernetes and etcd binaries, verifying each by its SHA-256.",
@@ -45,8 +43,8 @@ def fetch(
         Path | None, Parameter(name="--from", help="Search this directory first.")
     ] = None,
     source: Annotated[
-        tuple[SourceName, ...],
-        Parameter(help="Use only these sources, in this order.", negative=()),
+        tuple[str, ...],
+        Parameter(help="Use only these sources: cache, download or module:Class.", negative=()),
     ] = ("cache", "download"),
     into: Annotated[
         Path | None, Parameter(help="Also copy the binaries to this directory.")
@@ -55,12 +53,6 @@ def fetch(
         Literal["amd64", "arm64"] | None,
         Parameter(help="The CPU architecture of the hosts. Defaults to that of this machine."),
     ] = None,
-    go_cache: Annotated[
-        str, Parameter(help="The Go cache for builds: `default` (the system's) or a directory.")
-    ] = "",
-    keep_go_cache: Annotated[
-        bool, Parameter(help="Keep the build's private Go caches (up to 10 GB).", negative=())
-    ] = False,
     config: ConfigFile = None,
     output: Output = "table",
 ) -> None:
@@ -69,15 +61,13 @@ def fetch(
     If pawl.yaml sets `layout.kind: kubeadm`, the kubelet is fetched as Debian or RPM packages.
 
     COMPONENT is kubernetes (everything except kubeadm), etcd (with etcdctl and etcdutl), or a
-    single component. For a test cluster, `--source conda-forge` installs Kubernetes with
-    micromamba, and `--source build` compiles it from Go modules.
+    single component.
 
     For example:
 
         pawl artifact fetch kubernetes 1.37.0
         pawl artifact fetch etcd 3.5.33 3.6.14
         pawl artifact fetch kubernetes 1.37.0 --processor amd64
-        pawl artifact fetch kube-apiserver 1.37.0 --source build --go-cache default
         pawl artifact fetch kubernetes 1.37.0 --from /mnt/usb/kubernetes-1.37.0
     """
     if not versions:
@@ -87,10 +77,9 @@ def fetch(
         cluster.artifacts if cluster else ArtifactsConfig(),
         local=str(from_) if from_ else "",
         sources=(("local", *source) if from_ else source),
-        go_cache=go_cache,
     )
     kubelet = cluster.layout.kubelet if cluster else "binary"
-    store = artifact_store(settings, kubelet=kubelet, keep_go_cache=True)
+    store = artifact_store(settings, kubelet=kubelet)
 
     async def run() -> list[Artifact]:
         with ProgressLines() as print_table:
@@ -100,8 +89,6 @@ def fetch(
             return [await fetch(component, version) for version in versions]
 
     artifacts = anyio.run(run)
-    if not keep_go_cache:
-        store.builder.clean()
     for artifact in artifacts:
         if into is not None:
             copy_binaries(artifact, into if len(artifacts) == 1 else into / str(artifact.version))
@@ -180,7 +167,7 @@ def prune(
     ] = False,
     output: Output = "table",
 ) -> None:
-    """Remove the least recently used artifacts and the files left by interrupted builds.
+    """Remove the least recently used artifacts and the files left by interrupted fetches.
 
     For example:
 
@@ -193,12 +180,9 @@ def prune(
     store.cache.prepare()
     limit = store.max_bytes if max_gb is None else int(max_gb * 10**9)
     removed = store.cache.prune(limit, grace=0.0 if now else PRUNE_GRACE_SECONDS)
-    freed = store.builder.clean()
     _show([_row(item) for item in removed], _COLUMNS, output)
     if output == "table":
-        terminal.console(stderr=True).print(
-            f"{counted(len(removed), 'artifact')} removed, {_megabytes(freed)} of build caches"
-        )
+        terminal.console(stderr=True).print(f"{counted(len(removed), 'artifact')} removed")
 
 
 def _load_optional_config(given: Path | None) -> Config | None:

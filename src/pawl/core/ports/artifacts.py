@@ -2,7 +2,7 @@
 
 An artifact is the set of binaries of one component at one version. Each binary is verified against
 its SHA-256 checksum when it is returned. The source (a local path, the cache, the official release
-or a Go build) is recorded, but does not affect the caller.
+or a custom source) is recorded, but does not affect the caller.
 """
 
 from __future__ import annotations

@@ -5,10 +5,8 @@
     local.py      reads binaries from a local directory
     download.py   downloads the official releases and checks their published checksums
     packages/     fetches the Debian or RPM packages of the kubelet, kubeadm and kubectl
-    conda.py      installs prebuilt Kubernetes from conda-forge, for test clusters
-    gobuild.py    builds the unmodified upstream commands (see gomodule.py)
     factory.py    assembles these parts from `artifacts` in pawl.yaml and the environment
 
-To add a source, write a class with a `provide` method (see source.py) and register it in the
-factory. The source must pass tests/conformance/test_artifact_sources.py.
+To add a source, write a class with a `provide` method (see source.py) and name it in
+`artifacts.sources` as `module:Class`. pawl passes the cache directory to its constructor.
 """

@@ -1,7 +1,6 @@
 """Build the artifact store from the configuration and these environment variables.
 
 - `PAWL_CACHE`: the cache directory (default `$XDG_CACHE_HOME/pawl`, or else `~/.cache/pawl`).
-- `PAWL_GO_CACHE`: the default for the `go_cache` setting.
 - `PAWL_KUBERNETES_RELEASES`, `PAWL_ETCD_RELEASES`: the URLs of mirrors that have the same layout as
   the official download sites.
 """
@@ -15,24 +14,22 @@ from pathlib import Path
 
 from pawl.core.adapters.artifacts.cache import Cache
 from pawl.core.adapters.artifacts.catalog import Platform
-from pawl.core.adapters.artifacts.conda import CondaForge
 from pawl.core.adapters.artifacts.download import (
     ETCD_RELEASES,
     KUBERNETES_RELEASES,
     OfficialRelease,
 )
-from pawl.core.adapters.artifacts.gobuild import GoModules
 from pawl.core.adapters.artifacts.local import ChecksumLookup, LocalDirectory
 from pawl.core.adapters.artifacts.packages.packaged import Packaged, WithKubeadm
 from pawl.core.adapters.artifacts.packages.repository import KubeletPackages
-from pawl.core.adapters.artifacts.resolver import CACHE, UNOFFICIAL, Resolver
+from pawl.core.adapters.artifacts.resolver import CACHE, Resolver
 from pawl.core.adapters.artifacts.source import Source
 from pawl.core.adapters.artifacts.unreachable import ReachabilityCache
 from pawl.core.adapters.files import cache_home
+from pawl.core.adapters.user_classes import load_class
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.settings.artifacts import ArtifactsConfig
+from pawl.core.model.settings.artifacts import SOURCES, ArtifactsConfig
 from pawl.core.model.settings.layout import KubeletInstallMethod
-from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifacts
 from pawl.core.release_data.checksums import published_checksums
 
@@ -49,23 +46,8 @@ class ArtifactStore:
     artifacts: Artifacts
     resolver: Resolver
     cache: Cache
-    builder: GoModules
     max_bytes: int
-    prebuilt_sources: tuple[OfficialRelease | CondaForge, ...] = ()
-
-    async def prebuilt_releases(self) -> tuple[Version, ...]:
-        """Return the Kubernetes releases that need no build, in ascending order.
-
-        These are the cached releases and those that a configured source offers now. The query uses
-        the network and can take some seconds.
-        """
-        self.cache.prepare()  # with its permissions, before a source stores an index there
-        found = {*await self.resolver.local_versions("kubernetes")} & {
-            *await self.resolver.local_versions("kubeadm")
-        }
-        for source in self.prebuilt_sources:
-            found |= await source.releases()
-        return tuple(sorted(found))
+    sources: tuple[Source | str, ...]
 
 
 def artifact_store(
@@ -73,7 +55,6 @@ def artifact_store(
     *,
     kubelet: KubeletInstallMethod = "binary",
     environment: Mapping[str, str] = os.environ,
-    keep_go_cache: bool = False,
     checksums: ChecksumLookup = published_checksums,
 ) -> ArtifactStore:
     """Create the artifact store that `config` describes.
@@ -83,21 +64,16 @@ def artifact_store(
         checksums: Returns the upstream checksums that binaries in packages are compared with.
 
     Raises:
-        ConfigError: The cache path or a mirror URL is invalid.
+        ConfigError: The cache path or a mirror URL is invalid, or a source cannot be loaded.
     """
     config = config or ArtifactsConfig()
     root = cache_home(environment) / "artifacts"
     if not root.is_absolute():
         raise ConfigError("PAWL_CACHE", [f"{root} is not an absolute path"])
     cache = Cache(root)
-    builder = GoModules(
-        root, go_cache=config.go_cache or environment.get("PAWL_GO_CACHE", ""), keep=keep_go_cache
-    )
     reachability = ReachabilityCache(root / "reach.json")
     sources_by_name: dict[str, Source | str] = {
         CACHE: CACHE,
-        "build": builder,
-        "conda-forge": CondaForge(root / "conda-index"),
         "download": OfficialRelease(
             reachability,
             kubernetes=environment.get("PAWL_KUBERNETES_RELEASES", KUBERNETES_RELEASES),
@@ -106,6 +82,8 @@ def artifact_store(
     }
     if config.local:
         sources_by_name["local"] = LocalDirectory(Path(config.local).expanduser())
+    custom = [name for name in config.sources if name not in SOURCES]
+    sources_by_name |= {name: load_class("artifacts.sources", name)(root) for name in custom}
     order = [sources_by_name[name] for name in config.sources if name in sources_by_name]
     max_bytes = int(config.max_cache_gb * GIGABYTE)
     resolver = Resolver(cache, order, max_bytes=max_bytes)
@@ -120,7 +98,7 @@ def artifact_store(
             reachability,
             key=config.packages_key,
             online=online,
-            builds=not UNOFFICIAL.keys().isdisjoint(config.sources),
+            builds=bool(custom),
             checksums=checksums,
         )
         packages = Resolver(
@@ -130,5 +108,4 @@ def artifact_store(
             platform=Platform(arch=Platform.here().arch, packages=config.package_format),
         )
         artifacts = Packaged(packages, resolver)
-    prebuilt = tuple(s for s in order if isinstance(s, OfficialRelease | CondaForge))
-    return ArtifactStore(artifacts, resolver, cache, builder, max_bytes, prebuilt)
+    return ArtifactStore(artifacts, resolver, cache, max_bytes, tuple(order))

@@ -4,7 +4,8 @@ All sources are subject to the same checks: a binary must match its name and ver
 the cache by content, and is returned only after its hash is verified. A progress message names the
 source of each newly fetched artifact.
 
-Unofficial builds share the cache, but are served only if their source is in the configured order.
+A custom source may provide unofficial builds. They share the cache, but are served only if that
+source is configured.
 """
 
 from __future__ import annotations
@@ -35,8 +36,8 @@ log = logging.getLogger(__name__)
 
 CACHE = "cache"
 """The name of the cache in `artifacts.sources`. It is not a `Source`, but stores their results."""
-UNOFFICIAL = {"build": "was built on this machine", "conda-forge": "was built by conda-forge"}
-"""The sources whose binaries differ from the official releases, each with its origin."""
+_BUILT_IN = ("local", "download", "packages")
+"""The sources whose cache entries are served even if they are not configured."""
 
 
 class Resolver:
@@ -60,7 +61,7 @@ class Resolver:
         self._order = tuple(order)
         self._max_bytes = max_bytes
         self._platform = platform or Platform(arch=Platform.here().arch)  # hosts run Linux
-        self._excluded = UNOFFICIAL.keys() - {getattr(s, "name", "") for s in self._order}
+        self._allowed = {*_BUILT_IN, *(s.name for s in self._order if not isinstance(s, str))}
 
     async def fetch(
         self,
@@ -123,7 +124,7 @@ class Resolver:
 
     def _allows(self, source: str) -> bool:
         """Return whether a cache entry with this `Artifact.source` may be served."""
-        return source.partition(" ")[0] not in self._excluded
+        return source.partition(" ")[0] in self._allowed
 
     async def fetch_from(
         self,
@@ -151,10 +152,8 @@ class Resolver:
                     damage.append(found.damage)
                     progress(ArtifactProgress(text=found.damage))
             elif not self._allows(found.source):
-                origin = found.source.partition(" ")[0]
                 damage.append(
-                    f"the cached {part.name} {request.version} {UNOFFICIAL[origin]}, and "
-                    f"`{origin}` is "
+                    f"the cached {part.name} {request.version} came from {found.source}, which is "
                     "not among the sources (artifacts.sources, or --source)"
                 )
             else:

@@ -7,8 +7,7 @@ tests/conformance/test_artifact_sources.py checks this contract for `provide`:
 - It returns requested components, each with all of its binaries. It may also return other
   components of the same release, which are cached too.
 - It raises `SourceUnavailable` if it cannot provide the artifact, so that the next source is tried.
-An
-  unreachable source must do so within 5 s.
+  An unreachable source must do so within 5 s.
 - It raises ArtifactError if a file does not match its checksum or signature. This aborts the fetch,
   because silently trying another source would hide possible tampering.
 """
@@ -71,7 +70,7 @@ Provided = dict[str, Files]
 
 class Source(Protocol):
     name: str
-    """The name of the source in `artifacts.sources` and `--source`."""
+    """One word that identifies the source in the cache and in the plan."""
 
     @property
     def place(self) -> str:

@@ -102,15 +102,13 @@ def _with_absolute_paths(config: Config, base: Path) -> Config:
     def place(given: str) -> str:
         return str(semantics.resolve_path(base, given))
 
-    packages, go_cache = config.artifacts.packages, config.artifacts.go_cache
+    packages = config.artifacts.packages
     if not semantics.is_url(packages):
         packages = place(packages)
-    if go_cache not in ("", "default"):
-        go_cache = place(go_cache)
     config = structure.map_local_paths(config, Config, place)
     return msgspec.structs.replace(
         config,
         state=place(config.state.replace("{cluster}", config.cluster)),
         layout=config.layout.for_cluster(config.cluster),
-        artifacts=msgspec.structs.replace(config.artifacts, packages=packages, go_cache=go_cache),
+        artifacts=msgspec.structs.replace(config.artifacts, packages=packages),
     )

@@ -24,6 +24,7 @@ from pawl.core.model.dates import is_iso_date
 from pawl.core.model.endpoints import is_ip
 from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.settings.add_ons import VERSION, AddOnConfig
+from pawl.core.model.settings.artifacts import SOURCES
 from pawl.core.model.settings.config import CLUSTER_NAME, Config
 from pawl.core.model.settings.layout import COMPONENTS
 from pawl.core.model.settings.machines import PROVIDERS
@@ -62,6 +63,7 @@ def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:
         *_load_balancer_problems(data, hosts),
         *_layout_problems(section(data, "layout")),
         *_add_on_problems(as_list(data.get("add_ons"))),
+        *_artifact_source_problems(as_list(section(data, "artifacts").get("sources"))),
         *_package_source_problems(section(data, "artifacts")),
         *_machine_problems(section(data, "machines"), section(data, "aws")),
         *_duration_problems(section(section(data, "policy"), "durations")),
@@ -279,6 +281,15 @@ def is_endpoint(text: str) -> bool:
         return bool(parts.hostname) and parts.port is not None
     except ValueError:
         return False
+
+
+def _artifact_source_problems(sources: list[Any]) -> Iterator[str]:
+    for index, source in enumerate(sources):
+        if isinstance(source, str) and source not in SOURCES and ":" not in source:
+            yield (
+                f"artifacts.sources[{index}]: invalid value `{source}`; expected one of "
+                f"{', '.join(SOURCES)} or module:Class"
+            )
 
 
 def _machine_problems(machines: Mapping[str, Any], aws: Mapping[str, Any]) -> Iterator[str]:

@@ -9,6 +9,8 @@ from msgspec import Meta
 from pawl.core.model.settings.section import LocalFile, LocalPath, Section
 
 PackageFormat = Literal["deb", "rpm"]
+SOURCES = ("local", "cache", "download")
+"""The built-in values of `artifacts.sources`."""
 
 
 class ArtifactsConfig(Section, frozen=True, kw_only=True):
@@ -16,15 +18,9 @@ class ArtifactsConfig(Section, frozen=True, kw_only=True):
 
     local: LocalPath = ""
     """Directory with binaries for the `local` source."""
-    sources: tuple[Literal["local", "cache", "download", "conda-forge", "build"], ...] = (
-        "local",
-        "cache",
-        "download",
-    )
-    """The sources to try, in order. `conda-forge` (needs micromamba) and `build` (compiles Go
-    modules) are for test clusters: their binaries are not the official, signed releases."""
-    go_cache: str = ""
-    """Go cache for the `build` source: empty for a private cache, `default`, or a directory."""
+    sources: tuple[str, ...] = SOURCES
+    """The sources to try, in order: `local`, `cache`, `download`, or your own source as
+    `module:Class`. With your own source, pawl also accepts packages with unofficial builds."""
     packages: str = "https://pkgs.k8s.io/core:/stable:/v{minor}/{format}"
     """Repository URL or local directory of the kubelet packages, for `layout.kind: kubeadm`.
     `{minor}` expands to the minor version, such as 1.37, and `{format}` to `package_format`."""
@@ -35,10 +31,3 @@ class ArtifactsConfig(Section, frozen=True, kw_only=True):
     unset, pawl relies on HTTPS alone."""
     max_cache_gb: Annotated[float, Meta(gt=0)] = 6.0
     """Maximum size of pawl's artifact cache in GB."""
-
-
-LAB_ARTIFACTS = ArtifactsConfig(
-    sources=("local", "cache", "download", "conda-forge", "build"), max_cache_gb=12.0
-)
-"""Artifact settings for lab clusters, which fall back to unofficial builds and use many
-releases."""

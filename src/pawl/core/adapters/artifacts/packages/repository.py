@@ -156,7 +156,7 @@ class KubeletPackages:
     ) -> None:
         """Reject a binary that differs from the upstream release, unless the operator trusts it.
 
-        Vendors package their own builds. A signing key, a local directory or the `build` source
+        Vendors package their own builds. A signing key, a local directory or a custom source
         shows that the operator chose such a build; a TLS certificate alone does not.
         """
         platform = f"{request.platform.os}-{request.platform.arch}"

@@ -64,13 +64,13 @@ class CondaForge:
 
     def __init__(
         self,
-        index_cache: Path | None = None,
+        cache_root: Path | None = None,
         *,
         channel: str = "conda-forge",
         micromamba: str = "micromamba",
     ) -> None:
-        """Create the source. `index_cache` caches the channel's index, which is slow to load."""
-        self._index_cache = index_cache
+        """Create the source. The channel's index is slow to load, so `cache_root` caches it."""
+        self._index_cache = cache_root / "conda-index" if cache_root else None
         self._channel = channel
         self._micromamba = micromamba
 
@@ -81,7 +81,9 @@ class CondaForge:
     async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
         old_etcd = request.project == "etcd" and request.version.minor_line == WITHOUT_ETCDUTL
         if request.project != "kubernetes" and not old_etcd:
-            raise SourceUnavailable("pawl installs only Kubernetes and etcd 3.4 from conda-forge")
+            raise SourceUnavailable(
+                "the lab installs only Kubernetes and etcd 3.4 from conda-forge"
+            )
         if request.platform != Platform.here():
             raise SourceUnavailable(
                 f"micromamba installs for this machine only, not for {request.platform}"

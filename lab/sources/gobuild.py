@@ -1,8 +1,8 @@
 """Build the unmodified upstream commands from Go modules (see gomodule.py for the method).
 
 By default, the Go caches are private and temporary, because building two Kubernetes minor versions
-grows them to 10 GB for only about 600 MB of binaries. They are removed after a successful build and
-by `artifact prune`. They are kept after an interrupted build, so that the next attempt can resume.
+grows them to 10 GB for only about 600 MB of binaries. They are removed after a successful build.
+They are kept after an interrupted build, so that the next attempt can resume.
 Only one build runs per cache, because concurrent builds would slow each other down.
 """
 
@@ -18,9 +18,8 @@ from typing import Any
 import anyio
 import msgspec
 
-from pawl.core.adapters.artifacts import plugins
-from pawl.core.adapters.artifacts.catalog import MODULES, Platform
-from pawl.core.adapters.artifacts.gomodule import (
+from lab.sources import plugins
+from lab.sources.gomodule import (
     TAGS,
     go_at_least,
     go_directive,
@@ -29,7 +28,8 @@ from pawl.core.adapters.artifacts.gomodule import (
     throwaway_go_mod,
     upstream_modules,
 )
-from pawl.core.adapters.artifacts.gorun import Go, GoFailed, PackageCounter
+from lab.sources.gorun import Go, GoFailed, PackageCounter
+from pawl.core.adapters.artifacts.catalog import MODULES, Platform
 from pawl.core.adapters.artifacts.source import Files, Provided, Request, SourceUnavailable
 from pawl.core.adapters.files import flock, lock_with_progress, remove_tree, size_of_tree
 from pawl.core.model.errors import ArtifactError
@@ -253,6 +253,21 @@ class GoModules:
             root = Path(self._go_cache) if self._go_cache else self._root
             environment |= {"GOMODCACHE": str(root / "mod"), "GOCACHE": str(root / "build")}
         return environment
+
+
+class SingleBuild(GoModules):
+    """The build source for `artifacts.sources`. PAWL_GO_CACHE selects its `go_cache`."""
+
+    KEEP = False
+
+    def __init__(self, cache_root: Path) -> None:
+        super().__init__(cache_root, go_cache=os.environ.get("PAWL_GO_CACHE", ""), keep=self.KEEP)
+
+
+class BatchBuild(SingleBuild):
+    """Keeps the private Go caches for further builds. The caller must call `clean` at the end."""
+
+    KEEP = True
 
 
 def _binary_name(package: str) -> str:
