@@ -200,7 +200,7 @@ class Lab:
         """Return the image of a layout or mirror, verified once in this process."""
         key = (kind, self.spec.token, *sorted(versions.items()))
         with self._layers_lock:
-            if key not in self._layers:
+            if key not in self._layers or not self._layers[key].exists():  # it may have been pruned
                 self._cache.mkdir(parents=True, exist_ok=True)
                 self._layers[key] = self._build_image(kind, versions)
             return self._layers[key]

@@ -17,6 +17,7 @@ from importlib import resources
 from pathlib import Path
 
 from lab.archive import labapp_binary
+from lab.machines import image_cache
 from pawl.core.adapters.files import flock
 from pawl.core.model.errors import ArtifactError
 from pawl.core.model.version import Minor
@@ -115,13 +116,15 @@ def make(cache: Path, inputs: Sequence[str], archive: Path, fill: Callable[[Path
         digest.update(f"{line}\n".encode())
     digest.update(f"{archive.name} {' '.join(_hidden())} {_MASKED}\n".encode())
     image = cache / "images" / digest.hexdigest()[:20]
-    with flock(cache / "images" / f".lock-{image.name}"):
+    with flock(image_cache.lock_file(image)):
+        image_cache.lock_file(image).touch()
         if not image.exists():
-            draft = image.with_name(f".{image.name}.new")
+            draft = image_cache.draft_directory(image)
             shutil.rmtree(draft, ignore_errors=True)
             _fill(draft, files, archive)
             fill(draft)
             draft.rename(image)
+            image_cache.prune(image.parent)
     return image
 
 
