@@ -20,8 +20,8 @@ from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.survey import Survey, SurveyedNode
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.verify.prober.services import eligible_address
+from support.discovered_hosts import BALANCER, STACKED, cluster, kubespray, own_layout, pod
 from support.hostile_input import CONTROL_CHARACTERS, TEXTS, cpu_time_limit
-from unit.test_discover import BALANCER, STACKED, cluster, kubespray, own_layout, pod
 
 SURVEYS = {"kubeadm": cluster(STACKED, BALANCER), "kubespray": kubespray(), "units": own_layout()}
 WORKER = "10.0.0.21"
