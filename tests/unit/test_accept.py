@@ -53,7 +53,7 @@ def test_unwaived_blocker_rejects_plan_with_location_and_remedy() -> None:
         make_plan()
 
 
-def test_a_waived_blocker_stays_in_the_plan_and_in_its_digest() -> None:
+def test_waived_blocker_stays_in_the_plan_and_in_its_digest() -> None:
     upgrade_plan = make_plan(WAIVER)
     (finding,) = [f for f in upgrade_plan.findings if f.code == "PAWL-U001"]
     assert finding.severity is Severity.BLOCKER

@@ -78,7 +78,7 @@ def test_ini_and_yaml_inventories_are_equivalent(tmp_path: Path, name: str, text
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "error"),
     [
         (
             'n ansible_user=\'{{ lookup("pipe", "id") }}\'',
@@ -98,9 +98,9 @@ def test_ini_and_yaml_inventories_are_equivalent(tmp_path: Path, name: str, text
         ("#!/usr/bin/env python3\nimport json", "is a dynamic inventory"),
     ],
 )
-def test_invalid_inventory_is_rejected_with_a_reason(tmp_path: Path, line: str, said: str) -> None:
+def test_invalid_inventory_is_rejected_with_a_reason(tmp_path: Path, line: str, error: str) -> None:
     (path := tmp_path / "hosts").write_text(line)
-    with pytest.raises(ConfigError, match=said):
+    with pytest.raises(ConfigError, match=error):
         login.from_inventory(path, login.Login())
 
 

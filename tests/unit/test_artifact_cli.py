@@ -106,7 +106,7 @@ def test_failed_fetch_lists_every_source_and_exits_4(pawl: Pawl) -> None:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "says"),
+    ("arguments", "error"),
     [
         (("fetch", "kubelet", "1.37"), "a full version"),
         (("fetch", "kublet", "1.37.0"), "unknown artifact 'kublet'"),
@@ -114,9 +114,9 @@ def test_failed_fetch_lists_every_source_and_exits_4(pawl: Pawl) -> None:
     ],
 )
 def test_usage_error_prints_a_message_and_exits_4(
-    pawl: Pawl, arguments: tuple[str, ...], says: str
+    pawl: Pawl, arguments: tuple[str, ...], error: str
 ) -> None:
-    assert says in pawl(*arguments, code=4).stderr
+    assert error in pawl(*arguments, code=4).stderr
 
 
 def test_help_shows_examples(pawl: Pawl) -> None:

@@ -54,22 +54,25 @@ class ProgressLines:
 class FakeSource:
     """A source that provides some components and records the requests it receives."""
 
-    def __init__(self, name: str, *components: str, says: str = "", wait: float = 0) -> None:
+    def __init__(
+        self, name: str, *components: str, reported_version: str = "", wait: float = 0
+    ) -> None:
         self.name = name
         self.place = f"{name} shelf"
-        self.asked: list[str] = []
+        self.requests: list[str] = []
         self.platforms: list[Platform] = []
         self._components = components
-        self._says = says
+        self._reported_version = reported_version
         self._wait = wait
 
     async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
-        self.asked.append(str(request))
+        self.requests.append(str(request))
         self.platforms.append(request.platform)
         await anyio.sleep(self._wait)
         served = {
             c.name: Files(
-                write_binaries(into, c.binaries, self._says or str(request.version)), "test"
+                write_binaries(into, c.binaries, self._reported_version or str(request.version)),
+                "test",
             )
             for c in request.components
             if c.name in self._components
@@ -110,7 +113,7 @@ def test_first_source_with_the_artifact_is_used_and_later_ones_are_skipped(
     artifact = fetch(resolver(cache, first, CACHE, second, third), "kubelet", lines=lines)
     assert artifact.source == "download (download shelf)"
     assert artifact.version == Version(1, 37, 0)
-    assert (len(first.asked), len(second.asked), len(third.asked)) == (1, 1, 0)
+    assert (len(first.requests), len(second.requests), len(third.requests)) == (1, 1, 0)
     assert lines.all == ["kubelet 1.37.0: served by download (download shelf)"]
     assert "kubelet 1.37.0: not from local: the shelf is empty" in caplog.messages
 
@@ -121,7 +124,7 @@ def test_second_fetch_is_served_silently_from_the_cache(cache: Cache) -> None:
     first = fetch(r, "kubelet")
     again = fetch(r, "kubelet", lines=lines)
     assert again == first
-    assert len(fake.asked) == 1
+    assert len(fake.requests) == 1
     assert lines.all == []
 
 
@@ -147,7 +150,7 @@ def test_bundle_can_be_assembled_from_several_sources(cache: Cache) -> None:
     bundle = [c.name for c in expand("kubernetes")]
     some, rest = FakeSource("download", *bundle[:2]), FakeSource("build", *bundle)
     artifact = fetch(resolver(cache, some, rest), "kubernetes")
-    assert rest.asked == [f"{', '.join(bundle[2:])} 1.37.0"]
+    assert rest.requests == [f"{', '.join(bundle[2:])} 1.37.0"]
     assert [f.name for f in artifact.files] == bundle
     assert artifact.source == "download (download shelf); build (build shelf)"
 
@@ -160,18 +163,18 @@ def test_corrupt_entry_is_reported_discarded_and_fetched_again(cache: Cache) -> 
     path.write_bytes(good[:-2] + b"!!")
     healed = fetch(resolver(Cache(cache.root), CACHE, fake), "kubelet", lines=lines)
     assert healed.file("kubelet").path.read_bytes() == good
-    assert len(fake.asked) == 2
+    assert len(fake.requests) == 2
     assert "cached kubelet 1.37.0 is damaged" in lines.text
 
 
 def test_binary_with_wrong_version_is_rejected(cache: Cache) -> None:
-    wrong = FakeSource("local", "kubelet", says="1.36.0")
+    wrong = FakeSource("local", "kubelet", reported_version="1.36.0")
     with pytest.raises(ArtifactError, match=r"not kubelet 1\.37\.0.*cmd/kubelet 1\.36\.0"):
         fetch(resolver(cache, wrong), "kubelet")
     assert cache.entries() == ()
 
 
-def test_a_wrong_checksum_does_not_fall_through_to_the_next_source(
+def test_wrong_checksum_does_not_fall_through_to_the_next_source(
     cache: Cache, tmp_path: Path
 ) -> None:
     checksums = publish_kubernetes(
@@ -188,7 +191,7 @@ def test_a_wrong_checksum_does_not_fall_through_to_the_next_source(
         )
         with pytest.raises(ArtifactError, match="does not match the published release"):
             fetch(resolver(cache, download, build), "kubelet")
-    assert build.asked == []
+    assert build.requests == []
     assert cache.entries() == ()
 
 
@@ -261,11 +264,11 @@ def test_concurrent_fetches_download_only_once(cache: Cache) -> None:
                 )
 
     anyio.run(run)
-    assert len(fake.asked) == 1
+    assert len(fake.requests) == 1
     assert "is fetching kubernetes 1.37.0; waiting for it" in lines.text
 
 
-def test_an_interrupted_fetch_frees_the_lock_and_leaves_no_staging(cache: Cache) -> None:
+def test_interrupted_fetch_frees_the_lock_and_leaves_no_staging(cache: Cache) -> None:
     async def run() -> None:
         with anyio.move_on_after(0.3):
             slow = FakeSource("build", "kubelet", wait=60)
@@ -299,7 +302,7 @@ def test_fetch_from_directory_replaces_cached_artifact(cache: Cache, tmp_path: P
 
 
 @pytest.mark.parametrize("version", ["1.37", "latest", "", "1.37.x"])
-def test_a_version_must_be_a_release(version: str) -> None:
+def test_version_must_be_a_release(version: str) -> None:
     with pytest.raises(ArtifactError, match="a full version"):
         parse_version("kubelet", version)
 
@@ -328,7 +331,7 @@ def test_outdated_go_reports_the_required_version(tmp_path: Path) -> None:
         anyio.run(source.provide, request, tmp_path, ProgressLines())
 
 
-def test_a_build_without_verification_is_refused(tmp_path: Path) -> None:
+def test_build_without_verification_is_refused(tmp_path: Path) -> None:
     go = write_go(tmp_path, "1.37.0", settings={"gosumdb": "off\n"})
     source = GoModules(tmp_path / "cache", go=str(go))
     request = Request(expand("kubelet"), Version(1, 37, 0), LOCAL_PLATFORM)

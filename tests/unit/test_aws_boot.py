@@ -40,10 +40,10 @@ if words[0] == "s3":
     sys.exit()
 assert os.environ["AWS_DEFAULT_REGION"] == "eu-central-1"
 assert words[words.index("--instance-ids") + 1] == "i-1"
-told = json.loads(pathlib.Path(os.environ["TAGS"]).read_text())
-if told is None:
+by_key = json.loads(pathlib.Path(os.environ["TAGS"]).read_text())
+if by_key is None:
     sys.exit("An error occurred (UnauthorizedOperation)")
-tags = [dict(Key=k, Value=v) for k, v in told.items()]
+tags = [dict(Key=k, Value=v) for k, v in by_key.items()]
 found = dict(Reservations=[dict(Instances=[dict(Tags=tags)])])
 for row in jmespath.search(words[words.index("--query") + 1], found):
     print(*([row] if isinstance(row, str) else row), sep="\\t")
@@ -91,11 +91,11 @@ class Machine:
         argv = ["sh", "-c", (BOOT / script).read_text(), script, *words]
         return subprocess.run(argv, env=self.environment, capture_output=True, text=True)
 
-    def release(self, component: str, version: str, *, sums: str = "") -> None:
+    def release(self, component: str, version: str, *, checksum: str = "") -> None:
         at = self.bucket / "binaries" / component / version
         at.mkdir(parents=True)
         (at / component).write_text(f"{component} {version}")
-        digest = sums or hashlib.sha256(f"{component} {version}".encode()).hexdigest()
+        digest = checksum or hashlib.sha256(f"{component} {version}".encode()).hexdigest()
         self.checksums |= checksum_tags(version, {component: {component: digest}})
         self.tagged(**self._tags)
 
@@ -167,7 +167,7 @@ def test_etcd_waits_for_disk_attached_after_boot(tmp_path: Path) -> None:
 
 def test_binary_with_wrong_checksum_never_starts(tmp_path: Path) -> None:
     machine = Machine(tmp_path, pawl__kubernetes="1.37.0", pawl__name="cp-9")
-    machine.release("kube-apiserver", "1.37.0", sums="0" * 64)
+    machine.release("kube-apiserver", "1.37.0", checksum="0" * 64)
     (machine.root / "etc/kubernetes/kube-apiserver.env").write_text("FLAGS=--v=2\n")
     result = machine.boots("release.sh", "binaries", "kube-apiserver")
     assert result.returncode != 0
@@ -211,7 +211,7 @@ def test_tags_cannot_set_other_flags_or_paths(tmp_path: Path, key: str, value: s
 
 def test_etcd_installs_only_the_files_that_terraform_passes_checksums_for(tmp_path: Path) -> None:
     machine = Machine(tmp_path, pawl__etcd="3.6.14")
-    machine.release("etcd", "3.6.14", sums="0" * 64)
+    machine.release("etcd", "3.6.14", checksum="0" * 64)
     (machine.bucket / "binaries/etcd/3.6.14/etcdutl").write_text("unverified")
     (machine.root / "etc/etcd").mkdir()
     (machine.root / "etc/etcd/etcd.env").write_text("FLAGS=--name=etcd-1\n")

@@ -84,18 +84,18 @@ def test_transient_errors_are_classified_as_temporary() -> None:
 
 
 @pytest.mark.parametrize(
-    ("code", "kind", "told"),
+    ("code", "kind", "message"),
     [
         ("Throttling", Temporary, "temporarily unable to process ec2 describe_instances"),
         ("ExpiredToken", Unreachable, "renew them"),
         ("UnauthorizedOperation", AwsError, "deploy/aws/iam/"),
-        ("ValidationError", AwsError, "AWS rejected ec2 describe_instances: it says why."),
+        ("ValidationError", AwsError, "AWS rejected ec2 describe_instances: invalid filter."),
     ],
 )
-def test_aws_errors_are_classified(code: str, kind: type[StepFailed], told: str) -> None:
-    error = classify_error("ec2", "describe_instances", code, "it says why.")
+def test_aws_errors_are_classified(code: str, kind: type[StepFailed], message: str) -> None:
+    error = classify_error("ec2", "describe_instances", code, "invalid filter.")
     assert type(error) is kind
-    assert told in str(error)
+    assert message in str(error)
 
 
 def test_host_keys_come_from_the_last_boot() -> None:

@@ -115,17 +115,19 @@ def test_incremental_updates_match_a_relist() -> None:
     st.lists(st.integers(0, 1000), min_size=1, max_size=4),
     st.lists(st.integers(0, 600), max_size=4),
 )
-def test_no_shortage_is_reported_when_a_placement_exists(has: list[int], asks: list[int]) -> None:
+def test_no_shortage_is_reported_when_a_placement_exists(
+    has: list[int], requests: list[int]
+) -> None:
     """Compare the result with a brute-force search over all placements."""
     fits = any(
         all(
-            sum(a for a, to in zip(asks, where, strict=True) if to == i) <= cpu
+            sum(a for a, to in zip(requests, where, strict=True) if to == i) <= cpu
             for i, cpu in enumerate(has)
         )
-        for where in itertools.product(range(len(has)), repeat=len(asks))
+        for where in itertools.product(range(len(has)), repeat=len(requests))
     )
     nodes = [node(f"n{i}", cpu) for i, cpu in enumerate(has)]
     shortage = make_tracker(
-        OLD, *nodes, *(pod(f"p{i}", "old", a) for i, a in enumerate(asks))
+        OLD, *nodes, *(pod(f"p{i}", "old", a) for i, a in enumerate(requests))
     ).shortage({"old"})
     assert not (fits and shortage)

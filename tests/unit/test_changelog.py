@@ -359,14 +359,14 @@ def test_breaking_changes_are_found_in_every_section(
     assert [i.category for i in found] == [category] * bool(category)
 
 
-def test_a_breaking_note_blocks_only_where_it_applies() -> None:
+def test_breaking_note_blocks_only_where_it_applies() -> None:
     item = ReleaseNote(id="1", version="1.37.0", section="Bug", category="breaking", text="t")
     assert EvaluatedNote(item=item, verdict="applies").blocks
     assert not EvaluatedNote(item=item, verdict="applies", acknowledged="Ada").blocks
     assert not EvaluatedNote(item=item, verdict="needs a person").blocks
 
 
-def test_a_change_of_default_is_not_ruled_out_by_an_unset_gate() -> None:
+def test_change_of_default_is_not_ruled_out_by_an_unset_gate() -> None:
     item = ReleaseNote(
         id="1", version="1.36.0", section="API Change", category="removal", prs=(1,),
         text="The `StrictIPCIDRValidation` feature gate is enabled by default: API fields no "
@@ -378,7 +378,7 @@ def test_a_change_of_default_is_not_ruled_out_by_an_unset_gate() -> None:
     )
 
 
-def test_an_urgent_note_blocks_until_it_is_acknowledged_by_name() -> None:
+def test_urgent_note_blocks_until_it_is_acknowledged_by_name() -> None:
     items = tuple(notes().values())
     facts = Facts(state("--v=2"), ())
     blocked = Checklist(
@@ -400,7 +400,7 @@ def test_an_urgent_note_blocks_until_it_is_acknowledged_by_name() -> None:
     assert "<script" not in page(free)
 
 
-def test_the_command_reads_offline_and_keeps_acknowledgements(
+def test_command_reads_offline_and_keeps_acknowledgements(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "CHANGELOG-1.37.md").write_text(NOTES)
@@ -525,10 +525,10 @@ def facts_without(component: str, api: ApiFacts) -> Facts:
     return facts_with(in_use=tuple(rest), api=api)
 
 
-@pytest.mark.parametrize("program", ["kube-proxy", "kube-scheduler", "kube-controller-manager"])
-def test_component_found_on_no_host_may_still_set_a_gate(program: str) -> None:
-    facts = facts_without(program, ApiFacts())
-    why = f"the settings of {program} were not read"
+@pytest.mark.parametrize("component", ["kube-proxy", "kube-scheduler", "kube-controller-manager"])
+def test_component_found_on_no_host_may_still_set_a_gate(component: str) -> None:
+    facts = facts_without(component, ApiFacts())
+    why = f"the settings of {component} were not read"
     assert evaluate_note(notes()[13], facts, default_release_data()) == ("needs a person", (why,))
     assert evaluate_note(notes()[10], facts, default_release_data())[0] == "does not apply", (
         "the note is about a kubelet flag"

@@ -657,7 +657,7 @@ def test_pdbs_that_block_draining_the_only_node_are_listed() -> None:
     assert findings.message.endswith("block the drain: shop/web.")
 
 
-def test_a_healthy_cluster_has_no_findings() -> None:
+def test_healthy_cluster_has_no_findings() -> None:
     state = cluster()
     assert checks.run(Facts(state=state, target=TARGET, config=config(state))) == ()
 
@@ -676,8 +676,10 @@ def test_soak_must_be_long_enough_for_metric_checks() -> None:
         assert sorted(f.subject for f in findings) == named
 
 
-@pytest.mark.parametrize(("delay", "told"), [("5s", True), ("30s", False)])
-def test_shutdown_delay_must_exceed_load_balancer_detection_time(delay: str, told: bool) -> None:
+@pytest.mark.parametrize(("delay", "reported"), [("5s", True), ("30s", False)])
+def test_shutdown_delay_must_exceed_load_balancer_detection_time(
+    delay: str, reported: bool
+) -> None:
     state = with_component(
         "cp-1", "kube-apiserver", flags=(f"--shutdown-delay-duration={delay}",)
     )()
@@ -691,14 +693,14 @@ def test_shutdown_delay_must_exceed_load_balancer_detection_time(delay: str, tol
         conf = replace(conf, layout=LayoutConfig(kind=kind))
         found = checks.run(Facts(state=state, target=TARGET, config=conf))
         where = [f.where for f in found if f.code == "PAWL-C012" and "cp-1" in f.subject]
-        assert where == [f"cp-1:{file}"] * told
+        assert where == [f"cp-1:{file}"] * reported
 
 
 LONG = "--shutdown-delay-duration=40s"
 
 
 @pytest.mark.parametrize(
-    ("has", "kind", "says", "remedy"),
+    ("has", "kind", "message", "remedy"),
     [
         (
             {},
@@ -716,7 +718,7 @@ LONG = "--shutdown-delay-duration=40s"
     ],
 )
 def test_api_server_shutdown_remedy_is_complete(
-    has: dict[str, Any], kind: Any, says: str, remedy: str
+    has: dict[str, Any], kind: Any, message: str, remedy: str
 ) -> None:
     """Applying the remedy must not lead to another finding."""
     state = with_component("cp-1", "kube-apiserver", **{"flags": ("--v=2",), "pod": True, **has})()
@@ -724,9 +726,9 @@ def test_api_server_shutdown_remedy_is_complete(
     conf = replace(config(state), load_balancer=balancer, layout=LayoutConfig(kind="kubeadm"))
     found = checks.run(Facts(state=state, target=TARGET, config=conf))
     findings = [f for f in found if f.code == "PAWL-C012" and "cp-1" in f.subject]
-    assert len(findings) == bool(says)
+    assert len(findings) == bool(message)
     for f in findings:
-        assert says in f.message
+        assert message in f.message
         assert re.search(remedy, f.remedy)
 
 

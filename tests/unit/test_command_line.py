@@ -36,7 +36,7 @@ def pawl(*argv: str, given: str = "", at: Path | None = None) -> tuple[int, str,
     return completed.returncode, completed.stdout, completed.stderr
 
 
-def test_a_dash_is_standard_input_and_output(tmp_path: Path) -> None:
+def test_dash_is_standard_input_and_output(tmp_path: Path) -> None:
     code, out, _ = pawl("lint", "--kube-version", "1.37", "-", given=OLD)
     assert code == 2
     assert out.startswith("-:1: blocker: CronJob c")
@@ -47,7 +47,7 @@ def test_a_dash_is_standard_input_and_output(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("argv", "said"),
+    ("argv", "error"),
     [
         (["lint", "."], "--kube-version"),
         (["lint", "--kube-version", "1.37", "--fiks", "."], "no option --fiks"),
@@ -71,13 +71,13 @@ def test_a_dash_is_standard_input_and_output(tmp_path: Path) -> None:
     ],
 )  # fmt: skip
 def test_usage_error_exits_4(
-    argv: list[str], said: str, capsys: pytest.CaptureFixture[str]
+    argv: list[str], error: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Exit code 2 means blockers and 1 means warnings, so a usage error must use 4."""
     with pytest.raises(SystemExit) as exited:
         main(argv)
     assert exited.value.code == 4
-    assert said in " ".join(capsys.readouterr().err.split())
+    assert error in " ".join(capsys.readouterr().err.split())
 
 
 def test_missing_output_directory_gives_a_clear_error(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from pawl.core.model.facts.compaction import COMPACTIONS_METRIC, REVISION_METRIC
     [("2", 1234567), ("7", 1234567), ("1", 0), ("0", 0)],
     ids=["twice since its start", "often", "only once: what it wrote last is not in it", "never"],
 )
-def test_the_hash_is_ready_after_two_compactions(times: str, ready: int) -> None:
+def test_hash_is_ready_after_two_compactions(times: str, ready: int) -> None:
     metrics = (
         f"# HELP {REVISION_METRIC} The revision\n{REVISION_METRIC} "
         f"1.234567e+06\n{COMPACTIONS_METRIC} {times}\nup 1\n"

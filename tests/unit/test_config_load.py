@@ -287,7 +287,7 @@ def test_duplicate_key_is_rejected(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "error"),
     [
         (b"cluster: {{ .Values.x }}\n", "line 1: a key must be a scalar, not a list or a mapping"),
         (b"a: 1\n? [b]\n: c\n", "line 2: a key must be a scalar"),
@@ -299,11 +299,11 @@ def test_duplicate_key_is_rejected(tmp_path: Path) -> None:
         (b"a: \x00\n", "it contains null bytes"),
     ],
 )
-def test_invalid_yaml_reports_the_location(text: bytes, said: str, tmp_path: Path) -> None:
+def test_invalid_yaml_reports_the_location(text: bytes, error: str, tmp_path: Path) -> None:
     (tmp_path / "pawl.yaml").write_bytes(text)
     with pytest.raises(ConfigError, match="is not YAML: ") as refused:
         load_config(tmp_path / "pawl.yaml")
-    assert said in str(refused.value)
+    assert error in str(refused.value)
 
 
 def test_empty_and_missing_config_files_are_reported(tmp_path: Path) -> None:

@@ -19,12 +19,12 @@ def test_settings_reference_is_up_to_date() -> None:
     assert page == reference(), "run `make pages`"
 
 
-def test_the_schema_forbids_unknown_keys() -> None:
+def test_schema_forbids_unknown_keys() -> None:
     definitions = json_schema()["$defs"]
     assert all(d["additionalProperties"] is False for d in definitions.values())
 
 
-def test_a_draft_has_the_structure_of_a_configuration(tmp_path: Path) -> None:
+def test_draft_has_the_structure_of_a_configuration(tmp_path: Path) -> None:
     hosts = draft.parse_hosts_csv(
         b"# name,address,roles\ncp-1,198.18.0.1,control-plane+etcd\nw-1,198.18.0.2,worker,web\n",
         "h",

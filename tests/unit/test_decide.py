@@ -78,7 +78,7 @@ def test_nothing_starts_until_this_exact_plan_is_approved() -> None:
     assert started(next_decision(approved("plan"), STATE)) == "preflight"
 
 
-def test_the_point_of_no_return_needs_its_own_approval() -> None:
+def test_point_of_no_return_needs_its_own_approval() -> None:
     events, state = before("etcd/3.6.14/point-of-no-return")
     staging_steps = [s for s in PLAN.steps if s.id.startswith("control-plane/1.37.0/stage/")]
     assert started(next_decision(events, state)) == staging_steps[0].id, (
@@ -102,7 +102,7 @@ def test_step_completed_externally_is_skipped() -> None:
     assert started(next_decision(events, by_hand)) == SECOND
 
 
-def test_an_unexpected_version_halts_with_its_reason() -> None:
+def test_unexpected_version_halts_with_its_reason() -> None:
     events, state = before(FIRST)
     members = tuple(
         replace(m, version="3.5.30") if m.host == "etcd-3" else m for m in state.members
@@ -113,7 +113,7 @@ def test_an_unexpected_version_halts_with_its_reason() -> None:
     assert "new plan" in decision.why
 
 
-def test_a_changed_membership_halts() -> None:
+def test_changed_membership_halts() -> None:
     events, state = before(FIRST)
     gone = replace(state, members=state.members[:-1])
     assert isinstance(next_decision(events, gone), Halt)
@@ -165,7 +165,7 @@ def test_no_api_server_is_removed_while_another_is_out_of_rotation() -> None:
     assert "cp-3" in decision.why
 
 
-def test_an_api_server_waits_for_etcd_and_etcd_for_api_servers() -> None:
+def test_api_server_waits_for_etcd_and_etcd_for_api_servers() -> None:
     events, state = before("control-plane/1.37.0/upgrade/cp-2")
     unhealthy = tuple(replace(m, healthy=m.host != "etcd-3") for m in state.members)
     assert isinstance(next_decision(events, replace(state, members=unhealthy)), Wait)

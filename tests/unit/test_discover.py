@@ -111,7 +111,7 @@ def test_etcd_dns_name_is_matched_to_the_responding_node() -> None:
     assert members == ["cp-2"]
 
 
-def test_the_client_certificate_is_the_one_that_api_servers_use() -> None:
+def test_client_certificate_is_the_one_that_api_servers_use() -> None:
     made = draft_config(cluster(STACKED, BALANCER))
     assert made.etcd_host == "10.0.0.11"
     assert made.etcd_files == (
@@ -271,18 +271,18 @@ def test_discovers_kubeadm_with_external_etcd() -> None:
 
 
 @pytest.mark.parametrize(
-    ("etcd", "said"),
+    ("etcd", "message"),
     [
         (unit("etcd", "/opt/run-etcd", "/etc/e"), "etcd.service.: it starts /opt/run-etcd instead"),
         (unit("etcd", "/usr/bin/etcd", "/etc/e"), "etcd is installed differently"),
     ],
 )
 def test_unsupported_etcd_units_with_static_pods_are_rejected(
-    etcd: SurveyedComponent, said: str
+    etcd: SurveyedComponent, message: str
 ) -> None:
     members = {"10.0.0.31": host("etcd-1", etcd), "10.0.0.32": host("etcd-2", KUBESPRAY_ETCD)}
     survey = cluster((apiserver(EXTERNAL), *map(pod, CONTROL[1:])), BALANCER | members)
-    with pytest.raises(Refused, match=said) as refused:
+    with pytest.raises(Refused, match=message) as refused:
         draft_config(survey)
     assert any("pawl scan" in reason for reason in refused.value.reasons)
 
@@ -369,18 +369,18 @@ def test_discovers_node_local_proxies() -> None:
 
 
 @pytest.mark.parametrize(
-    ("silent", "said"),
+    ("silent", "message"),
     [
         ({"10.0.0.10": "it refused root"}, "it refused root"),
         ({}, "the host could not be inspected"),
     ],
 )
 def test_uncontrollable_load_balancer_falls_back_to_health_checks(
-    silent: dict[str, str], said: str
+    silent: dict[str, str], message: str
 ) -> None:
     data, notes = written(cluster(STACKED, silent=silent))
     assert data["load_balancer"] == {"kind": "health"}
-    assert f"from the load balancer 10.0.0.10 ({said})" in notes[0]
+    assert f"from the load balancer 10.0.0.10 ({message})" in notes[0]
     assert "reacts within 10 s" in notes[1], "every assumption is listed in the notes"
 
 
@@ -454,7 +454,7 @@ def test_virtual_ip_with_unknown_manager_falls_back_to_health_checks() -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "said"),
+    ("change", "message"),
     [
         ({"balancer": HAPROXY.replace("admin", "user")}, "has no `stats socket PATH level admin`"),
         ({"balancer": HAPROXY.replace("10.0.0.11", "10.9.9.9")}, "control plane node on port"),
@@ -464,13 +464,13 @@ def test_virtual_ip_with_unknown_manager_falls_back_to_health_checks() -> None:
     ],
 )  # fmt: skip
 def test_uncontrollable_haproxy_is_reported_with_the_reason(
-    change: dict[str, Any], said: str
+    change: dict[str, Any], message: str
 ) -> None:
     lb = replace(BALANCER["10.0.0.10"], **change)
     data, notes = written(cluster(STACKED, {"10.0.0.10": lb}))
-    has_backend = "control plane" not in said
+    has_backend = "control plane" not in message
     assert data["load_balancer"] == {"kind": "health"} | (TCP_CHECK if has_backend else {})
-    assert said in notes[0]
+    assert message in notes[0]
 
 
 def test_init_records_a_health_check_that_misses_the_shutdown_delay() -> None:

@@ -110,7 +110,7 @@ ALL = {"min_available": "3"}
 
 
 @pytest.mark.parametrize(
-    ("given", "severity", "says", "temporary_changes"),
+    ("given", "severity", "message", "temporary_changes"),
     [
         (facts(ALL), "warning", "a replacement pod is Ready before the old pod is evicted", ()),
         (facts({"max_unavailable": "0"}), "warning", "a replacement pod is Ready before", ()),
@@ -126,14 +126,14 @@ ALL = {"min_available": "3"}
     ids=["surge", "surge-max-unavailable", "scale", "no-count", "volume"],
 )
 def test_pdb_that_allows_no_disruption_is_resolved_by_the_first_viable_method(
-    given: Workloads, severity: str, says: str, temporary_changes: tuple[PlannedChange, ...]
+    given: Workloads, severity: str, message: str, temporary_changes: tuple[PlannedChange, ...]
 ) -> None:
     s = state()
     moves = forecast_drains(given, s, IN_PLACE, eviction_timeout=900.0)
     assert moves.temporary_changes == temporary_changes
     finding_text = found(moves, s)["PAWL-W001"]
     assert finding_text.startswith(severity), finding_text
-    assert says in finding_text
+    assert message in finding_text
 
 
 def test_pdb_whose_pods_are_not_drained_does_not_block() -> None:

@@ -8,10 +8,10 @@ from pawl.core.model.durations import format_duration, parse_go_duration
 
 
 @pytest.mark.parametrize(
-    ("seconds", "told"), [(0.84, "0.8 s"), (42, "42 s"), (187, "3 min 7 s"), (7260, "2 h 1 min")]
+    ("seconds", "text"), [(0.84, "0.8 s"), (42, "42 s"), (187, "3 min 7 s"), (7260, "2 h 1 min")]
 )
-def test_duration_is_formatted_for_display(seconds: float, told: str) -> None:
-    assert format_duration(seconds) == told
+def test_duration_is_formatted_for_display(seconds: float, text: str) -> None:
+    assert format_duration(seconds) == text
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ numbers = st.integers(min_value=0, max_value=1 << 40)
 
 
 @pytest.mark.parametrize(
-    ("known", "told", "is_highest"),
+    ("known", "reported", "is_highest"),
     [
         (7, [], 7),
         (7, [7, 7, 6], 7),
@@ -24,21 +24,25 @@ numbers = st.integers(min_value=0, max_value=1 << 40)
         (7, [3_000_000_000], 7),
     ],
 )
-def test_highest_plausible_epoch_is_selected(known: int, told: list[int], is_highest: int) -> None:
-    assert highest(known, told) == is_highest
-
-
-@given(known=st.integers(0, MAX_EPOCH), told=st.lists(numbers, min_size=2), made_up=numbers)
-def test_single_host_cannot_raise_the_epoch_beyond_the_maximum_jump(
-    known: int, told: list[int], made_up: int
+def test_highest_plausible_epoch_is_selected(
+    known: int, reported: list[int], is_highest: int
 ) -> None:
-    honest = highest(known, [min(e, MAX_EPOCH) for e in told])
-    with_it = highest(known, [*told, made_up])
+    assert highest(known, reported) == is_highest
+
+
+@given(known=st.integers(0, MAX_EPOCH), reported=st.lists(numbers, min_size=2), made_up=numbers)
+def test_single_host_cannot_raise_the_epoch_beyond_the_maximum_jump(
+    known: int, reported: list[int], made_up: int
+) -> None:
+    honest = highest(known, [min(e, MAX_EPOCH) for e in reported])
+    with_it = highest(known, [*reported, made_up])
     assert known <= with_it <= MAX_EPOCH
-    assert with_it <= max(honest, max((e for e in told if e <= MAX_EPOCH), default=0)) + MAX_JUMP
+    assert (
+        with_it <= max(honest, max((e for e in reported if e <= MAX_EPOCH), default=0)) + MAX_JUMP
+    )
 
 
-@given(known=st.integers(0, MAX_EPOCH), told=st.lists(numbers))
-def test_only_implausible_epochs_are_ignored(known: int, told: list[int]) -> None:
-    found = highest(known, told)
-    assert all(e <= found or is_implausible(e, known) for e in told)
+@given(known=st.integers(0, MAX_EPOCH), reported=st.lists(numbers))
+def test_only_implausible_epochs_are_ignored(known: int, reported: list[int]) -> None:
+    found = highest(known, reported)
+    assert all(e <= found or is_implausible(e, known) for e in reported)

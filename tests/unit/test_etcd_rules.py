@@ -80,7 +80,7 @@ def test_every_row_names_its_source() -> None:
 
 
 @pytest.mark.parametrize(
-    ("members", "sick", "allowed"),
+    ("members", "unhealthy", "allowed"),
     [
         (1, (), True),
         (2, (), True),  # the plan announces the downtime
@@ -94,11 +94,12 @@ def test_every_row_names_its_source() -> None:
     ],
 )
 def test_member_may_stop_only_if_the_others_are_healthy(
-    members: int, sick: tuple[int, ...], allowed: bool
+    members: int, unhealthy: tuple[int, ...], allowed: bool
 ) -> None:
     state = cluster(members=members)
     state = replace(
-        state, members=tuple(replace(m, healthy=i not in sick) for i, m in enumerate(state.members))
+        state,
+        members=tuple(replace(m, healthy=i not in unhealthy) for i, m in enumerate(state.members)),
     )
     assert (quorum.stop_blocker(state, "etcd-1") is None) is allowed
 

@@ -15,7 +15,7 @@ TWO = "This pod has more than one PodDisruptionBudget, which the eviction subres
 
 
 @pytest.mark.parametrize(
-    ("code", "said", "ok", "overlapping"),
+    ("code", "response_text", "ok", "overlapping"),
     [
         (404, 'pods "web-1" not found', True, False),
         (409, OTHER, True, False),
@@ -25,9 +25,11 @@ TWO = "This pod has more than one PodDisruptionBudget, which the eviction subres
     ],
 )
 def test_eviction_response_is_classified_by_its_own_message(
-    code: int, said: str, ok: bool, overlapping: bool
+    code: int, response_text: str, ok: bool, overlapping: bool
 ) -> None:
-    result = _eviction_result(KubeRefused(said, code, Failure(message=said, code=code)))
+    result = _eviction_result(
+        KubeRefused(response_text, code, Failure(message=response_text, code=code))
+    )
     assert (result.ok, result.overlapping) == (ok, overlapping)
 
 

@@ -44,7 +44,7 @@ def test_consecutive_member_outages_are_not_concurrent() -> None:
     assert ev.max_concurrently_down(ev.down_intervals(overlapping, 0, 10)) == 2
 
 
-def test_a_term_is_one_leader_change_however_many_members_report_it() -> None:
+def test_term_is_one_leader_change_however_many_members_report_it() -> None:
     def status(at: float, host: str, leader: str, term: int) -> ev.MemberStatus:
         return ev.MemberStatus(
             at=at, host=host, member_id=host, version="3.5.33", leader_id=leader, term=term

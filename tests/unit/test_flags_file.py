@@ -21,7 +21,7 @@ from pawl.core.model.facts.flags import emulated_minor, with_emulation
         ("#FLAGS=--a\nOTHER=--b\n", ()),
     ],
 )
-def test_a_file_is_read_as_systemd_reads_it(text: str, flags: tuple[str, ...]) -> None:
+def test_file_is_read_as_systemd_reads_it(text: str, flags: tuple[str, ...]) -> None:
     assert parse(text, "FLAGS") == flags
 
 

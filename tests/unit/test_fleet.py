@@ -725,15 +725,15 @@ def test_fleet_run_also_obeys_fleet_freezes(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("outcome", "goes_on"),
+    ("outcome", "resumes"),
     [("", True), ("waiting", True), ("failed", False), ("paused", False), ("interrupted", False)],
 )
 def test_workers_resume_runs_that_need_no_operator_action(
-    tmp_path: Path, outcome: str, goes_on: bool
+    tmp_path: Path, outcome: str, resumes: bool
 ) -> None:
     plan = Site(tmp_path, "dev-1").plan
     state = RunState(run="a", plan=plan.digest, outcome=outcome)
-    assert scheduling.should_resume(plan, state, 0.0, Schedule()) == goes_on
+    assert scheduling.should_resume(plan, state, 0.0, Schedule()) == resumes
     resumed = run_state.apply(state, Resumed(at=1.0, run="a", by="ana"))
     assert scheduling.should_resume(plan, resumed, 0.0, Schedule()), (
         "an explicit resume command overrides the outcome"

@@ -27,12 +27,12 @@ def approved(site: Site, plan: Plan, name: str = "plan") -> bool:
 class Answers(io.StringIO):
     """Simulated user input that can create a newer plan while the prompt is waiting."""
 
-    def __init__(self, text: str, meanwhile: Site | None = None) -> None:
+    def __init__(self, text: str, replanned_site: Site | None = None) -> None:
         super().__init__(text)
-        self.meanwhile = meanwhile
+        self.replanned_site = replanned_site
 
     def readline(self, size: int | None = -1) -> str:
-        if (site := self.meanwhile) is not None:
+        if (site := self.replanned_site) is not None:
             newer = replace(site.plan, source=replace(site.plan.source, taken_at=time.time()))
             site.plan = newer.with_digest()
             site.planned()
@@ -61,7 +61,7 @@ def test_exactly_the_plans_that_were_shown_are_approved(
     assert code == exit_codes.FINDINGS
     assert "nothing was approved" in err
     assert not any(map(approved, dev, shown))
-    monkeypatch.setattr("sys.stdin", Answers("y\n", meanwhile=dev[0]))
+    monkeypatch.setattr("sys.stdin", Answers("y\n", replanned_site=dev[0]))
     code, out, _ = shell.approve("dev", "--by", "ana", "--why", "change 1234")
     assert code == exit_codes.DONE
     assert out.startswith("2 plans: Kubernetes 1.36.0 -> 1.37.0, etcd 3.5.33 -> 3.6.14 (in-place)")

@@ -17,11 +17,11 @@ class FlakyDatabase:
     """A fake database that fails the first request."""
 
     def __init__(self) -> None:
-        self.asked = 0
+        self.requests = 0
 
     def claim(self, what: str) -> bool:
-        self.asked += 1
-        if self.asked == 1:
+        self.requests += 1
+        if self.requests == 1:
             raise PawlError("the journal cannot be opened")
         return True
 

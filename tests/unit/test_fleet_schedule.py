@@ -32,7 +32,7 @@ def berlin(text: str) -> float:
     return datetime.fromisoformat(text).replace(tzinfo=ZoneInfo(BERLIN)).timestamp()
 
 
-def test_a_cluster_is_changed_only_when_its_windows_and_the_fleets_are_open() -> None:
+def test_cluster_is_changed_only_when_its_windows_and_the_fleets_are_open() -> None:
     """Regression test: a run was started on a Wednesday and resumed on a Sunday."""
     own = PolicyConfig(window=(NIGHTS,))
     schedule = Fleet(clusters=(), window=(SATURDAYS,)).effective_policy(own).schedule

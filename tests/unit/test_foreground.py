@@ -24,7 +24,7 @@ async def main():
     with command:
         code = await command.run()
         await command.wait_for_interrupt()
-        print("parent goes on", code, flush=True)
+        print("parent continues", code, flush=True)
 anyio.run(main)
 """
 CHILD = """
@@ -75,9 +75,9 @@ def test_ctrl_c_in_a_terminal_reaches_the_command_once_and_not_pawl() -> None:
     try:
         _until("child runs", terminal)
         os.write(terminal, b"\x03")
-        output = _until("parent goes on", terminal)
+        output = _until("parent continues", terminal)
         assert "child heard 1" in output
-        assert "goes on 7" in _until("\n", terminal, output.partition("parent ")[2])
+        assert "continues 7" in _until("\n", terminal, output.partition("parent ")[2])
     finally:
         os.close(terminal)
         os.waitpid(pid, 0)
@@ -95,7 +95,7 @@ def test_signal_sent_only_to_pawl_is_forwarded(number: signal.Signals) -> None:
     assert process.stdout is not None
     assert process.stdout.readline() == "child runs\n"
     process.send_signal(number)
-    assert process.stdout.read() == "child heard 1\nparent goes on 7\n"
+    assert process.stdout.read() == "child heard 1\nparent continues 7\n"
     assert process.wait() == 0
 
 

@@ -44,7 +44,7 @@ def test_any_commit_subject_can_be_read(at: Path) -> None:
     assert Git(at).head().subject.startswith("caf")
 
 
-def test_a_merge_that_drops_a_change_is_newer_than_it(at: Path) -> None:
+def test_merge_that_drops_a_change_is_newer_than_it(at: Path) -> None:
     """`git log -- PATH` omits such a merge, because one parent has the same content."""
     git(at, "branch", "old")
     write(at, "2", "new version")

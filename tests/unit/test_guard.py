@@ -39,22 +39,22 @@ class FakeLeaseApi:
     def __init__(self) -> None:
         self.down = False
         self.lease: LeaseRecord | None = None
-        self.writes = self.asking = self.most = 0
+        self.writes = self.in_flight = self.most = 0
 
-    async def _ask(self) -> None:
-        self.asking += 1
-        self.most = max(self.most, self.asking)
+    async def _request(self) -> None:
+        self.in_flight += 1
+        self.most = max(self.most, self.in_flight)
         await anyio.sleep(0.1)
-        self.asking -= 1
+        self.in_flight -= 1
         if self.down:
             raise Unreachable("the API does not answer.")
 
     async def read(self) -> LeaseRecord | None:
-        await self._ask()
+        await self._request()
         return self.lease
 
     async def write(self, wanted: LeaseRecord, over: LeaseRecord | None) -> LeaseRecord | None:
-        await self._ask()
+        await self._request()
         return self.put(wanted) if self.lease == over else None
 
     def put(self, wanted: LeaseRecord) -> LeaseRecord:
@@ -73,13 +73,13 @@ class FakeHosts:
     def __init__(self, *names: str) -> None:
         self.epochs = dict.fromkeys(names, 0)
         self.broken: dict[str, PawlError] = {}
-        self.asking = self.most = 0
+        self.in_flight = self.most = 0
 
     async def claim(self, host: str, epoch: int) -> tuple[OutOfServiceRecord, ...]:
-        self.asking += 1
-        self.most = max(self.most, self.asking)
+        self.in_flight += 1
+        self.most = max(self.most, self.in_flight)
         await anyio.sleep(0.1)
-        self.asking -= 1
+        self.in_flight -= 1
         if host in self.broken:
             raise self.broken[host]
         if epoch < self.epochs[host]:

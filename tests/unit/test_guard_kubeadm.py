@@ -24,7 +24,7 @@ echo "arguments: $* ${HTTPS_PROXY-}"
 stat -c %a .
 cat ./*
 """
-SUMS = f"{hashlib.sha256(KUBEADM.encode()).hexdigest()}  kubeadm\n"
+CHECKSUMS = f"{hashlib.sha256(KUBEADM.encode()).hexdigest()}  kubeadm\n"
 FILE = "a+json.yaml " + base64.b64encode(b"one\n\ntwo\n").decode() + "\n"
 
 
@@ -43,12 +43,12 @@ def run_guard(directory: Path, stdin: str) -> subprocess.CompletedProcess[str]:
 
 
 def test_kubeadm_runs_in_a_private_directory_with_its_files_and_no_proxy(tmp_path: Path) -> None:
-    done = run_guard(tmp_path, f"{FILE}\n{SUMS}")
+    done = run_guard(tmp_path, f"{FILE}\n{CHECKSUMS}")
     assert (done.returncode, done.stdout) == (0, "arguments: upgrade node \n700\none\n\ntwo\n")
     assert not (tmp_path / "var/epoch.kubeadm").exists()
 
 
-@pytest.mark.parametrize("stdin", [FILE[:-5], f"{FILE}\n", f"{FILE}\n0{SUMS}"])
+@pytest.mark.parametrize("stdin", [FILE[:-5], f"{FILE}\n", f"{FILE}\n0{CHECKSUMS}"])
 def test_kubeadm_does_not_run_with_truncated_input_or_another_checksum(
     tmp_path: Path, stdin: str
 ) -> None:

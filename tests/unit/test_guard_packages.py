@@ -95,7 +95,7 @@ def machine(tmp_path: Path) -> Machine:
     return made
 
 
-def test_a_package_that_was_held_is_held_again(machine: Machine) -> None:
+def test_package_that_was_held_is_held_again(machine: Machine) -> None:
     for version in ("1.37.0", "1.36.0"):
         result = machine.install(version)
         assert result.returncode == 0, result.stderr

@@ -215,15 +215,15 @@ def test_gate_removed_after_the_target_is_not_reported() -> None:
 
 
 def test_flag_that_the_upgrade_removes_is_reported_only_in_other_files() -> None:
-    (told,) = kubelet("--pod-infra-container-image=pause:3.10").flags
-    by_kubeadm = replace(told, path="/var/lib/kubelet/kubeadm-flags.env")
+    (original,) = kubelet("--pod-infra-container-image=pause:3.10").flags
+    by_kubeadm = replace(original, path="/var/lib/kubelet/kubeadm-flags.env")
 
     def codes(use: FlagUse, to: str) -> set[str]:
         findings = found(HostUse(host="worker-1", flags=(use,)), target=Target(kubernetes=to))
         return {f.code for f in findings if f.code == "PAWL-U003"}
 
     assert codes(by_kubeadm, "1.35.0") == codes(by_kubeadm, "1.36.0") == set()
-    assert codes(told, "1.35.0") == {"PAWL-U003"}, "the upgrade does not edit other files"
+    assert codes(original, "1.35.0") == {"PAWL-U003"}, "the upgrade does not edit other files"
     flags = ("--node-ip=10.0.0.1", "--pod-infra-container-image=pause:3.10")
     assert kubeadm_flags.left(flags, "1.35.2") == flags[:1]
     assert kubeadm_flags.left(flags, "1.34.9") == flags

@@ -31,7 +31,7 @@ def locations(flags: tuple[FlagUse, ...]) -> list[tuple[str, str, int]]:
     return [(f.flag, f.path, f.line) for f in flags]
 
 
-def test_a_kubeadm_kubelet_is_read_from_all_its_files() -> None:
+def test_kubeadm_kubelet_is_read_from_all_its_files() -> None:
     unit = Unit("kubelet")
     unit.fragment("[Service]\nExecStart=/usr/bin/kubelet --old=1\n", "/lib/kubelet.service")
     unit.fragment(KUBEADM_DROP_IN, "/d/10-kubeadm.conf")

@@ -15,7 +15,7 @@ ETCD = {"ca": "pki/etcd-ca.crt", "cert": "pki/etcd-client.crt", "key": "pki/etcd
 PROD = ("prod's CA", "prod's certificate", "prod's key")
 
 
-def test_the_credentials_of_another_cluster_are_not_overwritten(tmp_path: Path) -> None:
+def test_credentials_of_another_cluster_are_not_overwritten(tmp_path: Path) -> None:
     """Regression test: `pawl init -o prod.yaml` replaced the keys that dev's pawl.yaml used."""
     expected = certificate_files(tmp_path, ETCD, PROD)
     assert tuple(expected.values()) == PROD

@@ -285,7 +285,7 @@ def test_findings_describe_the_breakage_and_the_remedy() -> None:
     assert moves == [("1.36", "1.21", "before"), ("1.37", "", "")]
 
 
-def test_a_call_by_a_shared_service_account_is_one_finding() -> None:
+def test_call_by_a_shared_service_account_is_one_finding() -> None:
     """Regression test: each workload got its own finding, hundreds of them for "default"."""
     more = [workload("web", f"x{n}", "example/x:1.0.0", service_account="operator") for n in "abc"]
     found = build(facts=msgspec.structs.replace(FACTS, workloads=(*FACTS.workloads, *more)))
@@ -384,7 +384,7 @@ def test_markdown_and_html_contain_every_section_escaped() -> None:
     assert "http" not in page.replace("https://", ""), "the page loads no external resources"
 
 
-def test_the_json_round_trips() -> None:
+def test_json_round_trips() -> None:
     found = build()
     assert msgspec.json.decode(msgspec.json.encode(found), type=Inventory) == found
 

@@ -114,7 +114,7 @@ def resolve(roles: list[Role], *bindings: Binding) -> rbac.Access:
     return rbac.resolve(InventoryFacts(roles=tuple(roles), bindings=bindings))
 
 
-def test_a_role_binding_to_a_cluster_role_holds_in_its_own_namespace_only() -> None:
+def test_role_binding_to_a_cluster_role_holds_in_its_own_namespace_only() -> None:
     access = resolve(
         [Role(namespace="", name="reader", rules=(PODS,))],
         bound("web", "ClusterRole", "reader", account("app")),
@@ -175,7 +175,7 @@ def test_cluster_admin_is_summarized() -> None:
     assert rbac.summarize_grants(access.grants(("web", "app"))) == "everything (cluster-admin)"
 
 
-def test_an_owner_by_annotation_comes_before_a_label() -> None:
+def test_owner_by_annotation_comes_before_a_label() -> None:
     assert owner_of({"team": "ada"}, {"pawl.dev/owner": "bob"}) == "ada"
     assert owner_of(None, {"owner": " bob "}) == "bob"
     assert owner_of({}, {"app": "x"}) == ""
@@ -217,7 +217,7 @@ def test_long_module_list_is_read_completely() -> None:
     assert info.deps["example.com/m399"] == "v1.0.399"
 
 
-def test_a_component_of_kubernetes_has_the_client_go_of_its_release() -> None:
+def test_component_of_kubernetes_has_the_client_go_of_its_release() -> None:
     text = "path\tk8s.io/kubernetes/cmd/kubelet\nmod\tk8s.io/kubernetes\tv1.36.2\t\n"
     info = go_build_info.parse("go1.25.0", text.encode())
     assert info.client_go == "v0.36.2"
@@ -250,7 +250,7 @@ def test_non_go_file_is_rejected(data: bytes) -> None:
 
 @settings(max_examples=40)
 @given(st.data())
-def test_a_damaged_file_never_crashes_the_reader(data: st.DataObject) -> None:
+def test_damaged_file_never_crashes_the_reader(data: st.DataObject) -> None:
     good = bytearray(elf(inline("go1.25.1", MODULES), pad=64))
     for _ in range(data.draw(st.integers(1, 8))):
         good[data.draw(st.integers(0, len(good) - 1))] = data.draw(st.integers(0, 255))
@@ -327,7 +327,7 @@ def test_unbalanced_corefile_is_rejected(text: str) -> None:
         corefile.uses(text)
 
 
-def test_the_table_names_its_source_and_is_in_order() -> None:
+def test_table_names_its_source_and_is_in_order() -> None:
     table = corefile.shipped()
     assert "corefile-migration v1" in table.source
     versions = [Version.parse(r.version) for r in table.releases]

@@ -69,7 +69,7 @@ def test_every_removed_kind_is_absent_at_its_minor_and_present_just_before() -> 
             assert kind not in extract(row.removed)["kinds"], f"{kind} is still in {row.removed}"
 
 
-def test_the_second_set_of_schemas_agrees_on_every_removal_since_1_17() -> None:
+def test_second_set_of_schemas_agrees_on_every_removal_since_1_17() -> None:
     """kubernetes-validate is built from other files. It still lists the 1.16 removals in 1.16 and
     1.17."""
     second = json.loads((EXTRACTS / "validate.json").read_bytes())
@@ -109,7 +109,7 @@ def test_known_removals(
     assert row.field_compatible is compatible
 
 
-def test_a_replacement_is_itself_served_at_the_target() -> None:
+def test_replacement_is_itself_served_at_the_target() -> None:
     """The tag of flowcontrol v1beta1 points to v1beta3, but the right version depends on the
     target."""
     row = default_release_data().by_api["flowcontrol.apiserver.k8s.io/v1beta1", "FlowSchema"]
@@ -285,7 +285,7 @@ def test_user_corrections_change_add_and_drop_rows() -> None:
 
 
 @pytest.mark.parametrize(
-    ("data", "said"),
+    ("data", "error"),
     [
         ({"drop": ["gates NodeSwop"]}, "no such row; did you mean 'gates NodeSwap'?"),
         ({"drop": ["gates NodeSwap", "apis"]}, "drop 'apis': table apis has no such"),
@@ -304,12 +304,12 @@ def test_user_corrections_change_add_and_drop_rows() -> None:
         ),
     ],
 )
-def test_ineffective_or_harmful_correction_is_rejected(data: dict[str, Any], said: str) -> None:
+def test_ineffective_or_harmful_correction_is_rejected(data: dict[str, Any], error: str) -> None:
     """Every table is validated, even one that the command never reads, such as gates for lint."""
     with pytest.raises(ConfigError) as refused:
         decode_corrections(data, "own.yaml")
     assert "own.yaml" in str(refused.value)
-    assert said in str(refused.value)
+    assert error in str(refused.value)
 
 
 @pytest.mark.parametrize("word", ["1.37.x", "1.37.", "1.37.2.3", "١.٣٧", "1.-37", "1.37-rc.1"])

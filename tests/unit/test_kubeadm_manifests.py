@@ -59,7 +59,7 @@ def test_manually_changed_kubeadm_value_is_reported(component: str, flag: str) -
     assert manual_flags(component, (flag,), KubeadmConfig()) == (flag.partition("=")[0],)
 
 
-def test_a_cluster_name_may_have_a_space() -> None:
+def test_cluster_name_may_have_a_space() -> None:
     stored = KubeadmConfig(cluster_name="my shop")
     assert manual_flags("kube-controller-manager", ("--cluster-name=my shop",), stored) == ()
 
@@ -77,7 +77,7 @@ def test_feature_gates_that_kubeadm_merges_are_known() -> None:
         "--feature-gates=InitialCorruptCheck=true,LeaseCheckpoint=true",
     ],
 )
-def test_an_etcd_flag_is_known_by_its_old_name_and_by_its_new_one(flag: str) -> None:
+def test_etcd_flag_is_known_by_its_old_name_and_by_its_new_one(flag: str) -> None:
     """pawl writes the name that the release accepts, regardless of the kubeadm configuration."""
     old = ("--experimental-corrupt-check-time=1h", "--experimental-enable-lease-checkpoint=true")
     for extra in (old, ("--corrupt-check-time=1h", "--feature-gates=LeaseCheckpoint=true")):

@@ -117,21 +117,21 @@ def test_unverified_server_is_rejected(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("user", "cluster", "said"),
+    ("user", "cluster", "error"),
     [
         ({"token": "t", "as": "admin"}, {}, "impersonates admin .* does not support"),
         ({"token": "t"}, {"proxy-url": "http://198.18.0.7:3128"}, "does not support `proxy-url`"),
     ],
 )
 def test_prober_reports_unsupported_settings(
-    tmp_path: Path, user: dict[str, Any], cluster: dict[str, Any], said: str
+    tmp_path: Path, user: dict[str, Any], cluster: dict[str, Any], error: str
 ) -> None:
-    with pytest.raises(ConfigError, match=f"{said}: use a kubeconfig without (it|impersonation)$"):
+    with pytest.raises(ConfigError, match=f"{error}: use a kubeconfig without (it|impersonation)$"):
         load(kubeconfig(tmp_path, user, cluster), SERVER)
 
 
 @pytest.mark.parametrize(
-    ("user", "cluster", "said"),
+    ("user", "cluster", "error"),
     [
         ({"exec": PLUGIN | {"interactiveMode": "Always"}}, {}, "requires a terminal"),
         ({"token": "t", "as-groups": ["ops"]}, {}, "without a user name in `as`"),
@@ -146,8 +146,8 @@ def test_prober_reports_unsupported_settings(
     ],
 )
 def test_unsupported_settings_are_rejected(
-    tmp_path: Path, user: dict[str, Any], cluster: dict[str, Any], said: str
+    tmp_path: Path, user: dict[str, Any], cluster: dict[str, Any], error: str
 ) -> None:
-    with pytest.raises(ConfigError, match=said) as refused:
+    with pytest.raises(ConfigError, match=error) as refused:
         KubeClient(kubeconfig(tmp_path, user, cluster), "", 1.0)
     assert "secret" not in str(refused.value)

@@ -117,7 +117,7 @@ def test_image_of_a_dynamically_linked_binary_contains_the_loader(tmp_path: Path
     assert "libc.so.6" in names
 
 
-def test_the_first_control_plane_inits_and_the_next_waits_for_it(tmp_path: Path) -> None:
+def test_first_control_plane_inits_and_the_next_waits_for_it(tmp_path: Path) -> None:
     first, second = machine("cp-1", tmp_path), machine("cp-2", tmp_path)
     unit = "/etc/systemd/system/kubeadm.service"
     assert b"kubeadm init" in first[unit].content
@@ -138,7 +138,7 @@ def test_last_control_plane_nodes_use_cri_o_when_requested(tmp_path: Path) -> No
         assert socket.encode() in files["/etc/crictl.yaml"].content
 
 
-def test_a_daemonset_is_rolled_out_when_each_node_has_its_pod() -> None:
+def test_daemonset_is_rolled_out_when_each_node_has_its_pod() -> None:
     seen = [
         is_rolled_out({"status": {"desiredNumberScheduled": 5, "numberReady": ready}})
         for ready in (4, 5)
@@ -153,7 +153,7 @@ def test_pawl_finds_the_packages_on_the_mirror(tmp_path: Path) -> None:
     assert made.layout.kind == "kubeadm"
 
 
-def test_a_worker_gets_no_key_of_the_cluster(tmp_path: Path) -> None:
+def test_worker_gets_no_key_of_the_cluster(tmp_path: Path) -> None:
     files = machine("worker-1", tmp_path)
     assert [path for path in files if path.startswith("/etc/kubernetes/pki")] == []
     assert b"controlPlane" not in files["/etc/kubernetes/kubeadm.yaml"].content

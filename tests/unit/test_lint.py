@@ -421,7 +421,7 @@ def test_yaml_that_is_not_a_manifest_is_clean() -> None:
         assert not linted(text).not_read, text
 
 
-def test_a_templated_api_version_is_not_read() -> None:
+def test_templated_api_version_is_not_read() -> None:
     linter = linted("apiVersion: {{ .Values.api }}\nkind: CronJob\nmetadata:\n  name: {{ .x }}\n")
     assert "is a template" in linter.not_read[0].why
 
@@ -662,7 +662,7 @@ def test_owners_come_from_annotations_labels_and_codeowners(tmp_path: Path) -> N
     assert [f.owner for f in linter.findings] == ["@apps", "blue"]
 
 
-def test_a_waiver_is_shown_counts_as_warning_and_expires() -> None:
+def test_waiver_is_shown_counts_as_warning_and_expires() -> None:
     entry = {"rule": "api-removed", "owner": "ada", "expires": "2026-12-31", "reason": "goes soon",
              "kind": "CronJob"}  # fmt: skip
     waivers = waive.decode({"waivers": [entry]}, "w.yaml", RULES)
@@ -788,7 +788,7 @@ def test_lint_applies_release_data_corrections() -> None:
     assert linted("apiVersion: apps/v1\nkind: Widget\n", own=own).findings
 
 
-def test_the_command_has_stable_exit_codes(
+def test_command_has_stable_exit_codes(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

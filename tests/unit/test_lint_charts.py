@@ -24,14 +24,14 @@ def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PAWL_CACHE", str(tmp_path / "cache"))
 
 
-def helm(tmp_path: Path, out: str = "", said: str = "", code: int = 0) -> str:
+def helm(tmp_path: Path, out: str = "", stderr: str = "", code: int = 0) -> str:
     """Create a helm stub that records its arguments and prints the given stdout and stderr."""
     helm_path = tmp_path / "helm"
     (tmp_path / "out").write_text(out)
-    (tmp_path / "said").write_text(said)
+    (tmp_path / "stderr").write_text(stderr)
     helm_path.write_text(
         f'#!/bin/sh\nfor a in "$@"; do echo "$a"; done > {tmp_path}/args\n'
-        f"cat {tmp_path}/out\ncat {tmp_path}/said >&2\nexit {code}\n"
+        f"cat {tmp_path}/out\ncat {tmp_path}/stderr >&2\nexit {code}\n"
     )
     helm_path.chmod(0o755)
     return str(helm_path)
@@ -85,19 +85,19 @@ def test_helm_receives_the_kinds_that_the_target_serves(tmp_path: Path) -> None:
 
 def test_capability_dependent_api_version_gets_a_note(tmp_path: Path) -> None:
     """helm's built-in version list includes removed APIs, and there is no way to exclude them."""
-    asks = '{{- if .Capabilities.APIVersions.Has "batch/v1beta1/CronJob" }}\n'
-    (finding,) = linted(chart(tmp_path, cron=asks), helm(tmp_path, RENDERED)).findings
+    template = '{{- if .Capabilities.APIVersions.Has "batch/v1beta1/CronJob" }}\n'
+    (finding,) = linted(chart(tmp_path, cron=template), helm(tmp_path, RENDERED)).findings
     assert "offline helm reports removed APIs as available" in finding.note
 
 
-@pytest.mark.parametrize("asks", ["", '{{- if .Capabilities.APIVersions.Has "batch/v1" }}\n'])
-def test_unconditional_api_version_gets_no_note(tmp_path: Path, asks: str) -> None:
-    (finding,) = linted(chart(tmp_path, cron=asks), helm(tmp_path, RENDERED)).findings
+@pytest.mark.parametrize("template", ["", '{{- if .Capabilities.APIVersions.Has "batch/v1" }}\n'])
+def test_unconditional_api_version_gets_no_note(tmp_path: Path, template: str) -> None:
+    (finding,) = linted(chart(tmp_path, cron=template), helm(tmp_path, RENDERED)).findings
     assert "offline helm" not in finding.note
 
 
 @pytest.mark.parametrize(
-    ("said", "why"),
+    ("stderr", "why"),
     [
         (
             "Error: execution error at (shop/templates/a.yaml:4:11): A name is required: set "
@@ -119,8 +119,8 @@ def test_unconditional_api_version_gets_no_note(tmp_path: Path, asks: str) -> No
         ("", "no error message"),
     ],
 )
-def test_helm_error_is_reported(tmp_path: Path, said: str, why: str) -> None:
-    linter = linted(chart(tmp_path), helm(tmp_path, said=said, code=1))
+def test_helm_error_is_reported(tmp_path: Path, stderr: str, why: str) -> None:
+    linter = linted(chart(tmp_path), helm(tmp_path, stderr=stderr, code=1))
     (unread,) = linter.not_read
     assert unread.why.endswith(why)
     assert not linter.findings
@@ -194,7 +194,7 @@ def test_pipe_in_a_chart_does_not_block(tmp_path: Path) -> None:
     path = chart(tmp_path)
     os.mkfifo(Path(path, "values.yaml"))
     stderr = "Error: cannot load irregular file values.yaml as it has file mode bits set"
-    (unread,) = linted(path, helm(tmp_path, said=stderr, code=1)).not_read
+    (unread,) = linted(path, helm(tmp_path, stderr=stderr, code=1)).not_read
     assert "irregular file" in unread.why
 
 
@@ -244,7 +244,9 @@ def test_library_chart_is_skipped(tmp_path: Path) -> None:
     """helm would fail with "library charts are not installable"."""
     path = chart(tmp_path)
     Path(path, "Chart.yaml").write_text(CHART_YAML + "type: library\n")
-    linter = linted(path, helm(tmp_path, said="Error: library charts are not installable", code=1))
+    linter = linted(
+        path, helm(tmp_path, stderr="Error: library charts are not installable", code=1)
+    )
     assert not linter.not_read
     assert not (tmp_path / "args").exists()
 

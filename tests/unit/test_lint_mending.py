@@ -108,7 +108,7 @@ def test_selector_that_is_unaffected_does_not_prevent_the_fix(target: str, tmp_p
 MERGED = "resources: [../base/job.yaml]\npatches: [{path: patch.yaml}]\n"
 
 
-def test_an_object_and_its_patch_change_together(tmp_path: Path) -> None:
+def test_object_and_its_patch_change_together(tmp_path: Path) -> None:
     """A strategic merge patch must have the object's apiVersion, or the build fails."""
     files = {"base/job.yaml": JOB, "prod/patch.yaml": PATCH, "prod/kustomization.yaml": MERGED}
     assert fixed(tmp_path, files) == {"base/job.yaml": "fixed", "prod/patch.yaml": "fixed"}

@@ -88,7 +88,7 @@ def test_grace_period_is_added_only_if_missing() -> None:
 
 
 @pytest.mark.parametrize("indent", [None, 2])
-def test_a_manifest_in_json_stays_json(indent: int | None) -> None:
+def test_manifest_in_json_stays_json(indent: int | None) -> None:
     """A broken manifest would leave the pod down, because it is already stopped at this point."""
     pod = yaml.safe_load(API_SERVER)
     before = Manifest(json.dumps(pod, indent=indent), "kube-apiserver")

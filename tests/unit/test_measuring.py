@@ -31,11 +31,11 @@ class FakeMetricsServer:
 
     def __init__(self, placed: Sequence[Span], series: Sequence[Span]) -> None:
         self.placed, self.series = placed, series
-        self.asked: list[tuple[str, float]] = []
+        self.queries: list[tuple[str, float]] = []
         """The range queries received, each with its number of points."""
 
     async def range(self, query: str, start: float, end: float, step: float) -> tuple[Series, ...]:
-        self.asked.append((query, (end - start) / step))
+        self.queries.append((query, (end - start) / step))
         spans = self.placed if "kube_pod_info" in query else self.series
         made = []
         for labels, a, b in spans:
@@ -121,7 +121,7 @@ def test_moved_workload_without_metrics_is_inconclusive() -> None:
     assert nothing_else.verdict == "inconclusive"
 
 
-def test_a_pod_that_is_too_young_to_be_measured_is_not_missing() -> None:
+def test_pod_that_is_too_young_to_be_measured_is_not_missing() -> None:
     young = NOW - WARM_UP - WINDOW
     moved = [pod("web-1", "o1", b=young), pod("web-2", "n1", young)]
     assert set(
@@ -252,10 +252,10 @@ def test_day_long_run_queries_no_more_points_than_a_short_one() -> None:
     )
     (comparison,) = asyncio.run(collector.collect(scope)).comparisons
     assert comparison.against == "same age"
-    placement, points = server.asked[0]
+    placement, points = server.queries[0]
     assert placement.startswith("kube_pod_info")
     assert points <= 120
-    young = [q for q, _ in server.asked if 'pod="web-' in q]
+    young = [q for q, _ in server.queries if 'pod="web-' in q]
     assert len(young) == 3, "the early samples of each old pod are queried individually"
 
 

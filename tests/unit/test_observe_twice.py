@@ -50,12 +50,12 @@ def test_unresponsive_staged_binary_does_not_reject_the_plan() -> None:
     state = edits.installed(COMPLETE, COMPLETE.hosts[0].name, "etcd", ready=ready)
 
     class Slow:
-        asked = 0
+        requests = 0
 
         async def flag_errors(self, *question: object) -> tuple[str, ...]:
-            Slow.asked += 1
+            Slow.requests += 1
             raise Unreachable("it did not say")
 
     slow: Any = Slow()
     assert anyio.run(validate_flags_on_hosts, state, Target(etcd="3.6.14"), slow) == ()
-    assert Slow.asked >= 1
+    assert Slow.requests >= 1

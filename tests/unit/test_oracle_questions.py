@@ -57,7 +57,7 @@ def test_files_are_private_and_the_signing_key_is_a_placeholder(tmp_path: Path) 
 
 
 @pytest.mark.parametrize(
-    ("said", "left"),
+    ("output", "left"),
     [
         ("open /etc/x: no such file or directory", ""),
         ("maxPods -4 is bad, open /etc/x: no such file or directory", "maxPods -4 is bad"),
@@ -70,8 +70,8 @@ def test_files_are_private_and_the_signing_key_is_a_placeholder(tmp_path: Path) 
         ("unknown flag: --x", "unknown flag: --x"),
     ],
 )
-def test_errors_about_the_local_environment_are_ignored(said: str, left: str) -> None:
-    assert strip_environment_errors(said) == left
+def test_errors_about_the_local_environment_are_ignored(output: str, left: str) -> None:
+    assert strip_environment_errors(output) == left
 
 
 def test_hosts_that_differ_only_in_name_and_address_are_grouped() -> None:
@@ -88,7 +88,7 @@ def test_hosts_that_differ_only_in_name_and_address_are_grouped() -> None:
 
 
 @pytest.mark.parametrize(
-    ("path", "version", "asked"),
+    ("path", "version", "validated"),
     [
         ("/var/lib/kubelet/kubeadm-flags.env", "1.34.9", True),
         ("/var/lib/kubelet/kubeadm-flags.env", "1.35.0", False),
@@ -96,12 +96,14 @@ def test_hosts_that_differ_only_in_name_and_address_are_grouped() -> None:
     ],
 )
 def test_flags_that_the_upgrade_removes_are_not_validated(
-    path: str, version: str, asked: bool
+    path: str, version: str, validated: bool
 ) -> None:
     """Otherwise every 1.34 kubelet configured by kubeadm would block the plan."""
     flag = FlagUse(component="kubelet", flag="--pod-infra-container-image=pause:3.10", path=path)
     given = HostConfigSnapshot(use=HostUse(host="w", flags=(flag,)))
-    assert bool(probe_input_for(without_removed_flags(given, version), "kubelet").flags) is asked
+    assert (
+        bool(probe_input_for(without_removed_flags(given, version), "kubelet").flags) is validated
+    )
 
 
 def test_config_directory_is_copied_but_other_files_are_not(tmp_path: Path) -> None:

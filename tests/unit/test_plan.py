@@ -26,7 +26,7 @@ def test_plan_round_trips_through_json() -> None:
     assert decode(encode(PLAN)) == PLAN
 
 
-def test_a_changed_plan_does_not_decode() -> None:
+def test_changed_plan_does_not_decode() -> None:
     def longer_soak(raw: dict[str, list[dict[str, object]]]) -> None:
         raw["steps"][5]["why"] = "because"
 
@@ -34,7 +34,7 @@ def test_a_changed_plan_does_not_decode() -> None:
         decode(tampered(longer_soak))
 
 
-def test_an_unknown_action_is_refused_with_its_path() -> None:
+def test_unknown_action_is_refused_with_its_path() -> None:
     def invent(raw: dict[str, list[dict[str, dict[str, str]]]]) -> None:
         raw["steps"][3]["action"]["do"] = "format-disk"
 
@@ -42,7 +42,7 @@ def test_an_unknown_action_is_refused_with_its_path() -> None:
         decode(tampered(invent))
 
 
-def test_an_unknown_field_of_an_action_is_refused() -> None:
+def test_unknown_field_of_an_action_is_refused() -> None:
     def smuggle(raw: dict[str, list[dict[str, dict[str, str]]]]) -> None:
         raw["steps"][3]["action"]["shell"] = "rm -rf /"
 
@@ -75,7 +75,7 @@ def test_another_schema_is_refused() -> None:
         decode(encode(newer))
 
 
-def test_a_plan_holds_no_paths_keys_or_addresses() -> None:
+def test_plan_holds_no_paths_keys_or_addresses() -> None:
     text = encode(PLAN).decode()
     for secret in ("known_hosts", "etcd.key", "198.18.", "PRIVATE"):
         assert secret not in text

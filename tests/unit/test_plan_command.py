@@ -69,7 +69,7 @@ def test_all_option_errors_are_reported_together() -> None:
 
 
 @pytest.mark.parametrize(
-    ("asked", "said"),
+    ("options", "error"),
     [
         ({"to": "1.37", "only": ["etcd"]}, "--to 1.37: --only excludes control-plane and nodes"),
         ({"to": "1.37", "etcd": "3.6", "pool": "gpu"}, "--etcd 3.6: --pool excludes etcd"),
@@ -80,12 +80,12 @@ def test_all_option_errors_are_reported_together() -> None:
         ({"to": "1.37", "release": ["1.37=1.36.3"]}, "1.36.3 is not a release of 1.37"),
     ],
 )
-def test_contradictory_options_are_rejected(asked: dict[str, Any], said: str) -> None:
+def test_contradictory_options_are_rejected(options: dict[str, Any], error: str) -> None:
     """Regression test: the first two reported nothing to do, and the last planned for 1.36.3."""
     with pytest.raises(ConfigError) as caught:
-        parse_goal(**asked)
+        parse_goal(**options)
     [problem] = caught.value.problems
-    assert said in problem
+    assert error in problem
 
 
 def test_minor_never_resolves_below_the_running_patch() -> None:
@@ -163,7 +163,7 @@ def test_only_unread_sources_make_exit_code_3() -> None:
     assert refusal_code(Refused(["PAWL-E001 x", "PAWL-H001 y"])) == 2
 
 
-def test_a_saved_state_is_planned_offline(tmp_path: Path) -> None:
+def test_saved_state_is_planned_offline(tmp_path: Path) -> None:
     bare, wrapped = tmp_path / "bare.json", tmp_path / "wrapped.json"
     state = cluster()
     bare.write_bytes(msgspec.json.encode(state))
@@ -198,7 +198,7 @@ def reviewer(tmp_path: Path, state: ClusterState) -> tuple[Path, Path]:
     return file, saved
 
 
-def test_a_reviewer_needs_no_credential(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_reviewer_needs_no_credential(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file, saved = reviewer(tmp_path, cluster())
     assert command(to="1.37", etcd="3.6", from_state=saved, config=file, output="json") == 0
     target = json.loads(capsys.readouterr().out)["target"]
@@ -212,7 +212,7 @@ def test_a_reviewer_needs_no_credential(tmp_path: Path, capsys: pytest.CaptureFi
     )
 
 
-def test_a_state_of_another_cluster_is_refused(tmp_path: Path) -> None:
+def test_state_of_another_cluster_is_refused(tmp_path: Path) -> None:
     state = cluster()
     file, saved = reviewer(tmp_path, state)
     first, *others = state.hosts

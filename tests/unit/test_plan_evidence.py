@@ -206,7 +206,7 @@ def test_clean_cluster_is_planned_with_every_note_evaluated(
     assert upgrade_plan.findings == ()
 
 
-def test_the_same_facts_give_the_same_digest(tmp_path: Path) -> None:
+def test_same_facts_give_the_same_digest(tmp_path: Path) -> None:
     assert planned(ScriptedSession(cluster())).digest == planned(ScriptedSession(cluster())).digest
 
 
@@ -394,7 +394,7 @@ def test_partial_scan_makes_the_result_incomplete(tmp_path: Path) -> None:
         "{rule: api-removed, owner: ada, expires: 2099-01-31, reason: b}",
     ],
 )
-def test_a_finding_of_the_scan_is_waived_by_code_or_by_rule(tmp_path: Path, entry: str) -> None:
+def test_finding_of_the_scan_is_waived_by_code_or_by_rule(tmp_path: Path, entry: str) -> None:
     file = tmp_path / "waivers.yaml"
     file.write_text(f"waivers:\n- {entry}\n")
     accepted, by_rule = waivers.load(file)

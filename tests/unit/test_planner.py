@@ -134,7 +134,7 @@ def test_several_etcd_minors_are_passed_one_by_one() -> None:
     assert steps == ["etcd/3.5.33/converge", "etcd/3.6.14/converge", "etcd/3.7.1/converge"]
 
 
-def test_an_online_downgrade_lowers_the_storage_version_first() -> None:
+def test_online_downgrade_lowers_the_storage_version_first() -> None:
     upgrade_plan = make_plan(cluster(etcd="3.6.14"), Target(etcd="3.5.33"))
     steps = [i for i in ids(upgrade_plan) if "stage" not in i]
     assert steps.index("etcd/3.5.33/enable-downgrade") < steps.index("etcd/3.5.33/upgrade/etcd-2")
@@ -181,7 +181,7 @@ def test_etcd_rollback_can_be_planned_during_the_soak() -> None:
     }
 
 
-def test_a_replaced_etcd_machine_stages_nothing() -> None:
+def test_replaced_etcd_machine_stages_nothing() -> None:
     upgrade_plan = make_plan(cluster(), Target(etcd="3.6.14", etcd_strategy="replace"))
     assert not ids(upgrade_plan, "/stage/")
     assert sum(isinstance(s.action, ReplaceEtcdMachine) for s in upgrade_plan.steps) == 3
@@ -376,7 +376,7 @@ def test_manually_cordoned_node_is_not_the_canary() -> None:
         assert soak.after == (f"nodes/1.36.1/{step}",)
 
 
-def test_a_canary_soaks_before_the_batches() -> None:
+def test_canary_soaks_before_the_batches() -> None:
     state = cluster(workers=6)
     policy = PolicyConfig(limits=LimitConfig(max_unavailable=2))
     upgrade_plan = plan(state, Target(kubernetes="1.36.1"), config(state, policy=policy))

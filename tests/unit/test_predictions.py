@@ -66,9 +66,9 @@ def test_default_is_used_without_observations() -> None:
     assert blend_duration(13.0, ()) == 13.0
 
 
-@pytest.mark.parametrize(("seconds", "told"), [(127.3, 130.0), (7.04, 7.0), (0.0, 0.0)])
-def test_learned_duration_has_two_significant_digits(seconds: float, told: float) -> None:
-    assert rounded(seconds) == told
+@pytest.mark.parametrize(("seconds", "expected"), [(127.3, 130.0), (7.04, 7.0), (0.0, 0.0)])
+def test_learned_duration_has_two_significant_digits(seconds: float, expected: float) -> None:
+    assert rounded(seconds) == expected
 
 
 def test_history_keeps_a_limited_number_of_recent_steps() -> None:
@@ -109,7 +109,7 @@ def test_time_without_a_running_process_is_not_measured() -> None:
     assert measured_durations(PLAN, events) == []
 
 
-def test_a_node_with_more_pods_is_predicted_to_take_longer() -> None:
+def test_node_with_more_pods_is_predicted_to_take_longer() -> None:
     pods = {"w-1": 60.0, "w-2": 20.0, "w-3": 20.0}
     seen = {NODE.kind: (100.0,) * MAX_SAMPLES}
     large, small = (
@@ -151,16 +151,16 @@ def test_estimate_adapts_to_the_actual_pace_in_the_first_half(factor: float) -> 
     assert remaining.seconds(events[len(events) // 2 - 1].at) == pytest.approx(truth, rel=0.25)
 
 
-def test_the_time_left_grows_while_a_step_takes_too_long() -> None:
+def test_time_left_grows_while_a_step_takes_too_long() -> None:
     remaining = RemainingTime(PLAN, set())
     remaining.event(StepStarted(at=0, run="r", step=PLAN.steps[0].id, attempt=1))
     assert remaining.seconds(600.0) > remaining.seconds(300.0) > wall_seconds(PLAN.steps)
 
 
 @given(st.lists(st.tuples(st.sampled_from(PLAN.steps), st.floats(-5.0, 1e5)), max_size=20))
-def test_the_time_left_is_never_negative(told: list[tuple[object, float]]) -> None:
+def test_time_left_is_never_negative(samples: list[tuple[object, float]]) -> None:
     remaining, now = RemainingTime(PLAN, set()), 0.0
-    for step, seconds in told:
+    for step, seconds in samples:
         remaining.event(StepStarted(at=now, run="r", step=step.id, attempt=1))  # type: ignore[attr-defined]
         now += seconds
         remaining.event(StepDone(at=now, run="r", step=step.id))  # type: ignore[attr-defined]

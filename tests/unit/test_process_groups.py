@@ -51,7 +51,7 @@ async def interrupt(start: Start, directory: Path, script: str, grace: float) ->
 
 @pytest.mark.parametrize("start", [terraform, go])
 @pytest.mark.parametrize("then", ["wait", "exit"])
-async def test_a_child_that_ignores_the_signal_is_killed(
+async def test_child_that_ignores_the_signal_is_killed(
     tmp_path: Path, start: Start, then: str
 ) -> None:
     child = await interrupt(start, tmp_path, f"{DEAF}\n{then}", grace=0.2)

@@ -8,7 +8,7 @@ from pawl.core.verify.analysis.promql import add_matchers
 
 
 @pytest.mark.parametrize(
-    ("query", "asked"),
+    ("query", "expected"),
     [
         ("up", 'up{cluster="a"}'),
         ("up{}", 'up{cluster="a",}'),
@@ -28,8 +28,8 @@ from pawl.core.verify.analysis.promql import add_matchers
         ('f(x, "a", "$1 b", ".*")', 'f(x{cluster="a"}, "a", "$1 b", ".*")'),
     ],
 )  # fmt: skip
-def test_matchers_are_added_to_selectors_only(query: str, asked: str) -> None:
-    assert add_matchers(query, {"cluster": "a"}) == asked
+def test_matchers_are_added_to_selectors_only(query: str, expected: str) -> None:
+    assert add_matchers(query, {"cluster": "a"}) == expected
 
 
 def test_label_value_is_escaped() -> None:

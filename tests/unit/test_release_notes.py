@@ -38,7 +38,7 @@ def test_every_minor_of_the_tables_has_its_notes() -> None:
     assert {row.category for row in others} == {"breaking"}
 
 
-def test_the_notes_of_a_hop_are_those_of_its_changelog() -> None:
+def test_notes_of_a_hop_are_those_of_its_changelog() -> None:
     assert {i.prs[0] for i in notes("1.36.0", "1.37.0")} == {139956, 138572, 117119, 139837}
     assert notes("1.37.0", "1.37.1") == ()
     assert notes("1.37.0", "1.36.0") == ()
@@ -138,7 +138,7 @@ def test_note_applies_with_its_location_as_evidence(pr: int, facts: Facts) -> No
 
 
 @pytest.mark.parametrize("pr", sorted(RULES))
-def test_a_note_does_not_apply_where_facts_rule_it_out(pr: int) -> None:
+def test_note_does_not_apply_where_facts_rule_it_out(pr: int) -> None:
     verdict, evidence = evaluate_note(item(pr), facts_of(), TABLES)
     assert verdict == "does not apply"
     assert len(evidence) == 1

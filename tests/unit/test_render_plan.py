@@ -57,7 +57,7 @@ def test_completed_steps_and_elapsed_time_reduce_the_remaining_time() -> None:
     assert max(end for _, end in left.values()) < total
 
 
-def test_the_table_has_a_line_for_each_step() -> None:
+def test_table_has_a_line_for_each_step() -> None:
     lines = render.table(PLAN).splitlines()
     assert len(lines) == len(PLAN.steps) + 1
     assert lines[0].split() == ["#", "STEP", "TIME", "ROLLBACK", "APPROVAL"]

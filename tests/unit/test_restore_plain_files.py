@@ -65,7 +65,7 @@ def test_static_pod_gets_the_snapshot_time_image(tmp_path: Path, image: str) -> 
 
 
 @pytest.mark.parametrize("answers", [True, False])
-def test_a_static_pod_has_stopped_only_once_its_containers_are_gone(
+def test_static_pod_has_stopped_only_once_its_containers_are_gone(
     tmp_path: Path, answers: bool
 ) -> None:
     """Regression test: when crictl failed, the etcd data was moved while etcd was still running."""

@@ -138,7 +138,7 @@ def test_finished_run_rejects_further_commands(desk: Workspace, verb: str, outco
     assert desk.journal.events("run-1") == before
 
 
-def test_a_run_that_stopped_may_still_be_paused(desk: Workspace) -> None:
+def test_run_that_stopped_may_still_be_paused(desk: Workspace) -> None:
     desk.had("run-1", "failed")
     code, out, _ = desk.pawl("pause", "--why", "lunch")
     assert (code, "pawl resume run-1" in out) == (0, True)
@@ -168,18 +168,18 @@ def busy(desk: Workspace) -> Iterator[FileLock]:
 
 
 @pytest.mark.parametrize(
-    ("order", "told"),
+    ("order", "message"),
     [
         ("abort", "will be aborted by the pawl process"),
         ("resume", "will be resumed by the pawl process"),
     ],
 )
 def test_command_for_an_active_run_is_left_to_its_process(
-    desk: Workspace, busy: FileLock, order: str, told: str
+    desk: Workspace, busy: FileLock, order: str, message: str
 ) -> None:
     busy.note(LockRecord(holder="here", run="run-1"))
     code, out, _ = desk.pawl(order, *(["--no-probe"] if order == "resume" else []))
-    assert (code, told in out) == (0, True)
+    assert (code, message in out) == (0, True)
     event = desk.journal.events("run-1")[-1]
     assert isinstance(event, Aborted | Resumed)
 
@@ -220,7 +220,7 @@ def test_stopped_run_suggests_the_right_command_to_continue(
     assert capsys.readouterr().out.endswith(f"{outcome}: so.\n")
 
 
-def test_a_plan_of_another_cluster_is_neither_approved_nor_run(desk: Workspace) -> None:
+def test_plan_of_another_cluster_is_neither_approved_nor_run(desk: Workspace) -> None:
     foreign = replace(desk.plan, cluster="production").with_digest()
     path = desk.at / "plan.json"
     path.write_bytes(encode(foreign))
@@ -243,7 +243,7 @@ def _rollback_plan(plan: Plan) -> Plan:
 
 
 @pytest.mark.parametrize("outcome", ["done", "failed"])
-def test_a_second_rollback_does_not_go_forward_again(desk: Workspace, outcome: str) -> None:
+def test_second_rollback_does_not_go_forward_again(desk: Workspace, outcome: str) -> None:
     rollback = _rollback_plan(desk.plan)
     desk.journal.save_plan(rollback)
     desk.had("run-1", "failed")
@@ -324,7 +324,7 @@ def test_plan_from_another_pawl_version_gives_a_clear_error(desk: Workspace) -> 
     assert (code, "the version of pawl that created it" in err) == (4, True)
 
 
-def test_a_terminal_that_cannot_redraw_gets_lines(
+def test_terminal_that_cannot_redraw_gets_lines(
     desk: Workspace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Terminal(io.StringIO):
@@ -566,7 +566,7 @@ def test_approval_prints_the_next_command(desk: Workspace) -> None:
 
 
 @pytest.mark.parametrize(
-    ("outcome", "told"),
+    ("outcome", "message"),
     [
         ("failed", "continue with: pawl resume run-1\n"),
         ("interrupted", "continue with: pawl run run-1\n"),
@@ -574,10 +574,10 @@ def test_approval_prints_the_next_command(desk: Workspace) -> None:
     ],
 )
 def test_run_list_suggests_the_command_to_continue(
-    desk: Workspace, outcome: str, told: str
+    desk: Workspace, outcome: str, message: str
 ) -> None:
     desk.had("run-1", outcome)
-    assert desk.pawl("runs")[2] == told
+    assert desk.pawl("runs")[2] == message
 
 
 def test_active_run_is_distinguished_from_one_whose_process_died(

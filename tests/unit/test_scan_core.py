@@ -279,7 +279,7 @@ def test_request_evidence_is_graded(
     assert [(s, g) for _, s, g in found(*SERVED, *facts)] == expected
 
 
-def test_a_client_is_named_with_its_host_address_and_verbs() -> None:
+def test_client_is_named_with_its_host_address_and_verbs() -> None:
     finding = only_finding(
         *SERVED,
         call(addresses=("198.18.0.9",), namespaces=("a",), count=4),

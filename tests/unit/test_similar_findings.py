@@ -8,7 +8,7 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.similar_findings import merge_reasons
 
 
-def test_a_hundred_nodes_make_one_line() -> None:
+def test_hundred_nodes_make_one_line() -> None:
     down = [f"PAWL-N001 node worker-{i}: is not Ready. Look at worker-{i}." for i in range(1, 101)]
     assert merge_reasons(down) == [
         "PAWL-N001 node worker-1 and 99 more (worker-2, worker-3, worker-4 …): is not Ready. Look "

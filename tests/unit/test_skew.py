@@ -31,7 +31,7 @@ def with_controllers(state: ClusterState, version: str) -> ClusterState:
     return replace(state, controllers=tuple(replace(c, version=version) for c in state.controllers))
 
 
-def test_an_emulating_api_server_counts_as_what_it_emulates() -> None:
+def test_emulating_api_server_counts_as_what_it_emulates() -> None:
     state = with_api(("1.37.0", "1.36"), ("1.37.0", "1.36"))
     assert skew.api_range(state) == (Minor(1, 36), Minor(1, 36))
     assert skew.skew_violations(with_controllers(state, "1.37.0"))
@@ -124,9 +124,9 @@ def test_emulation_range_depends_on_the_binary(target: str, minor: Minor, offere
     assert skew.can_emulate(Version.parse(target), minor) is offered
 
 
-@pytest.mark.parametrize(("port", "beside"), [(6443, True), (8443, False)])
-def test_local_load_balancer_is_not_a_local_api_server(port: int, beside: bool) -> None:
+@pytest.mark.parametrize(("port", "is_local"), [(6443, True), (8443, False)])
+def test_local_load_balancer_is_not_a_local_api_server(port: int, is_local: bool) -> None:
     state = edits.installed(cluster(), "cp-1", "kube-apiserver", pod=True)
     own = {h.name: h.address for h in state.hosts}["cp-1"]
     state = edits.host(state, "cp-1", asks={"kubelet": f"https://{own}:{port}"})
-    assert skew.uses_local_api_server("cp-1", "kubelet", state) is beside
+    assert skew.uses_local_api_server("cp-1", "kubelet", state) is is_local

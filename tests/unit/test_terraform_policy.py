@@ -120,7 +120,7 @@ def test_disk_deleted_on_termination_is_detected(ends: bool) -> None:
 
 
 @pytest.mark.parametrize(
-    ("set_on_it", "told"),
+    ("set_on_it", "setting"),
     [
         ({"disable_api_termination": True, "force_destroy": False}, "disable_api_termination"),
         ({"disable_api_stop": True, "force_destroy": None}, "disable_api_stop"),
@@ -131,14 +131,18 @@ def test_disk_deleted_on_termination_is_detected(ends: bool) -> None:
         ({"disable_api_termination": False, "force_destroy": False}, ""),
     ],
 )
-def test_deletion_protected_machine_is_not_replaced(set_on_it: dict[str, Any], told: str) -> None:
+def test_deletion_protected_machine_is_not_replaced(
+    set_on_it: dict[str, Any], setting: str
+) -> None:
     """Terraform would stop the machine and detach its disk before the deletion fails."""
     plan = json.loads(plan_file("one member").read_text())
     [machine] = [r for r in plan["resource_changes"] if r["change"]["actions"][0] == "delete"
                  and r["type"] == "aws_instance"]  # fmt: skip
     machine["change"]["before"] |= set_on_it
     reasons = rejection_reasons(CASES["one member"], parse_plan(json.dumps(plan)))
-    assert [f"cannot be deleted: remove {told} and" in s for s in reasons] == [True] * bool(told)
+    assert [f"cannot be deleted: remove {setting} and" in s for s in reasons] == [True] * bool(
+        setting
+    )
 
 
 GROUP = {"desired_capacity": 3, "max_size": 4, "launch_template": [{"version": "7"}]}
@@ -190,7 +194,7 @@ def test_rejection_reasons_are_unique_single_line_sentences() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "error"),
     [
         ("", "cannot be read"),
         ("[]", "cannot be read"),
@@ -198,8 +202,8 @@ def test_rejection_reasons_are_unique_single_line_sentences() -> None:
         ('{"format_version": "1.2", "resource_changes": [{"address": 1}]}', "cannot be read"),
     ],
 )
-def test_invalid_plan_json_is_rejected(text: str, says: str) -> None:
-    with pytest.raises(ValueError, match=says):
+def test_invalid_plan_json_is_rejected(text: str, error: str) -> None:
+    with pytest.raises(ValueError, match=error):
         parse_plan(text)
 
 

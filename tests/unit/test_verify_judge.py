@@ -249,7 +249,7 @@ def bounded(gate: str, values: Sequence[float], before: Sequence[float] = ()) ->
     )
 
 
-def test_a_limit_needs_two_samples_in_a_row() -> None:
+def test_limit_needs_two_samples_in_a_row() -> None:
     assert evaluate_one(bounded("etcd-fsync", [0.1, 0.9, 0.1, 0.9, 0.1])).verdict == "pass"
     failed = evaluate_one(bounded("etcd-fsync", [0.1, 0.9, 0.8, 0.1]))
     assert failed.verdict == "fail"
@@ -399,7 +399,7 @@ def test_cluster_level_series_form_their_own_groups() -> None:
     ]
 
 
-def test_an_earlier_week_is_scaled_by_the_hour_before() -> None:
+def test_earlier_week_is_scaled_by_the_hour_before() -> None:
     before_now, before_then = nodes(130.0, "a"), nodes(100.0, "a")
     factor = growth_factor(before_now, before_then)
     assert factor == pytest.approx(1.3, abs=0.05)

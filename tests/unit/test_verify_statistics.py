@@ -98,7 +98,7 @@ def test_equal_values_are_not_significant() -> None:
     assert found.greater == found.less == 1.0
 
 
-def test_an_empty_side_is_refused() -> None:
+def test_empty_side_is_refused() -> None:
     with pytest.raises(ValueError, match="at least one"):
         mann_whitney([], [1.0])
 

@@ -54,7 +54,7 @@ def test_version_round_trips_through_text(version: Version) -> None:
 
 @given(versions=st.lists(VERSIONS, min_size=3, max_size=3))
 @settings(max_examples=100, derandomize=True)
-def test_the_order_is_total(versions: list[Version]) -> None:
+def test_order_is_total(versions: list[Version]) -> None:
     a, b, c = sorted(versions)
     assert a <= b <= c
     assert a <= c
@@ -62,7 +62,7 @@ def test_the_order_is_total(versions: list[Version]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "expected"),
     [
         ("v1.36.0", "1.36.0"),
         ("1.36.0-rc.1+k3s1", "1.36.0-rc.1+k3s1"),
@@ -75,7 +75,7 @@ def test_the_order_is_total(versions: list[Version]) -> None:
         (f"1.36.{'9' * 5000}", None),
     ],
 )
-def test_reported_version_parses_to_a_version_or_none(text: str, said: str | None) -> None:
-    assert parse_reported_version(text) == said
-    if said:
-        Version.parse(said)
+def test_reported_version_parses_to_a_version_or_none(text: str, expected: str | None) -> None:
+    assert parse_reported_version(text) == expected
+    if expected:
+        Version.parse(expected)

@@ -240,7 +240,7 @@ def test_metric_labels_are_truncated() -> None:
     assert f'owner="{"x" * 200}"' in text
 
 
-def test_the_exposition_counts_and_escapes() -> None:
+def test_exposition_counts_and_escapes() -> None:
     state = after(seen("a", "b", owner='say "hi"\\\n'), seen("a", "b", owner="x", unread=True))
     delivered(state, [msgspec.structs.replace(notifications(after(seen("a")))[0], new=())])
     text = exposition(state, version="1.0", cluster="shop", deadline="2027-01-31")

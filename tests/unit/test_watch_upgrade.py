@@ -93,7 +93,7 @@ def test_report_shows_node_and_version_changes() -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    ("words", "expected"),
     [
         ("kubeadm join --token abc.def --certificate-key 99 h:6443", "--token ... --certificate-"),
         ("deploy -e db_password=hunter2 up.yml", "deploy -e db_password=... up.yml"),
@@ -102,9 +102,9 @@ def test_report_shows_node_and_version_changes() -> None:
         ("kops rolling-update cluster -y --name a=b:c", "cluster -y --name a=b:c"),
     ],
 )
-def test_a_report_shows_the_command_without_its_secrets(words: str, told: str) -> None:
+def test_report_shows_the_command_without_its_secrets(words: str, expected: str) -> None:
     line = replace(ran(), argv=tuple(words.split())).redacted_command_line
-    assert told in line
+    assert expected in line
     assert not {"hunter2", "abc.def", "99"} & {*re.split(r"[ =:@]", line)}
 
 

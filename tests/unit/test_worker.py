@@ -120,9 +120,9 @@ def test_worker_sends_heartbeats_while_it_has_runs(tmp_path: Path, why: str) -> 
 class ThreePollClaims(SoleWorkerClaims):
     """Stops the worker after its third poll, and calls a callback when a cluster is claimed."""
 
-    def __init__(self, meanwhile: Callable[[], object] = lambda: None) -> None:
+    def __init__(self, on_claim: Callable[[], object] = lambda: None) -> None:
         super().__init__()
-        self.ends, self._left, self._meanwhile = StopRequest(), 3, meanwhile
+        self.ends, self._left, self._on_claim = StopRequest(), 3, on_claim
 
     def claim(self, name: str) -> bool:
         if name == SCHEDULER_LOCK:
@@ -130,7 +130,7 @@ class ThreePollClaims(SoleWorkerClaims):
             if not self._left:
                 self.ends.request("SIGTERM was received.")
         else:
-            self._meanwhile()
+            self._on_claim()
         return super().claim(name)
 
 

@@ -117,7 +117,7 @@ def test_prod_follows_dev_in_every_workflow() -> None:
     assert "parallel" not in {**jobs[".environments"], **jobs[".apply"]}
 
 
-def test_the_lint_action_runs_nothing_of_the_pull_request(tmp_path: Path) -> None:
+def test_lint_action_runs_nothing_of_the_pull_request(tmp_path: Path) -> None:
     """`python -m pip` looks for pip in the checkout first."""
     (tmp_path / "pip.py").write_text(f"open({str(tmp_path / 'ran')!r}, 'w')")
     (tmp_path / "bin").mkdir()

@@ -42,7 +42,7 @@ def test_invalid_object_is_reported_and_the_others_are_collected() -> None:
     ]
 
 
-def test_an_owner_of_another_api_group_is_an_operator() -> None:
+def test_owner_of_another_api_group_is_an_operator() -> None:
     pod = (
         "apiVersion: v1\nkind: Pod\nmetadata: {name: p, uid: u, ownerReferences: [{apiVersion: "
         "apps.kruise.io/v1beta1, kind: StatefulSet, name: db, controller: true}]}\nspec: {}\n"
