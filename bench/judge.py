@@ -52,13 +52,13 @@ class Fault:
 
 
 FAULTS = (
-    Fault("latency +20 %, one workload", latency=1.2, gate="http-latency"),
-    Fault("latency +20 %, all workloads", latency=1.2, workload=None, gate="http-latency"),
-    Fault("errors 0 -> 0.5 %", errors=0.005, gate="http-5xx"),
-    Fault("memory leak, 30 % an hour", leak_share=0.3, gate="memory-leak"),
-    Fault("one bad node of many: latency x 1.5", latency=1.5, nodes=1, gate="http-latency"),
-    Fault("one bad node of many: errors 2 %", errors=0.02, nodes=1, gate="http-5xx"),
-    Fault("CPU +40 %, one workload", cpu=1.4, gate="cpu"),
+    Fault("latency +20 %, one workload", latency=1.2, check="http-latency"),
+    Fault("latency +20 %, all workloads", latency=1.2, workload=None, check="http-latency"),
+    Fault("errors 0 -> 0.5 %", errors=0.005, check="http-5xx"),
+    Fault("memory leak, 30 % an hour", leak_share=0.3, check="memory-leak"),
+    Fault("one bad node of many: latency x 1.5", latency=1.5, nodes=1, check="http-latency"),
+    Fault("one bad node of many: errors 2 %", errors=0.02, nodes=1, check="http-5xx"),
+    Fault("CPU +40 %, one workload", cpu=1.4, check="cpu"),
 )
 
 
@@ -186,11 +186,11 @@ class Simulation:
     def sides(self, now: float) -> list[MetricComparison]:
         return [
             MetricComparison(
-                gate=gate,
+                check=gate,
                 group=group,
-                treated=tuple(line for t in treated if (line := _until(t, now)).at),
+                treatment=tuple(line for t in treated if (line := _until(t, now)).at),
                 control=tuple(_until(c, now) for c in control),
-                against="same age" if gate.kind == "trend" else "old nodes",
+                control_type="same age" if gate.kind == "trend" else "old nodes",
             )
             for gate, group, treated, control in self._lines
         ]
@@ -221,28 +221,28 @@ def by_ranks_alone(sides: Sequence[MetricComparison]) -> list[MetricResult]:
     independently."""
     found = []
     for one in sides:
-        if one.gate.kind != "compare":
+        if one.check.kind != "compare":
             continue
-        new = [v for t in one.treated for v in t.values]
+        new = [v for t in one.treatment for v in t.values]
         old = [v for c in one.control for v in c.values]
         if len(new) < 8 or len(old) < 8:
             continue
         ranks = mann_whitney(new, old)
         effect, base = sum(new) / len(new) - sum(old) / len(old), sum(old) / len(old)
         up = effect > 0
-        if abs(effect) < one.gate.min_change or (one.gate.direction == "down" and up):
+        if abs(effect) < one.check.min_change or (one.check.direction == "down" and up):
             continue
-        if one.gate.direction == "up" and not up:
+        if one.check.direction == "up" and not up:
             continue
         ratio = (base + effect) / base if base else math.inf
-        beyond = ratio > one.gate.ratio if up else ratio < one.gate.ratio_down
+        beyond = ratio > one.check.ratio if up else ratio < one.check.ratio_down
         if beyond and (ranks.greater if up else ranks.less) <= ALPHA:
             found.append(
                 MetricResult(
-                    gate=one.gate.name,
+                    check=one.check.name,
                     group=one.group,
                     kind="compare",
-                    unit=one.gate.unit,
+                    unit=one.check.unit,
                     verdict="fail",
                     why="",
                 )
@@ -292,9 +292,9 @@ def main() -> None:
 
             at, told_by, _ = watched(made(), by_judge)
             hits += at is not None
-            right += any(r.gate == fault.gate for r in told_by)
+            right += any(r.check == fault.check for r in told_by)
             after += [at] if at is not None else []
-            plain += any(r.gate == fault.gate for r in watched(made(), by_ranks_alone)[1])
+            plain += any(r.check == fault.check for r in watched(made(), by_ranks_alone)[1])
         told = f"{sorted(after)[len(after) // 2] / 60:.1f} min" if after else "-"
         print(
             f"| {fault.name} | {hits}/{args.runs} | {right}/{args.runs} | {told} "

@@ -176,7 +176,7 @@ def begun(found: Sequence[AnyEvent], told: Report) -> list[tuple[float, str]]:
 def figures(path: Path, told: Report) -> dict[str, Any]:
     config, m = load_config(path), told.measured
     if m is None or m.etcd is None:
-        raise RuntimeError(f"nothing was measured: {told.verdict.sentence}")
+        raise RuntimeError(f"nothing was measured: {told.verdict.summary}")
     evidence = process.ProberProcess(config, process.directory(Path(config.state)))
     records = list(evidence.records(told.start, told.end))
     answers = [

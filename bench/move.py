@@ -145,7 +145,7 @@ class Roll:
                 text=True,
                 stdout=subprocess.PIPE,
             ).stdout
-        )["starts_at_once"]
+        )["max_concurrent_starts"]
         only = ("--only", "nodes", "--strategy", "nodes=replace")
         words = (*PAWL, "plan", "--to", NEW, *only, *config, "--out", str(plan))
         # A new lab may not be healthy yet on the first attempt.

@@ -256,13 +256,13 @@ def figures(m: ProbeResults) -> dict[str, Any]:
     e, lanes = m.etcd, {lane.name: lane for lane in m.lanes}
     found: dict[str, Any] = {
         "seconds": round(m.end - m.start, 1),
-        "seconds not measured": round(sum(h.seconds for h in m.holes), 1),
+        "seconds not measured": round(sum(h.seconds for h in m.gaps), 1),
         "acked etcd writes": e.acked if e else None,
         "acked etcd writes lost": e.lost if e else None,
         "etcd writes failed by their deadline": e.failed if e else None,
         "etcd write gap, worst of a roll (ms)": e.worst_gap_ms if e else None,
         "leader changes": e.leader_changes if e else None,
-        "etcd members down at once": e.most_down if e else None,
+        "etcd members down at once": e.max_members_down if e else None,
         "member ids unchanged, HashKV equal": (e.ids_unchanged and e.hashes_equal) if e else None,
         "watch events missed": m.watch.missed if m.watch else None,
         "prober's own worst delay (ms)": m.control_worst_ms,

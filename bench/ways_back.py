@@ -138,7 +138,7 @@ def noticed(*reports: Report) -> tuple[int, int, int]:
     for told in reports:
         m = told.measured
         if m is None or m.etcd is None or m.etcd.lost is None:
-            raise RuntimeError(f"not all was measured: {told.verdict.sentence}")
+            raise RuntimeError(f"not all was measured: {told.verdict.summary}")
         lost += m.etcd.lost
         failed.update({lane.name: lane.failed for lane in m.lanes})
     return lost, failed["api new"] + failed["api reused"], failed["service web"]
@@ -158,7 +158,7 @@ def go_back(path: Path, name: str, found: RollbackSelection, wanted: Runs) -> bo
     ]
     worked = f"no: {'; '.join(wrong)}" if wrong else "yes"
     seconds = round(back.end - back.start)
-    row(name, found.taken.way.exit.name, worked, seconds, *noticed(there, back))
+    row(name, found.taken.way.path.name, worked, seconds, *noticed(there, back))
     return not wrong
 
 
@@ -190,9 +190,9 @@ def there_and_back(path: Path, after: re.Pattern[str]) -> bool:
             return True
         found = nearest(path)
         way, ids = found.taken.way, ["", *(s.id for s in plan.steps)]
-        kept = [names[i] for i in ids[: ids.index(way.kept) + 1] if i in names]
+        kept = [names[i] for i in ids[: ids.index(way.to_step) + 1] if i in names]
         wanted = stood[kept[-1] if kept else ""]
-        if "API servers keep their version" in way.exit.how:
+        if "API servers keep their version" in way.path.description:
             wanted = wanted | {k: v for k, v in stood[name].items() if k[0] == "kube-apiserver"}
         if not go_back(path, name, found, wanted):
             return False

@@ -75,7 +75,7 @@ async def test_windows_and_virtual_nodes_are_unmanaged(tmp_path: Path) -> None:
             await client.aclose()
     assert [n.name for n in state.nodes] == [n.name for n in later.nodes] == ["worker-1"]
     unmanaged = {"win-1": "Windows", "aci": "virtual", "far": "virtual"}
-    assert {n.name: n.apart for n in later.left_alone} == unmanaged
+    assert {n.name: n.unmanaged_kind for n in later.unmanaged_nodes} == unmanaged
 
 
 async def test_control_plane_versions_are_read_from_static_pods(tmp_path: Path) -> None:

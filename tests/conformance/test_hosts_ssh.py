@@ -173,7 +173,7 @@ async def test_slow_connection_extends_the_safety_check_ttl(
 async def stopped_by_pawl(connections: Connections, layout: LayoutConfig) -> bool:
     """Return whether the host facts show that pawl stopped etcd."""
     host = await HostReader(connections, layout, "/nonexistent", 5.0).read(H1)
-    return host.component("etcd").by_pawl
+    return host.component("etcd").stopped_by_pawl
 
 
 async def test_component_left_stopped_by_a_runner_restarts_with_its_previous_release(
@@ -198,13 +198,13 @@ async def test_component_left_stopped_by_a_runner_restarts_with_its_previous_rel
     assert await stopped_by_pawl(connections, layout)
     assert await hosts.claim("h1", 8) == (stopped,)
     systemd.set_state("running", etcd="activating")
-    await runtime.revive("h1", "etcd", 8)
+    await runtime.recover("h1", "etcd", 8)
     assert not await stopped_by_pawl(connections, layout)
     assert os.readlink(f"{layout.root}/etcd/current") == old.version
     assert Path(layout.etcd_flags).read_text() == "FLAGS=--name=a\n"
     assert await hosts.claim("h1", 8) == ()
     await runtime.switch("h1", new, 8)
-    await runtime.revive("h1", "etcd", 8)
+    await runtime.recover("h1", "etcd", 8)
     assert os.readlink(f"{layout.root}/etcd/current") == new.version, (
         "the component has already been restarted"
     )
@@ -269,7 +269,7 @@ async def test_server_drained_in_a_cloud_load_balancer_is_reported_to_the_next_r
     assert await hosts.claim("h1", 21) == (
         OutOfServiceRecord(what="drained", name="cp-1", epoch=20),
     )
-    await hosts.record_drain_state("h1", 21, "returns", "cp-1")
+    await hosts.record_drain_state("h1", 21, "returning", "cp-1")
     assert await hosts.claim("h1", 21) == (
         OutOfServiceRecord(what="drained", name="cp-1", epoch=20),
     )
@@ -391,7 +391,7 @@ async def test_facts_report_verified_checksums_until_the_file_changes(
     reader = HostReader(connections, layout, str(tmp_path), 5.0)
 
     async def known() -> object:
-        return (await reader.read(H1)).component("etcd").ready["3.6.14"]
+        return (await reader.read(H1)).component("etcd").staged["3.6.14"]
 
     binary = Path(layout.root, "etcd", "3.6.14", "etcd")
     binary.parent.mkdir(parents=True)
@@ -603,18 +603,18 @@ async def test_host_facts_are_read_and_static_facts_are_cached(
     assert host.reachable
     assert host.epoch == 4
     (etcd,) = host.installed
-    assert (etcd.component, etcd.chosen) == ("etcd", "3.5.33")
-    assert etcd.ready == {"3.5.33": release("etcd", "", b"e").files}
+    assert (etcd.component, etcd.selected_version) == ("etcd", "3.5.33")
+    assert etcd.staged == {"3.5.33": release("etcd", "", b"e").files}
     assert etcd.flags[0] == "--name=a"
     assert host.clock_offset == 0.0
     assert host.kernel == os.uname().release
-    assert host.processor == Platform.here().arch
+    assert host.architecture == Platform.here().arch
     assert host.disk_free["/"] > 0
     assert host.disk_free[str(tmp_path)] > 0
     old = msgspec.structs.replace(host, disk_free={"/": 7})
     again = await reader.read(H1, old)
     assert again.disk_free == {"/": 7}, "static facts are cached"
-    assert again.processor == host.processor
+    assert again.architecture == host.architecture
     again = await reader.read(H1)
     assert (again.disk_free.keys(), again.certificates) == (
         host.disk_free.keys(),
@@ -670,7 +670,7 @@ async def test_kubeadm_worker_reports_its_kubelet_package_version(
     systemd.set_state("running", kubelet="active")
     worker = msgspec.structs.replace(H1, roles=("worker",))
     reader = HostReader(connections, LayoutConfig(kind="kubeadm"), "/nonexistent", 5.0)
-    assert (await reader.read(worker)).component("kubelet").chosen == "1.36.0"
+    assert (await reader.read(worker)).component("kubelet").selected_version == "1.36.0"
 
 
 async def test_control_plane_node_reports_the_api_endpoint_of_its_controllers(
@@ -690,9 +690,9 @@ async def test_control_plane_node_reports_the_api_endpoint_of_its_controllers(
     reader = HostReader(connections, layout, "/nonexistent", 5.0)
     control_plane = msgspec.structs.replace(H1, roles=("control-plane",))
     host = await reader.read(control_plane)
-    assert host.asks["kube-controller-manager"] == "https://198.18.0.1:6443"
+    assert host.api_server_urls["kube-controller-manager"] == "https://198.18.0.1:6443"
     again = await reader.read(control_plane, host)
-    assert again.asks == host.asks
+    assert again.api_server_urls == host.api_server_urls
 
 
 async def test_missing_file_of_a_pod_is_named_by_its_host_path(

@@ -204,7 +204,7 @@ async def test_watch_reports_pod_creation_and_deletion(client: KubeClient, node:
     watch = asyncio.create_task(kube.watch(seen.append))
     try:
         async with asyncio.timeout(10):
-            while {c.what for c in seen} < {"pods", "nodes", "budgets", "volumes"}:
+            while {c.kind for c in seen} < {"pods", "nodes", "budgets", "volumes"}:
                 await asyncio.sleep(0.02)
         await pod(client, "seen-1")
         created = await until(Upserted, "seen-1")
@@ -214,7 +214,7 @@ async def test_watch_reports_pod_creation_and_deletion(client: KubeClient, node:
         await kube.delete(created)  # gone already
         await kube.cordon(node, "pawl:r1")
         async with asyncio.timeout(10):
-            while not any(isinstance(c, Upserted) and c.what == "nodes" for c in seen):
+            while not any(isinstance(c, Upserted) and c.kind == "nodes" for c in seen):
                 await asyncio.sleep(0.02)
         assert not [c for c in seen if isinstance(c, WatchLost)]
     finally:
@@ -253,7 +253,7 @@ async def test_temporary_changes_are_marked_and_reverted(client: KubeClient) -> 
     now = await client.get(f"{pdbs}/lent", dict[str, Any])
     assert now["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow"
     change = await temporary_changes.active()
-    assert {(x.what, x.name, x.previous) for x in change} == {
+    assert {(x.kind, x.name, x.previous) for x in change} == {
         ("scale", "default/Deployment/lent", "3"),
         ("always-allow", "default/PodDisruptionBudget/lent", ""),
     }
@@ -331,7 +331,7 @@ async def test_add_ons_are_read_and_their_images_are_updated(
     await add_ons.set_images(KUBE_PROXY, old)
     seen = (await KubeReader(client, tuple(KUBEADM_ADD_ONS)).read(())).add_ons
     assert seen == tuple([await add_ons.read(workload) for workload in KUBEADM_ADD_ONS])
-    assert [a.kept_by_others for a in seen] == [False, True]
+    assert [a.externally_managed for a in seen] == [False, True]
     assert seen[0].images == old
     assert seen[0].rolling == f"{KUBE_PROXY}: its controller has not observed the change yet"
     now = await client.get(f"{apps}/daemonsets/kube-proxy", dict[str, Any])
@@ -361,7 +361,7 @@ async def test_revert_preserves_a_later_change_by_another_client(client: KubeCli
     path = "/apis/apps/v1/namespaces/default/deployments/lent"
     await temporary_changes.scale("default", "Deployment/lent", "pawl:r-1")
     (change,) = await temporary_changes.active()
-    assert (change.what, change.previous, change.owner) == ("scale", "3", "pawl:r-1")
+    assert (change.kind, change.previous, change.owner) == ("scale", "3", "pawl:r-1")
     await client.send("PATCH", path, {"spec": {"replicas": 7}}, IgnoredResponse, patch=True)
     await temporary_changes.revert(change)
     now = await client.get(path, dict[str, Any])
@@ -425,10 +425,10 @@ async def test_webhooks_that_can_block_a_drain_are_read(client: KubeClient) -> N
     found = {w.name.split("/")[1].split(".")[0]: w for w in facts.webhooks}
     assert found.keys() == {"pods", "subresources", "all", "exempt", "widgets"}
     assert found["pods"].nodes == ("n1",)
-    assert found["pods"].holds == ("pods",)
-    assert found["subresources"].holds == ("pods", "pods/binding", "pods/eviction")
-    assert {"pods", "leases", "replicasets"} <= set(found["all"].holds)
-    assert found["widgets"].holds == ()
+    assert found["pods"].resources == ("pods",)
+    assert found["subresources"].resources == ("pods", "pods/binding", "pods/eviction")
+    assert {"pods", "leases", "replicasets"} <= set(found["all"].resources)
+    assert found["widgets"].resources == ()
     assert found["pods"].blocks_backend
     assert not found["exempt"].blocks_backend
 

@@ -45,12 +45,12 @@ def test_api_endpoint_is_read_from_the_kubelet_kubeconfig(tmp_path: Path) -> Non
                 ):
                     kubeconfig.write_text(text)
                     facts = await reader.read(host)
-                    assert facts.asks == {"kubelet": server}
+                    assert facts.api_server_urls == {"kubelet": server}
                     assert facts.missing == {}
                     kubeconfig.write_text("")
-                    assert (await reader.read(host, facts)).asks == facts.asks, (
-                        "the endpoint is cached"
-                    )
+                    assert (
+                        await reader.read(host, facts)
+                    ).api_server_urls == facts.api_server_urls, "the endpoint is cached"
                 kubeconfig.unlink()
                 facts = await reader.read(host)
                 assert facts.missing == {str(kubeconfig): "kubelet"}

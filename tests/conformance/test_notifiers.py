@@ -229,7 +229,7 @@ async def test_run_notification_is_sent_once_by_the_runner_or_the_web_ui(
     site.with_completed_run()
     await notify_from_runner()
     notifications = [body for _, _, body in posts.received]
-    assert [body["what"] for body in notifications] == [
+    assert [body["status"] for body in notifications] == [
         "waits for the approval plan", "is paused", "is paused", "is paused", "is upgraded",
         "was rolled back",
     ]  # fmt: skip
@@ -276,7 +276,7 @@ async def test_failed_run_notification_is_retried(
         run_notifications(session, retry_delays=(0.0, 0.0)),
     ):
         pass
-    assert [body["what"] for _, _, body in posts.received] == 2 * ["has failed"]
+    assert [body["status"] for _, _, body in posts.received] == 2 * ["has failed"]
 
 
 async def test_run_continues_when_a_notification_fails(

@@ -214,7 +214,7 @@ def test_rollback_script_restores_data_and_binary_and_verifies_them(
         size=snapshot.stat().st_size,
         revision=1,
         etcd=old,
-        proof="",
+        verification="",
     )
 
     async def generate() -> str:

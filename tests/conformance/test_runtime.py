@@ -190,10 +190,14 @@ def test_staging_does_not_change_the_running_component(
         for _ in range(2):
             release = await stage_release(rig, NEW, tmp_path)
         now = await rig.read()
-        assert now.ready[NEW] == release.files
+        assert now.staged[NEW] == release.files
         assert await rig.runtime.checksums(rig.host, "etcd", NEW) == release.files
         assert await rig.runtime.checksums(rig.host, "etcd", "3.7.0") == {}
-        assert (now.chosen, now.flags, now.state) == (before.chosen, before.flags, "up")
+        assert (now.selected_version, now.flags, now.state) == (
+            before.selected_version,
+            before.flags,
+            "up",
+        )
 
     provided(test)
 
@@ -205,13 +209,13 @@ def test_switch_selects_only_a_staged_release_with_matching_checksums(
         old, new = [await stage_release(rig, v, tmp_path) for v in (OLD, NEW)]
         for release in (old, new, new):
             await rig.runtime.switch(rig.host, release, 5)
-            assert (await rig.read()).chosen == release.version
+            assert (await rig.read()).selected_version == release.version
         other = HostRelease(component="etcd", version=OLD, files=new.files)
         missing = HostRelease(component="etcd", version="3.7.0", files=new.files)
         for wrong in (other, missing):
             with pytest.raises(StepFailed):
                 await rig.runtime.switch(rig.host, wrong, 5)
-        assert (await rig.read()).chosen == NEW
+        assert (await rig.read()).selected_version == NEW
 
     provided(test)
 
@@ -230,7 +234,7 @@ def test_stop_and_start_are_idempotent(provided: Callable[[Test], None]) -> None
         for _ in range(2):
             await rig.runtime.stop(rig.host, "etcd", 5.0, 5)
             found = await rig.read()
-            assert (found.state, found.up, found.by_pawl) == ("down", False, False)
+            assert (found.state, found.up, found.stopped_by_pawl) == ("down", False, False)
             assert await rig.runtime.running_checksum(rig.host, "etcd") == ""
         for _ in range(2):
             await rig.runtime.start(rig.host, "etcd", 5)
@@ -253,17 +257,19 @@ def test_component_left_stopped_by_a_runner_restarts_with_its_previous_release(
         await runtime.stop(host, "etcd", 5.0, 5, restart_release=old)
         await runtime.switch(host, new, 5)
         await runtime.set_flags(host, "etcd", ["--name=a", "--new"], 5)
-        assert (await rig.read()).by_pawl
+        assert (await rig.read()).stopped_by_pawl
         stopped = OutOfServiceRecord(what="stopped", name="etcd", epoch=5, version=OLD)
         assert await rig.hosts.claim(host, 8) == (stopped,)
-        await runtime.revive(host, "etcd", 8)
+        await runtime.recover(host, "etcd", 8)
         found = await rig.read()
-        assert (found.chosen, found.flags, found.up) == (OLD, ("--name=a",), True)
-        assert not found.by_pawl
+        assert (found.selected_version, found.flags, found.up) == (OLD, ("--name=a",), True)
+        assert not found.stopped_by_pawl
         assert await rig.hosts.claim(host, 8) == ()
         await runtime.switch(host, new, 8)
-        await runtime.revive(host, "etcd", 8)
-        assert (await rig.read()).chosen == NEW, "the component has already been restarted"
+        await runtime.recover(host, "etcd", 8)
+        assert (await rig.read()).selected_version == NEW, (
+            "the component has already been restarted"
+        )
 
     provided(test)
 
@@ -281,7 +287,7 @@ def test_fenced_runner_changes_nothing(provided: Callable[[Test], None], tmp_pat
             runtime.set_flags(host, "etcd", ["--name=b"], 8),
             runtime.stop(host, "etcd", 1.0, 8),
             runtime.start(host, "etcd", 8),
-            runtime.revive(host, "etcd", 8),
+            runtime.recover(host, "etcd", 8),
         ):
             with pytest.raises(Fenced):
                 await attempt
@@ -325,7 +331,7 @@ def test_container_runtime_is_queried_only_when_its_state_may_have_changed(
 
         async def assert_reads(version: str, *expected: str) -> None:
             call_log.write_text("")
-            assert (await reader.read(h1, first)).component("etcd").runs == version
+            assert (await reader.read(h1, first)).component("etcd").running_version == version
             assert tuple(call_log.read_text().split()) == expected
 
         async def set_tasks_mtime(when: str) -> None:

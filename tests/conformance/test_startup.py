@@ -458,7 +458,7 @@ def test_kubelet_certificates_are_facts(machine: Machine) -> None:
         "kubelet",
         True,
     )
-    assert host.asks == {"kubelet": "https://api:6443"}
+    assert host.api_server_urls == {"kubelet": "https://api:6443"}
 
 
 def test_only_files_that_the_kubelet_runs_count_as_manifests(machine: Machine) -> None:

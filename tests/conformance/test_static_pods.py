@@ -84,8 +84,8 @@ async def test_grace_period_is_set_while_the_pod_is_stopped(
     pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
     reader = HostReader(connections, layout, "/none", 10.0)
     before = (await reader.read(H1)).component("etcd")
-    release = HostRelease(component="etcd", version=before.chosen, files={})
-    for start, grace in ((pods.revive, None), (pods.start, 70.0)):
+    release = HostRelease(component="etcd", version=before.selected_version, files={})
+    for start, grace in ((pods.recover, None), (pods.start, 70.0)):
         await pods.stop("h1", "etcd", 10.0, 1, restart_release=release)
         await pods.set_flags("h1", "etcd", [*before.flags, "--new"], 1, grace=70)
         await start("h1", "etcd", 1)
@@ -124,7 +124,7 @@ async def test_removed_image_is_pulled_and_verified_again(
     with pytest.raises(StepFailed, match="does not match the approved checksum"):
         await pods.stage("h1", "etcd", "3.7.0", FILES, 1)
     reader = HostReader(connections, layout, "/none", 10.0)
-    assert (await reader.read(H1)).component("etcd").chosen == "3.6.14"
+    assert (await reader.read(H1)).component("etcd").selected_version == "3.6.14"
 
 
 async def test_pod_does_not_start_from_an_image_that_changed_after_staging(
@@ -147,10 +147,10 @@ async def test_pod_does_not_start_from_an_image_that_changed_after_staging(
     await pods.stop("h1", "etcd", 5.0, 1, restart_release=RELEASE)
     build.write_text("echo changed")
     with pytest.raises(StepFailed, match=r"etcd:3\.7\.0-0 on h1 now refers to a different image"):
-        await pods.revive("h1", "etcd", 2)
+        await pods.recover("h1", "etcd", 2)
     assert not manifest.exists()
     build.unlink()
-    await pods.revive("h1", "etcd", 2)
+    await pods.recover("h1", "etcd", 2)
     assert manifest.exists()
 
 
@@ -304,4 +304,7 @@ async def test_host_without_crictl_is_read_from_its_manifests(
     (Path(server.key).parent / "sshd-bin/crictl").unlink()
     host = await HostReader(connections, layout, "/nonexistent", 10.0).read(H1)
     assert host.missing_tools == ("crictl",)
-    assert (host.component("etcd").state, host.component("etcd").runs) == ("up", "3.6.14")
+    assert (host.component("etcd").state, host.component("etcd").running_version) == (
+        "up",
+        "3.6.14",
+    )

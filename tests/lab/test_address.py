@@ -66,7 +66,7 @@ def test_drain_moves_the_virtual_ip_off_the_control_plane_node(
 
         async def seen() -> list[tuple[str, bool, str]]:
             def reported(m: BalancerMember) -> tuple[str, bool, str]:
-                return m.host, m.holds, m.admin
+                return m.host, m.has_virtual_ip, m.admin
 
             return [reported(m) for m in await balancer.members()]
 

@@ -34,7 +34,7 @@ def test_leader_changes_between_the_check_and_the_stop(etcd_cluster: Cluster) ->
     pawl = cluster.operator_with_plan(2)
     host = upgrade_order(pawl)[0]
     with Writer(cluster) as writer:
-        run = PawlRun(pawl, hold=["after restore-proof", f"before stop {host}/"])
+        run = PawlRun(pawl, hold=["after test-restore", f"before stop {host}/"])
         run.until_held()
         term = cluster.lead(host)
         run.go()
@@ -88,7 +88,7 @@ def hold_before_leader_transfer(cluster: Cluster) -> tuple[PawlRun, str, str]:
         pawl = cluster.operator_with_plan(1)
         if not any("/move-leader/" in step["id"] for step in pawl.steps):
             continue
-        run = PawlRun(pawl, hold=["after restore-proof", "before move-leader"])
+        run = PawlRun(pawl, hold=["after test-restore", "before move-leader"])
         run.until_held()
         last = upgrade_order(pawl)[-1]
         cluster.lead(last)
@@ -207,7 +207,7 @@ def test_nospace_alarm_fails_the_run_before_any_member_is_stopped(etcd_cluster: 
     cluster = etcd_cluster
     pawl = cluster.operator_with_plan(1, policy=SHORT_RECOVERY_POLICY)
     before = {h: cluster.since(h, "etcd") for h in cluster.hosts()}
-    run = PawlRun(pawl, hold=["after restore-proof"])
+    run = PawlRun(pawl, hold=["after test-restore"])
     run.until_held()
     cluster.raise_alarm("etcd-2", "NOSPACE")
     try:

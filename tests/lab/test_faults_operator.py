@@ -207,7 +207,7 @@ def test_run_recovers_from_a_journal_disk_failure(
         fix()
         run = start_when_lease_is_free(pawl)
         stop_after_upgrade_of(run, host)
-        assert run.done("revive") == []
+        assert run.done("recover") == []
     assert cluster.etcd_versions()[host] == NEW
 
 
@@ -263,7 +263,7 @@ def test_deleted_journal_fails_the_run_and_restarts_the_member(
     assert upgrade_order(pawl)[0] == host
     run = start_when_lease_is_free(pawl)
     stop_after_upgrade_of(run, host)
-    assert run.done("revive") == []
+    assert run.done("recover") == []
     assert stopped(run, host) == [f"{host}/etcd"]
     assert cluster.etcd_versions()[host] == NEW
 

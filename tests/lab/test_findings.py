@@ -178,14 +178,14 @@ def test_clean_cluster_has_no_blockers(lab: Lab, pawl: Pawl) -> None:
     assert in_use <= {"PAWL-U008", "PAWL-U009"}
     assert {j["verdict"] for j in plan["notes"]} == {"does not apply"}
     assert len(plan["notes"]) == 4
-    assert [a.split()[0] for a in plan["asked"]] == [
+    assert [a.split()[0] for a in plan["validated_by"]] == [
         "kube-apiserver",
         "kube-controller-manager",
         "kube-proxy",
         "kube-scheduler",
         "kubelet",
     ]
-    assert plan["left_out"] == []
+    assert plan["skipped_checks"] == []
 
 
 def test_breaking_changes_are_found_before_the_first_step(

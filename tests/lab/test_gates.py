@@ -203,16 +203,16 @@ def test_fault_on_a_new_node_triggers_a_rollback(
     finally:
         fault(lab, "worker-1", 0)
     pauses = [e for e in run.seen if e["event"] == "paused"]
-    assert [p["by"] for p in pauses] == ["gates"], run.diagnostics()
+    assert [p["by"] for p in pauses] == ["metric-checks"], run.diagnostics()
     why = str(pauses[0]["why"])
     assert why.startswith("A metric check failed: http 5xx of pawl-lab/DaemonSet/edge"), why
     assert "A rollback is available" in why
     assert not [e for e in run.seen if swapped("worker-2")(e)], "the run continued"
     assert kubelets(pawl) == dict.fromkeys(WORKERS, OLD), run.diagnostics()
     page, data = report(pawl, str(pauses[0]["run"]), tmp_path)
-    failed = [r for r in data["gates"]["readings"] if r["verdict"] == "fail"]
-    assert {(r["gate"], r["group"]) for r in failed} >= {("http-5xx", "pawl-lab/DaemonSet/edge")}
-    assert all(r["gate"].startswith("http-") for r in failed), failed
+    failed = [r for r in data["metric_checks"]["results"] if r["verdict"] == "fail"]
+    assert {(r["check"], r["group"]) for r in failed} >= {("http-5xx", "pawl-lab/DaemonSet/edge")}
+    assert all(r["check"].startswith("http-") for r in failed), failed
     assert 'class="new"' in page
     assert 'aria-label="http-5xx of pawl-lab/DaemonSet/edge: fail"' in page
 
@@ -241,8 +241,8 @@ def test_healthy_run_with_packs_completes_without_alerts(
 
     def edge_passes() -> bool:
         seen = pawl.json("verify", "--gate", "websocket-errors", ok=(0, 3))
-        edge = [r for r in seen["readings"] if r["group"] == "pawl-lab/DaemonSet/edge"]
-        assert [r["against"] for r in edge if r["verdict"] == "pass"] in ([], ["old nodes"])
+        edge = [r for r in seen["results"] if r["group"] == "pawl-lab/DaemonSet/edge"]
+        assert [r["control_type"] for r in edge if r["verdict"] == "pass"] in ([], ["old nodes"])
         return any(r["verdict"] == "pass" and min(r["samples"]) >= 8 for r in edge)
 
     wait("the check to compare the new and old nodes", edge_passes, 120)
@@ -250,7 +250,7 @@ def test_healthy_run_with_packs_completes_without_alerts(
     assert run.finish(240) == 0, run.diagnostics()
     assert kubelets(pawl) == dict.fromkeys(WORKERS, NEW)
     assert not [e for e in run.seen if e["event"] == "paused"]
-    assert not [e for e in run.seen if e["event"] == "gates-judged" and e["failed"]]
+    assert not [e for e in run.seen if e["event"] == "metric-checks-evaluated" and e["failed"]]
     _, data = report(pawl, run_id, lab.dir.path / "report")
     assert {(o["check"], o["phase"], o["verdict"]) for o in data["packs"]} == {
         ("may begin", "before", "pass"),

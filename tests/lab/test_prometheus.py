@@ -225,7 +225,7 @@ def test_rule_is_evaluated_while_its_alert_is_pending(live: str) -> None:
     eventually(failing)
     shipped = tuple(r.name for r in load_rules([str(SHIPPED_RULES)]))
     (server,) = eventually(lambda: failing(server_rules=True, expected_alerts=shipped))
-    assert server.gate == "rule LevelHigh"
+    assert server.check == "rule LevelHigh"
     assert failing(server_rules=True, expected_alerts=(*shipped, "LevelHigh")) == []
 
 
@@ -250,7 +250,7 @@ def test_upstream_rules_fail_before_their_alerts_would_fire(live: str) -> None:
 
     # The only etcd member is down. These rules have a `for` of 10 and 3 minutes.
     down = {"rule etcdMembersDown", "rule etcdInsufficientMembers"}
-    eventually(lambda: {r.gate for r in results() if r.verdict == "fail"} == down)
+    eventually(lambda: {r.check for r in results() if r.verdict == "fail"} == down)
 
 
 # A Prometheus server with a day of history
@@ -354,7 +354,7 @@ def test_slower_pods_on_new_nodes_are_detected(past: tuple[str, float]) -> None:
 
 def test_earlier_weeks_are_the_baseline_when_no_old_node_remains(past: tuple[str, float]) -> None:
     found = measured(past, frozenset(NEW), past[1])["http-latency/shop/StatefulSet/solo"]
-    assert found.against == "earlier weeks", found.why
+    assert found.control_type == "earlier weeks", found.why
     assert found.verdict == "pass", found.why
 
 

@@ -24,8 +24,8 @@ def test_snapshot_restore_rolls_back_a_finalized_control_plane(
     cluster.etcdctl("etcd-1", "put", KEY, "before")
     pawl = cluster.operator()
     pawl.plan("--to", NEW, "--only", "control-plane")
-    (backup,) = [s["id"] for s in pawl.steps if s["action"]["do"] == "backup-etcd"]
-    assert {s["exit"]["name"] for s in pawl.steps if "/finalize/" in s["id"]} == {"snapshot"}
+    (backup,) = [s["id"] for s in pawl.steps if s["action"]["kind"] == "backup-etcd"]
+    assert {s["rollback"]["name"] for s in pawl.steps if "/finalize/" in s["id"]} == {"snapshot"}
     pawl.run()
     run = pawl.json("runs")[0]["run"]
     assert api_server(cluster) == (NEW, NEW_MINOR)

@@ -18,7 +18,7 @@ KUBERNETES, ETCD = "1.37.0", "3.6.14"
 
 KILLS: tuple[tuple[str, str, str], ...] = (
     # (event, effect, target prefix), before (intended) or after (done) an effect in each phase.
-    ("effect-intended", "restore-proof", "etcd-"),
+    ("effect-intended", "test-restore", "etcd-"),
     ("effect-intended", "stop", "etcd-"),
     ("effect-done", "switch", "etcd-"),
     ("effect-intended", "move-leader", "etcd-"),

@@ -376,7 +376,7 @@ async def test_scale_up_move_removes_the_old_pod(cluster: Cluster) -> None:
     await cluster.until("the budget has one to spare", allows)
     await temporary_changes.mark_for_scale_down(target, "pawl:r1")
     await wait_for_controllers()
-    (change,) = [x for x in await temporary_changes.active() if x.what == "scale"]
+    (change,) = [x for x in await temporary_changes.active() if x.kind == "scale"]
     await temporary_changes.revert(change)
     left = await running(cluster, "one", 2)
     gone = {p.metadata.uid for p in three} - {p.metadata.uid for p in left}
@@ -404,7 +404,7 @@ async def test_rollout_restart_is_triggered_only_once(cluster: Cluster) -> None:
         return not await temporary_changes.rollout_blocker("default", "Deployment/r")
 
     await cluster.until("the rolling update is complete", done)
-    (change,) = [x for x in await temporary_changes.active() if x.what == "restart"]
+    (change,) = [x for x in await temporary_changes.active() if x.kind == "restart"]
     await temporary_changes.revert(change)
     await wait_for_controllers()
     now = {p.metadata.uid for p in await running(cluster, "r", 2)}

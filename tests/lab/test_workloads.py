@@ -28,7 +28,7 @@ def test_the_labs_workloads_are_classified_and_their_edge_is_found(small_lab: La
     }
     assert found["Deployment/web"]["budgets"] == ["pawl-lab/web"]
     (edge,) = inventory["dependencies"]
-    assert (edge["consumer"].rpartition("/")[2], edge["provider"].rpartition("/")[2]) == (
+    assert (edge["client"].rpartition("/")[2], edge["dependency"].rpartition("/")[2]) == (
         "backend",
         "redis",
     )

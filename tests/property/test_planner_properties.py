@@ -135,7 +135,7 @@ def test_snapshot_immediately_precedes_every_point_of_no_return(
         if kinds[i] is PointOfNoReturn:
             assert kinds[i - 1] is BackupEtcd, step.id
             assert step.after == (the_plan.steps[i - 1].id,)
-        if step.exit.name == "snapshot":
+        if step.rollback.name == "snapshot":
             assert BackupEtcd in kinds[:i], step.id
         if isinstance(step.action, RetireControlPlane | RetireNode):
             assert step.action.successor not in ("", step.id.rsplit("/", 1)[-1])

@@ -145,8 +145,8 @@ def edges(draw: st.DrawFn) -> list[Edge]:
     )
     return [
         Edge(
-            consumer=a,
-            provider=b,
+            client=a,
+            dependency=b,
             evidence=(Evidence(source="host", strength=draw(st.integers(1, 100)), text=""),),
         )
         for a, b in pairs
@@ -155,7 +155,7 @@ def edges(draw: st.DrawFn) -> list[Edge]:
 
 
 def reachable(found: list[Edge]) -> dict[str, set[str]]:
-    below = {n: {e.provider for e in found if e.consumer == n} for n in NAMES}
+    below = {n: {e.dependency for e in found if e.client == n} for n in NAMES}
     for _ in NAMES:
         for n in NAMES:
             below[n] |= {m for d in below[n] for m in below[d]}
@@ -329,5 +329,5 @@ def test_each_pod_that_must_move_starts_exactly_once(
     tiers = {w.key: w.tier for w in move_plan.workloads}
     cycles = {w.key: w.cycle for w in move_plan.workloads}
     for e in move_plan.graph.edges:
-        if e.provider not in cycles[e.consumer]:
-            assert tiers[e.provider] < tiers[e.consumer]
+        if e.dependency not in cycles[e.client]:
+            assert tiers[e.dependency] < tiers[e.client]

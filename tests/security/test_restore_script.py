@@ -44,7 +44,7 @@ def test_hostile_name_is_passed_as_an_argument_and_not_executed(tmp_path: Path) 
             size=4,
             revision=1,
             etcd="3.5.33",
-            proof="",
+            verification="",
         ),
     )
     versions = restore.versions_after_restore(PLAN, state, record)

@@ -111,7 +111,7 @@ def test_workload_does_not_wait_for_a_self_declared_provider_in_another_namespac
     )
     before, after = plan_pod_moves(facts, NO_NODES).workloads
     assert (before.key, after.key, after.tier) == (unhealthy.key, web.key, before.tier + 1)
-    assert after.providers == ((unhealthy.key,) if waits else ())
+    assert after.dependencies == ((unhealthy.key,) if waits else ())
 
 
 def test_oversized_helm_release_is_rejected_quickly() -> None:

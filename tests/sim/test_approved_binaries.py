@@ -183,7 +183,7 @@ def with_arm(arm_host: str) -> SimCluster:
     """Return a cluster in which the given host is arm64 and all others are amd64."""
     cluster = SimCluster(policy=FAST_POLICY)
     for name, host in cluster.world.hosts.items():
-        host.processor = "arm64" if name == arm_host else "amd64"
+        host.architecture = "arm64" if name == arm_host else "amd64"
     return cluster
 
 
@@ -226,7 +226,7 @@ async def test_new_machine_keeps_the_architecture_of_the_one_it_replaces() -> No
     result = await run_plan(cluster, plan)
     assert (result.outcome, world.violations) == ("done", []), result.why
     assert world.hosts["worker-2-v1370"].units["kubelet"].checksum == "a" * 64
-    world.hosts["cp-1"].processor = ""
+    world.hosts["cp-1"].architecture = ""
     with pytest.raises(
         ArtifactError, match=r"\(amd64, arm64\), and the architecture of cp-1 is unknown"
     ):

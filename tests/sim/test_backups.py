@@ -104,7 +104,7 @@ async def test_missing_snapshot_is_reported_and_not_offered_for_rollback() -> No
     assert (await run_plan(cluster, plan)).outcome == "done"
     cluster.world.etcd.snapshots.clear()
     found = await find_rollback_options(cluster.session(), RUN)
-    assert [w.exit.name for w in found.paths] == ["old-binary"]  # controllers
+    assert [w.path.name for w in found.paths] == ["old-binary"]  # controllers
     assert "backup-before-control-plane-finalize" in found.missing_snapshots[0]
 
 
@@ -115,7 +115,7 @@ def test_expired_backups_exclude_those_of_unfinished_runs() -> None:
             run=run,
             at=at,
             backup=backup.Backup(
-                step="s", path=f"/b/{run}", sha256="", size=1, revision=1, etcd="", proof=""
+                step="s", path=f"/b/{run}", sha256="", size=1, revision=1, etcd="", verification=""
             ),
         )
         for run, at in (("a", 1.0), ("b", 2.0), ("c", 3.0))

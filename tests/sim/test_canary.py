@@ -64,12 +64,12 @@ async def test_plan_rollback_and_reports_state_that_the_rollback_is_best_effort(
     assert len([note for note in notes if "best effort" in note]) == 2, "warning and rollback path"
 
     found = await find_rollback_options(cluster.session(), RUN)
-    assert [way.exit.name for way in found.paths] == ["best-effort", "snapshot"]
-    assert found.paths[1].kept == f"{HOP}/backup-before-canary"
+    assert [way.path.name for way in found.paths] == ["best-effort", "snapshot"]
+    assert found.paths[1].to_step == f"{HOP}/backup-before-canary"
     back = (await prepare_rollback(found, cluster.session())).plan
     assert back is not None
     assert [f.code for f in back.findings] == ["PAWL-C029"]
-    assert found.paths[1].kept in back.findings[0].remedy
+    assert found.paths[1].to_step in back.findings[0].remedy
     assert (await run_plan(cluster, back, run="run-back")).outcome == "done"
     assert back.findings[0].message in build(back, cluster.journal.events("run-back"), None).notes
 
@@ -99,7 +99,7 @@ async def test_snapshot_remains_available_if_the_old_binary_fails(kubeadm: bool)
 
     found = await find_rollback_options(cluster.session(), RUN)
     snapshot = found.paths[-1]
-    assert (await prepare_rollback(found, cluster.session(), snapshot.kept)).commands
+    assert (await prepare_rollback(found, cluster.session(), snapshot.to_step)).commands
     cluster.world.never_ready.clear()
     assert await follow_rollback_path(cluster, found, snapshot) == before
 
@@ -125,9 +125,9 @@ async def test_both_snapshots_are_offered_after_the_point_of_no_return() -> None
     cluster = old_cluster()
     await crash_upgrade(cluster, TARGET, f"{HOP}/upgrade/cp-2", "enable-balancer")
     newer, older = (await find_rollback_options(cluster.session(), RUN)).paths
-    assert newer.kept == f"{HOP}/backup-before-control-plane-finalize"
-    assert older.kept == f"{HOP}/backup-before-canary"
-    assert ["best effort" in way.exit.how for way in (newer, older)] == [True, False]
+    assert newer.to_step == f"{HOP}/backup-before-control-plane-finalize"
+    assert older.to_step == f"{HOP}/backup-before-canary"
+    assert ["best effort" in way.path.description for way in (newer, older)] == [True, False]
 
 
 @LAYOUTS
@@ -144,7 +144,7 @@ async def test_every_offered_rollback_works_after_a_crash_within_a_step(
     assert found.paths
     if host == "cp-2":
         still_old = effect in ("drain-balancer", "stop")
-        assert found.paths[0].exit.name == ("best-effort" if still_old else "snapshot")
+        assert found.paths[0].path.name == ("best-effort" if still_old else "snapshot")
     for way in found.paths:
         assert await follow_rollback_path(cluster.copy(), found, way) == before, way
 

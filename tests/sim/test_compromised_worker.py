@@ -84,7 +84,7 @@ async def test_any_reported_kubelet_version_yields_a_plan_or_a_refusal(
     reported: str | None, chosen: str
 ) -> None:
     cluster = SimCluster()
-    state = edits.installed(cluster.state(), "worker-1", "kubelet", chosen=chosen)
+    state = edits.installed(cluster.state(), "worker-1", "kubelet", selected_version=chosen)
     nodes = [replace(n, kubelet=reported) if n.name == "worker-1" else n for n in state.nodes]
     with suppress(Refused):
         plan(replace(state, nodes=tuple(nodes)), FULL_UPGRADE, cluster.config)

@@ -37,7 +37,7 @@ async def test_dependency_settles_even_with_tiers_in_between() -> None:
     released = {
         pods.names[c.target].rpartition("-")[0]: c.at
         for c in reversed(cluster.world.changes)
-        if c.verb == "release"
+        if c.verb == "detach"
     }
     assert released["first"] <= released["other"] < released["first"] + 10
     assert released["last"] >= released["first"] + POD_START + 10
@@ -58,6 +58,6 @@ async def test_dependency_settles_while_others_in_its_tier_are_still_moving() ->
     released = {
         pods.names[c.target].rpartition("-")[0]: c.at
         for c in reversed(cluster.world.changes)
-        if c.verb == "release"
+        if c.verb == "detach"
     }
     assert 11 <= released["user"] - released["data"] < 14

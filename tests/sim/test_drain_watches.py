@@ -37,7 +37,7 @@ def after_first_release(cluster: SimCluster, then: Callable[[World], None]) -> N
 
     def changed(verb: str, target: str) -> None:
         settle(verb, target)
-        if verb == "release":
+        if verb == "detach":
             cluster.world.changed = settle  # type: ignore[method-assign]
             then(cluster.world)
 
@@ -185,7 +185,7 @@ async def test_no_pod_moves_while_another_node_is_not_ready(back: bool) -> None:
 
     after_first_release(cluster, fail_node)
     result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
-    moved = [c.at - at[0] for c in cluster.world.changes if c.verb in ("release", "evict")]
+    moved = [c.at - at[0] for c in cluster.world.changes if c.verb in ("detach", "evict")]
     assert not [after for after in moved if 1.0 < after < 40.0]
     if back:
         assert (result.outcome, cluster.world.violations) == ("done", []), result.why
@@ -214,7 +214,7 @@ async def test_resume_while_a_node_is_not_ready_lets_pods_move_again() -> None:
 
     after_first_release(cluster, fail_node)
     await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
-    moved = [c.at - at[0] for c in cluster.world.changes if c.verb in ("release", "evict")]
+    moved = [c.at - at[0] for c in cluster.world.changes if c.verb in ("detach", "evict")]
     assert [after for after in moved if 0.0 < after < 100.0]
 
 

@@ -125,7 +125,7 @@ async def test_leader_is_not_stopped_when_leadership_changes_after_the_check() -
     def watch(world: World) -> None:
         stopped_leading.append(world.etcd.leader)
 
-    cluster.world.on("after", "restore-proof", "etcd-2", lambda w: None)
+    cluster.world.on("after", "test-restore", "etcd-2", lambda w: None)
     cluster.world.on("after", "snapshot", "etcd-2", lambda w: w.etcd.lead("etcd-2"))
     cluster.world.on("before", "switch", "etcd-2/etcd to 3.6.14", watch)
     plan = build_plan(cluster, ETCD)

@@ -41,7 +41,7 @@ def _forged(pod: Pod) -> Pod:
 class ForgedChanges(SimTemporaryChanges):
     async def active(self) -> tuple[TemporaryChange, ...]:
         mark = TemporaryChange(
-            what="scale", namespace="x", object="Deployment/mine", previous="9" * 60, owner=OWNER
+            kind="scale", namespace="x", object="Deployment/mine", previous="9" * 60, owner=OWNER
         )
         return (*await super().active(), mark)
 

@@ -244,7 +244,9 @@ async def test_plan_that_was_rolled_back_is_verified_again() -> None:
 
 
 def test_snapshot_record_with_a_path_as_its_version_is_ignored() -> None:
-    real = backup.Backup(step="s", path="/b", sha256="", size=1, revision=1, etcd="3.6.4", proof="")
+    real = backup.Backup(
+        step="s", path="/b", sha256="", size=1, revision=1, etcd="3.6.4", verification=""
+    )
     records = [
         Evidence(at=0.0, run="r", name=backup.EVIDENCE, data=msgspec.json.encode(it).decode())
         for it in (real, replace(real, etcd="/tmp/place"))

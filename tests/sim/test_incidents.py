@@ -60,7 +60,7 @@ async def test_replacing_machines_as_planned_is_not_an_incident() -> None:
     await run_plan(cluster, plan)
     report = report_of(cluster, plan)
     assert report.incidents == ()
-    assert report.verdict.sentence.startswith("The upgrade completed without incidents.")
+    assert report.verdict.summary.startswith("The upgrade completed without incidents.")
 
 
 @virtual
@@ -74,7 +74,7 @@ async def test_completed_run_reports_its_failed_attempt_and_rollback_in_every_fo
     report = report_of(cluster, plan)
     step = "etcd/3.6.14/upgrade/etcd-2"
     assert kinds(report) == [("rollback", "etcd on etcd-2"), ("failed attempt", step)]
-    assert "completed with 2 incidents (1 rollback, 1 failed attempt)" in report.verdict.sentence
+    assert "completed with 2 incidents (1 rollback, 1 failed attempt)" in report.verdict.summary
     assert report.redundancy
     assert report.redundancy.seconds < 600, "the member was healthy again after the rollback"
     text = markdown.render(report)
@@ -206,7 +206,7 @@ async def test_host_that_stays_unreachable_is_the_first_remaining_task() -> None
     result = await run_plan(cluster, plan)
     assert result.why.splitlines()[0].endswith("`pawl resume`.")
     report = report_of(cluster, plan)
-    assert "left out of service" not in report.verdict.sentence
+    assert "left out of service" not in report.verdict.summary
     assert report.follow_ups[0].startswith("Restore SSH access to host cp-1.")
 
 
@@ -215,7 +215,7 @@ def test_wait_for_a_window_does_not_extend_a_health_wait(
     healthy_at: float, expected: list[float]
 ) -> None:
     events = [
-        Waiting(at=0.0, run=RUN, step="a", why="etcd lags.", trouble=True),
+        Waiting(at=0.0, run=RUN, step="a", why="etcd lags.", unhealthy=True),
         Waiting(at=healthy_at, run=RUN, step="a", why="The window is closed."),
         StepStarted(at=3600.0, run=RUN, step="a", attempt=1),
     ]

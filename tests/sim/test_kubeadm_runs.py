@@ -117,7 +117,7 @@ async def test_kubeadm_does_not_install_add_ons_that_were_absent() -> None:
     """Cilium can replace kube-proxy, and kubespray manages CoreDNS itself."""
     cluster = SimCluster(kubeadm=True, elections=None)
     del cluster.world.add_ons[KUBE_PROXY]
-    cluster.world.add_ons["kube-system/Deployment/coredns"].kept_by_others = True
+    cluster.world.add_ons["kube-system/Deployment/coredns"].externally_managed = True
     result = await run_plan(cluster, build_plan(cluster, replace(FULL_UPGRADE, etcd="")))
     assert result.outcome == "done", result.why
     written = [c.target for c in cluster.world.changes if c.verb == "kubeadm-upgrade"]
@@ -266,7 +266,7 @@ async def test_kubelets_that_use_the_load_balancer_are_upgraded_after_all_api_se
     """Otherwise, a kubelet could be newer than an API server that it connects to."""
     cluster = SimCluster(kubeadm=True, elections=None)
     for host in cluster.world.hosts.values():
-        host.asks = {**host.asks, "kubelet": cluster.config.api.endpoint}
+        host.api_server_urls = {**host.api_server_urls, "kubelet": cluster.config.api.endpoint}
     plan = build_plan(cluster, FULL_UPGRADE)
     order = [s.id for s in plan.steps if s.action.kind in ("finalize-api-server", "upgrade-node")]
     assert [i.rsplit("/", 1)[0] for i in order[:4]] == [

@@ -203,7 +203,7 @@ async def test_latency_regression_on_the_canary_pauses_the_run_and_offers_a_roll
         in result.why
     )
     assert "pawl rollback" in result.why
-    evidence = [e for e in upgrade.events if isinstance(e, Evidence) and e.name == "gates"]
+    evidence = [e for e in upgrade.events if isinstance(e, Evidence) and e.name == "metric-checks"]
     assert evidence
     assert "http-latency" in evidence[0].data
 
@@ -316,7 +316,7 @@ async def test_advisory_checks_do_not_pause_the_run() -> None:
     evaluations = [e for e in upgrade.events if isinstance(e, HealthChecksEvaluated)]
     failing = [e.failed for e in evaluations if e.failed]
     assert len(failing) > 5
-    evidence = [e for e in upgrade.events if isinstance(e, Evidence) and e.name == "gates"]
+    evidence = [e for e in upgrade.events if isinstance(e, Evidence) and e.name == "metric-checks"]
     assert len(evidence) <= len({key for keys in failing for key in keys}) + 1, (
         "evidence stored on every poll"
     )
@@ -341,9 +341,9 @@ async def test_only_nodes_are_rolled_back_after_a_failed_check() -> None:
     upgrade.metrics.latency_on_new = 1.6
     assert (await upgrade.run()).outcome == "paused"
     view = read_run_state(upgrade.cluster.journal, RUN)
-    assert view.paused_by == "gates"
-    assert view.gates is not None
-    assert view.gates.failed
+    assert view.paused_by == "metric-checks"
+    assert view.metric_checks is not None
+    assert view.metric_checks.failed
     found = await find_rollback_options(upgrade.cluster.session(), RUN)
     back = await plan_node_rollback(found, upgrade.cluster.session())
     assert {s.phase for s in back.steps} <= {"nodes", "verify"}
@@ -368,8 +368,8 @@ async def test_report_shows_the_metric_check_results() -> None:
     upgrade.metrics.latency_on_new = 1.6
     await upgrade.run()
     run_report = report.build(upgrade.plan, upgrade.events, None)
-    assert run_report.gates is not None
-    assert run_report.gates.verdict == "fail"
+    assert run_report.metric_checks is not None
+    assert run_report.metric_checks.verdict == "fail"
     assert "| http-latency | shop/DaemonSet/web | fail |" in markdown.render(run_report)
     page = html.render(run_report)
     assert "<h2>Metric checks: fail" in page

@@ -63,7 +63,7 @@ async def test_providers_leave_a_node_before_their_consumers() -> None:
         if change.verb == "cordon":
             order = []
             rounds.append(order)
-        elif change.verb in ("evict", "release"):
+        elif change.verb in ("evict", "detach"):
             order.append(cluster.world.pods.names[change.target].rpartition("-")[0])
     assert len(rounds) == 3
     for moved in rounds:
@@ -101,7 +101,7 @@ async def test_single_replica_is_evicted_only_after_the_handover_delay() -> None
     released = {
         c.target: c.at
         for c in cluster.world.changes
-        if c.verb == "release" and pods.names[c.target].startswith("solo")
+        if c.verb == "detach" and pods.names[c.target].startswith("solo")
     }
     assert released
     for c in cluster.world.changes:
@@ -118,7 +118,7 @@ async def test_no_pod_is_released_when_workload_data_is_incomplete() -> None:
     cluster.world.pods.unread = (Unread(source="Service", why="forbidden"),)
     result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
     assert result.outcome == "done", result.why
-    assert not [c for c in cluster.world.changes if c.verb == "release"]
+    assert not [c for c in cluster.world.changes if c.verb == "detach"]
 
 
 @pytest.mark.parametrize(("namespace", "released"), [("eve", True), ("shop", False)])
@@ -131,7 +131,7 @@ async def test_unreadable_object_disables_surging_only_in_its_namespace(
     pods.unread, pods.unread_in = (Unread(source=source, why="no number"),), {source: namespace}
     result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
     assert result.outcome == "done", result.why
-    assert any(c.verb == "release" for c in cluster.world.changes) == released
+    assert any(c.verb == "detach" for c in cluster.world.changes) == released
 
 
 def wait_reasons(cluster: SimCluster) -> list[str]:
@@ -169,7 +169,7 @@ class CrashAfterRelease:
         return
 
     async def after(self, effect: Effect) -> None:
-        if effect.name == "release":
+        if effect.name == "detach":
             raise Crash
 
 

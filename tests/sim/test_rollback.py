@@ -90,7 +90,7 @@ async def test_api_servers_can_be_rolled_back_before_finalization() -> None:
         ("control-plane/1.37.0/upgrade/cp-2", "switch"),
         ("control-plane/1.37.0/kube-scheduler/cp-2", "stop"),
         ("nodes/1.37.0/upgrade/worker-2", "cordon"),
-        ("nodes/1.37.0/upgrade/worker-2", "release"),
+        ("nodes/1.37.0/upgrade/worker-2", "detach"),
         ("nodes/1.37.0/upgrade/worker-2", "evict"),
         ("nodes/1.37.0/upgrade/worker-2", "stop"),
         ("add-ons/1.37.0/kube-proxy/worker-2", "stop"),
@@ -261,9 +261,9 @@ async def test_rollback_paths_are_ordered_from_nearest_to_farthest() -> None:
     cluster = SimCluster(policy=FAST_POLICY)
     plan = await crash_upgrade(cluster, FULL_UPGRADE, "control-plane/1.37.0/upgrade/cp-2", "start")
     near, far = available_rollbacks(plan, read_run_state(cluster.journal, RUN), cluster.state())
-    assert (near.kept, near.exit.name) == ("etcd/3.6.14/converge", "old-binary")
-    assert (far.kept, far.exit.name) == ("preflight", "downgrade")
-    await roll_back(cluster, plan, near.kept)
+    assert (near.to_step, near.path.name) == ("etcd/3.6.14/converge", "old-binary")
+    assert (far.to_step, far.path.name) == ("preflight", "downgrade")
+    await roll_back(cluster, plan, near.to_step)
     now = versions(cluster)
     assert (now["etcd"], now["kube-apiserver"]) == ({"3.6.14"}, {"1.36.0"})
 
@@ -287,7 +287,7 @@ async def test_control_plane_kubelets_are_rolled_back_in_a_safe_order() -> None:
     cluster = SimCluster(kubeadm=True, elections=None, policy=FAST_POLICY)
     plan = build_plan(cluster, Target(kubernetes="1.37.0"))
     assert (await run_plan(cluster, plan)).outcome == "done"
-    state = edits.balancer(cluster.state(), "cp-2", holds=True)
+    state = edits.balancer(cluster.state(), "cp-2", has_virtual_ip=True)
     kept = "control-plane/1.37.0/point-of-no-return"
     steps = plan_rollback(
         plan, read_run_state(cluster.journal, RUN), state, cluster.config, kept

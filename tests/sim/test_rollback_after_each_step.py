@@ -160,17 +160,17 @@ def test_every_rollback_path_restores_the_expected_versions_after_every_step(nam
         async for steps in step_by_step(cluster, plan):
             versions_after |= dict.fromkeys(steps, running_components(cluster.state()))
             found = await find_rollback_options(cluster.session(), RUN)
-            nearest = found.paths[0].exit if found.paths else NOTHING
-            assert plan.step(steps[-1]).exit == nearest, steps
+            nearest = found.paths[0].path if found.paths else NOTHING
+            assert plan.step(steps[-1]).rollback == nearest, steps
             nearer = versions_after[steps[-1]]
             for way in found.paths:
                 # Skip repeated rollbacks after steps that changed nothing.
                 key = msgspec.json.encode((way, sorted(versions_after[steps[-1]])))
                 if key not in results:
                     results[key] = await follow_rollback_path(cluster.copy(), found, way)
-                kept = before_part(plan, way.kept) if way.restores else way.kept
+                kept = before_part(plan, way.to_step) if way.restores else way.to_step
                 expected = versions_after[kept]
-                if "API servers keep their version" in way.exit.how:
+                if "API servers keep their version" in way.path.description:
                     expected = with_servers_of(expected, nearer)
                 assert results[key] == expected, (steps, way)
                 nearer = expected

@@ -192,7 +192,7 @@ async def test_election_before_the_first_upgrade_does_not_start_the_soak_early()
 
 
 @pytest.mark.parametrize("replanned", [False, True], ids=["resumed", "a new plan"])
-@pytest.mark.parametrize("effect", ["stop", "restore-proof"])
+@pytest.mark.parametrize("effect", ["stop", "test-restore"])
 def test_deleted_binaries_are_staged_again(effect: str, replanned: bool) -> None:
     """This also applies while the member that needs the binaries is stopped."""
 

@@ -65,7 +65,7 @@ def change_count(cluster: SimCluster, verb: str) -> int:
 
 
 METHODS: dict[str, tuple[dict[str, object], str]] = {
-    "surge": ({}, "release"),
+    "surge": ({}, "detach"),
     "scale": ({"stiff": True}, "scale"),
     "restart": ({"by_hash": True, "replicas": 3}, "restart"),
     "two budgets": ({"budgets": 2, "minimum": 2}, "delete"),
@@ -100,7 +100,7 @@ async def test_scaling_up_starts_no_pod_twice() -> None:
     cluster = with_strict_pdb(stiff=True)
     before = set(cluster.world.pods.names)
     plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
-    assert plan.temporary_changes == (PlannedChange(what="scale", workload=WEB),)
+    assert plan.temporary_changes == (PlannedChange(kind="scale", workload=WEB),)
     assert (await run_plan(cluster, plan)).outcome == "done"
     started = set(cluster.world.pods.names) - before
     assert len(started) == change_count(cluster, "scale")
@@ -135,7 +135,7 @@ def with_unhealthy_pods() -> SimCluster:
 async def test_unhealthy_pods_are_evicted_and_the_pdb_is_restored() -> None:
     cluster = with_unhealthy_pods()
     plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
-    assert plan.temporary_changes == (PlannedChange(what="always-allow", workload=WEB),)
+    assert plan.temporary_changes == (PlannedChange(kind="always-allow", workload=WEB),)
     result = await run_plan(cluster, plan)
     assert result.outcome == "done", result.why
     assert (
@@ -319,7 +319,7 @@ def test_crash_around_every_effect_leaves_no_pdb_relaxed(how: str) -> None:
         cluster = with_unhealthy_pods()
         target = replace(prepare_node_upgrade(cluster), node_strategy=how)
         plan = plan_with_drain_forecast(cluster, target)
-        assert plan.temporary_changes == (PlannedChange(what="always-allow", workload=WEB),)
+        assert plan.temporary_changes == (PlannedChange(kind="always-allow", workload=WEB),)
         before = set(cluster.world.pods.names)
         hook, crashes = CrashAtEachEffect(), 0
         while True:

@@ -71,7 +71,7 @@ async def plan_and_run(cluster: SimCluster, goal: Goal) -> list[str]:
     result = await run(session, created.digest, wait=False)
     assert (result.done, cluster.world.violations) == (True, []), result.ended
     assert invariants.violations(cluster.state()) == ()
-    return [step.action.gate for step in created.steps if isinstance(step.action, Soak)]
+    return [step.action.scope for step in created.steps if isinstance(step.action, Soak)]
 
 
 @pytest.mark.parametrize("upgrade", simulated_upgrades(), ids=lambda u: "-".join(map(str, u)))

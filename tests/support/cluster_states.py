@@ -40,9 +40,9 @@ def _host(name: str, roles: tuple[str, ...], versions: dict[str, str], number: i
         installed=tuple(
             Installed(
                 component=c,
-                runs=v,
-                chosen=v,
-                ready={v: release_checksums(c, v)},
+                running_version=v,
+                selected_version=v,
+                staged={v: release_checksums(c, v)},
                 flags=(f"--name={name}",) if c == "etcd" else (),
                 state="up",
                 logs=f"journalctl -u {c}",
@@ -156,7 +156,7 @@ def cluster(
                 address=h.address,
                 roles=h.roles,
                 pool=h.pool,
-                versions={i.component: i.chosen for i in h.installed},
+                versions={i.component: i.selected_version for i in h.installed},
             )
             for h in hosts
         ),

@@ -141,7 +141,7 @@ class Site:
 
     def ended(self, outcome: str, why: str) -> Site:
         if outcome == "paused":
-            self.journal.append(Paused(at=time.time(), run=self.run, why=why, by="gates"))
+            self.journal.append(Paused(at=time.time(), run=self.run, why=why, by="metric-checks"))
         self.journal.append(RunEnded(at=time.time(), run=self.run, outcome=outcome, why=why))
         return self
 

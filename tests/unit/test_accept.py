@@ -149,7 +149,7 @@ def test_digest_covers_acknowledgements_and_skipped_checks() -> None:
         ).digest,
         make_plan(known=PlanEvidence()).digest,
         make_plan(
-            known=PlanEvidence(left_out=(SkippedCheck(what="scan", why="--no-scan"),))
+            known=PlanEvidence(skipped_checks=(SkippedCheck(name="scan", why="--no-scan"),))
         ).digest,
     }
     assert len(digests) == 4

@@ -136,7 +136,7 @@ def drained() -> ClusterState:
 
 def stopped_mid_upgrade(component: str, name: str, versions: tuple[str, ...]) -> ClusterState:
     ready = {v: {} for v in versions}
-    s = edits.installed(edits.stopped(cluster(), name, component), name, component, ready=ready)
+    s = edits.installed(edits.stopped(cluster(), name, component), name, component, staged=ready)
     return replace(
         s,
         members=tuple(
@@ -343,7 +343,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
         CP_REPLACE,
     ),
     ("C028", W, sized(), TARGET),
-    ("C014", W, with_component("cp-1", "kubectl", chosen="1.34.0"), TARGET),
+    ("C014", W, with_component("cp-1", "kubectl", selected_version="1.34.0"), TARGET),
     (
         "C015",
         W,
@@ -356,7 +356,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
         with_component("cp-1", "kube-apiserver", flags=("--feature-gates=A=true,AllAlpha=true",)),
         TARGET,
     ),
-    ("C017", W, host("worker-1", asks={"kubelet": "https://198.18.0.4:6443"}), TARGET),
+    ("C017", W, host("worker-1", api_server_urls={"kubelet": "https://198.18.0.4:6443"}), TARGET),
     ("C018", W, cluster, TARGET),
     ("H014", B, host("cp-1", missing={"/etc/kubernetes/admin.conf": "kubeadm"}), TARGET),
     ("H014", B, host("cp-1", missing={"/pki/sa.key": "kube-apiserver"}), Target(etcd="3.6.14")),
@@ -407,10 +407,10 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H004", B, host("etcd-1", disk_free={"/": 1_000_000}), TARGET),
     ("H005", B, host("cp-1", clock_offset=-4.0), TARGET),
     ("H006", W, host("cp-1", clock_offset=None), TARGET),
-    ("H007", W, with_component("etcd-1", "etcd", chosen="3.6.14"), TARGET),
+    ("H007", W, with_component("etcd-1", "etcd", selected_version="3.6.14"), TARGET),
     ("H010", W, host("worker-1", epoch=3_000_000_000), TARGET),
     ("H017", W, with_component("cp-1", "kube-scheduler", pod=True, flags=("--v=4",)), TARGET),
-    ("H018", B, with_component("cp-1", "kube-scheduler", pod=True, chosen=""), TARGET),
+    ("H018", B, with_component("cp-1", "kube-scheduler", pod=True, selected_version=""), TARGET),
     ("H019", B, with_component("cp-1", "kube-scheduler", pod=True, pulls="tag"), TARGET),
     ("H031", B, host("worker-1", missing_tools=("flock",)), TARGET),
     ("H032", B, lambda: cluster(kubernetes="1.23.17"), TARGET),
@@ -420,8 +420,8 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H015", W, host("worker-1", awaits_reboot=True), TARGET),
     ("H016", B, cluster_with(machines=(REPLACED,)), TARGET),
     ("H009", B, with_component("etcd-1", "etcd", state="failed"), TARGET),
-    ("H011", B, with_component("etcd-1", "etcd", program="f" * 64), TARGET),
-    ("H012", W, with_component("etcd-1", "etcd", program="f" * 64), TARGET),
+    ("H011", B, with_component("etcd-1", "etcd", binary_sha256="f" * 64), TARGET),
+    ("H012", W, with_component("etcd-1", "etcd", binary_sha256="f" * 64), TARGET),
     (
         "H013",
         W,
@@ -451,19 +451,21 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     (
         "N010",
         W,
-        cluster_with(left_alone=(Node(name="w", kubelet="1.35.9", apart="Windows"),)),
+        cluster_with(unmanaged_nodes=(Node(name="w", kubelet="1.35.9", unmanaged_kind="Windows"),)),
         TARGET,
     ),
     (
         "N010",
         B,
-        cluster_with(left_alone=(Node(name="w", kubelet="1.33.9", apart="Windows"),)),
+        cluster_with(unmanaged_nodes=(Node(name="w", kubelet="1.33.9", unmanaged_kind="Windows"),)),
         TARGET,
     ),
     (
         "N010",
         W,
-        cluster_with(left_alone=(Node(name="v", kubelet="1.19.10", apart="virtual"),)),
+        cluster_with(
+            unmanaged_nodes=(Node(name="v", kubelet="1.19.10", unmanaged_kind="virtual"),)
+        ),
         TARGET,
     ),
     ("N011", B, sized(), TARGET),
@@ -504,7 +506,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     (
         "W004",
         B,
-        cluster_with(webhooks=(replace(HOOK, nodes=(), holds=("leases",)),)),
+        cluster_with(webhooks=(replace(HOOK, nodes=(), resources=("leases",)),)),
         Target(etcd="3.6.14"),
     ),
     ("W004", W, cluster_with(webhooks=(replace(HOOK, nodes=(), in_use=False),)), TARGET),
@@ -514,11 +516,11 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
         cluster_with(budgets=(budget(desired_healthy=3, allowed=0, operator="Kafka/k"),)),
         TARGET,
     ),
-    ("W004", W, cluster_with(webhooks=(replace(HOOK, holds=()),)), TARGET),
+    ("W004", W, cluster_with(webhooks=(replace(HOOK, resources=()),)), TARGET),
     (
         "W004",
         W,
-        cluster_with(webhooks=(Webhook(name="left-over", service="a/b", holds=()),)),
+        cluster_with(webhooks=(Webhook(name="left-over", service="a/b", resources=()),)),
         TARGET,
     ),
     ("W004", W, cluster_with(webhooks=(replace(HOOK, blocks_backend=False),)), TARGET),
@@ -580,18 +582,18 @@ def test_risk_is_detected(
 def test_setting_without_effect_is_not_reported() -> None:
     for flag, version in (("--proxy=off", "3.5.33"), ("--proxy=on", "3.6.14")):
         state = with_component(
-            "etcd-1", "etcd", flags=(flag,), by_environment=True, chosen=version
+            "etcd-1", "etcd", flags=(flag,), by_environment=True, selected_version=version
         )()
-        state = edits.installed(state, "etcd-1", "etcd", runs=version)
+        state = edits.installed(state, "etcd-1", "etcd", running_version=version)
         assert "PAWL-E022" not in found("E022", state, TARGET)
 
 
 def test_custom_build_is_reported_on_mixed_architecture_hosts() -> None:
     """Regression test: the plan was rejected as if the running binary were not on disk."""
-    state = with_component("etcd-1", "etcd", program="f" * 64)()
+    state = with_component("etcd-1", "etcd", binary_sha256="f" * 64)()
     files = release_checksums("etcd", "3.5.33")
     rows = [
-        Binaries(component="etcd", version="3.5.33", files=files, hosts=hosts, processor=kind)
+        Binaries(component="etcd", version="3.5.33", files=files, hosts=hosts, architecture=kind)
         for hosts, kind in ((("etcd-2", "etcd-3"), "amd64"), (("etcd-1",), "arm64"))
     ]
     facts = Facts(state=state, target=TARGET, config=config(state), binaries=rows)
@@ -603,7 +605,9 @@ def test_custom_build_is_reported_on_mixed_architecture_hosts() -> None:
 def test_flag_rename_is_advised_once_the_new_name_is_supported(version: str, first: bool) -> None:
     """This applies when machines are replaced, because their flags are part of the image."""
     flags = ("--experimental-initial-corrupt-check=true",)
-    state = with_component("etcd-1", "etcd", flags=flags, chosen=version, runs=version)()
+    state = with_component(
+        "etcd-1", "etcd", flags=flags, selected_version=version, running_version=version
+    )()
     target = Target(etcd="3.7.1", etcd_strategy="replace")
     facts = Facts(state=state, target=target, config=config(state))
     (findings,) = [f for f in checks.run(facts) if f.code == "PAWL-E012"]
@@ -615,7 +619,7 @@ def test_flag_rename_is_advised_once_the_new_name_is_supported(version: str, fir
 
 def test_control_plane_kubelet_may_use_the_local_api_server() -> None:
     for address, findings in (("198.18.0.4", False), ("198.18.0.5", True), ("127.0.0.1", False)):
-        state = host("cp-1", asks={"kubelet": f"https://{address}:6443"})()
+        state = host("cp-1", api_server_urls={"kubelet": f"https://{address}:6443"})()
         assert ("PAWL-C017" in found("C017", state, TARGET)) is findings
 
 
@@ -636,7 +640,9 @@ def test_static_pods_may_run_in_containerd_and_in_cri_o() -> None:
 def test_pod_may_always_pull_if_its_digest_does_not_change(
     pulls: str, chosen: str, target: Target, refused: bool
 ) -> None:
-    state = with_component("etcd-1", "etcd", pod=True, pulls=pulls, runs=chosen, chosen=chosen)()
+    state = with_component(
+        "etcd-1", "etcd", pod=True, pulls=pulls, running_version=chosen, selected_version=chosen
+    )()
     assert ("PAWL-H019" in found("H019", state, target)) is refused
 
 
@@ -823,7 +829,7 @@ def test_unhealthy_coredns_blocks_a_plan_that_upgrades_it() -> None:
     state = replace(cluster(), workloads=(coredns,), add_ons=(add_on,))
     assert found("", state, TARGET)["PAWL-W003"] is B
     assert found("", edits.node(state, "worker-1", ready=False), TARGET)["PAWL-W003"] is W
-    state = replace(state, add_ons=(replace(add_on, kept_by_others=True),))
+    state = replace(state, add_ons=(replace(add_on, externally_managed=True),))
     assert found("", state, TARGET)["PAWL-W003"] is W
 
 

@@ -199,7 +199,7 @@ def test_waiting_ends_after_the_recovery_timeout() -> None:
     unhealthy = replace(
         state, members=tuple(replace(m, healthy=m.host != "etcd-1") for m in state.members)
     )
-    events.append(Waiting(at=NOW, run="r", step=SECOND, why="x", trouble=True))
+    events.append(Waiting(at=NOW, run="r", step=SECOND, why="x", unhealthy=True))
     assert isinstance(next_decision(events, unhealthy, NOW + POLICY.recovery_timeout - 1), Wait)
     decision = next_decision(events, unhealthy, NOW + POLICY.recovery_timeout)
     assert isinstance(decision, Halt)

@@ -362,7 +362,7 @@ def test_public_address_of_a_control_plane_node_is_not_a_load_balancer() -> None
 def test_discovers_node_local_proxies() -> None:
     """In kubespray without a load balancer, nodes have a local proxy but administrators do not."""
     survey = replace(kubespray(), endpoint_addresses=("10.0.0.11",))
-    worker = replace(survey.hosts["10.0.0.21"], asks="https://localhost:6443")
+    worker = replace(survey.hosts["10.0.0.21"], api_server_url="https://localhost:6443")
     data, notes = written(replace(survey, hosts=survey.hosts | {"10.0.0.21": worker}))
     assert data["load_balancer"] == {"kind": "local", "detection_time": "30s"}
     assert "connect directly to cp-1 will see downtime" in notes[0]

@@ -118,7 +118,7 @@ ALL = {"min_available": "3"}
             facts(ALL, max_surge="0"),
             "warning",
             "adds one replica during the drain",
-            (PlannedChange(what="scale", workload=KEY),),
+            (PlannedChange(kind="scale", workload=KEY),),
         ),
         (facts({"max_unavailable": "0"}, max_surge="0"), "blocker", "Set maxUnavailable: 1", ()),
         (facts(ALL, strategy="Recreate", claims=("data",)), "blocker", "run more replicas", ()),

@@ -56,7 +56,9 @@ def test_plan_from_3_4_to_3_7_states_which_hop_has_no_online_downgrade() -> None
     async def losses() -> list[str]:
         cluster = SimCluster(etcd_version="3.4.16", elections=None)
         steps = plan(cluster.state(), Target(etcd="3.7.1"), cluster.config).steps
-        return [step.action.loses for step in steps if isinstance(step.action, PointOfNoReturn)]
+        return [
+            step.action.consequence for step in steps if isinstance(step.action, PointOfNoReturn)
+        ]
 
     assert ["no online downgrade" in text for text in run_virtual(losses())] == [True, False, False]
 

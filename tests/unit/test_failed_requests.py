@@ -35,7 +35,7 @@ def measured(failures: Iterable[float]) -> ProbeResults:
     return ProbeResults(
         start=1000,
         end=1480,
-        holes=(),
+        gaps=(),
         exited_cleanly=True,
         lanes=(requests.lane("api new", {}, (), 0), other.lane("api reused", {}, (), 0)),
         etcd=None,

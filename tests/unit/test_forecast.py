@@ -30,11 +30,15 @@ def test_short_run_finishes_in_its_first_window() -> None:
     duration = wall_seconds(PLAN.steps)
     found = forecast(PLAN, RunState(), OPENS - HOUR, NIGHTS)
     assert found
-    assert (found.begins, found.ends) == (OPENS, OPENS + duration)
-    assert (found.closes, found.again) == (OPENS + HOUR, None)
+    assert (found.starts_at, found.ends_at) == (OPENS, OPENS + duration)
+    assert (found.window_end, found.resumes_at) == (OPENS + HOUR, None)
     unrestricted = forecast(PLAN, RunState(), 0.0, PolicyConfig())
     assert unrestricted
-    assert (unrestricted.begins, unrestricted.ends, unrestricted.closes) == (0.0, duration, FOREVER)
+    assert (unrestricted.starts_at, unrestricted.ends_at, unrestricted.window_end) == (
+        0.0,
+        duration,
+        FOREVER,
+    )
 
 
 def test_run_continues_in_the_next_window_if_the_current_one_closes() -> None:
@@ -44,8 +48,8 @@ def test_run_continues_in_the_next_window_if_the_current_one_closes() -> None:
     now = OPENS + HOUR - left / 2
     found = forecast(PLAN, state, now, NIGHTS)
     assert found
-    assert (found.begins, found.closes, found.again) == (now, OPENS + HOUR, OPENS + DAY)
-    assert OPENS + DAY < found.ends < OPENS + DAY + left / 2 + LONG
+    assert (found.starts_at, found.window_end, found.resumes_at) == (now, OPENS + HOUR, OPENS + DAY)
+    assert OPENS + DAY < found.ends_at < OPENS + DAY + left / 2 + LONG
 
 
 def test_non_disruptive_step_may_outlast_the_window() -> None:
@@ -55,7 +59,7 @@ def test_non_disruptive_step_may_outlast_the_window() -> None:
     assert scheduling.run_delay(rest, run_state_after(number), now, NIGHTS.schedule) is None
     found = forecast(rest, run_state_after(number), now, NIGHTS)
     assert found
-    assert found == Forecast(begins=now, ends=now + PLAN.steps[number].seconds), (
+    assert found == Forecast(starts_at=now, ends_at=now + PLAN.steps[number].seconds), (
         "the window does not interrupt it"
     )
 

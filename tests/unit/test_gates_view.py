@@ -25,8 +25,8 @@ def test_resuming_an_unrelated_pause_does_not_waive_metric_checks(
         Resumed(by="ada@ops", **AT),
     ]
     state = fold(events)
-    assert state.gates is not None
-    assert state.gates.waived is waived
+    assert state.metric_checks is not None
+    assert state.metric_checks.waived is waived
     assert not state.paused
 
 
@@ -41,9 +41,9 @@ def test_failed_checks_are_remembered_while_the_run_is_paused() -> None:
         Paused(why="A gate failed.", by=GATES, **AT),
         HealthChecksEvaluated(verdict="inconclusive", why="too few samples", **AT),
     ]
-    paused = fold(events).gates
+    paused = fold(events).metric_checks
     assert paused is not None
     assert paused.failed == ("http-5xx/edge",)
-    resumed = fold([*events, Resumed(by="ada@ops", **AT)]).gates
+    resumed = fold([*events, Resumed(by="ada@ops", **AT)]).metric_checks
     assert resumed is not None
     assert resumed.accepted == ("http-5xx/edge",)

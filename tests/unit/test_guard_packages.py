@@ -205,7 +205,7 @@ def test_stopped_kubelet_is_restarted_from_its_old_package(machine: Machine) -> 
     assert machine.guard("1.36.0", "stop", *unit, *record).returncode == 0
     kept.write_text("--new")
     assert machine.install("1.37.0").returncode == 0
-    result = machine.guard("1.36.0", "revive", *unit)
+    result = machine.guard("1.36.0", "recover", *unit)
     assert (result.returncode, result.stderr) == (0, "")
     assert machine.installed() == "kubectl 1.36.0 install\nkubelet 1.36.0 hold\n"
     assert (flags.readlink(), kept.read_text()) == (Path(kept.name), "--old")

@@ -30,10 +30,10 @@ class Host:
         return subprocess.run(command, input=stdin, text=True, check=False).returncode
 
     def stop(self, *, blocks: str = "unlimited") -> int:
-        return self.guard("park", "etcd", str(self.manifest), "3.6.14", blocks=blocks)
+        return self.guard("stop-pod", "etcd", str(self.manifest), "3.6.14", blocks=blocks)
 
     def start(self, which: str) -> int:
-        return self.guard("place", "etcd", str(self.manifest), which)
+        return self.guard("start-pod", "etcd", str(self.manifest), which)
 
 
 @pytest.fixture
@@ -55,7 +55,7 @@ def test_full_disk_does_not_lose_the_manifest(host: Host, which: str) -> None:
 
 def test_manifest_changed_after_an_earlier_backup_is_preserved(host: Host) -> None:
     """The copy saved by an earlier command is older than the current manifest."""
-    assert host.guard("keep", "etcd", str(host.manifest)) == 0
+    assert host.guard("save-manifest", "etcd", str(host.manifest)) == 0
     host.manifest.write_text(MANIFEST + "# by kubeadm join\n")
     assert host.stop() == 0
     assert host.start("pod") == 0
@@ -77,7 +77,7 @@ def test_full_disk_does_not_prevent_switching_to_the_old_binary(host: Host) -> N
     old = host.at / "etcd/3.6.8"
     old.mkdir(parents=True)
     (old / "etcd").write_text("a program")
-    (old / ".sums.new").symlink_to("/dev/full")
+    (old / ".checksums.new").symlink_to("/dev/full")
     checksums = f"{hashlib.sha256(b'a program').hexdigest()}  etcd\n"
     assert host.guard("switch", str(old.parent), old.name, stdin=checksums) == 0
     assert (old.parent / "current").readlink() == Path(old.name)

@@ -271,7 +271,7 @@ def test_note_is_not_reported_when_a_check_reports_the_same_cause() -> None:
 def test_missing_information_is_reported() -> None:
     (unread,) = found(None, notes_unread=("The notes of 1.37.3 were not read.",))
     assert (unread.code, unread.severity) == ("PAWL-K002", B)
-    (requests,) = found(None, not_asked=(Unread(source="kubelet 1.37.0", why="nowhere"),))
+    (requests,) = found(None, not_validated=(Unread(source="kubelet 1.37.0", why="nowhere"),))
     assert (requests.code, requests.severity) == ("PAWL-U013", W)
     unknown = [f for f in found(None, target=Target(kubernetes="1.44.0")) if "-K" in f.code]
     assert [f.code for f in unknown] == ["PAWL-K003"]

@@ -114,7 +114,9 @@ def test_outdated_flags_that_kubeadm_would_give_a_new_member_are_reported(
     """pawl writes the new flag names only to the manifests."""
     state = cluster()
     for host in ("etcd-1", "etcd-2", "etcd-3"):
-        state = edits.installed(state, host, "etcd", pod=True, runs=runs, chosen=runs)
+        state = edits.installed(
+            state, host, "etcd", pod=True, running_version=runs, selected_version=runs
+        )
     old = {"etcd": ("--experimental-corrupt-check-time=1h",)}
     found = drift_findings(state, target, KubeadmConfig(extra_args=old))
     assert len(found) == findings

@@ -153,7 +153,7 @@ def test_pod_that_keeps_its_name_is_attributed_to_each_node_in_turn() -> None:
         [pod("db-0", "n1", born), pod("db-0", "o1", b=born)],  # the response order must not matter
     ):
         (comparison,) = measured(placed, [pod_series("db-0", BEGUN - 3600)]).comparisons
-        (new,), (old,) = comparison.treated, comparison.control
+        (new,), (old,) = comparison.treatment, comparison.control
         assert (new.subject, old.subject) == ("n1", "o1")
         assert new.at[0] >= born + WARM_UP
         assert old.at[-1] < born
@@ -165,7 +165,7 @@ def test_old_pods_that_ended_before_new_ones_were_measured_are_not_a_control() -
     born = SINCE + 200
     moved = [pod("db-0", "o1", b=born), pod("db-0", "n1", born)]
     (comparison,) = measured(moved, [pod_series("db-0")]).comparisons
-    assert comparison.against == "earlier weeks"
+    assert comparison.control_type == "earlier weeks"
 
 
 def test_node_upgraded_in_place_counts_as_old_until_its_upgrade() -> None:
@@ -180,9 +180,9 @@ def test_node_upgraded_in_place_counts_as_old_until_its_upgrade() -> None:
     ]
     made = measured(there, series, turned={"n1": turned})
     agent, web = sorted(made.comparisons, key=lambda s: s.group)
-    assert agent.treated[0].at[0] >= turned > agent.control[0].at[-1]
-    assert web.treated[0].at[0] >= turned + WARM_UP
-    assert not [t for t in web.treated if t.at[0] < turned]
+    assert agent.treatment[0].at[0] >= turned > agent.control[0].at[-1]
+    assert web.treatment[0].at[0] >= turned + WARM_UP
+    assert not [t for t in web.treatment if t.at[0] < turned]
 
 
 def test_retired_node_still_counts_as_old() -> None:
@@ -237,7 +237,7 @@ def test_restart_during_warm_up_is_not_counted_later() -> None:
     (comparison,) = measured(
         [*EDGE[1:], pod("web-1", "n1", SINCE)], [pod_series("web-1")], "restarts"
     ).comparisons
-    assert comparison.treated[0].at[0] >= SINCE + WARM_UP + WINDOW
+    assert comparison.treatment[0].at[0] >= SINCE + WARM_UP + WINDOW
 
 
 def test_day_long_run_queries_no_more_points_than_a_short_one() -> None:
@@ -251,7 +251,7 @@ def test_day_long_run_queries_no_more_points_than_a_short_one() -> None:
         new=frozenset({"n1"}), old=frozenset({"o1"}), since=SINCE, begun=NOW - 86_400, now=NOW
     )
     (comparison,) = asyncio.run(collector.collect(scope)).comparisons
-    assert comparison.against == "same age"
+    assert comparison.control_type == "same age"
     placement, points = server.queries[0]
     assert placement.startswith("kube_pod_info")
     assert points <= 120
@@ -273,7 +273,7 @@ def test_cache_does_not_grow_during_a_long_run() -> None:
                 new=frozenset({"n1", "n2"}), old=frozenset(), since=SINCE, begun=BEGUN,
                 now=NOW + poll * 30.0,
             )  # fmt: skip
-            assert (await collector.collect(scope)).comparisons[0].against == "earlier weeks"
+            assert (await collector.collect(scope)).comparisons[0].control_type == "earlier weeks"
             held.append(len(collector._cache))
         return held
 

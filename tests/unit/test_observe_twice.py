@@ -47,7 +47,7 @@ def test_incomplete_observation_is_retried_once(looks: tuple[Any, ...], complete
 def test_unresponsive_staged_binary_does_not_reject_the_plan() -> None:
     """The run validates the flags again before it stops anything."""
     ready = {"3.6.14": {"etcd": "0" * 64}}
-    state = edits.installed(COMPLETE, COMPLETE.hosts[0].name, "etcd", ready=ready)
+    state = edits.installed(COMPLETE, COMPLETE.hosts[0].name, "etcd", staged=ready)
 
     class Slow:
         requests = 0

@@ -36,7 +36,7 @@ def test_changed_plan_does_not_decode() -> None:
 
 def test_unknown_action_is_refused_with_its_path() -> None:
     def invent(raw: dict[str, list[dict[str, dict[str, str]]]]) -> None:
-        raw["steps"][3]["action"]["do"] = "format-disk"
+        raw["steps"][3]["action"]["kind"] = "format-disk"
 
     with pytest.raises(ValueError, match=r"format-disk.*\$\.steps\[3\]\.action"):
         decode(tampered(invent))
@@ -53,8 +53,8 @@ def test_unknown_field_of_an_action_is_refused() -> None:
 @pytest.mark.parametrize("value", ["/tmp/program", "../etcd", "-rf", "a b", "etcd\n", "$(id)"])
 def test_action_fields_reject_paths_and_options(value: str) -> None:
     """Every string of every action is typed, except the ones that are only displayed."""
-    displayed = {"do", "gate", "approval", "loses"}
-    steps = {s["action"]["do"]: s for s in json.loads(encode(PLAN))["steps"]}
+    displayed = {"kind", "scope", "approval", "consequence"}
+    steps = {s["action"]["kind"]: s for s in json.loads(encode(PLAN))["steps"]}
     for step in steps.values():
         for field, text in step["action"].items():
             if isinstance(text, str) and field not in displayed:

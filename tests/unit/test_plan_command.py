@@ -148,7 +148,7 @@ def test_staged_binary_that_rejects_a_flag_blocks_the_plan() -> None:
     state = cluster()
     staged = {"cp-1": {"1.37.0": {"kube-apiserver": "0" * 64}}, "cp-2": {"1.37.0": {}}}
     for host, ready in staged.items():
-        state = edits.installed(state, host, "kube-apiserver", ready=ready)
+        state = edits.installed(state, host, "kube-apiserver", staged=ready)
     oracle = FakeFlagValidator()
     with pytest.raises(Refused, match="unknown flag: --gone"):
         make_plan(parse_goal(to="1.37.0"), state, runtime=oracle)
@@ -281,10 +281,10 @@ def test_past_durations_are_used_unless_policy_overrides_them() -> None:
     assert known == {"upgrade-api-server": (7.0,)}
     step = "control-plane/1.37.0/upgrade/cp-1"
     again = planner.plan(state, first.target, config(state), experience=known).step(step)
-    assert (again.seconds, again.seconds_from) == (11.0, "runs")  # (2 x 13 + 7) / 3
+    assert (again.seconds, again.estimate_source) == (11.0, "runs")  # (2 x 13 + 7) / 3
     fixed = config(state, policy=PolicyConfig(durations={"upgrade-api-server": 30.0}))
     reported = planner.plan(state, first.target, fixed, experience=known)
-    assert (reported.step(step).seconds, reported.step(step).seconds_from) == (30.0, "setting")
+    assert (reported.step(step).seconds, reported.step(step).estimate_source) == (30.0, "setting")
     assert "Predicted times: 3 steps from policy.durations." in render.text(reported)
     assert "Predicted times" not in render.text(first)
 

@@ -201,8 +201,8 @@ def test_clean_cluster_is_planned_with_every_note_evaluated(
 ) -> None:
     upgrade_plan = planned(ScriptedSession(cluster()))
     assert [j.verdict for j in upgrade_plan.notes] == ["does not apply"] * 4
-    assert upgrade_plan.asked == ("kube-apiserver 1.37.0", "kubelet 1.37.0")
-    assert upgrade_plan.left_out == ()
+    assert upgrade_plan.validated_by == ("kube-apiserver 1.37.0", "kubelet 1.37.0")
+    assert upgrade_plan.skipped_checks == ()
     assert upgrade_plan.findings == ()
 
 
@@ -241,7 +241,7 @@ def test_binary_fetched_for_the_plan_is_then_used_for_validation() -> None:
         return state, ()
 
     upgrade_plan = planned(session, pin=pin)
-    assert "kubelet 1.37.0" in upgrade_plan.asked
+    assert "kubelet 1.37.0" in upgrade_plan.validated_by
     assert upgrade_plan.findings == ()
     assert session.scans == 1, "the cluster must not be scanned again"
 
@@ -297,7 +297,7 @@ def test_client_of_a_removed_api_rejects_the_plan_with_its_user_agent(tmp_path: 
     with pytest.raises(Refused, match=r"PAWL-S001 .*velero/v1.9 calls it") as caught:
         planned(ScriptedSession(cluster(), scanned=CALLED))
     assert refusal_code(caught.value) == 2
-    assert planned(ScriptedSession(cluster(), scanned=CALLED), scan="--no-scan").left_out
+    assert planned(ScriptedSession(cluster(), scanned=CALLED), scan="--no-scan").skipped_checks
 
 
 def untested(session: ScriptedSession) -> Plan:
@@ -453,7 +453,7 @@ def test_incompatible_add_on_rejects_the_plan_and_names_a_release(tmp_path: Path
     moved = planned(with_rows(tmp_path, runs("example/thing:2.0.1")))
     assert moved.findings == ()
     left = planned(with_rows(tmp_path, runs("example/thing:1.4.0")), inventory="--no-inventory")
-    assert [left.what for left in left.left_out] == ["inventory"]
+    assert [left.name for left in left.skipped_checks] == ["inventory"]
 
 
 def test_add_on_is_checked_at_the_version_that_the_plan_installs_before_the_hop(
@@ -530,7 +530,7 @@ def test_skipped_checks_are_listed_and_not_run(tmp_path: Path) -> None:
         "inventory": "--no-inventory",
     }
     upgrade_plan = planned(session, **without)
-    assert {(left.what, left.why) for left in upgrade_plan.left_out} == set(without.items())
+    assert {(left.name, left.why) for left in upgrade_plan.skipped_checks} == set(without.items())
     assert not session.read_hosts
     assert session.asked == []
     assert upgrade_plan.notes == ()

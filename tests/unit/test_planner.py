@@ -85,8 +85,8 @@ def test_leadership_moves_to_upgraded_members_only() -> None:
 
 def test_binary_rollback_is_available_until_the_last_member() -> None:
     upgrade_plan = make_plan(cluster(), FULL_UPGRADE)
-    assert upgrade_plan.step("etcd/3.6.14/soak").exit.name == "old-binary"
-    assert upgrade_plan.step("etcd/3.6.14/upgrade/etcd-1").exit.name == "downgrade"
+    assert upgrade_plan.step("etcd/3.6.14/soak").rollback.name == "old-binary"
+    assert upgrade_plan.step("etcd/3.6.14/upgrade/etcd-1").rollback.name == "downgrade"
 
 
 @pytest.mark.parametrize(
@@ -139,7 +139,7 @@ def test_online_downgrade_lowers_the_storage_version_first() -> None:
     steps = [i for i in ids(upgrade_plan) if "stage" not in i]
     assert steps.index("etcd/3.5.33/enable-downgrade") < steps.index("etcd/3.5.33/upgrade/etcd-2")
     assert steps[-2:] == ["etcd/3.5.33/converge", "verify"]
-    assert upgrade_plan.step("etcd/3.5.33/upgrade/etcd-2").exit.name == "downgrade-cancel"
+    assert upgrade_plan.step("etcd/3.5.33/upgrade/etcd-2").rollback.name == "downgrade-cancel"
 
 
 @pytest.mark.parametrize(
@@ -200,7 +200,7 @@ def test_every_api_server_emulates_before_any_is_finalized() -> None:
     gate = order.index("control-plane/1.37.0/point-of-no-return")
     first_finish = order.index("control-plane/1.37.0/finalize/cp-3")
     assert last_swap < soak < gate < first_finish
-    assert upgrade_plan.step("control-plane/1.37.0/soak").exit.name == "old-binary"
+    assert upgrade_plan.step("control-plane/1.37.0/soak").rollback.name == "old-binary"
 
 
 def test_last_restarted_api_server_is_finalized_first() -> None:
@@ -211,7 +211,7 @@ def test_last_restarted_api_server_is_finalized_first() -> None:
 
 @pytest.mark.parametrize("holder", ["cp-1", "cp-2", "cp-3"])
 def test_original_virtual_ip_holder_is_upgraded_last_and_finalized_first(holder: str) -> None:
-    state = edits.balancer(cluster(), holder, holds=True)
+    state = edits.balancer(cluster(), holder, has_virtual_ip=True)
     upgrade_plan = make_plan(state, Target(kubernetes="1.37.0"))
     assert ids(upgrade_plan, "control-plane/1.37.0/upgrade/")[-1].endswith(holder)
     assert ids(upgrade_plan, "/finalize/")[0].endswith(holder)
@@ -220,7 +220,7 @@ def test_original_virtual_ip_holder_is_upgraded_last_and_finalized_first(holder:
 def test_current_virtual_ip_holder_is_finalized_last() -> None:
     target = Target(kubernetes="1.37.0")
     upgraded = state_before(cluster(), make_plan(cluster(), target), "control-plane/1.37.0/soak")
-    upgrade_plan = make_plan(edits.balancer(upgraded, "cp-3", holds=True), target)
+    upgrade_plan = make_plan(edits.balancer(upgraded, "cp-3", has_virtual_ip=True), target)
     assert ids(upgrade_plan, "/finalize/")[-1].endswith("cp-3")
 
 
@@ -259,7 +259,7 @@ def test_without_emulation_a_canary_soaks_before_the_point_of_no_return(
     target = Target(kubernetes=f"1.{minor}.0", two_step=two_step)
     upgrade_plan = make_plan(state, target)
     steps = [s for s in upgrade_plan.steps if s.phase == "control-plane" and "stage" not in s.id]
-    assert [(s.id.split("/", 2)[2], s.exit.name) for s in steps[:7]] == [
+    assert [(s.id.split("/", 2)[2], s.rollback.name) for s in steps[:7]] == [
         ("backup-before-canary", "none"),
         ("upgrade/cp-1", "best-effort"),
         ("soak", "best-effort"),
@@ -474,10 +474,10 @@ def test_downgrade_can_be_canceled_until_its_last_member() -> None:
     state = cluster(etcd="3.6.14")
     upgrade_plan = make_plan(state, Target(etcd="3.5.33", only=("etcd",)))
     rollback_paths = [
-        s.exit.name for s in upgrade_plan.steps if "/upgrade/" in s.id or "converge" in s.id
+        s.rollback.name for s in upgrade_plan.steps if "/upgrade/" in s.id or "converge" in s.id
     ]
     assert rollback_paths == ["downgrade-cancel", "downgrade-cancel", "upgrade", "upgrade"]
-    assert "upgraded to 3.6.14 again" in upgrade_plan.steps[-1].exit.how
+    assert "upgraded to 3.6.14 again" in upgrade_plan.steps[-1].rollback.description
 
 
 def test_replaced_control_plane_can_roll_back_its_binary_while_emulating() -> None:
@@ -486,7 +486,10 @@ def test_replaced_control_plane_can_roll_back_its_binary_while_emulating() -> No
     target = Target(kubernetes="1.37.0", only=("control-plane",), control_plane_strategy="replace")
     upgrade_plan = plan(state, target, conf)
     retired = upgrade_plan.step("control-plane/1.37.0/retire/cp-3")
-    assert (retired.exit.name, "back to 1.36.0" in retired.exit.how) == ("old-binary", True)
+    assert (retired.rollback.name, "back to 1.36.0" in retired.rollback.description) == (
+        "old-binary",
+        True,
+    )
     soaking = state_before(state, upgrade_plan, "control-plane/1.37.0/soak")
     rollback = plan(soaking, Target(kubernetes="1.36.0", only=("control-plane",)), conf)
     assert ids(rollback, "/upgrade/") == [

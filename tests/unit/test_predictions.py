@@ -94,7 +94,7 @@ def test_control_plane_node_durations_are_not_used_for_workers() -> None:
         StepDone(at=50, run="r", step=BUSY[0].id),
     ]
     seen = history_of_runs([(plan, events)])
-    assert [predict_step_seconds(a, {}, {}, seen)[1] for a in (plane, NODE)] == ["runs", "table"]
+    assert [predict_step_seconds(a, {}, {}, seen)[1] for a in (plane, NODE)] == ["runs", "default"]
 
 
 def test_time_without_a_running_process_is_not_measured() -> None:
@@ -122,7 +122,7 @@ def test_node_with_more_pods_is_predicted_to_take_longer() -> None:
 
 def test_every_step_kind_is_predicted_without_history() -> None:
     assert {k.SECONDS for k in KINDS.values() if k is not Soak} >= {NODE.SECONDS}
-    assert predict_step_seconds(NODE, {}, {}, {}) == (NODE.SECONDS, "table")
+    assert predict_step_seconds(NODE, {}, {}, {}) == (NODE.SECONDS, "default")
 
 
 # -- this run --------------------------------------------------------------------------------------

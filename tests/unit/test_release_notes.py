@@ -1,4 +1,4 @@
-"""Urgent release notes: the shipped table, its coverage, and notes that facts can decide."""
+"""Urgent release notes: the shipped table, its coverage, and notes that facts can manual."""
 
 from __future__ import annotations
 

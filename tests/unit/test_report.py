@@ -25,7 +25,7 @@ PLAN = Plan(
         Step(
             id="gate",
             phase="etcd",
-            action=PointOfNoReturn(approval="etcd-last-member", loses="the old binary"),
+            action=PointOfNoReturn(approval="etcd-last-member", consequence="the old binary"),
         ),
         Step(
             id="upgrade",
@@ -61,7 +61,7 @@ def test_approval_wait_is_not_counted_as_phase_time() -> None:
     report = model.build(PLAN, run(), None)
     etcd = next(p for p in report.phases if p.name == "etcd")
     assert (etcd.predicted, etcd.actual, etcd.waited) == (4.0, 4.0, 10.0)
-    assert [(r.what, r.reverted_at) for r in report.ledger] == [("stop", 113.0)]
+    assert [(r.kind, r.reverted_at) for r in report.temporary_changes] == [("stop", 113.0)]
 
 
 def test_run_stopped_at_an_approval_has_no_negative_wait_time() -> None:
@@ -77,9 +77,9 @@ def test_run_stopped_at_an_approval_has_no_negative_wait_time() -> None:
 def test_indicators_are_unmeasured_without_a_prober() -> None:
     report = model.build(PLAN, run(), None)
     assert report.outcome == "done"
-    assert report.verdict.good is None
-    assert "No prober was running" in report.verdict.sentence
-    indicators = [f for f in report.figures if f.name != "changes not reverted"]
+    assert report.verdict.ok is None
+    assert "No prober was running" in report.verdict.summary
+    indicators = [f for f in report.indicators if f.name != "changes not reverted"]
     assert {f.value for f in indicators} == {"not measured"}
 
 
@@ -87,8 +87,8 @@ def test_failed_request_determines_the_verdict() -> None:
     ticks = [ev.Tick(at=100.0 + i, control_ms=1, loop_ms=1, cpu=i / 10) for i in range(16)]
     bad = ev.Request(at=112.0, lane="api new", op="get", ms=50.0, status=0, error="reset <x>")
     report = model.build(PLAN, run(), measure([*ticks, bad], 100.0, 115.0))
-    assert report.verdict.good is False
-    assert "1 of 1 requests failed" in report.verdict.sentence
+    assert report.verdict.ok is False
+    assert "1 of 1 requests failed" in report.verdict.summary
 
 
 def test_run_without_etcd_writes_reports_no_loss() -> None:
@@ -100,7 +100,7 @@ def test_run_without_etcd_writes_reports_no_loss() -> None:
     ]
     ticks = [ev.Tick(at=100.0 + i, control_ms=1, loop_ms=1, cpu=i / 10) for i in range(16)]
     report = model.build(PLAN, run(), measure([*earlier, *ticks], 100.0, 115.0))
-    assert report.verdict.broken == ()
+    assert report.verdict.failed == ()
 
 
 def _measured(before: float, during: float, *, lead: float = 60.0) -> model.Report:
@@ -122,9 +122,9 @@ def _measured(before: float, during: float, *, lead: float = 60.0) -> model.Repo
 
 def test_baseline_latency_is_not_attributed_to_the_upgrade() -> None:
     report = _measured(before=1500.0, during=1550.0)
-    latency = [f for f in report.figures if f.name.endswith("latency")]
+    latency = [f for f in report.indicators if f.name.endswith("latency")]
     assert [(f.ok, f.target) for f in latency] == [(True, "p99 ≤ 2,500 ms, ≤ 5 over 3.5 s")] * 2
-    assert not report.verdict.broken
+    assert not report.verdict.failed
 
 
 def test_service_that_already_failed_is_inconclusive() -> None:
@@ -144,28 +144,30 @@ def test_service_that_already_failed_is_inconclusive() -> None:
         )
 
     already_failing = report("status 404", "status 404")
-    assert already_failing.verdict.broken == ()
-    assert already_failing.verdict.good is None
+    assert already_failing.verdict.failed == ()
+    assert already_failing.verdict.ok is None
     assert (
         "not everything was measured: acknowledged etcd writes lost"
-        in already_failing.verdict.sentence
+        in already_failing.verdict.summary
     )
     assert any(
         "3 of 3 requests failed, before the run 70 of 70" in f.description
-        for f in already_failing.figures
+        for f in already_failing.indicators
     )
-    assert "service web: 3 of 3 requests failed" in report("", "status 503").verdict.broken
+    assert "service web: 3 of 3 requests failed" in report("", "status 503").verdict.failed
 
 
 def test_failed_metric_check_makes_the_verdict_inconclusive() -> None:
     fail = MetricEvaluation(
         at=114.0, since=110.0, verdict="fail", why="http 5xx of shop/web is 5 %."
     )
-    kept = e.Evidence(at=114.0, run="run-1", name="gates", data=msgspec.json.encode(fail).decode())
+    kept = e.Evidence(
+        at=114.0, run="run-1", name="metric-checks", data=msgspec.json.encode(fail).decode()
+    )
     report = model.build(PLAN, [*run(), kept], _measured(before=5.0, during=5.0).measured)
-    assert report.verdict.good is None
-    assert "A metric check failed: http 5xx of shop/web is 5 %." in report.verdict.sentence
-    assert "stayed within the targets" not in report.verdict.sentence
+    assert report.verdict.ok is None
+    assert "A metric check failed: http 5xx of shop/web is 5 %." in report.verdict.summary
+    assert "stayed within the targets" not in report.verdict.summary
 
 
 def latency_ok(*slow: float, baseline_outlier: float = 20.0, requests: int = 2000) -> bool | None:
@@ -183,7 +185,7 @@ def latency_ok(*slow: float, baseline_outlier: float = 20.0, requests: int = 200
     report = model.build(
         PLAN, run(), measure(records, 112.0, 115.0, baseline=model.baseline_interval(run()))
     )
-    return next(f.ok for f in report.figures if f.name.endswith("new connections: latency"))
+    return next(f.ok for f in report.indicators if f.name.endswith("new connections: latency"))
 
 
 @pytest.mark.parametrize("baseline_outlier", [20.0, 835.0, 9000.0])
@@ -207,7 +209,7 @@ def test_etcd_write_stall_is_a_gap_longer_than_two_election_timeouts(gap: float,
         for n, at in enumerate((110.0, 110.1, 110.1 + gap))
     ]
     report = model.build(PLAN, run(), measure(records, 100.0, 115.0))
-    assert next(f.ok for f in report.figures if f.name == "etcd write stalls") is ok
+    assert next(f.ok for f in report.indicators if f.name == "etcd write stalls") is ok
 
 
 def test_retried_requests_are_shown_next_to_failed_ones() -> None:
@@ -233,7 +235,7 @@ def test_failed_requests_are_listed_with_the_delay_of_the_prober() -> None:
 
 def test_latency_limit_assumes_zero_without_a_baseline() -> None:
     report = _measured(before=1500.0, during=1550.0, lead=2.0)
-    assert "the 99th percentile was 1,550 ms" in report.verdict.sentence
+    assert "the 99th percentile was 1,550 ms" in report.verdict.summary
 
 
 def test_baseline_excludes_an_earlier_run() -> None:
@@ -244,16 +246,16 @@ def test_baseline_excludes_an_earlier_run() -> None:
 def test_killed_run_is_unfinished_and_lists_unreverted_changes() -> None:
     report = model.build(PLAN, run(ends=False), None)
     assert report.outcome == "not finished"
-    assert [(r.target, r.reverted_at) for r in report.ledger] == [("etcd-1/etcd", None)]
-    assert report.verdict.good is False
+    assert [(r.target, r.reverted_at) for r in report.temporary_changes] == [("etcd-1/etcd", None)]
+    assert report.verdict.ok is False
 
 
 def test_component_restarted_by_the_next_process_counts_as_reverted() -> None:
     again = e.EffectDone(
-        at=140.0, run="run-1", step="left-out", effect="revive", target="etcd-1/etcd"
+        at=140.0, run="run-1", step="left-out", effect="recover", target="etcd-1/etcd"
     )
     report = model.build(PLAN, [*run(ends=False), again], None)
-    assert [(r.by, r.reverted_at) for r in report.ledger] == [("revive", 140.0)]
+    assert [(r.by, r.reverted_at) for r in report.temporary_changes] == [("recover", 140.0)]
 
 
 def test_unjournaled_revert_counts_once_its_step_is_done() -> None:
@@ -266,15 +268,15 @@ def test_unjournaled_revert_counts_once_its_step_is_done() -> None:
         at=130.0, run="run-1", step="upgrade", effect="stop", target="etcd-1/etcd"
     )
     report = model.build(PLAN, [*run(ends=False), start, again], None)
-    assert [(r.by, r.reverted_at) for r in report.ledger] == [("start", 140.0)]
+    assert [(r.by, r.reverted_at) for r in report.temporary_changes] == [("start", 140.0)]
     report = model.build(PLAN, [*run(ends=False), start, stopped, again], None)
-    assert [r.reverted_at for r in report.ledger] == [None]
+    assert [r.reverted_at for r in report.temporary_changes] == [None]
 
 
 def test_all_formats_contain_the_verdict_and_html_is_self_contained() -> None:
     report = model.build(PLAN, run(), None)
     page, text = html.render(report), markdown.render(report)
-    assert report.verdict.sentence in text
+    assert report.verdict.summary in text
     assert "No prober was running" in page
     assert "<b>caught up</b>" not in page
     assert not any(word in page for word in ("http://", "https://", "<script", "@import", "src="))

@@ -28,7 +28,9 @@ def test_plain_file_is_replaced_by_the_snapshot_time_binary(tmp_path: Path) -> N
     state = cluster(members=1)
     binary_config = BinaryConfig(file=str(file), flags="/etc/etcd.env", variable="ETCD_")
     layout = LayoutConfig(kind="kubeadm", root=f"{tmp_path}/opt", binaries={"etcd": binary_config})
-    backup = Backup(step="", path="/b", sha256="0", size=1, revision=1, etcd="3.5.33", proof="")
+    backup = Backup(
+        step="", path="/b", sha256="0", size=1, revision=1, etcd="3.5.33", verification=""
+    )
     versions = {("etcd", m.host): "3.5.33" for m in state.members}
     made = BackupRecord(run="r", at=0.0, backup=backup)
     script = restore.script(state, replace(config(state), layout=layout), made, versions)
@@ -110,7 +112,9 @@ def test_script_restores_into_the_host_directory_of_a_static_pod() -> None:
     state = edits.installed(
         cluster(members=1), "etcd-1", "etcd", pod=True, settings=resolve(launch)
     )
-    backup = Backup(step="", path="/b", sha256="0", size=1, revision=1, etcd="3.5.33", proof="")
+    backup = Backup(
+        step="", path="/b", sha256="0", size=1, revision=1, etcd="3.5.33", verification=""
+    )
     made = BackupRecord(run="r", at=0.0, backup=backup)
     script = restore.script(state, config(state), made, {("etcd", "etcd-1"): "3.5.33"})
     assert "/srv/real/member" in script

@@ -258,7 +258,7 @@ def test_restore_script_is_not_printed_as_json_output(
 ) -> None:
     """Regression test: `-o json` printed a shell script for a snapshot-only rollback."""
     option = RollbackOption(
-        exit=RollbackPath(name="snapshot", how="Put it back."), kept="etcd/backup"
+        path=RollbackPath(name="snapshot", description="Put it back."), to_step="etcd/backup"
     )
     found = RollbackSelection(
         run="run-1",

@@ -19,11 +19,11 @@ def test_step_completion_resets_the_wait_even_if_the_reason_is_unchanged() -> No
     journal = MemoryJournal()
     run_journal = RunJournal(journal, CLOCK, GUARD, "r", RunListener())
     for _ in range(3):
-        run_journal.waiting("soak", "host etcd-2 could not be read.", trouble=True)
+        run_journal.waiting("soak", "host etcd-2 could not be read.", unhealthy=True)
     assert [type(e) for e in journal.events("r")] == [Waiting], "a reason is journaled only once"
     run_journal.append(StepDone(step="upgrade", note="", **run_journal.stamp()))
     assert run_journal.view().waiting_since is None
-    run_journal.waiting("soak", "host etcd-2 could not be read.", trouble=True)
+    run_journal.waiting("soak", "host etcd-2 could not be read.", unhealthy=True)
     assert run_journal.view().waiting_since == 7.0
 
 
@@ -31,7 +31,7 @@ def test_waiting_for_an_operator_does_not_count_toward_the_timeout() -> None:
     run_journal = RunJournal(MemoryJournal(), CLOCK, GUARD, "r", RunListener())
     run_journal.waiting("gate", "it needs an approval.")
     assert run_journal.view().waiting_since is None
-    run_journal.waiting("gate", "host etcd-2 could not be read.", trouble=True)
+    run_journal.waiting("gate", "host etcd-2 could not be read.", unhealthy=True)
     run_journal.waiting("upgrade", "pods are leaving.")
     assert run_journal.view().waiting_since == 7.0, "another step's wait must not reset it"
     run_journal.waiting("gate", "it needs an approval.")

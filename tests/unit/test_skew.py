@@ -80,7 +80,7 @@ def test_client_of_only_the_local_api_server_is_checked_against_it(component: st
     assert skew.skew_violations(new)
     for address, fine in ((old.host(host).address, True), ("198.18.9.9", False)):  # type: ignore[union-attr]
         endpoints = {component: f"https://{address}:6443"}
-        assert (not skew.skew_violations(edits.host(new, host, asks=endpoints))) is fine
+        assert (not skew.skew_violations(edits.host(new, host, api_server_urls=endpoints))) is fine
 
 
 @pytest.mark.parametrize(
@@ -128,5 +128,5 @@ def test_emulation_range_depends_on_the_binary(target: str, minor: Minor, offere
 def test_local_load_balancer_is_not_a_local_api_server(port: int, is_local: bool) -> None:
     state = edits.installed(cluster(), "cp-1", "kube-apiserver", pod=True)
     own = {h.name: h.address for h in state.hosts}["cp-1"]
-    state = edits.host(state, "cp-1", asks={"kubelet": f"https://{own}:{port}"})
+    state = edits.host(state, "cp-1", api_server_urls={"kubelet": f"https://{own}:{port}"})
     assert skew.uses_local_api_server("cp-1", "kubelet", state) is is_local

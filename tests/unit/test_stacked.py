@@ -36,4 +36,6 @@ def test_new_package_with_the_old_kubelet_running_is_half_complete() -> None:
         node="cp-1", host="cp-1", source="1.36.0", target="1.37.0", changes=()
     )
     assert not action.is_half_complete(state)
-    assert action.is_half_complete(edits.installed(state, "cp-1", "kubelet", chosen="1.37.0"))
+    assert action.is_half_complete(
+        edits.installed(state, "cp-1", "kubelet", selected_version="1.37.0")
+    )

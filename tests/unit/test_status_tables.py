@@ -84,14 +84,14 @@ def test_tables_show_whether_the_observation_is_complete() -> None:
     assert "incomplete" in shown
     assert "[red]odd[/] text" in shown
     assert "3.5.33" in shown
-    apart = (Node(name="win-1", apart="Windows"),)
-    assert "win-1" in text(msgspec.structs.replace(GOOD, left_alone=apart))
+    apart = (Node(name="win-1", unmanaged_kind="Windows"),)
+    assert "win-1" in text(msgspec.structs.replace(GOOD, unmanaged_nodes=apart))
 
 
 def test_status_shows_the_version_of_the_kube_proxy_daemon_set() -> None:
     images = (("kube-proxy", "registry.k8s.io/kube-proxy:v1.35.7"),)
     add_on = AddOn(workload="kube-system/DaemonSet/kube-proxy", images=images)
-    nodes = (Node(name="linux"), Node(name="windows", apart="Windows"))
+    nodes = (Node(name="linux"), Node(name="windows", unmanaged_kind="Windows"))
     state = msgspec.structs.replace(GOOD, nodes=nodes, add_ons=(add_on,))
     console = PlainConsole(file=(out := io.StringIO()), width=200)
     console.print(Group(*status_tables.render(state, LimitConfig(), 0.0)))

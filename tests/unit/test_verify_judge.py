@@ -47,11 +47,11 @@ def comparison(
     **more: object,
 ) -> MetricComparison:
     return MetricComparison(
-        gate=CHECKS[gate],
+        check=CHECKS[gate],
         group=APP,
-        treated=tuple(treated),
+        treatment=tuple(treated),
         control=tuple(control),
-        against="old nodes",
+        control_type="old nodes",
         **more,  # type: ignore[arg-type]
     )
 
@@ -70,8 +70,8 @@ def test_equal_nodes_pass() -> None:
     result = evaluate_one(comparison("http-latency", nodes(0.1, "abc"), nodes(0.1, "xyz")))
     assert result.verdict == "pass"
     assert "100 ms" in result.why or "99" in result.why or "101" in result.why
-    assert result.smallest is not None
-    assert 0 < result.smallest < 0.2
+    assert result.min_detectable_change is not None
+    assert 0 < result.min_detectable_change < 0.2
 
 
 def test_twenty_percent_more_latency_fails_with_both_numbers() -> None:
@@ -163,7 +163,7 @@ def test_preexisting_regression_is_recorded_but_passes() -> None:
 
     result = evaluate_one(given(0.2, 0.2, 0.1))
     assert result.verdict == "pass"
-    assert result.known
+    assert result.preexisting
     assert "not counted as a regression" in result.why
     assert evaluate_one(given(0.3, 0.2, 0.1)).verdict == "fail", "it got worse during the upgrade"
     assert evaluate_one(given(0.2, 0.2, 0.2)).verdict == "fail", (
@@ -207,11 +207,11 @@ def leaking(
 ) -> MetricComparison:
     rng = random.Random(8)
     return MetricComparison(
-        gate=CHECKS["memory-leak"],
+        check=CHECKS["memory-leak"],
         group=APP,
-        treated=tuple(line(n, memory(rng, **new), count) for n in "abc"),
+        treatment=tuple(line(n, memory(rng, **new), count) for n in "abc"),
         control=tuple(line(n, memory(rng, **old), count) for n in "wxyz"),
-        against=against,  # type: ignore[arg-type]
+        control_type=against,  # type: ignore[arg-type]
     )
 
 
@@ -245,7 +245,7 @@ def bounded(gate: str, values: Sequence[float], before: Sequence[float] = ()) ->
         return (line("etcd-1", lambda i: given[i], len(given)),) if given else ()
 
     return MetricComparison(
-        gate=CHECKS[gate], group="instance=etcd-1", treated=own(values), before=own(before)
+        check=CHECKS[gate], group="instance=etcd-1", treatment=own(values), before=own(before)
     )
 
 
@@ -265,7 +265,7 @@ def test_lower_limit_is_enforced() -> None:
 def test_limit_exceeded_before_the_run_passes_until_it_gets_worse() -> None:
     known = evaluate_one(bounded("etcd-fsync", [0.8] * 5, before=[0.7] * 5))
     assert known.verdict == "pass"
-    assert known.known
+    assert known.preexisting
     assert evaluate_one(bounded("etcd-fsync", [1.8] * 5, before=[0.7] * 5)).verdict == "fail"
 
 
@@ -276,14 +276,16 @@ def test_brief_spike_before_the_run_does_not_excuse_an_outage() -> None:
         evaluate_one(bounded("api-errors", [0.0] * 200 + [0.4] * 12, before=baseline)).verdict
         == "fail"
     )
-    assert evaluate_one(bounded("api-errors", [0.0] * 200 + [0.016] * 12, before=baseline)).known
+    assert evaluate_one(
+        bounded("api-errors", [0.0] * 200 + [0.016] * 12, before=baseline)
+    ).preexisting
 
 
 def test_problem_shared_with_old_nodes_is_not_a_regression() -> None:
     given = comparison("not-ready", [line("a", lambda i: 1.0, 5)], [line("x", lambda i: 1.0, 5)])
     result = evaluate_one(given)
     assert result.verdict == "pass"
-    assert result.known
+    assert result.preexisting
     assert "this also occurs on x" in result.why
 
 
@@ -306,7 +308,7 @@ def test_multiple_comparisons_are_corrected() -> None:
 
 def make_result(gate: str, group: str, verdict: str, **more: object) -> MetricResult:
     return MetricResult(
-        gate=gate, group=group, kind="compare", unit="s", verdict=verdict,  # type: ignore[arg-type]
+        check=gate, group=group, kind="compare", unit="s", verdict=verdict,  # type: ignore[arg-type]
         why=f"{gate} of {group}: {verdict}.", **more,  # type: ignore[arg-type]
     )  # fmt: skip
 

@@ -36,7 +36,7 @@ from support.pki import credentials
         ({"run": ("x",), "fails": (2, 3)}, {"code": 3}, "fail"),
         ({"run": ("x",), "fails": (2, 3)}, {"code": 1}, "error"),
         ({"run": ("x",)}, {"code": -9}, "error"),
-        ({"run": ("x",)}, {"code": None, "trouble": "late"}, "error"),
+        ({"run": ("x",)}, {"code": None, "error": "late"}, "error"),
     ],
 )
 def test_exit_code_maps_to_a_verdict(
@@ -184,7 +184,7 @@ def test_timeout_kills_the_command_and_its_children(tmp_path: Path, starts: str)
     started = time.monotonic()
     result = run_script(tmp_path, f"{starts} & echo $! > {tmp_path}/child; wait", timeout=0.5)
     assert result.code is None
-    assert "0.5 s" in result.trouble
+    assert "0.5 s" in result.error
     assert time.monotonic() - started < 20
     child = int((tmp_path / "child").read_text())
     for _ in range(100):
@@ -198,7 +198,7 @@ def test_timeout_kills_the_command_and_its_children(tmp_path: Path, starts: str)
 def test_signal_and_missing_executable_are_errors(tmp_path: Path) -> None:
     assert run_script(tmp_path, "kill -9 $$").code == -9
     missing = asyncio.run(commands.run(("./nowhere",), tmp_path, {}, 1.0))
-    assert "cannot start" in missing.trouble
+    assert "cannot start" in missing.error
 
 
 def test_pack_command_runs_the_checks_of_one_phase(

@@ -65,7 +65,7 @@ def test_preexisting_alert_under_a_new_pod_name_is_known() -> None:
     now = [firing((60, 75), namespace="shop", pod="web-new", container="web")]
     before = [firing((0, 15), namespace="shop", pod="web-old", container="web")]
     assert verdict(now, before).verdict == "absent"
-    assert verdict(now, before).known
+    assert verdict(now, before).preexisting
     more = [*now, firing((60, 75), namespace="shop", pod="web-other", container="web")]
     assert verdict(more, before).verdict == "fail", "one more than before"
     other = [firing((0, 15), namespace="blog", pod="x", container="web")]
@@ -131,7 +131,7 @@ def test_pod_start_time_is_derived_from_samples() -> None:
 def test_charts_render_as_text_and_svg() -> None:
     def make_result(**more: object) -> MetricResult:
         return MetricResult(
-            gate="g", group="<x>", kind="compare", unit="s", verdict="fail", why="", **more,  # type: ignore[arg-type]
+            check="g", group="<x>", kind="compare", unit="s", verdict="fail", why="", **more,  # type: ignore[arg-type]
         )  # fmt: skip
 
     new = Curve(subject="new", at=(0.0, 1.0, 2.0), values=(0.0, 1.0, 2.0))
@@ -174,14 +174,14 @@ def test_silence_expires() -> None:
 
 
 def window(outcome: str) -> replay.BacktestWindow:
-    return replay.BacktestWindow(start=0.0, end=1.0, called_new=("a",), outcome=outcome, why="")  # type: ignore[arg-type]
+    return replay.BacktestWindow(start=0.0, end=1.0, treated_as_new=("a",), outcome=outcome, why="")  # type: ignore[arg-type]
 
 
 def history(
     alarms: int, evaluated_count: int, gates: str = "d", at: float = 0.0
 ) -> replay.BacktestResult:
     made = [window("fail")] * alarms + [window("pass")] * (evaluated_count - alarms)
-    return replay.BacktestResult(at=at, gates=gates, windows=(*made, window("inconclusive")))
+    return replay.BacktestResult(at=at, checks=gates, windows=(*made, window("inconclusive")))
 
 
 @pytest.mark.parametrize(
@@ -234,7 +234,7 @@ def test_backtest_failure_must_be_seen_twice() -> None:
     def replay_values(values: dict[float, float]) -> replay.BacktestWindow:
         at = tuple(i * STEP for i in range(80))
         line = Line(subject="x", at=at, values=tuple(values.get(t, 0.01) for t in at))
-        comparisons = [MetricComparison(gate=gate, group="x", treated=(line,))]
+        comparisons = [MetricComparison(check=gate, group="x", treatment=(line,))]
         return replay.replay(comparisons, (), 0.0, at[-1], ("a",))
 
     assert replay_values({}).outcome == "pass"

@@ -109,12 +109,12 @@ def test_report_shows_the_command_without_its_secrets(words: str, expected: str)
 
 
 def test_verdict_reflects_user_impact_as_well_as_the_exit_code() -> None:
-    assert "ended with exit code 0. Targets were missed" in report(failed=130.0).verdict.sentence
-    assert report(failed=130.0).verdict.good is False
-    assert report(failed=80.0).verdict.good is None, (
+    assert "ended with exit code 0. Targets were missed" in report(failed=130.0).verdict.summary
+    assert report(failed=130.0).verdict.ok is False
+    assert report(failed=80.0).verdict.ok is None, (
         "the failure predates the command, and etcd was not measured"
     )
-    assert report(code=3).verdict.good is False
+    assert report(code=3).verdict.ok is False
 
 
 def test_all_formats_describe_a_command_rather_than_a_plan() -> None:

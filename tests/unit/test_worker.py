@@ -357,7 +357,7 @@ def test_handover_is_not_recorded_as_an_operator_resume(tmp_path: Path) -> None:
     anyio.run(hand_over_run)
     state = read_run_state(site.journal, site.run)
     assert scheduling.should_resume(site.plan, state, 0.0, Schedule())
-    assert state.gates
-    assert (state.paused, state.resumes, state.gates.open) == ("Lunch.", 0, False)
+    assert state.metric_checks
+    assert (state.paused, state.resumes, state.metric_checks.open) == ("Lunch.", 0, False)
     assert site.journal.events("a") == ()
     assert prober.ended, "the next worker may be on another host and starts its own prober"

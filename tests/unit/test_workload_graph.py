@@ -65,7 +65,7 @@ def edges(made: DependencyGraph) -> dict[tuple[str, str], tuple[str, ...]]:
         return key.rpartition("/")[2]
 
     return {
-        (short(e.consumer), short(e.provider)): tuple(v.source for v in e.evidence)
+        (short(e.client), short(e.dependency)): tuple(v.source for v in e.evidence)
         for e in made.edges
     }
 

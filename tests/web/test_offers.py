@@ -27,7 +27,7 @@ from support.fleet import (
 )
 
 NOW = 1_800_000_000.0  # Fri 15 January 2027, 08:00 UTC
-LATER = Forecast(begins=NOW + 86_400.0, ends=NOW + 90_000.0)
+LATER = Forecast(starts_at=NOW + 86_400.0, ends_at=NOW + 90_000.0)
 HOUR = 3600.0
 PLAN = healthy_cluster_plan()
 FIRST, SECOND = (s.id for s in PLAN.steps[:2])
@@ -47,7 +47,7 @@ MISSING = Wait(approvals.plan_blocker(PLAN, RunState(), PolicyConfig()))
 def situation(view: RunState, *, alive: bool = False, **more: object) -> ActionContext:
     status = status_of_plan(PLAN, view, NOW, PolicyConfig(), alive=alive or bool(view.outcome))
     given: dict[str, object] = {
-        "forecast": Forecast(begins=NOW, ends=NOW + HOUR),
+        "forecast": Forecast(starts_at=NOW, ends_at=NOW + HOUR),
         "alive": alive,
         **more,
     }
@@ -142,8 +142,10 @@ def test_approval_describes_what_it_starts(
 
 def test_approver_sees_when_the_window_closes() -> None:
     """After a point of no return, the upgrade may have to wait for the next window."""
-    fits = Forecast(begins=NOW, ends=NOW + HOUR, closes=NOW + 2 * HOUR)
-    late = replace(fits, closes=NOW + HOUR / 2, again=NOW + 24 * HOUR, ends=NOW + 25 * HOUR)
+    fits = Forecast(starts_at=NOW, ends_at=NOW + HOUR, window_end=NOW + 2 * HOUR)
+    late = replace(
+        fits, window_end=NOW + HOUR / 2, resumes_at=NOW + 24 * HOUR, ends_at=NOW + 25 * HOUR
+    )
     assert situation(STARTED, alive=True, forecast=fits).timing == (
         "resumes immediately, done by about 09:00 UTC; it must stop by 10:00 UTC"
     )
@@ -167,7 +169,7 @@ def test_queued_plan_shows_its_scheduled_start(tmp_path: Path) -> None:
             page = (await client.get(f"/cluster/prod-1/plan/{prod.plan.digest}")).text
             first = board.scheduled_forecast("dev-1")
             assert first
-            begins = format_time_short(first.ends, time.time(), "UTC")
+            begins = format_time_short(first.ends_at, time.time(), "UTC")
             assert f"</b> the run starts {begins}, done by about" in page
             assert "if the preceding upgrades finish as predicted" in page
 

@@ -244,7 +244,7 @@ async def _find_tools(session: Session, state: ClusterState, host: str) -> str:
             if str(version) in output.split():
                 return directory
     name, release = "etcdutl", version if version >= CHECKSUMS_SINCE else FALLBACK_RELEASE
-    processor = next(h.processor for h in state.hosts if h.name == host)
+    processor = next(h.architecture for h in state.hosts if h.name == host)
     artifact = await session.artifacts.fetch("etcd", release, architecture=processor)
     directory = f"{layout.root}/etcd/.pawl-restore"
     await session.hosts.send(host, artifact.file(name).path, f"{directory}/{name}")
@@ -327,7 +327,10 @@ def _version(state: ClusterState, host: str) -> Version:
     installed, member = state.installed(host, "etcd"), state.member(host)
     try:
         return Version.parse(
-            installed.chosen or installed.runs or (member and member.version) or ""
+            installed.selected_version
+            or installed.running_version
+            or (member and member.version)
+            or ""
         )
     except ValueError:
         raise Refused([f"The etcd version on {host} is unknown. Check `pawl status`."]) from None

@@ -220,10 +220,10 @@ async def compute_plan(
         found = await check_compatibility(state, target, release_by_minor)
     else:
         skipped = tuple(
-            SkippedCheck(what=what, why="planned from a saved state") for what in PREFLIGHT_CHECKS
+            SkippedCheck(name=what, why="planned from a saved state") for what in PREFLIGHT_CHECKS
         )
         found = PreflightResult(
-            PlanEvidence(left_out=skipped),
+            PlanEvidence(skipped_checks=skipped),
             await validate_flags_on_hosts(state, target, runtime) if runtime is not None else (),
         )
 
@@ -248,7 +248,7 @@ async def compute_plan(
             return plan
         fetched = await pin(plan, state)
         if check_compatibility is not None and any(
-            query.why == BINARY_UNAVAILABLE for query in found.evidence.not_asked
+            query.why == BINARY_UNAVAILABLE for query in found.evidence.not_validated
         ):
             found = await check_compatibility(
                 state, target, release_by_minor

@@ -126,7 +126,7 @@ async def _replan_rollback(cluster: Cluster, stored: Plan) -> tuple[Plan, Cluste
         raise Refused(["It is a rollback, but not of a run in the journal."])
     found = await find_rollback_options(cluster, origin.run)
     found = replace(found, state=as_planned(found.state, stored.source))
-    own = (await prepare_rollback(found, cluster, origin.kept)).plan
+    own = (await prepare_rollback(found, cluster, origin.to_step)).plan
     if own is None:
         raise Refused(["Only a snapshot restore can roll back to this step now."])
     return own, found.state

@@ -62,7 +62,7 @@ def promotion_blocker(cluster: Cluster, run: str) -> PromotionBlocker | None:
     events = cluster.journal.events(run)
     recorded = decode_evidence(events, IMPACT_EVIDENCE, list[str])
     missed_targets = (
-        chain.from_iterable(recorded) if recorded else report_on(cluster, run).verdict.broken
+        chain.from_iterable(recorded) if recorded else report_on(cluster, run).verdict.failed
     )
     checks = not_passed(chain.from_iterable(decode_evidence(events, "packs", tuple[Outcome, ...])))
     problems = dict.fromkeys(
@@ -103,7 +103,7 @@ async def record_user_impact(cluster: Cluster, run: str) -> None:
     keep renewing the Leases of other runs.
     """
     report = await to_thread.run_sync(report_on, cluster, run)
-    data = msgspec.json.encode(report.verdict.broken).decode()
+    data = msgspec.json.encode(report.verdict.failed).decode()
     cluster.journal.append(
         Evidence(at=cluster.clock.now(), run=run, name=IMPACT_EVIDENCE, data=data)
     )

@@ -70,7 +70,7 @@ async def find_rollback(cluster: Cluster, run: str = "", to_step: str = "") -> R
         ) from None
     if selected.plan is not None:
         journal.save_plan(selected.plan)
-    alternatives = tuple(w for w in found.paths if w.kept != selected.way.kept)
+    alternatives = tuple(w for w in found.paths if w.to_step != selected.way.to_step)
     return RollbackSelection(run=run_id, taken=selected, alternatives=alternatives)
 
 
@@ -124,7 +124,12 @@ async def roll_back_if_checks_failed(
     """
     view = read_run_state(cluster.journal, result.run)
     is_enabled = cluster.config.policy.metric_checks.on_fail == "roll-back-nodes"
-    if not is_enabled or view.paused_by != "gates" or view.gates is None or not view.gates.failed:
+    if (
+        not is_enabled
+        or view.paused_by != "metric-checks"
+        or view.metric_checks is None
+        or not view.metric_checks.failed
+    ):
         return result  # inconclusive or unavailable metrics do not trigger a rollback
     try:
         rollback_plan = await plan_node_rollback(
@@ -152,8 +157,8 @@ async def roll_back_if_checks_failed(
 def describe_rollback_paths(ways: tuple[RollbackOption, ...], run: str) -> list[str]:
     """Return one line per available rollback path, including the command that selects it."""
     return [
-        f"available: pawl rollback {run}{f' --to-step {way.kept}' if way.kept else ''}   "
-        f"({way.exit.name}: {way.exit.how})"
+        f"available: pawl rollback {run}{f' --to-step {way.to_step}' if way.to_step else ''}   "
+        f"({way.path.name}: {way.path.description})"
         for way in ways
     ]
 

@@ -91,11 +91,11 @@ async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOpti
             snapshots[snapshot.backup.step] = snapshot
     candidates = available_rollbacks(plan, view, state)
     missing = tuple(
-        f"the snapshot of {w.kept}, which a rollback needs, is no longer where it was saved."
+        f"the snapshot of {w.to_step}, which a rollback needs, is no longer where it was saved."
         for w in candidates
-        if w.restores and w.kept not in snapshots
+        if w.restores and w.to_step not in snapshots
     )
-    paths = tuple(w for w in candidates if not w.restores or w.kept in snapshots)
+    paths = tuple(w for w in candidates if not w.restores or w.to_step in snapshots)
     return RollbackOptions(
         plan=plan, view=view, state=state, paths=paths, made=snapshots, missing_snapshots=missing
     )
@@ -111,20 +111,20 @@ async def prepare_rollback(
         ArtifactError: An old release that a new machine needs cannot be downloaded.
     """
     config, state = session.config, options.state
-    selected = next((w for w in options.paths if w.kept == to_step), None)
+    selected = next((w for w in options.paths if w.to_step == to_step), None)
     if not to_step and options.paths:
         selected = options.paths[0]
     if selected is None or not selected.restores:
-        target_step = selected.kept if selected else to_step
+        target_step = selected.to_step if selected else to_step
         plan = plan_rollback(options.plan, options.view, state, config, target_step)
         plan = await with_rollback_checksums(plan, state, session.artifacts, session.runtime)
         return RollbackProcedure(
-            way=selected or RollbackOption(exit=plan.steps[0].exit, kept=to_step), plan=plan
+            way=selected or RollbackOption(path=plan.steps[0].rollback, to_step=to_step), plan=plan
         )
-    snapshot = options.made[selected.kept]
+    snapshot = options.made[selected.to_step]
     versions = restore.versions_after_restore(options.plan, state, snapshot)
     preparation = plan_before_restore(
-        options.plan, options.view, state, config, selected.kept, versions
+        options.plan, options.view, state, config, selected.to_step, versions
     )
     if preparation is not None:
         preparation = await with_rollback_checksums(
@@ -149,7 +149,7 @@ async def plan_node_rollback(options: RollbackOptions, session: ClusterPorts) ->
 
     Raises `Refused` if the run's latest change was to something else.
     """
-    if not options.paths or options.plan.after(options.paths[0].kept).phase not in (
+    if not options.paths or options.plan.after(options.paths[0].to_step).phase not in (
         "nodes",
         "add-ons",
     ):

@@ -77,7 +77,11 @@ def saved_state(path: Path) -> ClusterState:
         *((f"{c.component} at {c.host}", c.version) for c in state.controllers),
         *((f"kubelet of {n.name}", n.kubelet) for n in state.nodes),
         *((f"kube-proxy of {n.name}", n.kube_proxy) for n in state.nodes),
-        *((f"{i.component} at {h.name}", i.runs) for h in state.hosts for i in h.installed),
+        *(
+            (f"{i.component} at {h.name}", i.running_version)
+            for h in state.hosts
+            for i in h.installed
+        ),
     ]
     if errors := [
         f"{name}: invalid version {v!r}"

@@ -149,12 +149,12 @@ def _layers(state: ClusterState) -> Iterator[Table]:
     nodes = _table(
         "Nodes", "node", "kubelet", "kube-proxy", "runtime", "kernel", "ready", "pods", "taints"
     )
-    for n in (*state.nodes, *state.left_alone):
+    for n in (*state.nodes, *state.unmanaged_nodes):
         cordoned = " cordoned" if n.unschedulable else ""
         nodes.add_row(
             n.name,
             n.kubelet or "?",
-            n.kube_proxy or (not n.apart and _daemon_set_proxy(state)) or "-",
+            n.kube_proxy or (not n.unmanaged_kind and _daemon_set_proxy(state)) or "-",
             n.runtime,
             n.kernel,
             f"{'yes' if n.ready else 'NO'}{cordoned}",
@@ -189,9 +189,10 @@ def _components(host: Host) -> str:
     """List a host's running components, marking with "next" the version that a restart would
     run."""
     return ", ".join(
-        f"{i.component} {i.runs}" + (f" (next {i.chosen})" if i.version != i.chosen else "")
+        f"{i.component} {i.running_version}"
+        + (f" (next {i.selected_version})" if i.version != i.selected_version else "")
         for i in host.installed
-        if i.runs
+        if i.running_version
     )
 
 

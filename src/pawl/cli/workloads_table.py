@@ -37,7 +37,7 @@ def show(facts: Workloads, move_plan: MovePlan) -> None:
     print_table(output.rows(move_plan), output.COLUMNS)
     for cycle in output.cycles(move_plan.workloads):
         print(f"in one tier because of a dependency cycle: {', '.join(cycle)}")
-    if rest := list(output.obstacle_lines(o for o in move_plan.obstacles if not o.forever)):
+    if rest := list(output.obstacle_lines(o for o in move_plan.obstacles if not o.blocks_forever)):
         _section(console, "Other findings", rest)
     if move_plan.graph.edges:
         _section(

@@ -61,9 +61,9 @@ def _traits(plan: Plan) -> Iterator[str]:
         if note.verdict != "does not apply":
             yield f"release note {note.item.id}"
     for change in plan.temporary_changes:
-        yield f"{change.what} while pods move"
-    for omission in plan.left_out:
-        yield f"{omission.what} not checked"
+        yield f"{change.kind} while pods move"
+    for omission in plan.skipped_checks:
+        yield f"{omission.name} not checked"
     for flags in plan.graceful_stops.values():
         yield f"kube-apiserver's manifest gets {flags}"
     if plan.api_outages:

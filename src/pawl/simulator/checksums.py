@@ -26,7 +26,7 @@ def plan_with_checksums(
         for installed in host.installed:
             rows += [
                 Binaries(component=installed.component, version=v, files=files, hosts=(host.name,))
-                for v, files in installed.ready.items()
+                for v, files in installed.staged.items()
                 if (installed.component, v) not in releases and files
             ]
     return planner.plan(state, target, config, **options, binaries=rows)

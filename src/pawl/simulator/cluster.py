@@ -225,7 +225,9 @@ class SimCluster:
         """
         host.pods = tuple(c for c in STATIC_PODS if c in host.units)
         own = f"https://{host.address}:6443"
-        host.asks = dict.fromkeys(("kubelet", "kube-controller-manager", "kube-scheduler"), own)
+        host.api_server_urls = dict.fromkeys(
+            ("kubelet", "kube-controller-manager", "kube-scheduler"), own
+        )
         flags = ("--etcd-servers=https://127.0.0.1:2379",)
         host.flags["kube-apiserver"] = host.units["kube-apiserver"].flags = flags
 

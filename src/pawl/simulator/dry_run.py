@@ -45,7 +45,7 @@ def simulate_cluster(
     world.machines_provider = config.machines.provider != "none"
     for row in binaries:
         if row.released:
-            world.releases[row.component, row.version, row.processor or ""] = row.files
+            world.releases[row.component, row.version, row.architecture or ""] = row.files
     for host in state.hosts:
         copy = SimHost(
             name=host.name,
@@ -56,19 +56,19 @@ def simulate_cluster(
             machine_id=host.machine_id,
             boot_id=host.boot_id,
             hostname=host.hostname,
-            current={i.component: i.chosen for i in host.installed if i.chosen},
+            current={i.component: i.selected_version for i in host.installed if i.selected_version},
             flags={i.component: i.flags for i in host.installed},
             grace={i.component: i.grace for i in host.installed if i.grace is not None},
             pods=tuple(i.component for i in host.installed if i.pod),
-            asks=host.asks,
-            processor=host.processor,
+            api_server_urls=host.api_server_urls,
+            architecture=host.architecture,
         )
         for installed in host.installed:
-            component, version = installed.component, installed.chosen
+            component, version = installed.component, installed.selected_version
             if not version:
                 continue
             staged = copy.staged.setdefault(component, {})
-            for name in {version, *installed.ready}:
+            for name in {version, *installed.staged}:
                 place = HostComponent(host=host.name, component=component, version=name)
                 staged[name] = approved_checksums(binaries, place) or release_checksums(
                     component, name
@@ -105,7 +105,7 @@ def simulate_cluster(
         )
     for add_on in state.add_ons:
         world.add_ons[add_on.workload] = SimAddOn(
-            add_on.workload, add_on.images, add_on.kept_by_others
+            add_on.workload, add_on.images, add_on.externally_managed
         )
     world.pods.deployments.extend(
         Deployment(

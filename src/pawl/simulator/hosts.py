@@ -297,7 +297,7 @@ class SimRuntime(SimPort):
         found.stopped.pop(component, None)
         world.trigger("after", "start", target)
 
-    async def revive(self, host: str, component: str, epoch: int) -> None:
+    async def recover(self, host: str, component: str, epoch: int) -> None:
         world, found = await self._hosts.guarded(host, epoch)
         if record := found.stopped.get(component):
             found.current[component] = record.version

@@ -65,7 +65,7 @@ class SimHost:
     address: str
     roles: tuple[str, ...]
     pool: str = "default"
-    processor: str = ""
+    architecture: str = ""
     up: bool = True
     machine_id: str = ""
     replaces: str = ""
@@ -84,7 +84,7 @@ class SimHost:
     units: dict[str, Unit] = field(default_factory=dict)
     pods: tuple[str, ...] = ()
     """The components that run as static pods."""
-    asks: dict[str, str] = field(default_factory=dict)
+    api_server_urls: dict[str, str] = field(default_factory=dict)
     """The API server URL that the kubelet and each controller use."""
     certificates: dict[str, float] = field(default_factory=dict)
     """The expiry of each kubeadm-managed certificate as Unix time, by file."""

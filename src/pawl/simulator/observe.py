@@ -99,7 +99,7 @@ def _host(world: World, name: str, clock_offset: float) -> Host:
         roles=host.roles,
         pool=host.pool,
         reachable=True,
-        processor=host.processor,
+        architecture=host.architecture,
         machine_id=host.machine_id,
         boot_id=host.boot_id,
         hostname=host.hostname,
@@ -107,14 +107,14 @@ def _host(world: World, name: str, clock_offset: float) -> Host:
         installed=tuple(
             Installed(
                 component=c,
-                runs=u.version if u.up else "",
-                chosen=host.current.get(c, ""),
-                ready=dict(host.staged.get(c, {})),
+                running_version=u.version if u.up else "",
+                selected_version=host.current.get(c, ""),
+                staged=dict(host.staged.get(c, {})),
                 flags=host.flags.get(c, ()),
                 state=u.state,
                 restarts=u.restarts,
                 since=u.since,
-                by_pawl=c in host.stopped and not u.up,
+                stopped_by_pawl=c in host.stopped and not u.up,
                 pod=c in host.pods,
                 grace=host.grace.get(c),
                 logs=f"journalctl -u {c}",
@@ -122,7 +122,7 @@ def _host(world: World, name: str, clock_offset: float) -> Host:
             for c, u in sorted(host.units.items())
         ),
         etcd_data=_etcd_data(host),
-        asks=host.asks,
+        api_server_urls=host.api_server_urls,
         certificates=tuple(
             Certificate(where=where, subject=f"CN={where}", not_after=end)
             for where, end in sorted(host.certificates.items())

@@ -257,13 +257,13 @@ def create_machine(world: World, name: str, role: str, pool: str, image: Machine
     taken = {h.address for h in world.hosts.values()}
     free = (f"198.18.9.{n}" for n in itertools.count(len(taken) + 1))
     others = (
-        h.processor
+        h.architecture
         for h in world.hosts.values()
         if markers.base_name(h.name) == markers.base_name(name)
     )
     host = SimHost(
         name=name,
-        processor=next(others, ""),
+        architecture=next(others, ""),
         address=next(a for a in free if a not in taken),
         roles=(role,),
         pool=pool,
@@ -275,7 +275,7 @@ def create_machine(world: World, name: str, role: str, pool: str, image: Machine
     by_daemonset = any(h.pods for h in world.hosts.values())  # as kubeadm runs kube-proxy
     for part in (p for p in COMPONENTS_BY_ROLE[role] if not (p == "kube-proxy" and by_daemonset)):
         version = image.versions["kubernetes"]
-        files = world.release(part, version, host.processor)
+        files = world.release(part, version, host.architecture)
         host.install(part, version, image.flags.get(part, ()), files)
     world.hosts[name] = host
     world.excused.add(name)
@@ -322,7 +322,7 @@ class SimMachines(SimPort):
             host.disk_has_data = False
         for component, version in versions.items():
             host.staged[component] = {}
-            files = world.release(component, version, host.processor)
+            files = world.release(component, version, host.architecture)
             host.install(component, version, host.flags.get(component, ()), files)
         world.changed("replace-machine", f"{name} {sorted(versions.items())}")
         world.later(BOOT_SECONDS, lambda: world.boot(name))

@@ -64,15 +64,22 @@ class ActionContext(msgspec.Struct, frozen=True, kw_only=True):
             return None
         begins, ends, closes, resumes = (
             format_time_short(moment, self.now, self.zone) if moment and moment < FOREVER else ""
-            for moment in (forecast.begins, forecast.ends, forecast.closes, forecast.again)
+            for moment in (
+                forecast.starts_at,
+                forecast.ends_at,
+                forecast.window_end,
+                forecast.resumes_at,
+            )
         )
-        begins = "immediately" if forecast.begins < self.now + IMMEDIATE_SECONDS else begins
+        begins = "immediately" if forecast.starts_at < self.now + IMMEDIATE_SECONDS else begins
         start_text = f"{'resumes' if self.view.run else 'starts'} {begins}"
         if resumes:
             return (
                 f"{start_text}, must stop by {closes}, and resumes {resumes}, done by about {ends}"
             )
-        stops = f"; it must stop by {closes}" if forecast.closes < forecast.ends + DAY else ""
+        stops = (
+            f"; it must stop by {closes}" if forecast.window_end < forecast.ends_at + DAY else ""
+        )
         return f"{start_text}, done by about {ends}{stops}"
 
 
@@ -170,7 +177,7 @@ def _start_buttons(context: ActionContext) -> list[ActionButton]:
         context.has_workers or isinstance(context.decision, Wait)
     )
     outside_window = (
-        context.forecast is None or context.forecast.begins > context.now + IMMEDIATE_SECONDS
+        context.forecast is None or context.forecast.starts_at > context.now + IMMEDIATE_SECONDS
     )
     can_start = context.status.kind in ("waiting", "stopped") and not (
         stopped or context.view.aborted

@@ -1,7 +1,7 @@
 # maxUnavailable counts a scale, and bare pods have none.
 # expect: W101 forever blocker
 # expect: W105 forever blocker
-# expect: method alone decide
+# expect: method alone manual
 ---
 apiVersion: v1
 kind: Pod

@@ -1,6 +1,6 @@
 # Nobody would make it again.
 # expect: W105 forever blocker
-# expect: method alone decide
+# expect: method alone manual
 ---
 apiVersion: v1
 kind: Pod

@@ -83,14 +83,14 @@ async def follow_rollback_path(
 ) -> Components:
     """Follow a rollback path as `pawl rollback` does, and return the running components."""
     session = cluster.session("back")
-    prepared = await prepare_rollback(found, session, way.kept)
+    prepared = await prepare_rollback(found, session, way.to_step)
     if prepared.plan is not None:
         result = await run_plan(cluster, prepared.plan, holder="back", run="run-back")
         assert (result.outcome, cluster.world.violations) == ("done", []), f"{way}: {result.why}"
     if way.restores:
         again = await find_rollback_options(session, RUN)
         if prepared.restore_follows:
-            prepared = await prepare_rollback(again, session, way.kept)
+            prepared = await prepare_rollback(again, session, way.to_step)
         assert prepared.plan is None, f"{way}: a second plan was needed before the restore"
         restore_snapshot(cluster, again, way)
     await session.clock.sleep(60.0)
@@ -99,7 +99,7 @@ async def follow_rollback_path(
 
 def restore_snapshot(cluster: SimCluster, found: RollbackOptions, way: RollbackOption) -> None:
     """Apply the steps of a snapshot restore to the simulated cluster."""
-    record, world = found.made[way.kept], cluster.world
+    record, world = found.made[way.to_step], cluster.world
     versions = restore.versions_after_restore(found.plan, found.state, record)
     for step in restore.restore_steps(found.state, versions):
         host = world.host(step.host)

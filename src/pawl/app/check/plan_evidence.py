@@ -78,11 +78,11 @@ class PreflightCluster(ClusterPorts, ScannableCluster, InventoryCluster, Protoco
 
 @dataclass
 class PreflightCollector:
-    """Collects the preflight data for one plan. `left_out` maps skipped checks to the reason."""
+    """Collects the preflight data for one plan. `skipped_checks` maps each name to a reason."""
 
     session: PreflightCluster
     knowledge: ReleaseData
-    left_out: Mapping[str, str] = field(default_factory=dict)
+    skipped_checks: Mapping[str, str] = field(default_factory=dict)
     lint_waivers: tuple[LintWaiver, ...] = ()
     """Rule-based waivers, which apply to scan findings."""
     _cached: tuple[tuple[HostConfigSnapshot, ...], PlanEvidence] | None = field(
@@ -106,7 +106,9 @@ class PreflightCollector:
                 PlanEvidence(), await self._validate_flags_on_hosts(state, target, ())
             )
         if self._cached is None:
-            readings = () if "hosts" in self.left_out else await self.session.read_host_usage()
+            readings = (
+                () if "hosts" in self.skipped_checks else await self.session.read_host_usage()
+            )
             self._cached = readings, await self._collect_evidence(state, target, readings)
         readings, evidence = self._cached
         staged = await self._validate_flags_on_hosts(state, target, readings)
@@ -114,7 +116,7 @@ class PreflightCollector:
             readings, target, upgrade_path(state, target, releases)
         )
         return PreflightResult(
-            replace(evidence, asked=validated, not_asked=not_validated),
+            replace(evidence, validated_by=validated, not_validated=not_validated),
             tuple(dict.fromkeys((*staged, *rejections))),
         )
 
@@ -128,11 +130,11 @@ class PreflightCollector:
         )
         items, missing, newer = self._add_cached_notes(built_in, state, target)
         api = await self.session.api_facts() if items else ApiFacts()
-        in_use = uses if "hosts" not in self.left_out else None
+        in_use = uses if "hosts" not in self.skipped_checks else None
         notes = evaluate_notes(
             items, Facts(state, None, in_use, api), self.knowledge, self._acknowledged()
         )
-        include_notes = "changelog" not in self.left_out
+        include_notes = "changelog" not in self.skipped_checks
         # must run before the scan, because it needs ConfigMap values
         moves = await self._forecast_drains(state, target)
         scan, scan_unread, kubeadm = await self._scan(state, target)
@@ -156,10 +158,10 @@ class PreflightCollector:
             kubeadm=kubeadm,
             inventory=addons,
             inventory_unread=addons_unread,
-            left_out=tuple(
-                SkippedCheck(what=what, why=self.left_out[what])
+            skipped_checks=tuple(
+                SkippedCheck(name=what, why=self.skipped_checks[what])
                 for what in PREFLIGHT_CHECKS
-                if what in self.left_out
+                if what in self.skipped_checks
             ),
         )
 
@@ -206,7 +208,7 @@ class PreflightCollector:
                     kubeadm_config.parse_config(text),
                 )
                 findings = tuple(kubeadm_config.lint_config(text, self.knowledge, minor))
-            if "scan" not in self.left_out:
+            if "scan" not in self.skipped_checks:
                 report = await scan_with_state(self.session, state, self.knowledge, minor)
                 findings, unread = report.findings, plan_unread(report)
         except (StepFailed, Unreachable) as error:
@@ -223,7 +225,7 @@ class PreflightCollector:
     ) -> tuple[tuple[Finding, ...], tuple[Unread, ...]]:
         """Check that the installed add-ons support each minor version on the way to the target."""
         covered = self.knowledge.covered_up_to(str(Minor.parse(target.kubernetes)))
-        if "inventory" in self.left_out or covered is None:
+        if "inventory" in self.skipped_checks or covered is None:
             return (), ()
         minor = Minor.parse(covered)
         from pawl.app.check.release_data import load_addon_table
@@ -261,7 +263,7 @@ class PreflightCollector:
     async def _validate_flags_locally(
         self, readings: Sequence[HostConfigSnapshot], target: Target, versions: Sequence[str]
     ) -> tuple[tuple[str, ...], tuple[Unread, ...], tuple[FlagRejection, ...]]:
-        if "binaries" in self.left_out or not readings:
+        if "binaries" in self.skipped_checks or not readings:
             return (), (), ()
         binaries = [
             (component, version)
@@ -439,8 +441,13 @@ async def validate_flags_on_hosts(
                 version = target.etcd if component == "etcd" else target.kubernetes
                 # Only run binaries verified on the host; any other file with that name is
                 # untrusted.
-                ready = bool(installed.ready.get(version))
-                if host.reachable and version and ready and installed.chosen not in ("", version):
+                ready = bool(installed.staged.get(version))
+                if (
+                    host.reachable
+                    and version
+                    and ready
+                    and installed.selected_version not in ("", version)
+                ):
                     in_use = installed.flags
                     if component == "etcd":
                         in_use = etcd_flags.for_validation(version, state.members, installed)

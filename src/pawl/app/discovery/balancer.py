@@ -207,9 +207,9 @@ def _uses_local_proxies(survey: Survey, planes: Sequence[DiscoveredHost]) -> boo
     """Return whether all nodes outside the control plane reach the API through localhost."""
     control_plane_addresses = {p.address for p in planes}
     api_hosts = [
-        host_and_port(h.asks)[0]
+        host_and_port(h.api_server_url)[0]
         for a, h in survey.hosts.items()
-        if a not in control_plane_addresses and h.asks
+        if a not in control_plane_addresses and h.api_server_url
     ]
     return bool(api_hosts) and all(name in LOOPBACK for name in api_hosts)
 

@@ -50,12 +50,12 @@ class WaveApprovals(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         plans: The plans that can be approved together.
-        left_out: One message for each cluster of the wave that has no such plan, and for each
+        skipped_checks: One message for each cluster of the wave that has no such plan, and for each
             cluster of the fleet whose journal cannot be read.
     """
 
     plans: tuple[PendingApproval, ...]
-    left_out: tuple[str, ...]
+    skipped_checks: tuple[str, ...]
 
 
 async def pending_approvals(fleet: Fleet, wave: Wave, names: Sequence[str]) -> WaveApprovals:
@@ -100,7 +100,7 @@ async def pending_approvals(fleet: Fleet, wave: Wave, names: Sequence[str]) -> W
         raise PawlError(
             f"no plan in {wave.name} has an approval {unknown[0]!r}; available: {choices}"
         )
-    return WaveApprovals(plans=tuple(plans), left_out=tuple(left_out))
+    return WaveApprovals(plans=tuple(plans), skipped_checks=tuple(left_out))
 
 
 def _plan_to_approve(cluster: TrackedCluster, names: Sequence[str]) -> tuple[Plan, RunState] | None:

@@ -56,7 +56,7 @@ def require_promotable(
             f"versions file specifies {versions_file.format_versions(versions)}"
         )
     if report.outcome != "done":
-        reasons.append(f"run {report.run} in {name}: {report.verdict.sentence}")
+        reasons.append(f"run {report.run} in {name}: {report.verdict.summary}")
     reasons += _promotion_blockers(reports, accepted)
     if source.config.store and (
         clock_error := shared_database(source.config.store).clock_skew_error()
@@ -77,7 +77,7 @@ def require_promotable(
 def _promotion_blockers(reports: Sequence[Report], accepted: AcceptedFailures) -> Iterator[str]:
     """Yield an error for each unaccepted failed metric or check, and for each unused `--accept`."""
     missed = [(f.name, f"{f.description} (target: {f.target})")
-              for report in reports for f in report.figures if f.ok is False]  # fmt: skip
+              for report in reports for f in report.indicators if f.ok is False]  # fmt: skip
     missed += [(check.check, check.why) for r in reports for check in not_passed(r.packs)]
     for name, description in missed:
         if name in DATA_INTEGRITY_INDICATORS:
@@ -91,7 +91,7 @@ def _promotion_blockers(reports: Sequence[Report], accepted: AcceptedFailures) -
 
 def format_evidence(report: Report, name: str, accepted: AcceptedFailures) -> str:
     """Format a run's results as Markdown for the promotion's commit message."""
-    results = [(f.name, f"{f.value} (target: {f.target})") for f in report.figures]
+    results = [(f.name, f"{f.value} (target: {f.target})") for f in report.indicators]
     results += [(check.check, check.verdict) for check in report.packs]
     items = [
         f"{label}: {result}. Accepted by the author of this commit: {accepted[label]}"
@@ -99,10 +99,10 @@ def format_evidence(report: Report, name: str, accepted: AcceptedFailures) -> st
         else f"{label}: {result}"
         for label, result in results
     ]
-    items += [f"{g.verdict}: measurements of {name}" for g in [report.gates] if g]
+    items += [f"{g.verdict}: measurements of {name}" for g in [report.metric_checks] if g]
     return "\n".join(
         [
-            markdown(f"Runs in {name}: {report.verdict.sentence}"),
+            markdown(f"Runs in {name}: {report.verdict.summary}"),
             "",
             *(f"- {markdown(item)}" for item in items),
             "",

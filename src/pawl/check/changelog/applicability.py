@@ -131,7 +131,7 @@ def _without_kubeadm(facts: Facts) -> str | None:
     """
     hosts = facts.state.hosts if facts.state else ()
     servers = [h.component("kube-apiserver") for h in hosts if "control-plane" in h.roles]
-    if not servers or any(server.pod or not server.chosen for server in servers):
+    if not servers or any(server.pod or not server.selected_version for server in servers):
         return None
     return f"kubeadm does not manage this cluster: all {len(servers)} API servers are systemd units"
 

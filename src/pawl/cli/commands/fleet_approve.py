@@ -71,7 +71,7 @@ def approve_wave(
             str(fleet), [f"waves: none is named `{wave}`; {spelling_hint(wave, waves)}"]
         )
     pending = anyio.run(pending_approvals, settings, waves[wave], names or ("plan",))
-    for skipped in pending.left_out:
+    for skipped in pending.skipped_checks:
         print(f"pawl: skipped {skipped}", file=sys.stderr)
     if not pending.plans:
         print(f"no plan in {wave} is waiting for this approval")

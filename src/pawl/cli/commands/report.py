@@ -56,11 +56,11 @@ def report(
         print(_render_all(run_report)[output], end="")
     else:
         write_report(run_report, out)
-        print(run_report.verdict.sentence)
+        print(run_report.verdict.summary)
         print(f"Report: {out / 'report.html'} (also .md, .json and .svg)")
-    if run_report.verdict.good is None:
+    if run_report.verdict.ok is None:
         return exit_codes.INCOMPLETE
-    return exit_codes.DONE if run_report.verdict.good else exit_codes.FINDINGS
+    return exit_codes.DONE if run_report.verdict.ok else exit_codes.FINDINGS
 
 
 def write_report(run_report: Report, out: Path) -> None:

@@ -75,7 +75,7 @@ async def rollback(
         elif not yes:
             print(encode(rollback_plan).decode().rstrip())
         if procedure.restore_follows:
-            command = f"pawl rollback {selection.run} --to-step {procedure.way.kept}"
+            command = f"pawl rollback {selection.run} --to-step {procedure.way.to_step}"
             _print_stderr(f"afterward, restore the snapshot. To print the commands: {command}")
         if not yes:
             for line in describe_rollback_paths(selection.alternatives, selection.run):
@@ -111,9 +111,9 @@ def _print_restore_script(
         raise Refused(
             [
                 "this rollback requires a snapshot restore, which pawl does not run automatically. "
-                f"{path.exit.how}",
+                f"{path.path.description}",
                 f"review the commands, then run them: pawl rollback {selection.run} --to-step "
-                f"{path.kept} > restore.sh",
+                f"{path.to_step} > restore.sh",
                 *describe_rollback_paths(selection.alternatives, selection.run),
             ]
         )

@@ -100,8 +100,10 @@ async def verify(
 
 
 def _print(evaluation: MetricEvaluation, *, everything: bool) -> None:
-    listed = [r for r in evaluation.readings if everything or r.verdict != "absent" or r.required]
-    listed.sort(key=lambda r: (WORST_FIRST.index(r.verdict), r.known is False, r.gate, r.group))
+    listed = [r for r in evaluation.results if everything or r.verdict != "absent" or r.required]
+    listed.sort(
+        key=lambda r: (WORST_FIRST.index(r.verdict), r.preexisting is False, r.check, r.group)
+    )
     rows = [_row(r) for r in listed]
     if rows:
         tabular.print_table(
@@ -109,11 +111,11 @@ def _print(evaluation: MetricEvaluation, *, everything: bool) -> None:
         )
         print()
     for result in listed:
-        if result.verdict in ("fail", "inconclusive") or result.known:
+        if result.verdict in ("fail", "inconclusive") or result.preexisting:
             print(f"{result.verdict}: {result.why}")
     for error in evaluation.errors:
         print(f"could not read: {error}")
-    absent = sum(r.verdict == "absent" for r in evaluation.readings)
+    absent = sum(r.verdict == "absent" for r in evaluation.results)
     note = f" {absent} checks and rules have no data (--all lists them)." if absent else ""
     span = format_duration(evaluation.at - evaluation.since)
     print(f"{evaluation.verdict} over the last {span}: {evaluation.why}{note}")
@@ -129,14 +131,14 @@ def _row(result: MetricResult) -> tuple[str, ...]:
     change = "" if result.change is None or result.limit is not None else f"{result.change:+.0%}"
     where = f"{result.group} on {result.subject}" if result.subject else result.group
     return (
-        result.gate,
+        result.check,
         where,
-        value(result.treated),
+        value(result.treatment),
         control,
         change,
         "" if result.q is None else f"{result.q:.2g}",
         charts.text(result),
-        "known" if result.known else result.verdict,
+        "known" if result.preexisting else result.verdict,
     )
 
 
@@ -172,7 +174,9 @@ async def _backtest(
 def _print_history(history: BacktestResult, session: Session, *, save: bool) -> None:
     for window in history.windows:
         if window.outcome == "fail":
-            print(f"false alarm with {', '.join(window.called_new)} treated as new: {window.why}")
+            print(
+                f"false alarm with {', '.join(window.treated_as_new)} treated as new: {window.why}"
+            )
     for error in history.errors:
         print(f"could not read: {error}")
     inconclusive = len(history.windows) - history.conclusive_windows

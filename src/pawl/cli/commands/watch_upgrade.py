@@ -67,6 +67,6 @@ async def watch_upgrade(
             notify=lambda line: printer.print_line(f"pawl: {line}"),
         )
     write_report(report, directory)
-    printer.print_line(f"pawl: {report.verdict.sentence}")
+    printer.print_line(f"pawl: {report.verdict.summary}")
     printer.print_line(f"pawl: report: {directory / 'report.html'} (also .md, .json and .svg)")
     return code

@@ -57,7 +57,7 @@ class LiveAddOns:
         result = await commands.run(argv, self._directory, self._environment, add_on.timeout)
         write_atomic(self._log, f"$ {shlex.join(argv)}\n{result.output}\n".encode())
         if result.code != 0:
-            reason = result.trouble or f"it exited with status {result.code}"
+            reason = result.error or f"it exited with status {result.code}"
             raise StepFailed(
                 f"`{shlex.join(argv)}` failed: {reason}. Its output is in {self._log}."
             )

@@ -62,7 +62,7 @@ class Wait(Struct, frozen=True, kw_only=True, tag="wait"):
     why: str
     until: float | None = None
     step: str = ""
-    trouble: bool = False
+    unhealthy: bool = False
     """Whether the run is waiting because the cluster is unhealthy."""
 
 
@@ -135,7 +135,9 @@ def _is_satisfied(step: Step, view: RunState, state: ClusterState, changed: int)
     if action.node in view.quarantined:
         return True
     if isinstance(action, Gate):
-        obsolete = action.guards is not None and gate_condition.is_obsolete(action.guards, state)
+        obsolete = action.condition is not None and gate_condition.is_obsolete(
+            action.condition, state
+        )
         return obsolete or (history.done and history.number > changed)
     reached = action.is_complete(state)
     if not history.done:
@@ -277,7 +279,7 @@ def _wait_for_metric_checks(
     ordered by sequence number, and the timeout restarts with each runner process, because another
     runner's clock may be wrong.
     """
-    gates = view.gates
+    gates = view.metric_checks
     if gates is None or not gates.blocking or not isinstance(step.action, AddNode | UpgradeNode):
         return None
     before = [
@@ -320,7 +322,7 @@ def _wait_for_recovery(
             outcome="failed",
         )
     why = f"{step.id} is waiting: {problem}"
-    return Wait(why=why, until=now + POLL_SECONDS, step=step.id, trouble=True)
+    return Wait(why=why, until=now + POLL_SECONDS, step=step.id, unhealthy=True)
 
 
 def _start_blocker(

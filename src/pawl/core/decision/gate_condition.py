@@ -18,7 +18,7 @@ def describe_condition(guarded: CheckpointCondition) -> str:
     release, held = f"{guarded.component} {guarded.version}", ", ".join(guarded.held_back)
     if not guarded.new:
         return f"{release} does not run on {held} yet"
-    verb = f"emulates {guarded.acting_as}" if guarded.acting_as else "runs"
+    verb = f"emulates {guarded.emulated_version}" if guarded.emulated_version else "runs"
     text = f"{release} {verb} on {', '.join(guarded.new)}"
     return f"{text} and not yet on {held}" if held else text
 
@@ -39,8 +39,8 @@ def unmet_reason(guarded: CheckpointCondition, state: ClusterState) -> str | Non
 
 def is_obsolete(guarded: CheckpointCondition, state: ClusterState) -> bool:
     """Return whether a component that the soak or approval held back has since been upgraded."""
-    if guarded.acting_as:
-        old = Minor.parse(guarded.acting_as)
+    if guarded.emulated_version:
+        old = Minor.parse(guarded.emulated_version)
         served = [
             effective_api_server_minor(a, state) for a in state.api_servers if a.host in guarded.new
         ]

@@ -22,21 +22,21 @@ class RunAlert(msgspec.Struct, frozen=True, kw_only=True):
     """A run event to announce, with a deduplication `key`, a heading and the next command."""
 
     key: str
-    what: str
+    status: str
     command: str
 
 
 class RunNotification(Notification, frozen=True, kw_only=True):
     """A notification about a run. `link` is a web UI URL, or "" if there is no web UI."""
 
-    what: str
+    status: str
     why: str
     command: str
     link: str = ""
 
     @property
     def subject(self) -> str:
-        return f"[pawl] {self.cluster}: {self.what}"
+        return f"[pawl] {self.cluster}: {self.status}"
 
     @property
     def text(self) -> str:
@@ -51,23 +51,23 @@ def alert_for(status: ClusterStatus, view: RunState) -> RunAlert | None:
         name = status.pending_approvals[0]
         if name == run:
             what = "is upgraded, but blocks other clusters"
-            return RunAlert(key=f"{run} holds", what=what, command=accept_command(run))
+            return RunAlert(key=f"{run} holds", status=what, command=accept_command(run))
         command = f"pawl approve {plan}" + (f" {name}" if name != "plan" else "")
         return RunAlert(
-            key=f"{plan} {name}", what=f"waits for the approval {name}", command=command
+            key=f"{plan} {name}", status=f"waits for the approval {name}", command=command
         )
     if status.kind == "done":
-        return RunAlert(key=f"{run} done", what="is upgraded", command=f"pawl report {run}")
+        return RunAlert(key=f"{run} done", status="is upgraded", command=f"pawl report {run}")
     if not (run or plan) or status.kind not in ("paused", "failed", "stopped"):
         return None
     if not run:
-        return RunAlert(key=f"{plan} stopped", what="cannot start", command=f"pawl run {plan}")
+        return RunAlert(key=f"{plan} stopped", status="cannot start", command=f"pawl run {plan}")
     if status.kind == "stopped":
         resume = resume_command(run, "paused" if view.paused else "", aborted=bool(view.aborted))
-        return RunAlert(key=f"{run} stopped {view.epoch}", what="has stopped", command=resume)
+        return RunAlert(key=f"{run} stopped {view.epoch}", status="has stopped", command=resume)
     what = "has failed" if status.kind == "failed" else "is paused"
     key = f"{run} {status.kind} {view.resumes}"
-    return RunAlert(key=key, what=what, command=f"pawl resume {run}")
+    return RunAlert(key=key, status=what, command=f"pawl resume {run}")
 
 
 def notification(
@@ -86,7 +86,7 @@ def notification(
         owner="",
         notifier=reader.notifier,
         to=reader.to,
-        what=alert.what,
+        status=alert.status,
         why=status.why,
         command=alert.command,
         link=f"{cluster_url}/plan/{status.plan}"

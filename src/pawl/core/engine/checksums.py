@@ -72,7 +72,10 @@ def _require_rollback_checksums(
     verify a rollback and would stop at that component.
     """
     installed = host.component(place.component)
-    should_run = installed.chosen == place.version and installed.state in ("up", "starting")
+    should_run = installed.selected_version == place.version and installed.state in (
+        "up",
+        "starting",
+    )
     if (
         should_run
         and runtime.delivery(place.component) == "image"
@@ -110,7 +113,10 @@ async def with_rollback_checksums(
 
 def _versions_on_host(place: HostComponent, host: Host) -> set[str]:
     """Return the versions of the component that are staged or selected on the host."""
-    return {*host.component(place.component).ready, host.component(place.component).chosen}
+    return {
+        *host.component(place.component).staged,
+        host.component(place.component).selected_version,
+    }
 
 
 async def _release_checksums(
@@ -126,8 +132,10 @@ async def _release_checksums(
     Raises:
         ArtifactError: The hosts have different architectures, and one host's is unknown.
     """
-    by_base_name = {markers.base_name(h.name): h.processor for h in state.hosts if h.processor}
-    by_name = {h.name: h.processor for h in state.hosts if h.processor}
+    by_base_name = {
+        markers.base_name(h.name): h.architecture for h in state.hosts if h.architecture
+    }
+    by_name = {h.name: h.architecture for h in state.hosts if h.architecture}
     host_architectures = {
         p.host: by_name.get(p.host) or by_base_name.get(markers.base_name(p.host), "")
         for p in places
@@ -157,7 +165,7 @@ async def _release_checksums(
                 files=files,
                 verified_by=artifact.verified_by,
                 hosts=tuple(sorted(names)) if is_mixed else (),
-                processor=architecture if is_mixed else msgspec.UNSET,
+                architecture=architecture if is_mixed else msgspec.UNSET,
             )
         )
     return rows
@@ -181,11 +189,11 @@ async def _with_etcdutl(
 def _is_staged_downgrade(place: HostComponent, host: Host) -> bool:
     """Return whether the version is older than the selected one and is still on the host."""
     installed = host.component(place.component)
-    is_staged = place.version in installed.ready
+    is_staged = place.version in installed.staged
     return (
         is_staged
-        and bool(installed.chosen)
-        and Version.parse(place.version) < Version.parse(installed.chosen)
+        and bool(installed.selected_version)
+        and Version.parse(place.version) < Version.parse(installed.selected_version)
     )
 
 
@@ -235,7 +243,7 @@ def _running_releases(
     for host in state.hosts:
         for installed in host.installed:
             if (host.name, installed.component) in components:
-                for version in {installed.chosen, installed.runs} - {""}:
+                for version in {installed.selected_version, installed.running_version} - {""}:
                     yield HostComponent(
                         host=host.name, component=installed.component, version=version
                     )
@@ -274,7 +282,9 @@ async def _with_running_checksums(
         return msgspec.structs.replace(
             host,
             installed=tuple(
-                msgspec.structs.replace(i, program=checksums.get((host.name, i.component), ""))
+                msgspec.structs.replace(
+                    i, binary_sha256=checksums.get((host.name, i.component), "")
+                )
                 for i in host.installed
             ),
         )

@@ -17,7 +17,7 @@ from pawl.core.ports.temporary_changes import TemporaryChange
 def without_foreign_labels(ctx: Context, pod: Pod) -> Pod:
     """Return the pod without any pawl labels that the journal does not confirm."""
     name = f"{pod.namespace}/{pod.name}"
-    if pod.released and not ctx.intended(pod.marked_by, "release", name):
+    if pod.released and not ctx.intended(pod.marked_by, "detach", name):
         pod = replace(pod, released="")
     if pod.victim and not ctx.intended(pod.marked_by, "set-deletion-cost", name):
         pod = replace(pod, victim=False)
@@ -33,10 +33,10 @@ async def temporary_changes(ctx: Context) -> tuple[TemporaryChange, ...]:
     """Return the temporary changes that a run has made and not reverted."""
 
     def is_confirmed(x: TemporaryChange) -> bool:
-        if x.what == "victim":
+        if x.kind == "victim":
             return ctx.intended(
                 x.owner, "set-deletion-cost", f"{x.namespace}/{x.object.partition('/')[2]}"
             )
-        return ctx.intended(x.owner, x.what, x.name)
+        return ctx.intended(x.owner, x.kind, x.name)
 
     return tuple(x for x in await ctx.tools.temporary_changes.active() if is_confirmed(x))

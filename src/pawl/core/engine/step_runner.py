@@ -196,7 +196,9 @@ class StepRunner:
         with contextlib.suppress(PawlError):
             trace = "".join(traceback.format_exception(error))
             data = msgspec.json.encode(trace).decode()
-            self._journal.append(Evidence(name="mistake", data=data, **self._journal.stamp()))
+            self._journal.append(
+                Evidence(name="internal-error", data=data, **self._journal.stamp())
+            )
         return f"this is a bug in pawl: {error!r}. The traceback is in the journal."
 
     async def with_retries(

@@ -22,7 +22,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
     """A snapshot that was verified with a test restore.
 
     `path` is on the workstation, `size` is in bytes, `etcd` is the version of the source member,
-    and `proof` describes the result of the test restore.
+    and `verification` describes the result of the test restore.
     """
 
     step: str
@@ -31,7 +31,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
     size: int
     revision: int
     etcd: OptionalVersion
-    proof: str
+    verification: str
 
 
 class BackupRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -26,7 +26,7 @@ class Binaries(msgspec.Struct, frozen=True, kw_only=True):
     version: Name
     files: dict[Name, Name]
     hosts: tuple[Name, ...] = ()
-    processor: str | msgspec.UnsetType = msgspec.UNSET
+    architecture: str | msgspec.UnsetType = msgspec.UNSET
     """The CPU architecture, set only if the hosts have several. The plan then installs these files
     on `hosts`."""
     verified_by: str = ""
@@ -35,7 +35,7 @@ class Binaries(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def released(self) -> bool:
         """Return whether the plan installs these files, as opposed to finding them on hosts."""
-        return not self.hosts or bool(self.processor)
+        return not self.hosts or bool(self.architecture)
 
     def is_for(self, place: HostComponent) -> bool:
         """Return whether these checksums apply to the given host, component and version."""

@@ -67,7 +67,7 @@ class EffectDone(Event, frozen=True, kw_only=True, tag="effect-done"):
 class Waiting(Event, frozen=True, kw_only=True, tag="waiting"):
     step: str
     why: str
-    trouble: bool = False
+    unhealthy: bool = False
     """Whether the wait is caused by an unhealthy cluster and counts toward
     `policy.recovery_timeout`."""
 
@@ -143,7 +143,7 @@ class Rollback(msgspec.Struct, frozen=True, kw_only=True):
     error: str = ""
 
 
-class HealthChecksStarted(Event, frozen=True, kw_only=True, tag="gates-watched"):
+class HealthChecksStarted(Event, frozen=True, kw_only=True, tag="metric-checks-started"):
     """The metric health checks have started.
 
     `blocking` is true if they can stop the run. Otherwise, `why` gives the reason.
@@ -153,7 +153,7 @@ class HealthChecksStarted(Event, frozen=True, kw_only=True, tag="gates-watched")
     why: str = ""
 
 
-class HealthChecksEvaluated(Event, frozen=True, kw_only=True, tag="gates-judged"):
+class HealthChecksEvaluated(Event, frozen=True, kw_only=True, tag="metric-checks-evaluated"):
     """The result of one evaluation of the metric health checks.
 
     `failed` has the keys ("check/group") that failed in two consecutive evaluations. `ends` is the

@@ -25,7 +25,7 @@ from pawl.core.model.settings.pace import Pace
 from pawl.core.model.waivers import Waiver
 
 Phase = Literal["preflight", "etcd", "control-plane", "nodes", "add-ons", "verify"]
-SecondsFrom = Literal["table", "pods", "runs", "setting", "itself"]
+EstimateSource = Literal["default", "pods", "runs", "setting", "fixed"]
 """The source of a step's time estimate (see `pawl.core.scheduling.predict`)."""
 SCHEMA = 17
 KEEP = "keep"
@@ -36,12 +36,12 @@ class RollbackPath(msgspec.Struct, frozen=True, kw_only=True):
     """The rollback that `pawl rollback` performs once a step is complete.
 
     `name` is "old-binary", "old-nodes", "old-add-on", "downgrade", "downgrade-cancel", "upgrade",
-    "best-effort", "snapshot" or "none". `how` describes it in a sentence. Both come from
+    "best-effort", "snapshot" or "none". `description` describes it in a sentence. Both come from
     `pawl.core.planning.rollback`.
     """
 
     name: str
-    how: str
+    description: str
 
 
 class Step(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,7 +53,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
         why: The reason for the step and its position.
         disruption: The expected user impact.
         seconds: The estimated duration.
-        exit: The rollback that is available after the step.
+        rollback: The rollback that is available after the step.
         approval: The additional approval that the step requires, or "".
     """
 
@@ -65,8 +65,8 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     risk: str = ""
     disruption: str = ""
     seconds: float = 0.0
-    seconds_from: SecondsFrom = "table"
-    exit: RollbackPath = RollbackPath(name="none", how="")
+    estimate_source: EstimateSource = "default"
+    rollback: RollbackPath = RollbackPath(name="none", description="")
     approval: str = ""
 
 
@@ -144,13 +144,13 @@ class Origin(msgspec.Struct, frozen=True, kw_only=True):
     """The run that a rollback plan reverts, and the last step of that run that it keeps."""
 
     run: str
-    kept: str
+    to_step: str
 
 
 class SkippedCheck(msgspec.Struct, frozen=True, kw_only=True, order=True):
     """A group of checks that was not run, such as "scan" or "changelog", and the reason."""
 
-    what: str
+    name: str
     why: str
 
 
@@ -162,7 +162,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
 
     The digest also covers the evidence at planning time: all `findings`, the `waivers` that were
     used, every urgent release note with its verdict and acknowledgement (`notes`), the binaries
-    that validated the flags (`asked`), and the checks that were skipped (`left_out`).
+    that validated the flags (`validated_by`), and the checks that were skipped (`skipped_checks`).
     """
 
     schema: int = SCHEMA
@@ -175,8 +175,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     findings: tuple[Finding, ...] = ()
     waivers: tuple[Waiver, ...] = ()
     notes: tuple[EvaluatedNote, ...] = ()
-    asked: tuple[str, ...] = ()
-    left_out: tuple[SkippedCheck, ...] = ()
+    validated_by: tuple[str, ...] = ()
+    skipped_checks: tuple[SkippedCheck, ...] = ()
     temporary_changes: tuple[PlannedChange, ...] = ()
     """All temporary changes that the run may make to workloads while it moves their pods."""
     pace: Pace = Pace()

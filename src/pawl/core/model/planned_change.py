@@ -14,5 +14,5 @@ class PlannedChange(msgspec.Struct, frozen=True, kw_only=True, order=True):
     workload's PDB allow the eviction of unhealthy pods.
     """
 
-    what: Literal["scale", "restart", "always-allow"]
+    kind: Literal["scale", "restart", "always-allow"]
     workload: str

@@ -40,7 +40,7 @@ WAITING = "waiting"
 """The outcome of a run that resumes in its next maintenance window."""
 MOVES = ("evict", "delete")
 """The effects that remove a pod from its node."""
-GATES = "gates"
+GATES = "metric-checks"
 """The value of `paused_by` when a metric check paused the run."""
 USED_UP = "approval-used-up"
 """The name of the evidence that invalidates a plan's earlier approvals. Its data is the digest."""
@@ -156,7 +156,7 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     waiting_since: float | None = None
     """The Unix time since which an unhealthy cluster has blocked the run. It is reset when a step
     starts or completes. Waits for approvals, metric checks and retries do not count."""
-    troubled: str = ""
+    unhealthy_step: str = ""
     """The ID of the step that the unhealthy cluster keeps from starting."""
     activities: dict[str, Activity] = {}
     """The current activity of each running or waiting step, by step ID."""
@@ -167,7 +167,7 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     quarantined: dict[str, str] = {}
     """The nodes that stay cordoned at the old version because their drain failed, with the
     reason."""
-    gates: MetricCheckState | None = None
+    metric_checks: MetricCheckState | None = None
     """The state of the metric checks, or None if they are not running."""
 
     def step(self, step_id: str) -> StepState:
@@ -320,10 +320,10 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
             return _with(view, replace(step, moved=step.moved + 1))
         case Waiting():
             view = replace(view, waiting=event.why)
-            if event.trouble:
+            if event.unhealthy:
                 since = view.waiting_since if view.waiting_since is not None else event.at
-                return replace(view, waiting_since=since, troubled=event.step)
-            recovered = event.step == view.troubled
+                return replace(view, waiting_since=since, unhealthy_step=event.step)
+            recovered = event.step == view.unhealthy_step
             return replace(view, waiting_since=None) if recovered else view
         case StepDone():
             view = replace(
@@ -361,7 +361,7 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
         case Resumed():
             view = _reopen(view)
             steps = {k: replace(s, failures=0) for k, s in view.steps.items()}
-            gates = view.gates
+            gates = view.metric_checks
             # Resuming from a verification pack's or an operator's pause does not acknowledge the
             # metric checks.
             if gates is not None and view.paused_by in ("", GATES):
@@ -374,19 +374,19 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 steps=steps,
                 waiting="",
                 waiting_since=None,
-                gates=gates,
+                metric_checks=gates,
             )
         case Aborted():
             return replace(_reopen(view), aborted=event.why, aborted_by=event.by)
         case RunEnded():
             return replace(view, ended_at=event.at, outcome=event.outcome, outcome_why=event.why)
         case HealthChecksStarted():
-            checks = view.gates or MetricCheckState()
-            return replace(view, gates=replace(checks, blocking=event.blocking))
+            checks = view.metric_checks or MetricCheckState()
+            return replace(view, metric_checks=replace(checks, blocking=event.blocking))
         case HealthChecksEvaluated():
             if view.paused_by == GATES:  # Keep the result that caused the pause.
                 return view
-            checks = view.gates or MetricCheckState()
+            checks = view.metric_checks or MetricCheckState()
             checks = replace(
                 checks,
                 verdict=event.verdict,
@@ -395,7 +395,7 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 failed=event.failed,
                 waived=checks.waived and event.verdict != "pass",
             )
-            return replace(view, gates=checks)
+            return replace(view, metric_checks=checks)
         case Quarantined():
             return replace(view, quarantined={**view.quarantined, event.node: event.why})
         case Evidence(name=name, data=data) if name == USED_UP:

@@ -35,7 +35,9 @@ def plan_kubeadm_add_ons(draft: Draft, target: Version, *, nodes_change: bool) -
         a.workload: a.images
         or earlier_images[0][a.workload]  # An earlier hop's images are unknown.
         for a in draft.state.add_ons
-        if a.workload in KUBEADM_ADD_ONS and a.workload not in configured and not a.kept_by_others
+        if a.workload in KUBEADM_ADD_ONS
+        and a.workload not in configured
+        and not a.externally_managed
     }
     if coredns.migration_obstacle(draft.state, target.minor_line):
         old.pop(coredns.WORKLOAD, None)
@@ -90,7 +92,7 @@ def plan_configured_add_ons(draft: Draft, when: Literal["before", "after"]) -> N
         _install(draft, action)
         draft.add(
             f"{_step_id_prefix(action)}/soak",
-            Soak(gate="add-on", seconds=draft.config.policy.soak.add_on),
+            Soak(scope="add-on", seconds=draft.config.policy.soak.add_on),
             why=f"Monitors the cluster with the new version of {name_of(add_on.workload)}.",
         )
 

@@ -22,7 +22,7 @@ def leaders(state: ClusterState) -> dict[str, str]:
     """Return the leading host of etcd, of each controller, and of the virtual IP address."""
     found = [("etcd", m.host) for m in state.members if m.leader]
     found += [(c.component, c.host) for c in state.controllers if c.leader]
-    found += [(ADDRESS, b.host) for b in state.balancer if b.holds]
+    found += [(ADDRESS, b.host) for b in state.balancer if b.has_virtual_ip]
     return dict(found)
 
 
@@ -45,7 +45,8 @@ def as_planned(state: ClusterState, source: Source | None) -> ClusterState:
             replace(c, leader=c.host == planned_leaders.get(c.component)) for c in state.controllers
         ),
         balancer=tuple(
-            replace(b, holds=b.host == planned_leaders.get(ADDRESS)) for b in state.balancer
+            replace(b, has_virtual_ip=b.host == planned_leaders.get(ADDRESS))
+            for b in state.balancer
         ),
         nodes=tuple(
             cordoned_as_before(n)

@@ -58,5 +58,5 @@ def add_point_of_no_return(
             "Takes another etcd snapshot, so that all writes up to this point can be restored.",
             prefer,
         )
-    why = f"{action.loses} {note}".rstrip()
+    why = f"{action.consequence} {note}".rstrip()
     draft.add(f"{base}/point-of-no-return", action, why=why, approval=action.approval)

@@ -203,7 +203,9 @@ def _plan_canary(draft: Draft, target: Version) -> None:
     )
     draft.add(
         f"{base}/soak",
-        Soak(gate="control-plane", seconds=draft.config.policy.soak.control_plane, guards=guards),
+        Soak(
+            scope="control-plane", seconds=draft.config.policy.soak.control_plane, condition=guards
+        ),
         why=f"Monitors the cluster while only the canary API server on {host} runs {new}. Rolling "
         "it back to the old binary is best effort.",
     )
@@ -212,9 +214,10 @@ def _plan_canary(draft: Draft, target: Version) -> None:
         base,
         PointOfNoReturn(
             approval=FINALIZE_APPROVAL,
-            loses=f"After this step, only an etcd snapshot rolls the API servers back from {new}. "
-            f"Before it, the canary on {host} can return to the old binary as a best effort.",
-            guards=guards,
+            consequence=f"After this step, only an etcd snapshot rolls the API servers back "
+            f"from {new}. Before it, the canary on {host} can return to the old binary as a best "
+            "effort.",
+            condition=guards,
         ),
     )
 
@@ -341,14 +344,14 @@ def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: s
             component="kube-apiserver",
             version=str(target),
             new=_api_server_hosts(draft.state),
-            acting_as=str(old),
+            emulated_version=str(old),
         )
         draft.add(
             f"control-plane/{target}/soak",
             Soak(
-                gate="control-plane",
+                scope="control-plane",
                 seconds=draft.config.policy.soak.control_plane,
-                guards=guards,
+                condition=guards,
             ),
             why=f"Monitors the cluster. While all API servers emulate {old}, they can be rolled "
             "back to the old binary.",
@@ -358,9 +361,9 @@ def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: s
             f"control-plane/{target}",
             PointOfNoReturn(
                 approval=FINALIZE_APPROVAL,
-                loses=f"After this step, the API servers serve and store {target.minor_line} APIs, "
-                f"and a rollback to the {old} binary is no longer safe.",
-                guards=guards,
+                consequence=f"After this step, the API servers serve and store "
+                f"{target.minor_line} APIs, and a rollback to the {old} binary is no longer safe.",
+                condition=guards,
             ),
         )
     for server in emulating:

@@ -120,7 +120,7 @@ class Draft:
         extra_seconds += action.rollout_seconds(
             self.state
         ) + api_server_stops.extra_shutdown_seconds(action, self.state)
-        seconds, seconds_from = predict.predict_step_seconds(
+        seconds, estimate_source = predict.predict_step_seconds(
             action, durations, self.drain_seconds, self.experience, extra_seconds
         )
         self._assert_invariants(step_id, action)
@@ -134,7 +134,7 @@ class Draft:
                 risk=risk,
                 disruption=disruption,
                 seconds=seconds,
-                seconds_from=seconds_from,
+                estimate_source=estimate_source,
                 approval=approval if approval in self.config.policy.approvals else "",
             )
         )

@@ -306,7 +306,7 @@ def _add_soak_and_approval(
         draft.before_soak = draft.frontier
         draft.add(
             f"{base}/soak",
-            Soak(gate="etcd", seconds=draft.config.policy.soak.etcd, guards=guards),
+            Soak(scope="etcd", seconds=draft.config.policy.soak.etcd, condition=guards),
             why=f"Monitors the cluster. Until {last.host} is upgraded, every member can be rolled "
             "back to the old version.",
         )
@@ -322,9 +322,9 @@ def _add_soak_and_approval(
         base,
         PointOfNoReturn(
             approval=LAST_MEMBER,
-            loses=f"Once the last member is upgraded, etcd's cluster version is "
+            consequence=f"Once the last member is upgraded, etcd's cluster version is "
             f"{target.minor_line}, and the old binary can no longer start.{only_snapshot}",
-            guards=guards,
+            condition=guards,
         ),
         ""
         if single or last.healthy

@@ -80,7 +80,7 @@ def _last_soak(draft: Draft, target: Version) -> None:
     if checks_enabled and changed and policy.soak.final:
         draft.add(
             f"nodes/{target}/soak",
-            Soak(gate=FINAL_SOAK, seconds=policy.soak.final),
+            Soak(scope=FINAL_SOAK, seconds=policy.soak.final),
             phase="verify",
             why="Evaluates the metric checks for the last nodes before the run completes.",
         )
@@ -145,9 +145,9 @@ def _soak(draft: Draft, pool: str, target: Version, canary: str) -> None:
     draft.add(
         f"nodes/{target}/{pool}/soak",
         Soak(
-            gate="node",
+            scope="node",
             seconds=draft.config.policy.soak.node,
-            guards=CheckpointCondition(
+            condition=CheckpointCondition(
                 component="kubelet", version=str(target), new=_at_target(draft, pool, target)
             ),
         ),

@@ -44,9 +44,17 @@ def _comparable(plan: Plan) -> Plan:
     comparisons below. `temporary_changes` depends on where pods run, and it only narrows what the
     drain itself finds necessary.
     """
-    no_exit = RollbackPath(name="", how="")
+    no_rollback = RollbackPath(name="", description="")
     steps = tuple(
-        replace(s, why="", risk="", disruption="", seconds=0.0, seconds_from="table", exit=no_exit)
+        replace(
+            s,
+            why="",
+            risk="",
+            disruption="",
+            seconds=0.0,
+            estimate_source="default",
+            rollback=no_rollback,
+        )
         for s in plan.steps
     )
     source = Source(
@@ -65,8 +73,8 @@ def _comparable(plan: Plan) -> Plan:
         findings=(),
         waivers=(),
         notes=(),
-        asked=(),
-        left_out=(),
+        validated_by=(),
+        skipped_checks=(),
         temporary_changes=(),
         binaries=(),
         steps=steps,
@@ -103,7 +111,7 @@ def _checksum_differences(stored: Plan, local: Plan, state: ClusterState) -> Ite
     ]
     for row in stored.binaries:
         for place in _places(row):
-            on_host = state.installed(place.host, place.component).ready.get(place.version)
+            on_host = state.installed(place.host, place.component).staged.get(place.version)
             if row not in local.binaries and row.files not in (
                 approved_checksums(local.binaries, place),
                 on_host,

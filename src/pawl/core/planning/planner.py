@@ -143,8 +143,8 @@ def plan(
         findings=with_downtime(findings, steps, facts.moves),
         waivers=used,
         notes=tuple(j for j in evidence.notes if j.item.category in URGENT) if evidence else (),
-        asked=evidence.asked if evidence else (),
-        left_out=evidence.left_out if evidence else (),
+        validated_by=evidence.validated_by if evidence else (),
+        skipped_checks=evidence.skipped_checks if evidence else (),
         temporary_changes=evidence.moves.temporary_changes if evidence and evidence.moves else (),
         pace=config.policy.pace,
         binaries=facts.binaries,
@@ -341,7 +341,11 @@ def fingerprint(state: ClusterState) -> str:
         sorted(
             [
                 h.name,
-                sorted([i.component, i.chosen, list(i.flags)] for i in h.installed if i.chosen),
+                sorted(
+                    [i.component, i.selected_version, list(i.flags)]
+                    for i in h.installed
+                    if i.selected_version
+                ),
             ]
             for h in state.hosts
         ),

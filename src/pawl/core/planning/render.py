@@ -107,13 +107,13 @@ def summary(plan: Plan) -> list[str]:
 def points_of_no_return(plan: Plan) -> list[str]:
     """Return one line for each point of no return, stating its consequences."""
     gates = [s.action for s in plan.steps if isinstance(s.action, PointOfNoReturn)]
-    return [f"Point of no return {g.approval}: {g.loses}" for g in gates]
+    return [f"Point of no return {g.approval}: {g.consequence}" for g in gates]
 
 
 def prediction_sources(plan: Plan) -> str:
     """Return a line that names the sources of the predicted durations, or "" if all are
     defaults."""
-    counts = Counter(str(s.seconds_from) for s in plan.steps)
+    counts = Counter(str(s.estimate_source) for s in plan.steps)
     sources = {"runs": "earlier runs of this cluster", "setting": "policy.durations"}
     parts = [f"{counted(counts[k], 'step')} from {how}" for k, how in sources.items() if counts[k]]
     return f"Predicted times: {', '.join(parts)}." if parts else ""
@@ -162,7 +162,7 @@ def columns(plan: Plan) -> list[tuple[str, str, str, str, str]]:
             str(number),
             step.id,
             format_duration(step.seconds) if step.seconds else "",
-            "" if step.exit.name == "none" else step.exit.name,
+            "" if step.rollback.name == "none" else step.rollback.name,
             step.approval,
         )
         for number, step in enumerate(plan.steps, 1)
@@ -183,7 +183,7 @@ def table(plan: Plan) -> str:
 def installs(plan: Plan) -> list[str]:
     """Return one line for each release that is installed, with checksums and verification."""
     return [
-        f"{b.component} {b.version}{f' for {b.processor}' if b.processor else ''}: "
+        f"{b.component} {b.version}{f' for {b.architecture}' if b.architecture else ''}: "
         + ", ".join(
             f"{'' if name == b.component else f'{name} '}{sha256[:12]}…"
             for name, sha256 in sorted(b.files.items())
@@ -207,7 +207,7 @@ def _step_lines(number: int, step: Step, shown: dict[str, list[str]]) -> list[st
     This function updates it.
     """
     time = f"  [{format_duration(step.seconds)}]" if step.seconds else ""
-    guards = step.action.guards if isinstance(step.action, Soak) else None
+    guards = step.action.condition if isinstance(step.action, Soak) else None
     fields = {
         "approval": step.approval,
         "while": f"{gate_condition.describe_condition(guards)}." if guards else "",
@@ -215,13 +215,15 @@ def _step_lines(number: int, step: Step, shown: dict[str, list[str]]) -> list[st
         "disruption": "" if step.disruption == "none" else step.disruption,
     }
     details = [f"      {step.why}", *(f"      {k:<11}{v}" for k, v in fields.items() if v)]
-    rollback = "" if step.exit.name == "none" else f"{step.exit.name}: {step.exit.how}"
+    rollback = (
+        "" if step.rollback.name == "none" else f"{step.rollback.name}: {step.rollback.description}"
+    )
     lines = [f"{number:>4}. {step.id}{time}"]
     if shown.get(step.action.kind) != details:
         lines += details
-    if rollback and shown["exit"] != [rollback]:
+    if rollback and shown["rollback"] != [rollback]:
         lines.append(f"      {'rollback':<11}{rollback}")
-    shown |= {step.action.kind: details, "exit": [rollback]}
+    shown |= {step.action.kind: details, "rollback": [rollback]}
     return lines
 
 
@@ -249,24 +251,24 @@ def text(plan: Plan) -> str:
         lines += ["", "Findings", *(f"  {line}" for line in findings(plan.findings))]
     if plan.temporary_changes:
         lines += ["", "Temporary changes (reverted after the pods have moved)"]
-        lines += [f"  {x.workload}: {TEMPORARY_CHANGES[x.what]}" for x in plan.temporary_changes]
+        lines += [f"  {x.workload}: {TEMPORARY_CHANGES[x.kind]}" for x in plan.temporary_changes]
     if overrides := pace_overrides(plan):
         lines += ["", f"Custom eviction pace: {', '.join(overrides)} (policy.pace)"]
     if plan.notes:
         lines += ["", "Urgent release notes", *(f"  {line}" for line in notes(plan))]
     if new := installs(plan):
         lines += ["", "Binaries to install (SHA-256)", *(f"  {line}" for line in new)]
-    if plan.asked:
-        lines += ["", f"Tested against the current configuration: {', '.join(plan.asked)}"]
-    for skipped in plan.left_out:
-        lines += ["", f"Not checked: {skipped.what} ({skipped.why})"]
-    shown: dict[str, list[str]] = {"exit": []}
+    if plan.validated_by:
+        lines += ["", f"Tested against the current configuration: {', '.join(plan.validated_by)}"]
+    for skipped in plan.skipped_checks:
+        lines += ["", f"Not checked: {skipped.name} ({skipped.why})"]
+    shown: dict[str, list[str]] = {"rollback": []}
     number, when = 0, predict.schedule(plan.steps)
     for phase, row in groupby(plan.steps, key=lambda s: s.phase):
         steps = list(row)
         total = format_duration(predict.busy_seconds(when[s.id] for s in steps))
         lines += ["", f"{PHASES[phase]}  ({counted(len(steps), 'step')}, {total})"]
-        shown = {"exit": shown["exit"]}
+        shown = {"rollback": shown["rollback"]}
         numbered = enumerate(steps, number + 1)
         lines += _shortened([(type(s.action), _step_lines(i, s, shown)) for i, s in numbered])
         number += len(steps)

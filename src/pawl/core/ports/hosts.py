@@ -224,7 +224,7 @@ class Runtime(Protocol):
 
         Args:
             timeout: The time to wait, in seconds.
-            restart_release: The release that `revive` starts if this process never restarts the
+            restart_release: The release that `recover` starts if this process never restarts the
                 component. None means that the component is stopped permanently.
             checked_at_uptime: The host's `Hosts.uptime` from before the safety check. The host
                 rejects the command if it arrives more than `timeouts.check_ttl` later, because
@@ -240,7 +240,7 @@ class Runtime(Protocol):
         """Start the component and return once its process exists. The caller checks its health."""
         ...
 
-    async def revive(self, host: str, component: str, epoch: int) -> None:
+    async def recover(self, host: str, component: str, epoch: int) -> None:
         """Restart a component that was left stopped, with its recorded release and flags.
 
         Does nothing if the component has been started since.

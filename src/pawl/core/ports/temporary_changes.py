@@ -22,7 +22,7 @@ class TemporaryChange(msgspec.Struct, frozen=True, kw_only=True, order=True):
     unset), and `owner` is "pawl:<run>".
     """
 
-    what: ChangeKind
+    kind: ChangeKind
     namespace: str
     object: str
     previous: str

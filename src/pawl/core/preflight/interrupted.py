@@ -54,8 +54,8 @@ def _has_upgrade_evidence(host: str, component: str, state: ClusterState) -> boo
     """
     installed = state.installed(host, component)
     return (
-        _live_component(host, component, state).by_pawl
-        or len({*installed.ready, installed.chosen} - {""}) > 1
+        _live_component(host, component, state).stopped_by_pawl
+        or len({*installed.staged, installed.selected_version} - {""}) > 1
     )
 
 
@@ -66,10 +66,10 @@ def _is_mid_upgrade(m: EtcdMember, state: ClusterState, target: str) -> bool:
     start. Files left by an earlier, completed upgrade do not count.
     """
     installed = state.installed(m.host, "etcd")
-    if not target or not installed.chosen:
+    if not target or not installed.selected_version:
         return False
-    selected, end = Version.parse(installed.chosen), Version.parse(target)
-    on_disk = {Version.parse(v) for v in installed.ready} | {selected}
+    selected, end = Version.parse(installed.selected_version), Version.parse(target)
+    on_disk = {Version.parse(v) for v in installed.staged} | {selected}
     if end in on_disk or any(selected < v < end for v in on_disk):
         return True
     cluster_versions = [
@@ -82,7 +82,7 @@ def is_member_interrupted(m: EtcdMember, state: ClusterState, target: Target) ->
     """Return whether an unfinished step stopped this unhealthy member or is rebuilding it."""
     if m.healthy:
         return False
-    if _live_component(m.host, "etcd", state).by_pawl:
+    if _live_component(m.host, "etcd", state).stopped_by_pawl:
         return True
     if _stopped_cleanly(m.host, "etcd", state) and _is_mid_upgrade(m, state, target.etcd):
         return True
@@ -99,12 +99,12 @@ def is_server_interrupted(a: ApiServer, state: ClusterState) -> bool:
     drained = entry is None or entry.admin != "ready"
     if state.balancer and not drained and a.ready:
         return False
-    by_pawl = (
+    stopped_by_pawl = (
         _has_upgrade_evidence(a.host, "kube-apiserver", state)
         or _is_new(a.host, state)
         or is_replaced(a.host, state)
     )
-    if not by_pawl:
+    if not stopped_by_pawl:
         return False
     stopped = _stopped_cleanly(a.host, "kube-apiserver", state)
     booting = _is_new(a.host, state) and not a.ready

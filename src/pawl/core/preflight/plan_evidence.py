@@ -1,7 +1,7 @@
 """The results of the lookups that pawl makes before planning, in addition to the cluster state.
 
-The checks turn this evidence into findings. Skipped lookups are listed in `left_out`, with the
-reason, and become part of the plan, so that a skipped check is never mistaken for a passed one.
+The checks turn this evidence into findings. Skipped lookups are listed in `skipped_checks`, with
+the reason, and become part of the plan, so that a skipped check is never mistaken for a passed one.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ class PlanEvidence(msgspec.Struct, frozen=True, kw_only=True):
         notes_newer: Messages about patch releases that are newer than the available notes.
         scan: The findings of the cluster scan.
         inventory: The findings of the add-on inventory.
-        asked: The target binaries that were tested on the runner, such as "kubelet 1.37.0".
-        not_asked: The target binaries that could not be tested.
-        left_out: The lookups that were skipped.
+        validated_by: The target binaries that were tested on the runner, such as "kubelet 1.37.0".
+        not_validated: The target binaries that could not be tested.
+        skipped_checks: The lookups that were skipped.
     """
 
     uses: tuple[HostUse, ...] = ()
@@ -44,6 +44,6 @@ class PlanEvidence(msgspec.Struct, frozen=True, kw_only=True):
     inventory_unread: tuple[Unread, ...] = ()
     moves: DrainForecast | None = None
     """The predicted effects of draining the nodes."""
-    asked: tuple[str, ...] = ()
-    not_asked: tuple[Unread, ...] = ()
-    left_out: tuple[SkippedCheck, ...] = ()
+    validated_by: tuple[str, ...] = ()
+    not_validated: tuple[Unread, ...] = ()
+    skipped_checks: tuple[SkippedCheck, ...] = ()

@@ -63,7 +63,7 @@ def uses_local_api_server(host: str, component: str, state: ClusterState) -> boo
     facts, server = state.host(host), state.api_server(host)
     if facts is None or server is None:
         return False
-    endpoint, port = host_and_port(facts.asks.get(component, ""))
+    endpoint, port = host_and_port(facts.api_server_urls.get(component, ""))
     name, server_port = host_and_port(server.url)
     if facts.component("kube-apiserver").pod and port != server_port:
         return False
@@ -78,7 +78,7 @@ def _local_api_ranges(state: ClusterState) -> dict[tuple[str, str], tuple[Minor,
     found: dict[tuple[str, str], tuple[Minor, Minor] | None] = {}
     for server in state.api_servers:
         minor, host = effective_api_server_minor(server, state), state.host(server.host)
-        for component in host.asks if host else ():
+        for component in host.api_server_urls if host else ():
             if uses_local_api_server(server.host, component, state):
                 found[server.host, component] = (minor, minor) if minor else None
     return found

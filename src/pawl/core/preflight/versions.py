@@ -27,7 +27,7 @@ def version_of(
     else:
         reported = fact.version
     host = fact.host or getattr(fact, "name", "")
-    text = reported or state.installed(host, component).chosen
+    text = reported or state.installed(host, component).selected_version
     if not text and isinstance(fact, EtcdMember) and (machine := state.machine(host)):
         text = machine.versions.get(component, "")
     try:

@@ -92,16 +92,16 @@ def build_external_report(
         outcome_why=opening,
         resumed=0,
         verdict=build_verdict(outcome, opening, figures, measured),
-        figures=figures,
+        indicators=figures,
         phases=(),
         steps=(_command_row(command), *_node_condition_rows(states, command)),
         approvals=(),
         tracks=tracks_from_observations(states),
-        ledger=(),
+        temporary_changes=(),
         effects=0,
         inventory=compare(before, after),
         measured=measured,
-        gates=gates,
+        metric_checks=gates,
     )
 
 
@@ -112,7 +112,7 @@ def _metric_check_indicators(evaluation: MetricEvaluation | None) -> tuple[Indic
     description = f"metric checks {evaluation.verdict}: {evaluation.why}"
     return (
         Indicator(
-            name="gates",
+            name="metric-checks",
             value=evaluation.verdict,
             target="pass",
             ok=passed,

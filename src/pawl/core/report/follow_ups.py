@@ -44,7 +44,7 @@ def follow_ups(
     ]
     if not completed:
         tasks.append(_next_command(events))
-    if open_changes := [f"{c.what} {c.target}" for c in changes if c.reverted_at is None]:
+    if open_changes := [f"{c.kind} {c.target}" for c in changes if c.reverted_at is None]:
         task = f"Revert the temporary changes that remain: {abbreviate(open_changes, 5)}."
         resumable = not completed and not _aborted(events)
         tasks.append(f"{task} `pawl resume` or `pawl abort` does that." if resumable else task)

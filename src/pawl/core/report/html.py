@@ -20,13 +20,13 @@ _RESULT_CLASSES = {True: "good", False: "bad", None: "open"}
 
 def render(report: Report) -> str:
     """Return the report as an HTML document."""
-    checks, redundancy = report.gates, report.redundancy
+    checks, redundancy = report.metric_checks, report.redundancy
     return render_template(
         _TEMPLATES / "report.html",
         title=f"{report.cluster}: {report.goal}",
         byline=_byline(report),
-        verdict=report.verdict.sentence,
-        verdict_class=_RESULT_CLASSES[report.verdict.good],
+        verdict=report.verdict.summary,
+        verdict_class=_RESULT_CLASSES[report.verdict.ok],
         redundancy=redundancy.sentence() if redundancy else None,
         incidents=[
             (incident_heading(incident, report.start), incident.detail.splitlines())
@@ -34,7 +34,7 @@ def render(report: Report) -> str:
         ],
         indicators=[
             (f.name, f.value, f.target, RESULT_LABELS[f.ok], _RESULT_CLASSES[f.ok])
-            for f in report.figures
+            for f in report.indicators
         ],
         **timeline(report),
         checks_verdict=checks.verdict if checks else None,
@@ -64,8 +64,12 @@ def _byline(report: Report) -> str:
 
 def _charts(report: Report) -> list[tuple[str, str]]:
     """Return (SVG markup, caption) for each metric check, failed checks first."""
-    if report.gates is None:
+    if report.metric_checks is None:
         return []
-    results = [x for x in report.gates.readings if x.new and (x.verdict != "absent" or x.known)]
-    results.sort(key=lambda x: (WORST_FIRST.index(x.verdict), not x.known, x.gate))
+    results = [
+        x
+        for x in report.metric_checks.results
+        if x.new and (x.verdict != "absent" or x.preexisting)
+    ]
+    results.sort(key=lambda x: (WORST_FIRST.index(x.verdict), not x.preexisting, x.check))
     return [(charts.svg(x), f"{x.verdict}: {x.why}") for x in results[:MAX_CHARTS]]

@@ -85,7 +85,7 @@ def _step_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
                 subject=event.node,
                 detail=event.why,
             )
-        elif isinstance(event, journal.Waiting) and event.trouble and event.at >= waited_until:
+        elif isinstance(event, journal.Waiting) and event.unhealthy and event.at >= waited_until:
             ended = _next_event_time(events, index, partial(_ends_health_wait, event.step))
             waited_until = events[-1].at if ended is None else ended
             if waited_until - event.at >= HEALTH_WAIT:
@@ -112,7 +112,7 @@ def _step_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
 def _ends_health_wait(step: str, event: AnyEvent) -> bool:
     """Return whether the event shows that `step` no longer waits for cluster health."""
     if isinstance(event, journal.Waiting):  # for example for an approval or a maintenance window
-        return event.step == step and not event.trouble
+        return event.step == step and not event.unhealthy
     return isinstance(event, journal.StepStarted | journal.Paused | journal.RunEnded)
 
 

@@ -97,7 +97,7 @@ def _coverage(measured: ProbeResults | None) -> Indicator:
     if measured is None:
         return _indicator(name, "", target, None, "")
     total = max(measured.end - measured.start, 1e-9)
-    missing = sum(h.seconds for h in measured.holes)
+    missing = sum(h.seconds for h in measured.gaps)
     share = f"{int(100 * (1 - min(missing / total, 1)))} %"  # Round down: 100 % means no gaps.
     if missing:
         description = f"{format_duration(missing)} of {format_duration(total)} were not measured"
@@ -132,8 +132,10 @@ def _etcd(etcd: EtcdStats) -> Iterator[Indicator]:
     changes = etcd.leader_changes
     description = f"etcd's leader changed {'once' if changes == 1 else f'{changes} times'}"
     yield _at_most_one("etcd leader changes", changes, description)
-    description = f"at most {counted(etcd.most_down or 0, 'etcd member', 'were')} down at once"
-    down = _at_most_one("etcd members down at once", etcd.most_down, description)
+    description = (
+        f"at most {counted(etcd.max_members_down or 0, 'etcd member', 'were')} down at once"
+    )
+    down = _at_most_one("etcd members down at once", etcd.max_members_down, description)
     longest = max((outage.seconds for outage in etcd.down), default=0.0)
     if longest >= LONG_OUTAGE:
         down = replace(down, value=f"{down.value}, for up to {format_duration(longest)}")

@@ -43,7 +43,7 @@ def render(report: Report) -> str:
     lines = [
         f"# {markdown(f'{report.cluster}: {report.goal}')}",
         "",
-        f"**{markdown(report.verdict.sentence)}**",
+        f"**{markdown(report.verdict.summary)}**",
         "",
     ]
     plan, effects = (

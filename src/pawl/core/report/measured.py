@@ -100,7 +100,7 @@ class EtcdStats(msgspec.Struct, frozen=True, kw_only=True):
     data."""
     leaders: tuple[Leader, ...] = ()
     leader_changes: int | None = None
-    most_down: int | None = None
+    max_members_down: int | None = None
     down: tuple[MemberDowntime, ...] = ()
     ids_before: dict[str, str] = {}
     ids_after: dict[str, str] = {}
@@ -121,7 +121,7 @@ class ProbeResults(msgspec.Struct, frozen=True, kw_only=True):
 
     start: float
     end: float
-    holes: tuple[Interval, ...]
+    gaps: tuple[Interval, ...]
     exited_cleanly: bool
     """Whether every prober process exited cleanly."""
     lanes: tuple[Lane, ...]
@@ -273,7 +273,7 @@ def measure(
     return ProbeResults(
         start=start,
         end=end,
-        holes=holes,
+        gaps=holes,
         exited_cleanly=all(p.only(Stopped) for p in probers),
         lanes=tuple(lane for lane in lanes if lane.requests or rates.get(lane.name)),
         etcd=_etcd(aggregator, probers, holes, rates.get("etcd", 0.0)),
@@ -347,7 +347,7 @@ def _etcd(
             for at, member, term in initial + changes
         ),
         leader_changes=len(changes) if initial else None,
-        most_down=max_concurrently_down(spans) if members else None,
+        max_members_down=max_concurrently_down(spans) if members else None,
         down=tuple(
             MemberDowntime(host=host, at=i.start, seconds=round(i.seconds, 3))
             for host, intervals in sorted(spans.items())

@@ -22,7 +22,7 @@ class CompletedRun(msgspec.Struct, frozen=True, kw_only=True):
 
     cluster: str
     predicted: float
-    took: float
+    actual: float
 
 
 class PlanComparison(msgspec.Struct, frozen=True, kw_only=True):
@@ -56,7 +56,7 @@ def compare(plan: Plan, others: Sequence[tuple[Plan, RunState]]) -> PlanComparis
             CompletedRun(
                 cluster=other.cluster,
                 predicted=wall_seconds(other.steps),
-                took=worked_seconds(view, view.ended_at or 0.0),
+                actual=worked_seconds(view, view.ended_at or 0.0),
             )
             for other, view in comparable
         ),

@@ -96,7 +96,7 @@ def _plan_lines(plan: Plan) -> Iterator[str]:
     if irreversible:
         yield "Merging also approves these points of no return:"
         yield ""
-        yield from (f"- {markdown(g.loses)}" for g in irreversible)
+        yield from (f"- {markdown(g.consequence)}" for g in irreversible)
         yield ""
     impacts = dict.fromkeys(s.disruption for s in plan.steps if s.disruption not in ("", "none"))
     yield f"User impact: {markdown('; '.join(impacts)) if impacts else 'none expected'}."

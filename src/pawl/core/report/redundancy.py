@@ -81,8 +81,8 @@ def redundancy(
         for component in (ETCD, API_SERVER)
         if i.subject in hosts.get(component, ())
     ]
-    if measured and measured.etcd and measured.etcd.most_down is not None:
-        if not measured.holes:
+    if measured and measured.etcd and measured.etcd.max_members_down is not None:
+        if not measured.gaps:
             outages = [o for o in outages if o.component != ETCD]
         outages += [
             Outage(component=ETCD, host=d.host, at=d.at, seconds=d.seconds)
@@ -139,7 +139,7 @@ def _restores(event: AnyEvent, cause: journal.EffectIntended, host: str, compone
         # A restart does not re-enable the load balancer backend.
         if cause.effect == "drain-balancer":
             return (event.effect, event.target) == ("enable-balancer", host)
-        return (event.effect, event.target) == ("revive", f"{host}/{component}")
+        return (event.effect, event.target) == ("recover", f"{host}/{component}")
     return any(
         r.host == host and not r.error
         for r in decode_evidence([event], Rollback.EVIDENCE, Rollback)

@@ -82,7 +82,7 @@ class StepRow(msgspec.Struct, frozen=True, kw_only=True):
     predicted: float
     start: float | None = None
     end: float | None = None
-    state: Literal["done", "failed", "running", "not started", "was so already"] = "not started"
+    state: Literal["done", "failed", "running", "not started", "already satisfied"] = "not started"
     attempts: int = 0
     waited: float = 0.0
     waits: tuple[Wait, ...] = ()
@@ -117,10 +117,10 @@ class ApprovalRow(msgspec.Struct, frozen=True, kw_only=True):
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     """The overall result of a run, with the indicators that passed, failed or were inconclusive."""
 
-    good: bool | None
-    sentence: str
+    ok: bool | None
+    summary: str
     passed: tuple[str, ...]
-    broken: tuple[str, ...]
+    failed: tuple[str, ...]
     unmeasured: tuple[str, ...]
 
 
@@ -139,17 +139,17 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     outcome_why: str
     resumed: int
     verdict: Verdict
-    figures: tuple[Indicator, ...]
+    indicators: tuple[Indicator, ...]
     phases: tuple[PhaseRow, ...]
     steps: tuple[StepRow, ...]
     approvals: tuple[ApprovalRow, ...]
     tracks: tuple[Track, ...]
-    ledger: tuple[TemporaryChangeRow, ...]
+    temporary_changes: tuple[TemporaryChangeRow, ...]
     effects: int
     inventory: tuple[InventoryRow, ...]
     measured: ProbeResults | None
     notes: tuple[str, ...] = ()
-    gates: MetricEvaluation | None = None
+    metric_checks: MetricEvaluation | None = None
     """The last failed evaluation of the metric checks, or else the last evaluation. None if they
     were never evaluated."""
     packs: tuple[PackOutcome, ...] = ()
@@ -200,7 +200,7 @@ def build(
     steps = _steps(plan, events, end)
     ends = [e for e in reversed(events) if isinstance(e, RunEnded)]
     ended = max(ends, key=lambda e: e.epoch, default=None)  # Ignore a stale, fenced process.
-    all_steps_done = bool(steps) and all(s.state in ("done", "was so already") for s in steps)
+    all_steps_done = bool(steps) and all(s.state in ("done", "already satisfied") for s in steps)
     outcome, why = _outcome(ended, all_steps_done)
     inventory_notes: list[str] = []
     before = _recorded_state(events, "before", inventory_notes)
@@ -233,7 +233,7 @@ def build(
         outcome_why=why,
         resumed=sum(isinstance(e, RunStarted) and e.resumed for e in events),
         verdict=build_verdict(outcome, opening, figures, measured, failed),
-        figures=figures,
+        indicators=figures,
         phases=_phases(plan, steps),
         steps=steps,
         approvals=tuple(
@@ -242,7 +242,7 @@ def build(
             if isinstance(e, Approved)
         ),
         tracks=tracks_from_actions(before, start, _completed_actions(plan, steps)),
-        ledger=changes,
+        temporary_changes=changes,
         effects=sum(isinstance(e, EffectDone) for e in events),
         inventory=compare(before, after),
         measured=measured,
@@ -253,7 +253,7 @@ def build(
             *(_rollback_note(events) if outcome != "done" else []),
         ),
         drained=drains,
-        gates=gates,
+        metric_checks=gates,
         packs=_packs(events),
         incidents=tuple(unplanned),
         redundancy=redundancy(run_events, measured, lost_hosts, hosts),
@@ -272,7 +272,7 @@ def _rollback_note(events: Sequence[AnyEvent]) -> list[str]:
 
 
 def _metric_evaluation(events: Sequence[AnyEvent]) -> MetricEvaluation | None:
-    evaluations = decode_evidence(events, "gates", MetricEvaluation)
+    evaluations = decode_evidence(events, "metric-checks", MetricEvaluation)
     failed = [j for j in evaluations if j.verdict == "fail"]
     return next(reversed(failed or evaluations), None)
 
@@ -328,9 +328,9 @@ def _steps(plan: Plan, events: Sequence[AnyEvent], end: float) -> tuple[StepRow,
             if isinstance(e, Waiting)
         )
         begin = min([*starts, *(w.start for w in waits)], default=None)
-        state: Literal["done", "failed", "running", "not started", "was so already"]
+        state: Literal["done", "failed", "running", "not started", "already satisfied"]
         if done:
-            state = "done" if begin is not None else "was so already"
+            state = "done" if begin is not None else "already satisfied"
         elif failed and (not starts or failed[-1].at >= starts[-1]):
             state = "failed"
         else:
@@ -364,7 +364,7 @@ def _phases(plan: Plan, steps: Sequence[StepRow]) -> tuple[PhaseRow, ...]:
     The actual duration is the time during which at least one step was running, so parallel steps
     count once. Waits for an operator are excluded.
     """
-    predicted = schedule(plan.steps, {s.id for s in steps if s.state == "was so already"})
+    predicted = schedule(plan.steps, {s.id for s in steps if s.state == "already satisfied"})
     names = list(dict.fromkeys(s.phase for s in steps))
     rows = []
     for name in names:
@@ -374,7 +374,7 @@ def _phases(plan: Plan, steps: Sequence[StepRow]) -> tuple[PhaseRow, ...]:
         )
         busy = busy_seconds(intervals)
         waited = sum(s.waited for s in phase_steps)
-        is_complete = all(s.state in ("done", "was so already") for s in phase_steps)
+        is_complete = all(s.state in ("done", "already satisfied") for s in phase_steps)
         rows.append(
             PhaseRow(
                 name=name,
@@ -472,9 +472,9 @@ def build_verdict(
     elif outcome != "done" or missing or measured is None or metric_failure:
         good = None
     return Verdict(
-        good=good,
-        sentence=f"{opening} {conclusion}",
+        ok=good,
+        summary=f"{opening} {conclusion}",
         passed=passed,
-        broken=missed,
+        failed=missed,
         unmeasured=missing,
     )

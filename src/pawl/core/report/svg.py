@@ -140,7 +140,7 @@ def timeline(r: Report) -> dict[str, object]:
                         tooltip = f"{host} down for {d.seconds:.2f} s"
                         c.bar(d.at, d.at + d.seconds, c.y + 3, ROW - 6, "bad", tooltip)
                 c.y += ROW
-        for hole in r.measured.holes:
+        for hole in r.measured.gaps:
             c.bar(hole.start, hole.end, 30, c.y - 30, "hole", "not measured")
             middle = (c.x(hole.start) + c.x(hole.end)) / 2
             c.text("t", middle, 28, "not measured")

@@ -74,7 +74,7 @@ def tables(report: Report) -> list[Table]:
         Table(
             "Indicators",
             ("indicator", "measured", "target", ""),
-            [(f.name, f.value, f.target, RESULT_LABELS[f.ok]) for f in report.figures],
+            [(f.name, f.value, f.target, RESULT_LABELS[f.ok]) for f in report.indicators],
         ),
         Table(
             "Predicted and actual durations",
@@ -144,9 +144,9 @@ def tables(report: Report) -> list[Table]:
             "Metric checks",
             ("check", "group", "verdict", "details"),
             [
-                (x.gate, x.group, "known" if x.known else x.verdict, x.why)
-                for x in (report.gates.readings if report.gates else ())
-                if x.verdict != "absent" or x.known
+                (x.check, x.group, "known" if x.preexisting else x.verdict, x.why)
+                for x in (report.metric_checks.results if report.metric_checks else ())
+                if x.verdict != "absent" or x.preexisting
             ],
         ),
         Table(
@@ -171,8 +171,8 @@ def tables(report: Report) -> list[Table]:
             "Temporary changes",
             ("change", "target", "changed at", "reverted at", "by"),
             [
-                (x.what, x.target, at(x.at), at(x.reverted_at), x.by or "nothing")
-                for x in report.ledger
+                (x.kind, x.target, at(x.at), at(x.reverted_at), x.by or "nothing")
+                for x in report.temporary_changes
             ],
         ),
         Table(
@@ -211,6 +211,6 @@ def notes(report: Report) -> list[str]:
         lines += [
             f"Not measured from {at(h.start)} to {at(h.end)}: the prober did not run, its disk was "
             "full, or its clock was changed."
-            for h in m.holes
+            for h in m.gaps
         ]
     return lines

@@ -15,7 +15,7 @@ class TemporaryChangeRow(msgspec.Struct, frozen=True, kw_only=True):
     """A temporary change that pawl made. `reverted_at` is the Unix time when it was reverted, or
     None."""
 
-    what: str
+    kind: str
     target: str
     at: float
     reverted_at: float | None = None
@@ -27,7 +27,7 @@ REVERTING_EFFECTS: dict[str, tuple[str, ...]] = {
     "cordon": ("uncordon", "delete-node"),
     "leave-load-balancers": ("return-to-load-balancers", "delete-node"),
     "taint": ("untaint", "delete-node"),
-    "stop": ("start", "revive", "replace-machine", "remove-machine"),
+    "stop": ("start", "recover", "replace-machine", "remove-machine"),
     "enable-downgrade": ("cancel-downgrade",),
     "scale": ("revert-scale",),
     "restart": ("revert-restart",),
@@ -65,7 +65,7 @@ def list_temporary_changes(events: Sequence[AnyEvent]) -> tuple[TemporaryChangeR
         target = e.target.split(" ")[0]
         if e.effect in REVERTING_EFFECTS:
             changed = e.effect, target
-            rows.setdefault(changed, TemporaryChangeRow(what=e.effect, target=target, at=e.at))
+            rows.setdefault(changed, TemporaryChangeRow(kind=e.effect, target=target, at=e.at))
             unconfirmed.pop(changed, None)
         for key in [
             k for k in rows if e.effect in REVERTING_EFFECTS[k[0]] and _covers_target(k[1], target)
@@ -74,7 +74,7 @@ def list_temporary_changes(events: Sequence[AnyEvent]) -> tuple[TemporaryChangeR
                 mark_reverted(key, e.effect, e.at)
             else:
                 unconfirmed[key] = e
-    remaining = [r for r in rows.values() if r.what not in SELF_REVERTING_EFFECTS]
+    remaining = [r for r in rows.values() if r.kind not in SELF_REVERTING_EFFECTS]
     return tuple(sorted([*reverted, *remaining], key=lambda r: r.at))
 
 

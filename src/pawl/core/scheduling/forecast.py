@@ -16,16 +16,16 @@ class Forecast(msgspec.Struct, frozen=True, kw_only=True):
     """The predicted schedule of a run, in Unix time.
 
     Attributes:
-        begins: When the run starts or resumes.
-        ends: When the run finishes.
+        starts_at: When the run starts or resumes.
+        ends_at: When the run finishes.
         window_end: When the maintenance window closes or a freeze starts.
-        again: When the run resumes after `window_end`, or None if it finishes before then.
+        resumes_at: When the run resumes after `window_end`, or None if it finishes before then.
     """
 
-    begins: float
-    ends: float
-    closes: float = FOREVER
-    again: float | None = None
+    starts_at: float
+    ends_at: float
+    window_end: float = FOREVER
+    resumes_at: float | None = None
 
 
 def forecast(plan: Plan, view: RunState, now: float, policy: PolicyConfig) -> Forecast | None:
@@ -49,7 +49,7 @@ def forecast(plan: Plan, view: RunState, now: float, policy: PolicyConfig) -> Fo
     if ends <= closes or not scheduling.has_started(
         plan, view
     ):  # A new run starts only if it fits.
-        return Forecast(begins=begins, ends=ends, closes=closes)
+        return Forecast(starts_at=begins, ends_at=ends, window_end=closes)
     delay, resumes = 0.0, None
     pending = [s for s in plan.steps if s.id in times]
     for number, step in enumerate(pending):
@@ -62,5 +62,5 @@ def forecast(plan: Plan, view: RunState, now: float, policy: PolicyConfig) -> Fo
             delay += held.until - starts
             resumes = resumes or held.until
     if resumes is None:  # Only monitoring steps outlast the window.
-        return Forecast(begins=begins, ends=ends)
-    return Forecast(begins=begins, ends=ends + delay, closes=closes, again=resumes)
+        return Forecast(starts_at=begins, ends_at=ends)
+    return Forecast(starts_at=begins, ends_at=ends + delay, window_end=closes, resumes_at=resumes)

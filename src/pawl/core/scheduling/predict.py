@@ -1,6 +1,6 @@
 """Predicts the duration of steps and runs.
 
-A step's duration comes from the first available source (`Step.seconds_from`):
+A step's duration comes from the first available source (`Step.estimate_source`):
 
     itself    the configured length of a soak
     setting   `policy.durations` in pawl.yaml, by kind of step
@@ -16,7 +16,7 @@ from statistics import median
 
 from pawl.core.model.actions import AnyAction, StageBinaries
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.plan import SecondsFrom, Step
+from pawl.core.model.plan import EstimateSource, Step
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.balancing import BalancerTiming
 from pawl.core.scheduling.step_durations import DurationHistory, blend_duration, rounded
@@ -32,7 +32,7 @@ def predict_step_seconds(
     drain_seconds: Mapping[str, float],
     experience: DurationHistory,
     extra_seconds: float = 0.0,
-) -> tuple[float, SecondsFrom]:
+) -> tuple[float, EstimateSource]:
     """Return a step's predicted duration in seconds, and the source of the prediction.
 
     Args:
@@ -44,7 +44,7 @@ def predict_step_seconds(
         extra_seconds: Additional seconds of waiting for the load balancer or for rolling updates.
     """
     if action.fixed_seconds is not None:
-        return action.fixed_seconds, "itself"
+        return action.fixed_seconds, "fixed"
     if action.kind in settings:
         return settings[action.kind], "setting"
     estimate = typical = action.SECONDS + extra_seconds
@@ -55,7 +55,7 @@ def predict_step_seconds(
     if times := experience.get(action.timing_key):
         blended = blend_duration(typical, times)
         return rounded(blended * estimate / typical if typical else blended), "runs"
-    return estimate, "pods" if pods else "table"
+    return estimate, "pods" if pods else "default"
 
 
 def load_balancer_seconds(

@@ -88,7 +88,7 @@ async def resume_provider(ctx: Context, *, run_ended: bool = True) -> list[str]:
         m.name: release
         for m in ctx.state.machines
         for component_name in ["kubelet" if "worker" in m.roles else "kube-apiserver"]
-        if (release := ctx.state.installed(m.name, component_name).runs)
+        if (release := ctx.state.installed(m.name, component_name).running_version)
     }
     suspended = (
         await provider.pending_cleanup(running_versions, run_ended=run_ended)

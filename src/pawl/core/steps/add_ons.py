@@ -26,7 +26,9 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
     await staging.ensure_staged(ctx, HostComponent(host=host, component="kubelet", version=version))
     release = component.approved_release(ctx, host, "kubelet", version)
     found = [await ctx.tools.add_ons.read(w) for w in KUBEADM_ADD_ONS if w in action.old]
-    managed = {a.workload: KUBEADM_ADD_ONS[a.workload] for a in found if a and not a.kept_by_others}
+    managed = {
+        a.workload: KUBEADM_ADD_ONS[a.workload] for a in found if a and not a.externally_managed
+    }
     for name in managed.values():
         async with ctx.effect("kubeadm-upgrade", f"{host} {name} {version}") as epoch:
             await kubeadm.upgrade(host, name, release, epoch)

@@ -39,7 +39,7 @@ SERVING: frozenset[StatePart] = frozenset({"api", "balancer"})
 @performs(UpgradeApiServer)
 async def upgrade_api_server(action: UpgradeApiServer, ctx: Context) -> str:
     installed = (await wait_for_host(ctx, action.host)).component(COMPONENT)
-    is_old = installed.chosen == action.source
+    is_old = installed.selected_version == action.source
     await _restart(ctx, action, flags.emulated_minor(installed.flags) if is_old else "")
     emulates = f", emulates {action.emulate}" if action.emulate else ""
     return f"API server {action.host} runs {action.target}{emulates} and is ready."

@@ -47,7 +47,7 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
             await staging.stage(
                 ctx, HostComponent(host=each.host, component="etcd", version=str(version))
             )
-    async with ctx.effect("restore-proof", host) as epoch:
+    async with ctx.effect("test-restore", host) as epoch:
         proof = await ctx.tools.hosts.restore_snapshot(
             host, snapshot.path, snapshot.revision, epoch, _tool_checksums(ctx)
         )
@@ -58,7 +58,7 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
         size=snapshot.size,
         revision=snapshot.revision,
         etcd=str(version or ""),
-        proof=proof,
+        verification=proof,
     )
     ctx.evidence(backup.EVIDENCE, record)
     await _prune(ctx, directory)

@@ -29,7 +29,7 @@ def require_checksums(ctx: Context, place: HostComponent) -> FileChecksums:
 
 def is_recorded_as_staged(ctx: Context, place: HostComponent) -> bool:
     """Return whether the host's records show the approved files as staged and unchanged."""
-    ready = ctx.state.installed(place.host, place.component).ready
+    ready = ctx.state.installed(place.host, place.component).staged
     return contains_files(ready.get(place.version, {}), require_checksums(ctx, place))
 
 

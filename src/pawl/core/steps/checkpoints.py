@@ -134,7 +134,7 @@ async def _run_preflight_checks(ctx: Context) -> tuple[list[str], bool, str]:
     is_recoverable = not expired and {f.code for f in blockers} <= RECOVERABLE_CODES
     reasons = [f.sentence() for f in root_causes(blockers, state)]
     reasons += [
-        f"{x.workload} now needs a temporary change ({x.what}) that the plan does not include. "
+        f"{x.workload} now needs a temporary change ({x.kind}) that the plan does not include. "
         "Create a new plan."
         for x in (unplanned_changes(ctx.plan.temporary_changes, moves) if moves else ())
     ]
@@ -172,16 +172,16 @@ async def point_of_no_return(action: PointOfNoReturn, ctx: Context) -> str:
     await startup.require_restartable(ctx, *(server.host for server in ctx.state.api_servers))
     snapshot_note = await refresh_snapshot(ctx)
     condition = await _require_condition(action, ctx)
-    note = f"passed with the approval {action.approval}{condition}. {action.loses} {snapshot_note}"
-    return note.rstrip()
+    note = f"passed with the approval {action.approval}{condition}. {action.consequence}"
+    return f"{note} {snapshot_note}".rstrip()
 
 
 async def _require_condition(action: Gate, ctx: Context) -> str:
     """Fail unless the checkpoint's condition holds now, and return it for the step's note."""
-    if action.guards is None:
+    if action.condition is None:
         return ""
-    hosts = tuple(name for name in action.guards.new if name not in ctx.quarantined)
-    guards = msgspec.structs.replace(action.guards, new=hosts)
+    hosts = tuple(name for name in action.condition.new if name not in ctx.quarantined)
+    guards = msgspec.structs.replace(action.condition, new=hosts)
     if not hosts and not guards.held_back:
         return ""
     state = await ctx.observe(parts=VERSION_PARTS)
@@ -215,7 +215,7 @@ async def soak(action: Soak, ctx: Context) -> str:
     ends_at = began + action.seconds
     hashed_at = healthy_at = stable_at = began
     recovery_timeout = max(TRANSIENT_SECONDS, ctx.policy.recovery_timeout)
-    is_final, extension = action.gate == FINAL_SOAK, ctx.policy.metric_checks.soak_extension
+    is_final, extension = action.scope == FINAL_SOAK, ctx.policy.metric_checks.soak_extension
     while True:
         remaining = ends_at - ctx.now()
         blocker = ctx.gates(ends_at) if remaining <= 0 else ""
@@ -228,7 +228,7 @@ async def soak(action: Soak, ctx: Context) -> str:
             ctx.pause(
                 f"The soak is over, but {blocker} Check with `pawl verify`, and if the cluster is "
                 "healthy, run `pawl resume`.",
-                by="gates",
+                by="metric-checks",
             )
         ctx.safe_point()
         status = f"soaked, but {blocker}" if blocker else _progress(action, ctx.now() - began)

@@ -99,7 +99,10 @@ class Upgrade:
         if not self.installed.up:
             return False
         target = self._action.target
-        if not (self.installed.chosen == self.installed.version == target and self._has_flags()):
+        if not (
+            self.installed.selected_version == self.installed.version == target
+            and self._has_flags()
+        ):
             return True
         state = await self._ctx.observe(self._host_name, parts=self._parts)
         return self._action.reports_other_version(state) or bool(
@@ -127,14 +130,14 @@ class Upgrade:
 
     async def stop(self, blocker: Condition | None = None) -> None:
         """Stop the component, unless `blocker` returns a reason immediately before the stop."""
-        version = self.installed.runs or self._action.source
+        version = self.installed.running_version or self._action.source
         await stop(self._ctx, self._host_name, self._name, version, blocker, self._parts)
 
     async def install(self) -> None:
         """Select the new version and write its flags, unless it is already running."""
         ctx, target = self._ctx, self._action.target
         while not self.installed.up:
-            is_selected = self.installed.chosen == target
+            is_selected = self.installed.selected_version == target
             if not (is_selected and await binaries.is_staged(ctx, self._place(target))):
                 await select_version(ctx, self._host_name, self._name, target)
             elif not self._has_flags():

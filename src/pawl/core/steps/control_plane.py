@@ -91,11 +91,11 @@ async def _stop_all(ctx: Context, host: str) -> None:
             ctx,
             host,
             api_server.COMPONENT,
-            found.component(api_server.COMPONENT).runs,
+            found.component(api_server.COMPONENT).running_version,
             partial(api_server.stop_blocker, host),
             api_server.SERVING,
         )
     for name in CONTROLLERS:
         if found.component(name).up:
-            await component.stop(ctx, host, name, found.component(name).runs)
+            await component.stop(ctx, host, name, found.component(name).running_version)
             await release_lease(ctx, name, host)

@@ -44,7 +44,7 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
 
     # kubeadm needs the API, so it runs before anything is stopped.
     all_running = all(before.component(name).up for name in ("kubelet", *pods))
-    if all_running and before.component("kubelet").runs != action.target:
+    if all_running and before.component("kubelet").running_version != action.target:
         await startup.require_restartable(ctx, host)
         await nodes.cordon_and_drain(ctx, action.node, will_delete=False, required=True)
         await nodes.run_kubeadm(ctx, host, action)
@@ -120,7 +120,9 @@ async def _stage_images(ctx: Context, action: UpgradeControlPlaneNode) -> None:
 
 async def _install_kubelet_package(ctx: Context, action: UpgradeControlPlaneNode) -> None:
     """Install the new kubelet while the old one still runs, which shortens the pods' downtime."""
-    if (await wait_for_host(ctx, action.host)).component("kubelet").chosen != action.target:
+    if (await wait_for_host(ctx, action.host)).component(
+        "kubelet"
+    ).selected_version != action.target:
         await component.select_version(ctx, action.host, "kubelet", action.target)
 
 
@@ -131,7 +133,7 @@ async def _write_manifests(
     for name in action.restarts:
         host = await wait_for_host(ctx, action.host)
         version = configuration.versions.get(name)
-        if version and host.component(name).chosen != version:
+        if version and host.component(name).selected_version != version:
             await component.select_version(ctx, action.host, name, version)
         if name in configuration.flags:
             await component.set_flags(ctx, host, name, configuration.flags[name])

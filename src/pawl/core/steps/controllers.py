@@ -31,7 +31,9 @@ LEADER_ELECTION_SECONDS = 60.0
 async def upgrade_controller(action: UpgradeController, ctx: Context) -> str:
     name, host = action.component, action.host
     installed = (await wait_for_host(ctx, host)).component(name)
-    emulated = flags.emulated_minor(installed.flags) if installed.chosen == action.source else ""
+    emulated = (
+        flags.emulated_minor(installed.flags) if installed.selected_version == action.source else ""
+    )
     controller = component.Upgrade(
         ctx,
         action,
@@ -44,7 +46,9 @@ async def upgrade_controller(action: UpgradeController, ctx: Context) -> str:
     while await controller.needs_stop():
         await controller.prepare()
         await controller.stop()
-    is_replaced = not controller.installed.up and controller.installed.chosen != action.target
+    is_replaced = (
+        not controller.installed.up and controller.installed.selected_version != action.target
+    )
     former_leader = await release_lease(ctx, name, host) if is_replaced else None
     await controller.install()
     await _start(controller, action, partial(_controller_unhealthy_reason, name, host))

@@ -99,7 +99,7 @@ async def _stop_member(ctx: Context, action: ReplaceEtcdMachine) -> None:
         ctx,
         action.host,
         "etcd",
-        found.component("etcd").runs or action.source,
+        found.component("etcd").running_version or action.source,
         partial(etcd_health.stop_blocker, action.host, MAX_LAG_ENTRIES),
         etcd_health.ETCD,
     )

@@ -64,7 +64,7 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
     blocker = static_pods.stop_blocker(ctx, host, action.restarts) if action.restarts else None
     kubelet = component.Upgrade(ctx, action, parts=parts, timeout=ctx.timeouts.node_ready)
 
-    if action.drain and before.up and before.chosen != action.target:
+    if action.drain and before.up and before.selected_version != action.target:
         await startup.require_restartable(ctx, host)
         try:
             await cordon_and_drain(ctx, name, will_delete=False)
@@ -75,7 +75,7 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
         while await kubelet.needs_stop():
             await kubelet.prepare()
             # If pawl has stopped the API server, an earlier attempt has already run kubeadm.
-            if not ctx.state.installed(host, "kube-apiserver").by_pawl:
+            if not ctx.state.installed(host, "kube-apiserver").stopped_by_pawl:
                 await run_kubeadm(ctx, host, action)
             await static_pods.leave_service(ctx, host, action)
             await static_pods.stop_pods(ctx, host, pods)
@@ -104,7 +104,7 @@ def is_unchanged(action: UpgradeNode, state: ClusterState) -> bool:
     kubelet = state.installed(host, "kubelet")
     # A kubelet in a crash loop is "starting", which `up` would accept.
     running = kubelet.state == "up" and all(state.installed(host, n).up for n in action.restarts)
-    return running and kubelet.runs != action.target
+    return running and kubelet.running_version != action.target
 
 
 @asynccontextmanager

@@ -31,10 +31,12 @@ async def restore_components(ctx: Context, outages: Sequence[OutOfService]) -> l
                         "log is unsafe."
                     )
             if outage.version:
-                async with ctx.effect("revive", f"{outage.host}/{outage.component}") as epoch:
-                    revive = partial(ctx.tools.runtime.revive, outage.host, outage.component, epoch)
+                async with ctx.effect("recover", f"{outage.host}/{outage.component}") as epoch:
+                    recover = partial(
+                        ctx.tools.runtime.recover, outage.host, outage.component, epoch
+                    )
                     await startup_failure.unless_crashing(
-                        ctx, outage.host, outage.component, revive
+                        ctx, outage.host, outage.component, recover
                     )
         except (StepFailed, Unreachable) as error:
             # A kubelet that is down keeps all its static pods down. Report that once.

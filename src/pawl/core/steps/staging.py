@@ -68,7 +68,7 @@ async def _stage_rollback(ctx: Context, host: Host, place: HostComponent) -> Non
 
     A rollback then does not have to wait for an upload while the host is out of service.
     """
-    current = replace(place, version=host.component(place.component).chosen)
+    current = replace(place, version=host.component(place.component).selected_version)
     replaced = ctx.tools.runtime.delivery(place.component) == "packages"
     if (
         replaced
@@ -95,7 +95,7 @@ async def _with_etcdutl(
     host = ctx.state.host(place.host)
     try:
         artifact = await ctx.tools.artifacts.fetch(
-            "etcd", place.version, architecture=host.processor if host else ""
+            "etcd", place.version, architecture=host.architecture if host else ""
         )
     except ArtifactError:
         return files  # The image may include it. If not, staging reports the missing file.
@@ -108,7 +108,9 @@ async def _fetch_files(ctx: Context, place: HostComponent) -> list[StagedFile]:
     expected = binaries.require_checksums(ctx, place)
     host = ctx.state.host(place.host)
     artifact = await ctx.tools.artifacts.fetch(
-        place.component, Version.parse(place.version), architecture=host.processor if host else ""
+        place.component,
+        Version.parse(place.version),
+        architecture=host.architecture if host else "",
     )
     if not contains_files({f.name: f.sha256 for f in artifact.files}, expected):
         raise StepFailed(

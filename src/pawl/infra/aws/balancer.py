@@ -37,7 +37,7 @@ class DrainRecords(Protocol):
     ) -> None:
         """Record on the host that an API server is drained ("drain") or back in use ("ready").
 
-        The intermediate state "returns" only checks the epoch and leaves the record unchanged.
+        The intermediate state "returning" only checks the epoch and leaves the record unchanged.
 
         Raises:
             Fenced: The host has seen a newer pawl process.
@@ -113,7 +113,7 @@ class AwsBalancer:
 
     async def enable(self, name: str, epoch: int) -> None:
         target = await self._target(name)
-        await self._records.record_drain_state(name, epoch, "returns", name)
+        await self._records.record_drain_state(name, epoch, "returning", name)
         await self._targets.register(target)
         self._cache = None
         await self._records.record_drain_state(name, epoch, "ready", name)

@@ -45,7 +45,7 @@ class SimKube(SimPort):
             return False
         if not found.released:
             found.released, found.marked_by = True, owner
-            world.changed("release", pod.uid)
+            world.changed("detach", pod.uid)
         world.settle()
         return True
 

@@ -16,7 +16,7 @@ SECONDS_PER_POD = 12.0
 class SimAddOn:
     workload: str
     images: Images
-    kept_by_others: bool = False
+    externally_managed: bool = False
     complete_at: float = 0.0
     """The time at which the current rollout completes."""
     broken: set[str] = field(default_factory=set)
@@ -41,7 +41,7 @@ class SimAddOn:
             workload=self.workload,
             images=self.images,
             rolling=status if remaining else "",
-            kept_by_others=self.kept_by_others,
+            externally_managed=self.externally_managed,
         )
 
     def _pods(self, nodes: int) -> int:

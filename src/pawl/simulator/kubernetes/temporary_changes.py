@@ -64,7 +64,7 @@ class SimTemporaryChanges(SimPort):
         world = await self._call_api()
         found = [
             TemporaryChange(
-                what=what,  # type: ignore[arg-type]
+                kind=what,  # type: ignore[arg-type]
                 namespace=d.namespace,
                 object=_name(what, d),
                 previous=previous,
@@ -75,7 +75,7 @@ class SimTemporaryChanges(SimPort):
         ]
         found += [
             TemporaryChange(
-                what="victim",
+                kind="victim",
                 namespace=p.namespace,
                 object=f"Pod/{p.name}",
                 previous="",
@@ -88,19 +88,19 @@ class SimTemporaryChanges(SimPort):
 
     async def revert(self, change: TemporaryChange) -> None:
         world = await self._call_api()
-        if change.what == "victim":
+        if change.kind == "victim":
             for p in world.pods.pods.values():
                 p.victim = p.victim and f"Pod/{p.name}" != change.object
             return
         d = _deployment(world, change.namespace, change.object)
-        previous = d.temporary_changes.pop(change.what, None)
+        previous = d.temporary_changes.pop(change.kind, None)
         if previous is None:
             return
-        if change.what == "scale":
+        if change.kind == "scale":
             d.replicas = int(previous) if d.replicas == int(previous) + 1 else d.replicas
-        elif change.what == "always-allow":
+        elif change.kind == "always-allow":
             d.always_allow = False
-        world.changed(f"revert-{change.what}", d.name)
+        world.changed(f"revert-{change.kind}", d.name)
         world.settle()
 
 

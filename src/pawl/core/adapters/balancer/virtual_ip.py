@@ -80,7 +80,7 @@ class VirtualIpBalancer:
             admin="ready" if "part" in tokens else "drain",
             check="up" if "part" in tokens else "unknown",
             sessions=tokens.count("session"),
-            holds="holds" in tokens,
+            has_virtual_ip="holds" in tokens,
         )
 
     async def connection_count(self, name: str) -> int | None:
@@ -91,7 +91,7 @@ class VirtualIpBalancer:
         """Move the virtual IP address off a host, and wait until another host holds it."""
         await self._run_guarded("leave", name, epoch)
         end = time.monotonic() + self._seconds
-        while not any(m.holds for m in await self.members() if m.name != name):
+        while not any(m.has_virtual_ip for m in await self.members() if m.name != name):
             if time.monotonic() >= end:
                 await self._run_guarded("join", name, epoch)
                 raise StepFailed(

@@ -87,11 +87,11 @@ while [ $# -ge 4 ]; do
 		case $version in current | *[!0-9A-Za-z.+-]*) continue ;; esac
 		emit staged "$component" "$version"
 		# The checksums that guard.sh verified. They remain valid until a file changes.
-		[ -r "$root/$component/$version/.sums" ] || continue
+		[ -r "$root/$component/$version/.checksums" ] || continue
 		directories="$directories $root/$component/$version"
 		while IFS= read -r line; do
 			emit sums "$component" "$version" "$line"
-		done <"$root/$component/$version/.sums"
+		done <"$root/$component/$version/.checksums"
 	done
 	[ -r "$flags" ] || continue
 	emit flags "$component" ''

@@ -43,18 +43,18 @@ install_file() {
 	flush "$(dirname -- "$1")"
 }
 
-# order VERB UNIT: run systemctl. During a shutdown, systemd rejects or ignores requests. That is not a
+# run_systemctl VERB UNIT: run systemctl. During a shutdown, systemd rejects or ignores requests. That is not a
 # failure of the unit, so the caller should retry after the reboot.
-order() {
-	said=$(systemctl "$1" --no-block -- "$2" 2>&1) && return
+run_systemctl() {
+	output=$(systemctl "$1" --no-block -- "$2" 2>&1) && return
 	case $(systemctl is-system-running 2>/dev/null) in
 	stopping | offline | unknown | '') fail 75 "the host is shutting down, or systemd is not responding" ;;
 	esac
-	case $said in
+	case $output in
 	*'timed out'* | *'did not receive a reply'* | *'Did not receive a reply'* | *'onnection reset'*)
-		fail 75 "systemd is not responding: $said" ;;
+		fail 75 "systemd is not responding: $output" ;;
 	esac
-	fail 74 "systemctl $1 failed: $said"
+	fail 74 "systemctl $1 failed: $output"
 }
 
 # reject_link PATH: the target of a link could be changed after verification by a user who cannot write to PATH.
@@ -62,33 +62,33 @@ reject_link() {
 	[ ! -L "$1" ] || fail 74 "$1 is a symbolic link, which is not allowed for staged files: remove the link"
 }
 
-# verify DIRECTORY: verify its files against the SHA-256 list on stdin. The checksums are saved in .sums with
+# verify DIRECTORY: verify its files against the SHA-256 list on stdin. The checksums are saved in .checksums with
 # the size and ctime of each file. A ctime cannot be forged, so facts.sh does not need to hash a file again
 # until it changes. Failure to save them is ignored, because a full disk must not prevent a rollback.
 verify() {
 	[ -d "$1" ] || fail 74 "$1 does not exist"
 	reject_link "$1"
-	rm -f -- "$1/.sums"
+	rm -f -- "$1/.checksums"
 	wanted=$(cat)
 	stamps=$(find "$1" -maxdepth 1 -type f -printf '%f\t%s.%C@\n')
 	printf '%s\n' "$wanted" | while read -r sum name; do
 		reject_link "$1/$name"
 		[ -n "$name" ] && [ "$(digest "$1/$name")" = "$sum" ] || fail 74 "${name:-the content} in $1 does not match the approved checksum"
 	done || exit 74
-	{ printf '%s\n' "$wanted" "$stamps" >"$1/.sums.new" && mv -f -- "$1/.sums.new" "$1/.sums"; } 2>/dev/null ||
-		rm -f -- "$1/.sums.new"
+	{ printf '%s\n' "$wanted" "$stamps" >"$1/.checksums.new" && mv -f -- "$1/.checksums.new" "$1/.checksums"; } 2>/dev/null ||
+		rm -f -- "$1/.checksums.new"
 }
 
-# point DIRECTORY VERSION: atomically point the link DIRECTORY/current to VERSION.
-point() {
+# link_current DIRECTORY VERSION: atomically point the link DIRECTORY/current to VERSION.
+link_current() {
 	[ "$(readlink -- "$1/current" || true)" != "$2" ] || return 0
 	ln -sfn -- "$2" "$1/.current.pawl"
 	mv -T -f -- "$1/.current.pawl" "$1/current"
 	flush "$1"
 }
 
-# lay FILE DESTINATION: install a binary atomically, by copying it next to DESTINATION and renaming it.
-lay() {
+# install_binary FILE DESTINATION: install a binary atomically, by copying it next to DESTINATION and renaming it.
+install_binary() {
 	new=${2%/*}/.${2##*/}.pawl
 	cp -- "$1" "$new"
 	chmod 0755 -- "$new"
@@ -97,25 +97,25 @@ lay() {
 	flush "${2%/*}"
 }
 
-# put DIRECTORY/VERSION PLACE BINARY: install BINARY in the directory PLACE, and update the other binaries of that
+# install_binaries DIRECTORY/VERSION PLACE BINARY: install BINARY in the directory PLACE, and update the other binaries of that
 # version that already exist there. Does nothing if they match the SHA-256 list on stdin.
-put() {
+install_binaries() {
 	wanted=$(cat)
 	[ ! -e "$2/$3" ] ||
 		! printf '%s\n' "$wanted" | while read -r sum name; do
 			[ ! -e "$2/$name" ] || [ "$(digest "$2/$name")" = "$sum" ] || exit 1
 		done || return 0
 	printf '%s\n' "$wanted" | verify "$1"
-	lay "$1/$3" "$2/$3" # first, because its version determines which files are backed up
+	install_binary "$1/$3" "$2/$3" # first, because its version determines which files are backed up
 	for file in "$1"/*; do
-		[ ! -e "$2/${file##*/}" ] || lay "$file" "$2/${file##*/}"
+		[ ! -e "$2/${file##*/}" ] || install_binary "$file" "$2/${file##*/}"
 	done
 }
 
-# patiently LOG BUSY COMMAND...: run a package installation. Output goes to LOG, so that it survives a lost connection.
+# retry_while_locked LOG BUSY COMMAND...: run a package installation. Output goes to LOG, so that it survives a lost connection.
 # Other tools (unattended-upgrades, dnf-automatic) can hold the package lock for minutes, so retry while LOG matches BUSY.
 # Retries use only part of the caller's timeout, which must also cover the guard's lock and the installation.
-patiently() {
+retry_while_locked() {
 	log=$1 busy=$2 left=$((seconds / 2))
 	shift 2
 	until (umask 077 && "$@" >"$log" 2>&1 </dev/null); do
@@ -126,12 +126,12 @@ patiently() {
 	done
 }
 
-# by_rpm PACKAGE...: install RPM packages, replacing any version. Existing `versionlock` entries of yum, dnf or dnf5 move to
+# install_rpms PACKAGE...: install RPM packages, replacing any version. Existing `versionlock` entries of yum, dnf or dnf5 move to
 # the new release. Their formats are `kubelet-0:1.36.0-1.*`, `0:kubelet-1.36.0-1.*` (yum) and `value = "1.36.0-1"` (dnf5).
-by_rpm() {
+install_rpms() {
 	command -v rpm >/dev/null || fail 78 "rpm is not installed on the host"
 	# rpm waits for the transaction lock only if it has a terminal, and then without a timeout.
-	patiently "$epoch_file.rpm.log" 'transaction lock' rpm -U --oldpackage --replacepkgs "$@"
+	retry_while_locked "$epoch_file.rpm.log" 'transaction lock' rpm -U --oldpackage --replacepkgs "$@"
 	lists=$(sed -n 's/^locklist *= *//p' /etc/dnf/plugins/versionlock.conf /etc/yum/pluginconf.d/versionlock.conf 2>/dev/null || true)
 	for list in $lists /etc/dnf/plugins/versionlock.list /etc/dnf/versionlock.toml; do
 		[ -e "$list" ] || continue
@@ -147,12 +147,12 @@ by_rpm() {
 	systemctl daemon-reload
 }
 
-# by_package DIRECTORY PACKAGE...: install Debian or RPM packages from DIRECTORY.
-by_package() {
+# install_packages DIRECTORY PACKAGE...: install Debian or RPM packages from DIRECTORY.
+install_packages() {
 	cd -- "$1"
 	shift
 	case $1 in *.rpm)
-		by_rpm "$@"
+		install_rpms "$@"
 		return
 		;;
 	esac
@@ -167,28 +167,28 @@ by_package() {
 		mv -f -- "$held.new" "$held"
 	fi
 	export DEBIAN_FRONTEND=noninteractive
-	patiently "$epoch_file.dpkg.log" 'locked by another process' \
+	retry_while_locked "$epoch_file.dpkg.log" 'locked by another process' \
 		dpkg --force-confdef --force-confold --force-downgrade -i "$@"
 	dpkg --set-selections <"$held"
 	rm -f -- "$held"
 	systemctl daemon-reload
 }
 
-# keep COMPONENT MANIFEST: atomically save a copy of a static pod's manifest for its next start. An existing
+# save_manifest COMPONENT MANIFEST: atomically save a copy of a static pod's manifest for its next start. An existing
 # copy is reused unless the manifest has changed since.
-keep() {
-	kept=$stopped/$1/pod.yaml
-	[ ! -e "$kept" ] || [ "$2" -nt "$kept" ] || return 0
-	(umask 077 && mkdir -p -- "${kept%/*}")
-	cp -p -- "$2" "$kept.new"
-	flush "$kept.new"
-	mv -f -- "$kept.new" "$kept"
+save_manifest() {
+	saved=$stopped/$1/pod.yaml
+	[ ! -e "$saved" ] || [ "$2" -nt "$saved" ] || return 0
+	(umask 077 && mkdir -p -- "${saved%/*}")
+	cp -p -- "$2" "$saved.new"
+	flush "$saved.new"
+	mv -f -- "$saved.new" "$saved"
 }
 
 # start COMPONENT UNIT: start the unit and delete the record that pawl stopped it.
 start() {
 	systemctl reset-failed -- "$2" 2>/dev/null || true
-	order start "$2"
+	run_systemctl start "$2"
 	rm -rf -- "${stopped:?}/$1"
 }
 
@@ -226,11 +226,11 @@ claim) # prints the temporary changes that pawl processes have not reverted, one
 		{ read -r by && read -r since && read -r _ && read -r version && read -r flags && read -r unit; } \
 			<"$record" || since=''
 		if [ -e "$stopped/$component/pod.yaml" ]; then # a reboot does not start a pod whose manifest was removed
-			back=$([ ! -e "$flags" ] || echo yes)
+			restored=$([ ! -e "$flags" ] || echo yes)
 		else
-			back=$([ "$since" = "$boot" ] && [ "$(systemctl is-active -- "$unit")" != active ] || echo yes)
+			restored=$([ "$since" = "$boot" ] && [ "$(systemctl is-active -- "$unit")" != active ] || echo yes)
 		fi
-		if [ -n "$back" ]; then
+		if [ -n "$restored" ]; then
 			rm -rf -- "${stopped:?}/$component"
 		else
 			echo "stopped $component $by $version"
@@ -238,8 +238,8 @@ claim) # prints the temporary changes that pawl processes have not reverted, one
 	done
 	for record in "$drained"/*; do
 		[ -e "$record" ] || continue
-		{ read -r by && read -r since; read -r mover || mover=''; } <"$record" || since=''
-		case $mover in /*) [ -e "$mover" ] || since=$boot ;; esac # a reboot does not start a pod whose manifest was removed
+		{ read -r by && read -r since; read -r service || service=''; } <"$record" || since=''
+		case $service in /*) [ -e "$service" ] || since=$boot ;; esac # a reboot does not start a pod whose manifest was removed
 		if [ "$since" = "$boot" ] || [ "$since" = always ]; then echo "drained ${record##*/} $by"; else rm -f -- "$record"; fi
 	done
 	;;
@@ -270,7 +270,7 @@ commit) # UPLOADED FINAL: verify an upload against the SHA-256 list on stdin, sy
 	;;
 switch) # DIRECTORY VERSION: verify against the SHA-256 list on stdin, and point DIRECTORY/current to VERSION
 	verify "$1/$2"
-	point "$1" "$2"
+	link_current "$1" "$2"
 	;;
 write) # FILE OLD NEW: replace FILE with stdin if FILE has the SHA-256 OLD and stdin has the SHA-256 NEW
 	[ ! -L "$1" ] || set -- "$(readlink -f -- "$1")" "$2" "$3" # update the target of a link, and keep the link
@@ -295,16 +295,16 @@ replace) # DIRECTORY VERSION PLACE NOW: like `switch`, for a unit that starts a 
 		if [ -n "$4" ]; then
 			mkdir -p -- "$1/$4"
 			for file in "$1/$2"/*; do
-				[ ! -e "$3/${file##*/}" ] || lay "$3/${file##*/}" "$1/$4/${file##*/}"
+				[ ! -e "$3/${file##*/}" ] || install_binary "$3/${file##*/}" "$1/$4/${file##*/}"
 			done
 			(cd -- "$1/$4" && sha256sum -- *) | verify "$1/$4"
 		fi
 	fi
-	printf '%s\n' "$wanted" | put "$1/$2" "$3" "${1##*/}"
+	printf '%s\n' "$wanted" | install_binaries "$1/$2" "$3" "${1##*/}"
 	;;
 stop) # COMPONENT UNIT [DIRECTORY VERSION FLAGS_FILE PLACE]: request a stop. The caller waits for it, so that the lock
 	# is not held meanwhile. The optional arguments mark a temporary stop: the version, flags and SHA-256 list (stdin)
-	# are recorded first, so that the next pawl process can restart the unit if this one dies (`claim`, `revive`).
+	# are recorded first, so that the next pawl process can restart the unit if this one dies (`claim`, `recover`).
 	# PLACE is the directory of the regular file that the unit starts, or "" if there is none.
 	rm -rf -- "${stopped:?}/$1"
 	if [ $# -gt 2 ]; then
@@ -313,25 +313,25 @@ stop) # COMPONENT UNIT [DIRECTORY VERSION FLAGS_FILE PLACE]: request a stop. The
 		[ ! -e "$5" ] || cp -p -- "$5" "$stopped/$1/flags"
 		printf '%s\n' "$epoch" "$boot" "$3" "$4" "$5" "$2" "$6" >"$stopped/$1/record"
 	fi
-	order stop "$2"
+	run_systemctl stop "$2"
 	;;
 start) # COMPONENT UNIT
 	start "$1" "$2"
 	;;
-revive) # COMPONENT UNIT: start a stopped unit with its previous version and flags, unless it was already started
+recover) # COMPONENT UNIT: start a stopped unit with its previous version and flags, unless it was already started
 	[ -e "$stopped/$1/record" ] || exit 0
 	{ read -r _; read -r _; read -r directory; read -r version; read -r flags; read -r _; read -r place || place=''; } \
 		<"$stopped/$1/record"
 	if [ -n "$place" ]; then
-		put "$directory/$version" "$place" "$1" <"$stopped/$1/sums"
+		install_binaries "$directory/$version" "$place" "$1" <"$stopped/$1/sums"
 	else
 		verify "$directory/$version" <"$stopped/$1/sums"
 		packages=$(sed -n 's/^[^ ]*  \(.*\.\(deb\|rpm\)\)$/\1/p' "$stopped/$1/sums")
 		if [ -n "$packages" ]; then
 			# shellcheck disable=SC2086
-			by_package "$directory/$version" $packages
+			install_packages "$directory/$version" $packages
 		else
-			point "$directory" "$version"
+			link_current "$directory" "$version"
 		fi
 	fi
 	[ ! -L "$flags" ] || flags=$(readlink -f -- "$flags") # as `write` does
@@ -341,13 +341,13 @@ revive) # COMPONENT UNIT: start a stopped unit with its previous version and fla
 	fi
 	start "$1" "$2"
 	;;
-keep) # COMPONENT MANIFEST: save a copy of the manifest for editing, without affecting the running pod
-	keep "$1" "$2"
+save-manifest) # COMPONENT MANIFEST: save a copy of the manifest for editing, without affecting the running pod
+	save_manifest "$1" "$2"
 	;;
-park) # COMPONENT MANIFEST VERSION: remove a static pod's manifest, so that the kubelet stops the pod. The caller
-	# waits for that. Two copies are kept for `place`: the desired manifest, and the previous one for recovery.
+stop-pod) # COMPONENT MANIFEST VERSION: remove a static pod's manifest, so that the kubelet stops the pod. The caller
+	# waits for that. Two copies are kept for `start-pod`: the desired manifest, and the previous one for recovery.
 	if [ -e "$2" ]; then
-		keep "$1" "$2"
+		save_manifest "$1" "$2"
 		cp -p -- "$stopped/$1/pod.yaml" "$stopped/$1/before.yaml"
 		[ -z "$3" ] || printf '%s\n' "$epoch" "$boot" '' "$3" "$2" '' >"$stopped/$1/record"
 		flush "$stopped/$1"/*
@@ -355,7 +355,7 @@ park) # COMPONENT MANIFEST VERSION: remove a static pod's manifest, so that the 
 		flush "$(dirname -- "$2")"
 	fi
 	;;
-place) # COMPONENT MANIFEST pod|before: restore the desired (pod) or previous (before) manifest to start the pod.
+start-pod) # COMPONENT MANIFEST pod|before: restore the desired (pod) or previous (before) manifest to start the pod.
 	# An existing manifest is left unchanged, and `before` does nothing if the manifest was already restored.
 	[ "$3" = pod ] || [ -e "$stopped/$1/before.yaml" ] || exit 0
 	if [ ! -e "$2" ]; then
@@ -370,8 +370,8 @@ place) # COMPONENT MANIFEST pod|before: restore the desired (pod) or previous (b
 		rm -f -- "$stopped/$1/record" "$stopped/$1/before.yaml"
 	fi
 	;;
-address) # leave|join NAME MOVER: make this host release a virtual IP address, or rejoin its failover group.
-	# MOVER is the unit or static pod manifest that manages the address. As with a drain, the change is
+address) # leave|join NAME SERVICE: make this host release a virtual IP address, or rejoin its failover group.
+	# SERVICE is the unit or static pod manifest that manages the address. As with a drain, the change is
 	# recorded before it is made.
 	aside=$epoch_file.aside/${3##*/}
 	if [ "$1" = leave ]; then
@@ -386,7 +386,7 @@ address) # leave|join NAME MOVER: make this host release a virtual IP address, o
 				rm -f -- "$3"
 			fi
 			;;
-		*) order stop "$3" ;;
+		*) run_systemctl stop "$3" ;;
 		esac
 	else
 		case $3 in
@@ -399,14 +399,14 @@ address) # leave|join NAME MOVER: make this host release a virtual IP address, o
 				mv -f -- "$new" "$3"
 			fi
 			;;
-		*) order start "$3" ;;
+		*) run_systemctl start "$3" ;;
 		esac
 		rm -f -- "$drained/$2"
 	fi
 	;;
 package) # DIRECTORY PACKAGE...: verify against the SHA-256 list on stdin, and install the packages
 	verify "$1"
-	by_package "$@"
+	install_packages "$@"
 	;;
 kubeadm) # DIRECTORY ARG...: verify and run the kubeadm in DIRECTORY, and print its output. stdin has one "NAME BASE64" line
 	# for each file in its working directory, an empty line, and the SHA-256 list. The list is last, so that truncated
@@ -435,7 +435,7 @@ renew) # renew all kubeadm-managed certificates on this host with the installed 
 remove) # DIRECTORY: delete a temporary directory that pawl created
 	case $1 in */pawl-* | */.pawl-*) rm -rf -- "$1" ;; *) fail 64 "$1 is not a temporary directory of pawl" ;; esac
 	;;
-sweep) # PREFIX: delete the temporary directories of earlier pawl processes that died or lost their connection
+cleanup) # PREFIX: delete the temporary directories of earlier pawl processes that died or lost their connection
 	for left in "$1"*; do
 		case $left in *-"$epoch") ;; */pawl-* | */.pawl-*) rm -rf -- "$left" ;; esac
 	done
@@ -450,7 +450,7 @@ socket) # SOCKET [drain|ready SERVER]: send one command from stdin to a Unix soc
 	socat -t 5 - "UNIX-CONNECT:$1" 2>/dev/null || fail 69 "nothing is listening"
 	[ "${2-}" != ready ] || rm -f -- "$drained/$3"
 	;;
-balancer) # drain|returns|ready SERVER: record that this host is drained in a load balancer that keeps no such
+balancer) # drain|returning|ready SERVER: record that this host is drained in a load balancer that keeps no such
 	# record itself, such as a cloud load balancer. The record remains valid after a reboot.
 	case $1 in
 	drain)

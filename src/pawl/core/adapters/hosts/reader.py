@@ -102,7 +102,7 @@ class HostReader:
         Raises:
             Unreachable: The host did not respond.
         """
-        complete = known is not None and not known.missing and all(known.asks.values())
+        complete = known is not None and not known.missing and all(known.api_server_urls.values())
         brief = known is not None and known.reachable and complete
         settings = known.component("etcd").settings if known and brief else None
         if "etcd" in host.roles and not brief:
@@ -132,9 +132,9 @@ class HostReader:
             return await self.read(host)
         return msgspec.structs.replace(
             current,
-            processor=known.processor,
+            architecture=known.architecture,
             certificates=known.certificates,
-            asks=known.asks,
+            api_server_urls=known.api_server_urls,
             manifests=known.manifests,
             startup_problems=known.startup_problems,
             kubelet_identity=known.kubelet_identity,
@@ -205,7 +205,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         key, *values = line.split("\t")
         match key, values:
             case "current", [directory, version]:
-                fields[posixpath.basename(directory)]["chosen"] = version
+                fields[posixpath.basename(directory)]["selected_version"] = version
             case "staged", [component, version]:
                 recorded[component, version] = []
             case "sums", [component, version, *text]:
@@ -231,18 +231,18 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
                 component = component_of[unit]
                 executables[component] = executable
                 fields[component] |= {
-                    "runs": running_version(layout, component, executable),
+                    "running_version": running_version(layout, component, executable),
                     "state": _STATES.get(active, "down"),
                     "restarts": _parse_int(restarts) or 0,
                     "since": _parse_timestamp(since),
-                    "by_pawl": component in stopped and active != "active",
+                    "stopped_by_pawl": component in stopped and active != "active",
                     "logs": f"journalctl -u {unit}",
                 }
             case _, [value]:
                 single[key] = value
     for (component, version), record in sorted(recorded.items()):
         directory = posixpath.join(layout.root, component, version)
-        ready = fields[component].setdefault("ready", {})
+        ready = fields[component].setdefault("staged", {})
         ready[version] = checksums_if_unchanged(directory, record, stamps)
     seen = pods.RuntimeState(
         single.get("containers", ""),
@@ -253,7 +253,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         content = "\n".join(lines)
         if layout.is_pod(component):
             fields[component] |= pods.facts_of(component, host.node_name, content, placed, seen)
-            fields[component]["by_pawl"] = component in stopped and component not in placed
+            fields[component]["stopped_by_pawl"] = component in stopped and component not in placed
         else:
             variable = layout.variable_of(component)
             fields[component]["flags"] = flagsfile.parse(content, variable)
@@ -261,12 +261,15 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
                 fields[component]["by_environment"] = True
     for component, (path, version) in binaries.items():
         runs = version if executables.get(component) == path else ""
-        fields[component] |= {"chosen": version, "runs": runs}
+        fields[component] |= {"selected_version": version, "running_version": runs}
     if "kubelet-package" in single and "kubelet" in fields and "kubelet" not in binaries:
         version = parse_reported_version(single["kubelet-package"].partition("-")[0]) or ""
         running_binary = executables.get("kubelet", "")
         same = running_binary != "" and not running_binary.endswith(" (deleted)")
-        fields["kubelet"] |= {"chosen": version, "runs": version if same else ""}
+        fields["kubelet"] |= {
+            "selected_version": version,
+            "running_version": version if same else "",
+        }
     clock = single.get("clock", "")
     return Host(
         name=host.name,
@@ -288,7 +291,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         cgroup_version=_parse_int(single.get("cgroup", "")),
         kernel=single.get("kernel", ""),
         awaits_reboot="awaits-reboot" in single,
-        processor=to_goarch(single_line(single.get("processor", ""))),
+        architecture=to_goarch(single_line(single.get("processor", ""))),
     )
 
 
@@ -314,7 +317,7 @@ def checksums_if_unchanged(
     """Return the checksums recorded on a host, or {} if any file changed after verification.
 
     Args:
-        record: The lines of the directory's .sums file, which guard.sh writes.
+        record: The lines of the directory's .checksums file, which guard.sh writes.
         stamps: The current size and ctime of each file, by path.
     """
     checksums = hashing.parse_checksums("\n".join(record))

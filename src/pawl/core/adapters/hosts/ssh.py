@@ -295,7 +295,7 @@ class SshHosts:
         epoch: int,
         etcdutl_checksums: Collection[str],
     ) -> str:
-        await self.guarded(host, epoch, "sweep", self._restores)
+        await self.guarded(host, epoch, "cleanup", self._restores)
         tool = ["env", "ETCDCTL_API=3", await self._snapshot_tool(host, etcdutl_checksums)]
         created = await self.run(host, ["mktemp", "-d", f"{self._restores}XXXXXXXX"])
         directory = created.strip()

@@ -90,7 +90,7 @@ def _parse_lines(out: str) -> SurveyedHost:
         name=single.get("hostname", ""),
         addresses=tuple(addresses),
         manifests=single.get("manifests", "").rstrip("/"),
-        asks=single.get("asks", ""),
+        api_server_url=single.get("asks", ""),
         mover=single.get("mover", ""),
         programs=tuple(
             msgspec.structs.replace(p, read_only=p.component in read_only)

@@ -247,7 +247,7 @@ def _nodes(
             cordoned_by=(n.metadata.annotations or {}).get(CORDONED_BY, ""),
             pods=pod_counts.get(n.metadata.name, 0),
             volumes_attached=len(n.status.volumes_attached or ()),
-            apart=n.special_type,
+            unmanaged_kind=n.special_type,
         )
         for n in nodes
     )

@@ -38,5 +38,5 @@ def as_add_on(kind: str, workload: WorkloadObject) -> AddOn:
         workload=f"{workload.metadata.namespace}/{kind}/{workload.metadata.name}",
         images=images_of(workload.spec),
         rolling=rollout_blocker(kind, workload) or "",
-        kept_by_others=ADDON_MANAGER_LABEL in (workload.metadata.labels or {}),
+        externally_managed=ADDON_MANAGER_LABEL in (workload.metadata.labels or {}),
     )

@@ -103,7 +103,7 @@ class ApiTemporaryChanges:
                 labels = o.metadata.labels or {}
                 found.append(
                     TemporaryChange(
-                        what=labels[TEMPORARY_CHANGE],
+                        kind=labels[TEMPORARY_CHANGE],
                         namespace=o.metadata.namespace,
                         object=f"{kind}/{o.metadata.name}",
                         previous=labels.get(TEMPORARY_CHANGE_WAS, ""),
@@ -124,7 +124,7 @@ class ApiTemporaryChanges:
                     (TEMPORARY_CHANGE, TEMPORARY_CHANGE_BY, TEMPORARY_CHANGE_WAS)
                 ),
             }
-            if change.what == "victim":
+            if change.kind == "victim":
                 metadata["annotations"] = {DELETION_COST: None}
             body = {"metadata": metadata, **_revert_patch(change, current)}
             if await self._patch(path, body):
@@ -169,7 +169,7 @@ def _path_and_struct(namespace: str, name: str) -> tuple[str, Any]:
 
 def _revert_patch(change: TemporaryChange, current: Any) -> dict[str, Any]:
     """Return the patch that restores the original value, or {} if someone else has changed it."""
-    match change.what:
+    match change.kind:
         case "scale" if (
             change.previous.isdigit() and current.spec.replicas == int(change.previous) + 1
         ):

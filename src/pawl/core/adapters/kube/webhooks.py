@@ -98,7 +98,7 @@ def _webhook(
         name=hook.name,
         service=hook.service,
         nodes=backend.nodes,
-        holds=holds,
+        resources=holds,
         blocks_backend=evicted and blocks_own_backend(hook, namespaces.get(namespace, {}), labels),
         in_use=unrestricted
         or any(selects(hook, namespaces.get(p.namespace, {}), p.labels) for p in pods),

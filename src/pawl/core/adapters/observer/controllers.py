@@ -29,13 +29,15 @@ def controllers_of(
         leader = leases.get(component, "")
         for host in hosts:
             installed = host.component(component)
-            if "control-plane" not in host.roles or not (installed.state or installed.chosen):
+            if "control-plane" not in host.roles or not (
+                installed.state or installed.selected_version
+            ):
                 continue
             found.append(
                 Controller(
                     component=component,
                     host=host.name,
-                    version=installed.runs or None,
+                    version=installed.running_version or None,
                     healthy=installed.state == "up",
                     leader=belongs_to(leader, *names_of(host.name, hosts, nodes)),
                 )

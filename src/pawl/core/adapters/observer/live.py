@@ -107,7 +107,7 @@ class LiveObserver:
             api_servers=apis,
             controllers=controllers_of(hosts, kube.leases, kube.nodes),
             nodes=_with_hosts(kube.nodes, hosts),
-            left_alone=tuple(n for n in kube.nodes if n.apart),
+            unmanaged_nodes=tuple(n for n in kube.nodes if n.unmanaged_kind),
             balancer=balancer,
             machines=machines,
             budgets=kube.budgets,
@@ -259,11 +259,11 @@ def _with_hosts(nodes: Sequence[Node], hosts: Sequence[Host]) -> tuple[Node, ...
 
     The API does not provide it: Node.status.nodeInfo.kubeProxyVersion is empty since 1.33.
     """
-    proxies = {h.name: h.component("kube-proxy").runs or None for h in hosts}
+    proxies = {h.name: h.component("kube-proxy").running_version or None for h in hosts}
     return tuple(
         msgspec.structs.replace(n, kube_proxy=proxies.get(n.host)) if n.host else n
         for n in nodes
-        if not n.apart
+        if not n.unmanaged_kind
     )
 
 

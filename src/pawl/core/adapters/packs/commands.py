@@ -51,7 +51,7 @@ async def run(
         )
     except OSError as error:
         log_exit(command[:1], None, started)
-        return CommandResult(code=None, seconds=0.0, trouble=f"cannot start {command[0]}: {error}")
+        return CommandResult(code=None, seconds=0.0, error=f"cannot start {command[0]}: {error}")
     output = bytearray()
 
     async def drain() -> None:
@@ -81,5 +81,5 @@ async def run(
         code=None if problem else process.returncode,
         seconds=time.monotonic() - started,
         output=output.decode(errors="replace").strip(),
-        trouble=problem,
+        error=problem,
     )

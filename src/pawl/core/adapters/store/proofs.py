@@ -9,7 +9,7 @@ from pawl.core.model.events import Evidence
 from pawl.core.ports.journal import Journal
 from pawl.core.verify.analysis.replay import BacktestResult
 
-EVIDENCE_NAME = "gates-proof"
+EVIDENCE_NAME = "metric-backtest"
 
 
 class Proofs:

@@ -455,7 +455,7 @@ class _Drain:
         name = f"{p.namespace}/{p.name}"
         self._start_move(p, settings, p.owner, settings.ready)
         self.ctx.drains.invariants.surge_began(p.namespace, p.owner)
-        async with self.ctx.effect("release", name, on_host=False):
+        async with self.ctx.effect("detach", name, on_host=False):
             await self.ctx.tools.kube.release(p, self.ctx.owner)
 
     async def _is_replacement_ready(self, p: Pod) -> bool:

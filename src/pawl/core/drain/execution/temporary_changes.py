@@ -125,7 +125,7 @@ class DrainChanges:
     # -- applying changes and reading their markers ------------------------------------------
 
     def _is_planned(self, what: str, settings: WorkloadDrain) -> bool:
-        change = PlannedChange(what=what, workload=settings.workload)  # type: ignore[arg-type]
+        change = PlannedChange(kind=what, workload=settings.workload)  # type: ignore[arg-type]
         return change in self.ctx.plan.temporary_changes
 
     async def _ensure_change(self, what: str, namespace: str, name: str) -> TemporaryChange:
@@ -170,7 +170,7 @@ class DrainChanges:
 
 
 def _by_key(change: tuple[TemporaryChange, ...]) -> dict[ChangeKey, TemporaryChange]:
-    return {(x.what, x.name): x for x in change}
+    return {(x.kind, x.name): x for x in change}
 
 
 def lost_marker_message(what: str, name: str) -> str:
@@ -184,10 +184,10 @@ def lost_marker_message(what: str, name: str) -> str:
 
 async def revert_change(ctx: Context, change: TemporaryChange) -> None:
     """Revert one temporary change and record that in the journal."""
-    async with ctx.effect(f"revert-{change.what}", change.name, on_host=False):
+    async with ctx.effect(f"revert-{change.kind}", change.name, on_host=False):
         await ctx.tools.temporary_changes.revert(change)
     if ctx.drains.temporary_changes is not None:
-        ctx.drains.temporary_changes.pop((change.what, change.name), None)
+        ctx.drains.temporary_changes.pop((change.kind, change.name), None)
 
 
 async def revert_changes(ctx: Context, *, include_in_use: bool = False) -> list[str]:

@@ -18,10 +18,10 @@ from pawl.core.drain.inventory.facts import (
 )
 from pawl.core.drain.inventory.pdb_analysis import PdbIndex
 
-Method = Literal["surge", "surge-restart", "evict", "operator", "wait", "decide", "stay"]
+Method = Literal["surge", "surge-restart", "evict", "operator", "wait", "manual", "stay"]
 SURGE_METHODS: tuple[Method, ...] = ("surge", "surge-restart")
 """The methods in which a replacement pod is Ready before the old pod terminates."""
-PASSIVE_METHODS: tuple[Method, ...] = ("stay", "wait", "decide")
+PASSIVE_METHODS: tuple[Method, ...] = ("stay", "wait", "manual")
 """The methods in which pawl does not move any pods."""
 
 

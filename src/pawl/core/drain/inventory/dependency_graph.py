@@ -63,11 +63,11 @@ class Evidence(FrozenStruct, frozen=True, kw_only=True):
 
 
 class Edge(FrozenStruct, frozen=True, kw_only=True):
-    """A dependency of the workload `consumer` on the workload `provider`, strongest evidence
+    """A dependency of the workload `client` on the workload `dependency`, strongest evidence
     first."""
 
-    consumer: str
-    provider: str
+    client: str
+    dependency: str
     evidence: tuple[Evidence, ...]
 
     @property
@@ -82,7 +82,7 @@ class Edge(FrozenStruct, frozen=True, kw_only=True):
         This is false across namespaces if all evidence is self-declared. Otherwise a tenant could
         block every drain with a pod that never becomes Ready.
         """
-        same_namespace = self.consumer.partition("/")[0] == self.provider.partition("/")[0]
+        same_namespace = self.client.partition("/")[0] == self.dependency.partition("/")[0]
         return same_namespace or any(e.source not in SELF_DECLARED_SOURCES for e in self.evidence)
 
 
@@ -104,7 +104,7 @@ class DependencyGraph(FrozenStruct, frozen=True, kw_only=True):
         found: dict[str, list[str]] = defaultdict(list)
         for e in self.edges:
             if e.requires_health:
-                found[e.consumer].append(e.provider)
+                found[e.client].append(e.dependency)
         return found
 
 
@@ -167,8 +167,8 @@ class _Builder:
         self.add_label_edges()
         edges = tuple(
             Edge(
-                consumer=consumer,
-                provider=provider,
+                client=consumer,
+                dependency=provider,
                 evidence=tuple(
                     sorted(evidence.values(), key=lambda e: (-e.strength, e.source, e.text))
                 ),

@@ -22,7 +22,7 @@ from pawl.core.drain.inventory.facts import Budget, Controller, FrozenStruct, Po
 from pawl.core.drain.inventory.quantity import resolve_int_or_percent
 
 UNSCALABLE_KINDS = ("Job", "CronJob", "DaemonSet", STATIC)
-Cause = Literal["", "all", "no controller", "no scale", "says nothing"]
+Cause = Literal["", "all", "no controller", "no scale", "no requirement"]
 
 
 class PdbAnalysis(FrozenStruct, frozen=True, kw_only=True):
@@ -110,7 +110,7 @@ def analyze_pdb(
                 "scale of 0. Only an integer minAvailable works for pods without a controller."
             )
     elif live:
-        cause = "says nothing"
+        cause = "no requirement"
         why = "it sets neither minAvailable nor maxUnavailable."
     best = 0 if cause or expected <= 0 else max(0, possible - desired)
     if live and best == 0 and not cause:

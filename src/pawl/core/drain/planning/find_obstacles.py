@@ -44,7 +44,7 @@ def pdb_obstacle(
     """
     operator = budget_operator(controller, pdb, all_pods, constraints)
     all_down = bool(all_pods) and not any(p.ready for p in all_pods)
-    if pdb.max_allowed > 0 or (all_down and method != "decide" and not operator):
+    if pdb.max_allowed > 0 or (all_down and method != "manual" and not operator):
         return _unhealthy_pods(controller, pdb, method, all_pods)
     found = _resolution(controller, pdb, method, all_pods, constraints, can_add_replica) or (
         "retry" if operator else ""
@@ -59,7 +59,7 @@ def pdb_obstacle(
         code="W101",
         subject=f"PodDisruptionBudget {pdb.budget}",
         workload=controller.key,
-        forever=True,
+        blocks_forever=True,
         message=(
             f"{verdict if retry else f'never allows an eviction of {controller.key}'}: {pdb.why}"
         ),
@@ -97,7 +97,7 @@ def _unhealthy_pods(
         # The Eviction API ignores PDBs for Pending pods.
         if pdb.always_allow or not any(p.phase == "Running" for p in unready):
             return None
-        resolution = "" if method == "decide" else "always-allow"
+        resolution = "" if method == "manual" else "always-allow"
     elif method == "surge" and pdb.healthy >= pdb.desired:
         resolution = "surge"
     elif pdb.always_allow or not any(p.phase == "Running" or p.waiting for p in unready):
@@ -107,7 +107,7 @@ def _unhealthy_pods(
         code="W103",
         subject=f"PodDisruptionBudget {pdb.budget}",
         workload=controller.key,
-        forever=True,
+        blocks_forever=True,
         message=(
             f"allows no eviction while {len(unready)} of {len(all_pods)} pods of {controller.key} "
             "are not "
@@ -184,7 +184,7 @@ def overlapping_pdb_obstacles(
             yield Obstacle(
                 code="W102",
                 workload=p.owner,
-                forever=True,
+                blocks_forever=True,
                 message=f"has pods that {len(pdbs)} PodDisruptionBudgets select "
                 f"({', '.join(pdbs)}). The Eviction API always rejects such pods.",
                 remedy=""
@@ -260,7 +260,7 @@ def _finalizers(
             code="W110",
             subject=f"pod {stuck.key}",
             workload=controller.key,
-            forever=True,
+            blocks_forever=True,
             message=f"is stuck terminating because of finalizer {', '.join(stuck.finalizers)}.",
             remedy="Check the controller that is responsible for removing the finalizer.",
         )
@@ -301,7 +301,7 @@ def _claims(
         yield Obstacle(
             code="W107",
             workload=controller.key,
-            forever=True,
+            blocks_forever=True,
             message=f"uses the PersistentVolumeClaim {missing[0]}, which does not exist, so a "
             "replacement pod cannot start.",
             remedy="Create the claim, or remove the volume from the pod template.",
@@ -324,7 +324,7 @@ def _claims(
             yield Obstacle(
                 code="W106",
                 workload=controller.key,
-                forever=True,
+                blocks_forever=True,
                 message=f"claim {claim.name} uses the local volume {volume.name}. Its data stays "
                 "on the old node, and a replacement pod cannot start on any other node.",
                 remedy="Move the data (by replication, backup and restore, or a new claim), or "

@@ -149,7 +149,9 @@ def forecast_drains(
     return DrainForecast(
         budgets={k.removeprefix("PodDisruptionBudget "): o for k, o in budgets.items()},
         pods=pods,
-        down=frozenset(w.key for w in moving if w.dip > 0 or w.method in ("wait", "decide")),
+        down=frozenset(
+            w.key for w in moving if w.lost_pod_seconds > 0 or w.method in ("wait", "manual")
+        ),
         drain_seconds={node: round(w.moving, 1) for w in move_plan.waves for node in w.old},
         unhealthy=unhealthy,
         node_bound={
@@ -218,9 +220,9 @@ def _changes_for(moving: Sequence[WorkloadPlan]) -> Iterator[PlannedChange]:
     for w in moving:
         restarts = w.method == "surge-restart"
         if restarts:
-            yield PlannedChange(what="restart", workload=w.key)
+            yield PlannedChange(kind="restart", workload=w.key)
         # If the pods are spread over several nodes by then, a restart would move too many.
         if restarts or "scale" in w.resolutions:
-            yield PlannedChange(what="scale", workload=w.key)
+            yield PlannedChange(kind="scale", workload=w.key)
         if "always-allow" in w.resolutions:
-            yield PlannedChange(what="always-allow", workload=w.key)
+            yield PlannedChange(kind="always-allow", workload=w.key)

@@ -280,7 +280,7 @@ def _bare(
             workload=controller.key, kind="bare", method="stay", why=why, obstacles=tuple(obstacles)
         )
     for pdb in constraints.budgets.selecting(moving):
-        if (found := pdb_obstacle(controller, pdb, "decide", moving, constraints)) is not None:
+        if (found := pdb_obstacle(controller, pdb, "manual", moving, constraints)) is not None:
             obstacles.append(found)
     obstacles.append(
         Obstacle(
@@ -288,7 +288,7 @@ def _bare(
             subject=f"pod {controller.namespace}/{controller.name}",
             workload=controller.key,
             uid=moving[0].uid,
-            forever=True,
+            blocks_forever=True,
             message="has no controller, so the drain deletes it permanently.",
             remedy="Delete the pod, or run it from a Deployment or Job.",
         )
@@ -296,7 +296,7 @@ def _bare(
     return MethodChoice(
         workload=controller.key,
         kind="bare",
-        method="decide",
+        method="manual",
         why="No controller would recreate the pod.",
         obstacles=tuple(obstacles),
     )
@@ -316,7 +316,7 @@ def _job(
                     code="W101",
                     subject=f"PodDisruptionBudget {pdb.budget}",
                     workload=controller.key,
-                    forever=True,
+                    blocks_forever=True,
                     message=f"never allows an eviction of {controller.key}: {pdb.why}",
                     remedy="",
                     resolution="wait",

@@ -40,12 +40,12 @@ class WorkloadPlan(FrozenStruct, frozen=True, kw_only=True):
         tier_name: Its category, such as "ingress and admission".
         cycle: The workloads in its dependency cycle, if it is in one.
         moving: The number of its pods on the nodes to drain.
-        at_once: The number of pods that may move concurrently.
+        max_concurrent: The number of pods that may move concurrently.
         seconds: The predicted duration of one pod's move.
         lost_pod_seconds: The capacity lost during the move, in pod-seconds.
-        restarts: The number of pod starts that the move causes.
-        apart: The topology keys of its required pod anti-affinity.
-        providers: The workloads that it depends on.
+        pod_starts: The number of pod starts that the move causes.
+        anti_affinity_keys: The topology keys of its required pod anti-affinity.
+        dependencies: The workloads that it depends on.
     """
 
     key: str
@@ -59,10 +59,10 @@ class WorkloadPlan(FrozenStruct, frozen=True, kw_only=True):
     moving: int
     method: Method
     why: str
-    at_once: int
+    max_concurrent: int
     seconds: float
-    dip: float
-    restarts: int
+    lost_pod_seconds: float
+    pod_starts: int
     notes: tuple[str, ...]
     resolutions: tuple[Resolution, ...]
     strategy: str
@@ -73,9 +73,9 @@ class WorkloadPlan(FrozenStruct, frozen=True, kw_only=True):
     grace: float
     readiness: bool
     min_ready: float
-    apart: tuple[str, ...]
+    anti_affinity_keys: tuple[str, ...]
     spread: tuple[str, ...]
-    providers: tuple[str, ...]
+    dependencies: tuple[str, ...]
     registries: tuple[str, ...] = ()
     """The registries of its container images."""
     pinned: bool = False
@@ -119,7 +119,7 @@ class MovePlan(FrozenStruct, frozen=True, kw_only=True):
 
     @property
     def lost_pod_seconds(self) -> float:
-        return sum(w.dip for w in self.workloads)
+        return sum(w.lost_pod_seconds for w in self.workloads)
 
     @property
     def blockers(self) -> tuple[Obstacle, ...]:
@@ -128,4 +128,4 @@ class MovePlan(FrozenStruct, frozen=True, kw_only=True):
     @property
     def permanent_obstacles(self) -> tuple[Obstacle, ...]:
         """The obstacles that would block `kubectl drain` forever."""
-        return tuple(o for o in self.obstacles if o.forever)
+        return tuple(o for o in self.obstacles if o.blocks_forever)

@@ -62,7 +62,7 @@ class Obstacle(FrozenStruct, frozen=True, kw_only=True):
 
     Attributes:
         subject: The pod, PDB or webhook concerned. Defaults to the workload.
-        forever: Whether the problem would block `kubectl drain` forever.
+        blocks_forever: Whether the problem would block `kubectl drain` forever.
         resolution: How the plan resolves the problem, or "" if it does not.
         nodes: The nodes that the workload's pods are bound to.
     """
@@ -72,7 +72,7 @@ class Obstacle(FrozenStruct, frozen=True, kw_only=True):
     message: str
     remedy: str
     workload: str = ""
-    forever: bool = False
+    blocks_forever: bool = False
     resolution: Resolution = ""
     severity: Severity = Severity.BLOCKER
     uid: str = ""
@@ -98,4 +98,4 @@ class Obstacle(FrozenStruct, frozen=True, kw_only=True):
 
 
 def obstacle_sort_key(o: Obstacle) -> tuple[object, ...]:
-    return (o.severity.rank, not o.forever, o.code, o.subject, o.message)
+    return (o.severity.rank, not o.blocks_forever, o.code, o.subject, o.message)

@@ -54,9 +54,11 @@ def rows(move_plan: MovePlan) -> list[list[str]]:
             w.kind if w.kind != "operator" else f"operator: {w.operator.partition('/')[0]}",
             f"{w.ready}/{w.replicas}",
             str(w.moving),
-            w.method if w.at_once == 1 or not w.restarts else f"{w.method} ×{w.at_once}",
-            f"{w.seconds:.0f} s" if w.restarts else "-",
-            f"{w.dip:.0f} pod-s" if w.dip else "-",
+            w.method
+            if w.max_concurrent == 1 or not w.pod_starts
+            else f"{w.method} ×{w.max_concurrent}",
+            f"{w.seconds:.0f} s" if w.pod_starts else "-",
+            f"{w.lost_pod_seconds:.0f} pod-s" if w.lost_pod_seconds else "-",
             ", ".join(b.partition("/")[2] for b in w.budgets) or "-",
         ]
         for w in move_plan.workloads
@@ -80,12 +82,12 @@ def obstacle_lines(obstacles: Iterable[Obstacle]) -> Iterator[str]:
 
 def dependency_lines(move_plan: MovePlan) -> Iterator[str]:
     """Yield one line per dependency, with its strength and its strongest evidence."""
-    strongest = sorted(move_plan.graph.edges, key=lambda e: (-e.strength, e.consumer, e.provider))
+    strongest = sorted(move_plan.graph.edges, key=lambda e: (-e.strength, e.client, e.dependency))
     for e in strongest[:MAX_EDGES_SHOWN]:
         best = e.evidence[0]
         more = f" (+{len(e.evidence) - 1})" if len(e.evidence) > 1 else ""
         yield (
-            f"{short_name(e.consumer)} -> {short_name(e.provider)}  {e.strength:>3} {best.source}: "
+            f"{short_name(e.client)} -> {short_name(e.dependency)}  {e.strength:>3} {best.source}: "
             f"{best.text}{more}"
         )
     if len(strongest) > MAX_EDGES_SHOWN:
@@ -103,9 +105,9 @@ def document(facts: Workloads, move_plan: MovePlan) -> dict[str, object]:
         "moves": move_plan.moves,
         "obstacles": move_plan.obstacles,
         "blocked_forever": len(move_plan.permanent_obstacles),
-        "starts_at_once": move_plan.max_concurrent_starts,
+        "max_concurrent_starts": move_plan.max_concurrent_starts,
         "seconds": move_plan.seconds,
-        "dip": move_plan.lost_pod_seconds,
+        "lost_pod_seconds": move_plan.lost_pod_seconds,
     }
 
 

@@ -104,7 +104,7 @@ def _webhook_deadlocks(
                 code="W109",
                 subject=f"webhook {hook.name}",
                 workload=pods[0].owner,
-                forever=True,
+                blocks_forever=True,
                 message=DEADLOCK.format(service=hook.service, node=pods[0].node),
                 remedy=DEADLOCK_REMEDY,
             )

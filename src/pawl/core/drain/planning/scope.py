@@ -56,7 +56,7 @@ class MoveScope:
         self.clients: dict[str, int] = defaultdict(int)
         """Workload -> the number of client pods that connect to it."""
         for e in self.graph.edges:
-            self.clients[e.provider] += len(self.all_pods[e.consumer])
+            self.clients[e.dependency] += len(self.all_pods[e.client])
         index_of = {key: i for i, key in enumerate(self.positions)}
         self.waves: list[dict[str, list[Pod]]] = [{} for _ in scenario.waves()]
         """For each wave, workload -> pods. Workloads and pods are in move order."""

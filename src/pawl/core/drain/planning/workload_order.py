@@ -49,10 +49,10 @@ def order_workloads(
     """
     keys = sorted(workloads)
     known = set(keys)
-    known_edges = [e for e in edges if e.consumer in known and e.provider in known]
+    known_edges = [e for e in edges if e.client in known and e.dependency in known]
     providers: dict[str, list[str]] = defaultdict(list)
     for e in known_edges:
-        providers[e.consumer].append(e.provider)
+        providers[e.client].append(e.dependency)
     groups = strongly_connected_components(keys, providers)
     level = levels(groups, providers)
     rank = propagate_ranks(ranks, groups, providers)
@@ -61,17 +61,17 @@ def order_workloads(
     after: dict[str, list[str]] = defaultdict(list)
     inside: dict[tuple[str, ...], list[Edge]] = defaultdict(list)
     for e in known_edges:
-        if group_of[e.consumer] is group_of[e.provider]:
-            inside[group_of[e.consumer]].append(e)
+        if group_of[e.client] is group_of[e.dependency]:
+            inside[group_of[e.client]].append(e)
         else:
-            after[e.consumer].append(e.provider)
+            after[e.client].append(e.dependency)
     for group, cycle_edges in inside.items():
         kept = _break_cycles(group, cycle_edges)
         for e in kept:
-            after[e.consumer].append(e.provider)
+            after[e.client].append(e.dependency)
         below: dict[str, list[str]] = defaultdict(list)
         for e in kept:
-            below[e.consumer].append(e.provider)
+            below[e.client].append(e.dependency)
         inner.update(levels(strongly_connected_components(group, below), below))
     steps = sorted({(rank[k], level[k]) for k in keys})
     tier = {step: i for i, step in enumerate(steps)}
@@ -90,15 +90,15 @@ def order_workloads(
 
 def _break_cycles(group: tuple[str, ...], edges: list[Edge]) -> list[Edge]:
     """Remove the weakest edges of each cycle until none is left; return the other edges."""
-    kept = sorted(edges, key=lambda e: (-e.strength, e.consumer, e.provider))
+    kept = sorted(edges, key=lambda e: (-e.strength, e.client, e.dependency))
     while True:
         providers: dict[str, list[str]] = defaultdict(list)
         for e in kept:
-            providers[e.consumer].append(e.provider)
+            providers[e.client].append(e.dependency)
         cycle = {
             m: i for i, g in enumerate(strongly_connected_components(group, providers)) for m in g
         }
-        cyclic = [i for i, e in enumerate(kept) if cycle[e.consumer] == cycle[e.provider]]
+        cyclic = [i for i, e in enumerate(kept) if cycle[e.client] == cycle[e.dependency]]
         if not cyclic:
             return kept
         worst = set(cyclic[-1 - len(cyclic) // PRUNE_DIVISOR :])

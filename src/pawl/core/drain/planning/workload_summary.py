@@ -39,10 +39,10 @@ def summarize_workload(
         why=decision.why
         if moving or decision.method == "stay"
         else "No pod runs on a node that is drained.",
-        at_once=decision.max_concurrent,
+        max_concurrent=decision.max_concurrent,
         seconds=seconds,
-        dip=_lost_pod_seconds(c, decision, moving, seconds),
-        restarts=moving if is_moved else 0,
+        lost_pod_seconds=_lost_pod_seconds(c, decision, moving, seconds),
+        pod_starts=moving if is_moved else 0,
         notes=decision.notes if moving else (),
         resolutions=decision.resolutions,
         strategy=_strategy(c),
@@ -53,9 +53,9 @@ def summarize_workload(
         grace=c.shape.grace,
         readiness=c.shape.has_readiness_probe,
         min_ready=c.min_ready,
-        apart=tuple(t.key for t in c.shape.anti_affinity),
+        anti_affinity_keys=tuple(t.key for t in c.shape.anti_affinity),
         spread=tuple(f"{s.key} ±{s.max_skew}" for s in c.shape.spread),
-        providers=tuple(scope.dependencies[key]),
+        dependencies=tuple(scope.dependencies[key]),
         registries=tuple(sorted({registry_of(i) for i in c.shape.images})),
         pinned=bool(c.pinned),
     )

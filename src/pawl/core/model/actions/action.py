@@ -21,10 +21,12 @@ from pawl.core.model.names import Name, OptionalName, OptionalVersion, VersionTe
 from pawl.core.model.version import Minor, Version, has_reached
 
 
-class Action(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, tag_field="do"):
+class Action(
+    msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, tag_field="kind"
+):
     """The base class of all actions. Its defaults describe a step that changes nothing.
 
-    The JSON field `do` holds the tag.
+    The JSON field `kind` holds the tag.
     """
 
     SECONDS: ClassVar[float]

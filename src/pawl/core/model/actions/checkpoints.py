@@ -22,14 +22,14 @@ class CheckpointCondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unkn
     """A condition that must hold at the start and the end of a soak or approval.
 
     `component` must run `version` or later on every host in `new`, and on no host in `held_back`.
-    If `acting_as` is set, the API servers in `new` must still emulate that minor version.
+    If `emulated_version` is set, the API servers in `new` must still emulate that minor version.
     """
 
     component: Name
     version: VersionText
     new: tuple[Name, ...] = ()
     held_back: tuple[Name, ...] = ()
-    acting_as: OptionalVersion = ""
+    emulated_version: OptionalVersion = ""
 
 
 class Gate(Action, frozen=True, kw_only=True):
@@ -38,7 +38,7 @@ class Gate(Action, frozen=True, kw_only=True):
     SECONDS = 0.0
     NON_DISRUPTIVE = True
 
-    guards: CheckpointCondition | None = None
+    condition: CheckpointCondition | None = None
 
 
 class Soak(Gate, frozen=True, kw_only=True, tag="soak"):
@@ -47,7 +47,7 @@ class Soak(Gate, frozen=True, kw_only=True, tag="soak"):
     The last soak has no condition, because the final verification checks every object.
     """
 
-    gate: str
+    scope: str
     seconds: float
 
     @property
@@ -56,10 +56,10 @@ class Soak(Gate, frozen=True, kw_only=True, tag="soak"):
 
 
 class PointOfNoReturn(Gate, frozen=True, kw_only=True, tag="point-of-no-return"):
-    """Wait for the named approval. `loses` describes the rollback that is unavailable afterward."""
+    """Wait for the named approval. `consequence` describes the rollback path that it ends."""
 
     approval: str
-    loses: str
+    consequence: str
 
 
 class VerifyUpgrade(Action, frozen=True, kw_only=True, tag="verify"):

@@ -62,7 +62,7 @@ class UpgradeControlPlaneNode(
 
         The kubelet would otherwise change its version at its next, unplanned restart.
         """
-        is_installed = state.installed(self.host, "kubelet").chosen == self.target
+        is_installed = state.installed(self.host, "kubelet").selected_version == self.target
         return (
             super().is_half_complete(state)
             or (is_installed and self.is_at_target(state) is False)

@@ -28,13 +28,13 @@ class StageBinaries(Action, frozen=True, kw_only=True, tag="stage-binaries"):
         """Return whether the files on the host have the plan's checksums."""
         (place,) = self.installs(state)
         host, expected = state.host(self.host), approved_checksums(binaries, place)
-        ready = host.component(self.component).ready if host and host.reachable else {}
+        ready = host.component(self.component).staged if host and host.reachable else {}
         return bool(expected) and ready.get(self.version) == expected
 
     def after(self, state: ClusterState) -> ClusterState:
-        ready = state.installed(self.host, self.component).ready
+        ready = state.installed(self.host, self.component).staged
         ready = {self.version: {}, **ready}
-        return edits.installed(state, self.host, self.component, ready=ready)
+        return edits.installed(state, self.host, self.component, staged=ready)
 
     def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
         return host_components(self.host, self.version, self.component)

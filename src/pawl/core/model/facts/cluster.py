@@ -115,8 +115,8 @@ UnmanagedNodeKind = Literal["", "Windows", "virtual"]
 class Node(Fact, frozen=True, kw_only=True):
     """A Kubernetes node.
 
-    `cordoned_by` is "pawl:<run>" if pawl cordoned the node, and otherwise "". `apart` is set for
-    Windows and virtual nodes, which pawl does not upgrade.
+    `cordoned_by` is "pawl:<run>" if pawl cordoned the node, and otherwise "". `unmanaged_kind` is
+    set for Windows and virtual nodes, which pawl does not upgrade.
     """
 
     name: str
@@ -134,7 +134,7 @@ class Node(Fact, frozen=True, kw_only=True):
     cordoned_by: str = ""
     pods: int = 0
     volumes_attached: int = 0
-    apart: UnmanagedNodeKind = ""
+    unmanaged_kind: UnmanagedNodeKind = ""
 
 
 class BalancerMember(Fact, frozen=True, kw_only=True):
@@ -143,7 +143,7 @@ class BalancerMember(Fact, frozen=True, kw_only=True):
     Attributes:
         admin: The administrative state.
         check: The result of the load balancer's health check.
-        holds: Whether this backend's host currently holds the virtual IP address.
+        has_virtual_ip: Whether this backend's host currently holds the virtual IP address.
         fixed: Whether the load balancer cannot add servers at runtime.
         rewrite_blocker: Why pawl cannot add or remove servers in the configuration file.
     """
@@ -154,7 +154,7 @@ class BalancerMember(Fact, frozen=True, kw_only=True):
     admin: Literal["ready", "drain", "maint"] = "ready"
     check: Literal["up", "down", "unknown"] = "unknown"
     sessions: int = 0
-    holds: bool = False
+    has_virtual_ip: bool = False
     fixed: bool = False
     rewrite_blocker: str | None = None
 
@@ -204,16 +204,16 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
     """One component on one host, whether it is a systemd unit, a static pod or a package.
 
     Attributes:
-        runs: The version of the running process; "" if it is stopped or the version is unknown.
-        chosen: The version that the next start would run.
-        ready: The staged versions with their last verified checksums. The checksums are empty if
+        running_version: The version of the running process; "" if it is stopped or unknown.
+        selected_version: The version that the next start would run.
+        staged: The staged versions with their last verified checksums. The checksums are empty if
             the files were never verified or have changed since.
-        program: The SHA-256 checksum of the running binary, if it was requested.
+        binary_sha256: The SHA-256 checksum of the running binary, if it was requested.
         flags: The flags that pawl can edit. For etcd, `settings` covers all sources.
         state: The process state; "" for a component that is never started, such as kubectl.
         restarts: The number of restarts after a crash.
         since: The time at which the component entered `state`.
-        by_pawl: Whether pawl stopped the component temporarily and it has not been started since.
+        stopped_by_pawl: Whether pawl stopped the component temporarily and it is still stopped.
         pod: Whether the component is a static pod.
         grace: The `terminationGracePeriodSeconds` of a static pod, if its manifest sets it.
         pulls: How the image is referenced, if the manifest has `imagePullPolicy: Always`.
@@ -223,15 +223,15 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
     """
 
     component: str
-    runs: str = ""
-    chosen: str = ""
-    ready: dict[str, FileChecksums] = {}
-    program: str = ""
+    running_version: str = ""
+    selected_version: str = ""
+    staged: dict[str, FileChecksums] = {}
+    binary_sha256: str = ""
     flags: tuple[str, ...] = ()
     state: ProcessState = ""
     restarts: int = 0
     since: float = 0.0
-    by_pawl: bool = False
+    stopped_by_pawl: bool = False
     pod: bool = False
     grace: float | None = None
     pulls: Literal["", "tag", "digest"] = ""
@@ -260,7 +260,7 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def version(self) -> str:
         """Return the running version or, if the component is stopped, the selected version."""
-        return self.runs or self.chosen
+        return self.running_version or self.selected_version
 
     @property
     def up(self) -> bool:
@@ -277,14 +277,14 @@ class Host(Fact, frozen=True, kw_only=True):
     """The state of a host, as read over SSH.
 
     Attributes:
-        processor: The CPU architecture as a GOARCH value, such as "amd64".
+        architecture: The CPU architecture as a GOARCH value, such as "amd64".
         machine_id: An ID that changes when the machine is recreated.
         boot_id: An ID that changes with each boot.
         epoch: The highest fencing epoch that the host has accepted.
         installed: The components on the host.
         etcd_data: Identifies etcd's data disk by the inode and creation time of its data. It is ""
             if the disk has no data, and None if the host is not an etcd member.
-        asks: The API server URL in the kubeconfig of the kubelet and of each controller.
+        api_server_urls: The API server URL in the kubeconfig of the kubelet and of each controller.
         manifests: The files in the kubelet's manifest directory, by the static pod they define.
         missing: Missing files, each mapped to the component (or kubeadm) that needs it to start.
         startup_problems: All other reasons why a component's next start would fail.
@@ -295,7 +295,7 @@ class Host(Fact, frozen=True, kw_only=True):
     roles: tuple[str, ...] = ()
     pool: str = "default"
     reachable: bool = False
-    processor: str = ""
+    architecture: str = ""
     machine_id: str = ""
     boot_id: str = ""
     hostname: str = ""
@@ -303,7 +303,7 @@ class Host(Fact, frozen=True, kw_only=True):
     installed: tuple[Installed, ...] = ()
     disk_free: dict[str, int] = {}
     etcd_data: str | None = None
-    asks: dict[str, str] = {}
+    api_server_urls: dict[str, str] = {}
     manifests: dict[str, tuple[str, ...]] = {}
     missing: dict[str, str] = {}
     missing_tools: tuple[str, ...] = ()
@@ -393,14 +393,14 @@ Images = tuple[tuple[str, str], ...]
 class AddOn(Fact, frozen=True, kw_only=True):
     """An add-on that an upgrade changes, such as "kube-system/DaemonSet/kube-proxy".
 
-    `rolling` is the reason why its rollout is incomplete, or "". `kept_by_others` is true if
+    `rolling` is the reason why its rollout is incomplete, or "". `externally_managed` is true if
     another tool manages the add-on, in which case kubeadm must not update it.
     """
 
     workload: str
     images: Images = ()
     rolling: str = ""
-    kept_by_others: bool = False
+    externally_managed: bool = False
 
 
 class Webhook(Fact, frozen=True, kw_only=True):
@@ -408,7 +408,7 @@ class Webhook(Fact, frozen=True, kw_only=True):
 
     Attributes:
         nodes: The nodes that run the ready pods of its backend.
-        holds: The resources that it intercepts and that moving a pod requires ("pods", "leases").
+        resources: The intercepted resources that moving a pod requires ("pods", "leases").
         blocks_backend: Whether it intercepts the creation of its own backend's pods.
         in_use: Whether its selectors match any existing object.
     """
@@ -416,7 +416,7 @@ class Webhook(Fact, frozen=True, kw_only=True):
     name: str
     service: str
     nodes: tuple[str, ...] = ()
-    holds: tuple[str, ...] = ("pods",)
+    resources: tuple[str, ...] = ("pods",)
     blocks_backend: bool = True
     in_use: bool = True
 
@@ -424,8 +424,8 @@ class Webhook(Fact, frozen=True, kw_only=True):
 class ClusterState(Fact, frozen=True, kw_only=True):
     """The result of one observation of the cluster.
 
-    `complete` is false if any source could not be read. `left_alone` lists the Windows and virtual
-    nodes, which do not appear in any other field.
+    `complete` is false if any source could not be read. `unmanaged_nodes` lists the Windows and
+    virtual nodes, which do not appear in any other field.
     """
 
     cluster: str
@@ -435,7 +435,7 @@ class ClusterState(Fact, frozen=True, kw_only=True):
     api_servers: tuple[ApiServer, ...] = ()
     controllers: tuple[Controller, ...] = ()
     nodes: tuple[Node, ...] = ()
-    left_alone: tuple[Node, ...] = ()
+    unmanaged_nodes: tuple[Node, ...] = ()
     balancer: tuple[BalancerMember, ...] = ()
     machines: tuple[Machine, ...] = ()
     budgets: tuple[DisruptionBudget, ...] = ()
@@ -492,7 +492,7 @@ class ClusterState(Fact, frozen=True, kw_only=True):
         """Return whether this host holds the virtual IP address, and so receives all API
         traffic."""
         entry = self.balancer_member(host)
-        return entry is not None and entry.holds
+        return entry is not None and entry.has_virtual_ip
 
     def in_balancer(self, host: str) -> bool:
         """Return whether the load balancer sends traffic to this host. True if there is none."""

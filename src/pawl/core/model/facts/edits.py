@@ -68,12 +68,14 @@ def installed(state: ClusterState, name: str, component: str, /, **changes: obje
 
 def started(state: ClusterState, name: str, component: str, version: str) -> ClusterState:
     """Mark the component as running on the host at this version."""
-    return installed(state, name, component, chosen=version, runs=version, state="up")
+    return installed(
+        state, name, component, selected_version=version, running_version=version, state="up"
+    )
 
 
 def stopped(state: ClusterState, name: str, component: str) -> ClusterState:
     """Mark the component as stopped cleanly on the host."""
-    return installed(state, name, component, runs="", state="down")
+    return installed(state, name, component, running_version="", state="down")
 
 
 def emulation(state: ClusterState, name: str, component: str, minor: str) -> ClusterState:
@@ -127,7 +129,13 @@ def add_machine(
     """Add a machine that runs these components at this version."""
     ready: dict[str, FileChecksums] = {version: {}}
     found = tuple(
-        Installed(component=c, runs=version, chosen=version, ready=ready, flags=component_flags)
+        Installed(
+            component=c,
+            running_version=version,
+            selected_version=version,
+            staged=ready,
+            flags=component_flags,
+        )
         for c in components
     )
     machine = Machine(

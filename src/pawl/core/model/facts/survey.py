@@ -64,7 +64,7 @@ class SurveyedHost(Fact, frozen=True, kw_only=True):
     Attributes:
         addresses: All current IP addresses of the host.
         manifests: The kubelet's static pod directory.
-        asks: The API server URL that the kubelet uses.
+        api_server_url: The API server URL that the kubelet uses.
         mover: The unit or static pod manifest that may manage a virtual IP address on this host.
         balancer: The socket, section and server lines of HAProxy's configuration, if it runs here.
         rpm: Whether the kubelet was installed from an RPM package.
@@ -74,7 +74,7 @@ class SurveyedHost(Fact, frozen=True, kw_only=True):
     name: str
     addresses: tuple[str, ...] = ()
     manifests: str = ""
-    asks: str = ""
+    api_server_url: str = ""
     mover: str = ""
     programs: tuple[SurveyedComponent, ...] = ()
     balancer: str = ""

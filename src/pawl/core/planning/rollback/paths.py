@@ -20,7 +20,9 @@ from pawl.core.model.run_state import RunState
 from pawl.core.planning.rollback.undo import StepRollback, rollback_of
 from pawl.core.preflight import canary
 
-NOTHING = RollbackPath(name="none", how="Nothing has changed yet, so no rollback is needed.")
+NOTHING = RollbackPath(
+    name="none", description="Nothing has changed yet, so no rollback is needed."
+)
 SNAPSHOT = "snapshot"
 EVIDENCE = "rollback-advice"
 """The journal evidence name for the rollback advice (`rollback_advice`) of a run that stops
@@ -28,16 +30,16 @@ early."""
 
 
 class RollbackOption(msgspec.Struct, frozen=True, kw_only=True):
-    """An available rollback path. `kept` is the ID of the last step not reverted, or "" for
+    """An available rollback path. `to_step` is the ID of the last step not reverted, or "" for
     none."""
 
-    exit: RollbackPath
-    kept: str
+    path: RollbackPath
+    to_step: str
 
     @property
     def restores(self) -> bool:
         """Return whether this path restores the etcd snapshot that step `kept` took."""
-        return self.exit.name == SNAPSHOT
+        return self.path.name == SNAPSHOT
 
 
 def with_rollback_paths(steps: Sequence[Step], state: ClusterState) -> tuple[Step, ...]:
@@ -53,9 +55,9 @@ def with_rollback_paths(steps: Sequence[Step], state: ClusterState) -> tuple[Ste
         if isinstance(step.action, BackupEtcd):
             backups.append(step.id)
         if rollback := rollback_of(step.action, state):
-            restores = _snapshots(rollback.exit.how, backups) if rollback.closed else []
-            path = restores[0].exit if restores else rollback.exit
-        annotated.append(replace(step, exit=path))
+            restores = _snapshots(rollback.path.description, backups) if rollback.closed else []
+            path = restores[0].path if restores else rollback.path
+        annotated.append(replace(step, rollback=path))
     return tuple(annotated)
 
 
@@ -85,7 +87,7 @@ def _snapshot(why: str, backup: str, caveat: str = "") -> RollbackOption:
         f"{why} The snapshot from step {backup} is restored: all later writes are lost, and the "
         f"API is down during the restore.{caveat}"
     )
-    return RollbackOption(exit=RollbackPath(name=SNAPSHOT, how=how), kept=backup)
+    return RollbackOption(path=RollbackPath(name=SNAPSHOT, description=how), to_step=backup)
 
 
 def available_rollbacks(
@@ -101,20 +103,20 @@ def available_rollbacks(
             if rollback.closed:
                 if newest:
                     paths.append(
-                        RollbackOption(exit=_combine([*later_parts, newest]), kept=step.id)
+                        RollbackOption(path=_combine([*later_parts, newest]), to_step=step.id)
                     )
-                blocker = blocker if blocker[0] else (step.id, rollback.exit.how)
+                blocker = blocker if blocker[0] else (step.id, rollback.path.description)
                 return (*paths, *_restored(plan, view, *blocker))
-            newest = newest or rollback.exit
+            newest = newest or rollback.path
             blocker = (step.id, rollback.stays) if rollback.stays else blocker
             if rollback.best_effort:
                 newest, blocker = (
-                    rollback.exit,
+                    rollback.path,
                     (step.id, "Use this if the best-effort rollback fails."),
                 )
         if newest:
             later_parts.append(newest)
-            paths.append(RollbackOption(exit=_combine(later_parts), kept=kept))
+            paths.append(RollbackOption(path=_combine(later_parts), to_step=kept))
     return (*paths, *_restored(plan, view, *blocker))
 
 
@@ -132,7 +134,7 @@ def rollback_advice(plan: Plan, view: RunState, state: ClusterState) -> str:
     paths = available_rollbacks(plan, view, state)
     if not paths:
         return "No rollback is needed, or none is available. Run `pawl rollback` for details."
-    how = paths[0].exit.how
+    how = paths[0].path.description
     if paths[0].restores:
         return f"Only a snapshot can roll this back. {how} `pawl rollback` prints the commands."
     return f"A rollback is available: {how} Review it with `pawl rollback`; add --yes to run it."
@@ -167,4 +169,4 @@ def _parts(plan: Plan) -> Iterator[tuple[str, list[Step]]]:
 
 def _combine(exits: Sequence[RollbackPath]) -> RollbackPath:
     """Combine consecutive rollback paths into a single path."""
-    return RollbackPath(name=exits[-1].name, how=" ".join(e.how for e in exits))
+    return RollbackPath(name=exits[-1].name, description=" ".join(e.description for e in exits))

@@ -68,7 +68,7 @@ def plan_rollback(
         Refused: A step cannot be rolled back without data loss, or there is nothing to roll back.
     """
     changed = _changed_after(plan, view, state, kept)
-    if blockers := [rollback.exit.how for _, rollback in changed if rollback.closed]:
+    if blockers := [rollback.path.description for _, rollback in changed if rollback.closed]:
         raise Refused(
             [
                 f"PAWL-P008 {reason.rstrip('.')}. Run `pawl rollback` to list the remaining "
@@ -81,7 +81,7 @@ def plan_rollback(
         _best_effort_warning(step, rollback) for step, rollback in changed if rollback.best_effort
     )
     rollback_plan = _plan(
-        plan, Origin(run=view.run, kept=kept), actions, state, config, warnings=warnings
+        plan, Origin(run=view.run, to_step=kept), actions, state, config, warnings=warnings
     )
     if rollback_plan is None:
         raise Refused(
@@ -100,7 +100,7 @@ def _best_effort_warning(step: Step, rollback: StepRollback) -> Finding:
         code="PAWL-C029",
         severity=Severity.WARNING,
         subject="control plane",
-        message=rollback.exit.how,
+        message=rollback.path.description,
         remedy=f"If the old binary fails, restore the etcd snapshot of step {backup}.",
     )
 
@@ -126,7 +126,7 @@ def plan_before_restore(
         for action in _split(step.action)
         if not isinstance(action, SwapMember)
     ]
-    return _plan(plan, Origin(run=view.run, kept=kept), actions, state, config, restored)
+    return _plan(plan, Origin(run=view.run, to_step=kept), actions, state, config, restored)
 
 
 def _split(action: AnyAction) -> tuple[AnyAction, ...]:
@@ -181,7 +181,7 @@ def _plan(
     _add_ons(draft, actions, "before")
     for (component, host), version in (to_stage or {}).items():
         facts = draft.state.host(host)
-        if facts is None or facts.component(component).chosen == version:
+        if facts is None or facts.component(component).selected_version == version:
             continue  # The host is being retired, or already has this version.
         draft.add(
             f"restore/stage/{component}/{host}",
@@ -212,10 +212,10 @@ def _plan(
 def _as_rollback_step(step: Step) -> Step:
     """Return the step with prefixed IDs that distinguish it from the upgrade's steps."""
     no_rollback = replace(
-        NOTHING, how="This is already a rollback. To upgrade again, make a new plan."
+        NOTHING, description="This is already a rollback. To upgrade again, make a new plan."
     )
     return replace(
-        step, id=PREFIX + step.id, after=tuple(PREFIX + a for a in step.after), exit=no_rollback
+        step, id=PREFIX + step.id, after=tuple(PREFIX + a for a in step.after), rollback=no_rollback
     )
 
 

@@ -53,26 +53,26 @@ class StepRollback(NamedTuple):
     """Describes whether and how a step can be rolled back.
 
     Attributes:
-        exit: The rollback path.
-        has_upgrade_taint: Whether a rollback would lose data. If so, `exit.how` gives the reason.
+        path: The rollback path.
+        closed: Whether a rollback would lose data. If so, `path.description` gives the reason.
         stays: The reason why part of the step cannot be rolled back, or "" if all of it can.
     """
 
-    exit: RollbackPath
+    path: RollbackPath
     closed: bool = False
     stays: str = ""
 
     @property
     def best_effort(self) -> bool:
-        return self.exit.name == BEST_EFFORT
+        return self.path.name == BEST_EFFORT
 
 
 def _available(name: str, how: str) -> StepRollback:
-    return StepRollback(RollbackPath(name=name, how=how))
+    return StepRollback(RollbackPath(name=name, description=how))
 
 
 def _unavailable(why: str) -> StepRollback:
-    return StepRollback(RollbackPath(name="none", how=why), closed=True)
+    return StepRollback(RollbackPath(name="none", description=why), closed=True)
 
 
 def rollback_of(action: Action, state: ClusterState) -> StepRollback | None:
@@ -231,7 +231,9 @@ def _control_plane_node(
     if blocked is None:
         return _available("old-binary", f"{how}.")
     how = f"{how}; API servers keep their version."
-    return StepRollback(RollbackPath(name="old-binary", how=how), stays=blocked.exit.how)
+    return StepRollback(
+        RollbackPath(name="old-binary", description=how), stays=blocked.path.description
+    )
 
 
 def _control_plane(source: Version) -> StepRollback:

@@ -262,7 +262,7 @@ def controllers(facts: Facts) -> Iterator[Finding]:
                 interrupted.RESUMED_BY_PLAN,
                 warn=True,
             )
-        elif c.healthy and installed.pod and not installed.chosen:
+        elif c.healthy and installed.pod and not installed.selected_version:
             continue  # H018 reports why the version is unknown.
         elif not c.healthy or c.version is None:
             yield finding(
@@ -329,7 +329,7 @@ def direct(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_control_plane or len(servers) < 2:
         return
     for host in facts.state.hosts:
-        server = servers.get(host_and_port(host.asks.get("kubelet", ""))[0], host.name)
+        server = servers.get(host_and_port(host.api_server_urls.get("kubelet", ""))[0], host.name)
         if server != host.name:
             file = flags.value_of(host.component("kubelet").flags, "--kubeconfig")
             yield finding(
@@ -459,7 +459,7 @@ def kubectl(facts: Facts) -> Iterator[Finding]:
         return
     target = Version.parse(facts.target.kubernetes).minor_line
     for host in facts.state.hosts:
-        minor = minor_of(host.component("kubectl").chosen)
+        minor = minor_of(host.component("kubectl").selected_version)
         if minor is not None and abs(target - minor) > 1:
             yield finding(
                 "C014",

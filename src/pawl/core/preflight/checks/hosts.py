@@ -148,7 +148,7 @@ def selected_versions(facts: Facts) -> Iterator[Finding]:
     running += [(c.component, c.host, c.version) for c in state.controllers if c.version]
     running += [("kubelet", n.host or n.name, n.kubelet) for n in state.nodes if n.kubelet]
     for component, name, version in running:
-        chosen = state.installed(name, component).chosen
+        chosen = state.installed(name, component).selected_version
         if chosen and chosen != version:
             yield finding(
                 "H007",
@@ -185,7 +185,7 @@ def running_binaries(facts: Facts) -> Iterator[Finding]:
     """
     for host in facts.state.hosts:
         for current in host.installed:
-            component, version, running = current.component, current.version, current.program
+            component, version, running = current.component, current.version, current.binary_sha256
             place = HostComponent(host=host.name, component=component, version=version)
             expected = approved_checksums(facts.binaries, place).get(component, "")
             if not running or running == expected:
@@ -217,7 +217,7 @@ def running_binaries(facts: Facts) -> Iterator[Finding]:
 def failed(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
         for component in host.installed:
-            if component.chosen and component.state == "failed":
+            if component.selected_version and component.state == "failed":
                 yield finding(
                     "H009",
                     f"{component.component} on {host.name}",

@@ -156,10 +156,10 @@ def unsupported_nodes(facts: Facts) -> Iterator[Finding]:
     """
     target = minor_of(facts.target.kubernetes or "") if facts.touches_control_plane else None
     found: dict[tuple[str, bool], list[str]] = defaultdict(list)
-    for n in facts.state.left_alone:
-        minor = minor_of(n.kubelet or "") if n.apart == "Windows" else None
+    for n in facts.state.unmanaged_nodes:
+        minor = minor_of(n.kubelet or "") if n.unmanaged_kind == "Windows" else None
         too_old = bool(minor and target and target - minor > skew.max_node_skew(minor))
-        found[n.apart, too_old].append(n.name)
+        found[n.unmanaged_kind, too_old].append(n.name)
     for (kind, too_old), names in sorted(found.items()):
         yield finding(
             "N010",

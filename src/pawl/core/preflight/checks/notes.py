@@ -82,7 +82,7 @@ def inventoried(facts: Facts) -> Iterator[Finding]:
 
 @check(U013="a target binary could not be tested")
 def untested_binaries(facts: Facts) -> Iterator[Finding]:
-    for binary in facts.evidence.not_asked if facts.evidence else ():
+    for binary in facts.evidence.not_validated if facts.evidence else ():
         yield finding(
             "U013",
             binary.source,

@@ -87,7 +87,7 @@ def coredns_migration(facts: Facts) -> Iterator[Finding]:
     """Warn if the plan leaves CoreDNS unchanged because kubeadm would fail to migrate it."""
     found = facts.state.add_on(coredns.WORKLOAD)
     configured = any(add_on.workload == coredns.WORKLOAD for add_on in facts.config.add_ons)
-    if not facts.touches_nodes or found is None or found.kept_by_others or configured:
+    if not facts.touches_nodes or found is None or found.externally_managed or configured:
         return
     if obstacle := coredns.migration_obstacle(facts.state, Minor.parse(facts.target.kubernetes)):
         yield finding(

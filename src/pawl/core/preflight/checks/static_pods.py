@@ -80,7 +80,7 @@ def released(facts: Facts) -> Iterator[Finding]:
             touched = (
                 facts.touches_etcd if installed.component == "etcd" else facts.touches_control_plane
             )
-            if touched and installed.pod and not installed.chosen:
+            if touched and installed.pod and not installed.selected_version:
                 yield finding(
                     "H018",
                     f"{installed.component} on {host.name}",
@@ -104,7 +104,10 @@ def pulled_again(facts: Facts) -> Iterator[Finding]:
             is_etcd = installed.component == "etcd"
             touched = facts.touches_etcd if is_etcd else facts.touches_control_plane
             goal = facts.target.etcd if is_etcd else facts.target.kubernetes
-            pinned = installed.pulls == "digest" and installed.version == installed.chosen == goal
+            pinned = (
+                installed.pulls == "digest"
+                and installed.version == installed.selected_version == goal
+            )
             if touched and installed.pulls and not pinned:
                 yield finding(
                     "H019",

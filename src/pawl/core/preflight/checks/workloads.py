@@ -214,7 +214,7 @@ def _kubeadm_upgrades(facts: Facts, workload: str) -> bool:
     if workload not in KUBEADM_ADD_ONS or any(a.workload == workload for a in facts.config.add_ons):
         return False
     add_on = facts.state.add_on(workload)
-    return facts.touches_nodes and add_on is not None and not add_on.kept_by_others
+    return facts.touches_nodes and add_on is not None and not add_on.externally_managed
 
 
 def _reported_elsewhere(facts: Facts, workload: str) -> bool:
@@ -256,7 +256,7 @@ def webhooks(facts: Facts) -> Iterator[Finding]:
             )
         elif len(set(w.nodes)) > 1 or not facts.touches_nodes or w.nodes[0] in untouched:
             continue
-        elif w.blocks_backend and "pods" in w.holds:
+        elif w.blocks_backend and "pods" in w.resources:
             message = DEADLOCK.format(service=w.service, node=w.nodes[0])
             yield finding("W004", subject, message, DEADLOCK_REMEDY)
         else:
@@ -275,5 +275,5 @@ def _rejects_upgrade_requests(facts: Facts, w: Webhook) -> bool:
 
     Every run writes a Lease. Only a Kubernetes upgrade replaces pods.
     """
-    needed = w.holds if facts.target.kubernetes else "leases" in w.holds
+    needed = w.resources if facts.target.kubernetes else "leases" in w.resources
     return w.in_use and bool(needed)

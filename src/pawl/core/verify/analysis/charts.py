@@ -69,7 +69,7 @@ def svg(result: MetricResult) -> str:
         Path(__file__).parent / "templates" / "chart.svg",
         width=f"{WIDTH:.0f}",
         height=f"{HEIGHT:.0f}",
-        label=f"{result.gate} of {result.group}: {result.verdict}",
+        label=f"{result.check} of {result.group}: {result.verdict}",
         limit_y=limit_y,
         polylines=polylines,
     )

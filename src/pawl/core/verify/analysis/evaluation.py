@@ -50,9 +50,9 @@ def evaluate_checks(comparisons: Sequence[MetricComparison]) -> tuple[MetricResu
     results = []
     for comparison, group_tests in zip(aligned, tests, strict=True):
         scored = [(t, next(q_values)) for t in group_tests if not t.skip_reason]
-        if not comparison.treated:
+        if not comparison.treatment:
             results.append(_missing_data_result(comparison))
-        elif comparison.gate.kind == "limit":
+        elif comparison.check.kind == "limit":
             results.append(evaluate_limit(comparison))
         elif not scored:
             verdict: Verdict = "absent" if group_tests[0].optional else "inconclusive"
@@ -63,9 +63,9 @@ def evaluate_checks(comparisons: Sequence[MetricComparison]) -> tuple[MetricResu
 
 
 def _tests(comparison: MetricComparison) -> list[HypothesisResult]:
-    if not comparison.treated or comparison.gate.kind == "limit":
+    if not comparison.treatment or comparison.check.kind == "limit":
         return []
-    return trend(comparison) if comparison.gate.kind == "trend" else compare(comparison)
+    return trend(comparison) if comparison.check.kind == "trend" else compare(comparison)
 
 
 def _decide(comparison: MetricComparison, scored: Sequence[AdjustedTest]) -> MetricResult:
@@ -94,8 +94,8 @@ def _preexisting_reason(comparison: MetricComparison, test: HypothesisResult) ->
     For example, a slow disk is not caused by the new kubelet. The earlier difference is measured
     against the control at that time, so a period of higher load cannot hide a regression.
     """
-    gate, up = comparison.gate, test.effect > 0
-    affected = {test.subject} if test.subject else {t.subject for t in comparison.treated}
+    gate, up = comparison.check, test.effect > 0
+    affected = {test.subject} if test.subject else {t.subject for t in comparison.treatment}
     others = {c.subject for c in comparison.control}
     past = [v for b in comparison.before if b.subject in affected for v in b.values]
     control_past = [v for b in comparison.before if b.subject in others for v in b.values]
@@ -129,9 +129,9 @@ def _missing_data_result(comparison: MetricComparison) -> MetricResult:
         )
         why = f"{check_label(comparison)} {problem}: missing data never counts as a pass."
         return _build_result(comparison, "inconclusive", why, None)
-    suffix = ", but it is required" if comparison.gate.required else ""
+    suffix = ", but it is required" if comparison.check.required else ""
     return _build_result(
-        comparison, "absent", f"{comparison.gate.title} has no data in this cluster{suffix}.", None
+        comparison, "absent", f"{comparison.check.title} has no data in this cluster{suffix}.", None
     )
 
 
@@ -144,19 +144,21 @@ _CONTROL_LABELS = {
 
 
 def _describe(comparison: MetricComparison, scored: AdjustedTest) -> str:
-    (test, q), gate = scored, comparison.gate
+    (test, q), gate = scored, comparison.check
     where = f" on {test.subject}" if test.subject else ""
-    if not where and comparison.against in ("old nodes", "same age"):
+    if not where and comparison.control_type in ("old nodes", "same age"):
         where = " on new nodes"
     current, baseline = format_value(test.level, gate.unit), format_value(test.base, gate.unit)
     if gate.kind == "trend":
         summary = (
             f"grows by {current} per hour{where}, by {baseline} "
-            f"{_CONTROL_LABELS[comparison.against]}"
+            f"{_CONTROL_LABELS[comparison.control_type]}"
         )
     else:
         change = f" ({test.effect / test.base:+.0%})" if test.base > 0 else ""
-        summary = f"is {current}{where}, {baseline} {_CONTROL_LABELS[comparison.against]}{change}"
+        summary = (
+            f"is {current}{where}, {baseline} {_CONTROL_LABELS[comparison.control_type]}{change}"
+        )
     return (
         f"{check_label(comparison)} {summary}; q={q:.2g}, {test.counts[0]} and {test.counts[1]} "
         "samples."
@@ -172,28 +174,28 @@ def _build_result(
     known: bool = False,
 ) -> MetricResult:
     test, q = scored if scored else (None, None)
-    treated = comparison.treated
+    treated = comparison.treatment
     if test is not None and test.subject:
         treated = tuple(t for t in treated if t.subject == test.subject)
     return MetricResult(
-        gate=comparison.gate.name,
+        check=comparison.check.name,
         group=comparison.group,
-        kind=comparison.gate.kind,
-        unit=comparison.gate.unit,
+        kind=comparison.check.kind,
+        unit=comparison.check.unit,
         verdict=verdict,
         why=why,
-        against=comparison.against,
+        control_type=comparison.control_type,
         subject=test.subject if test else "",
-        treated=test.level if test else None,
+        treatment=test.level if test else None,
         control=test.base if test else None,
         p=test.p if test else None,
         q=q,
         samples=test.counts if test else (0, 0),
-        smallest=test.min_detectable_change
+        min_detectable_change=test.min_detectable_change
         if test and math.isfinite(test.min_detectable_change)
         else None,
-        known=known,
-        required=comparison.gate.required,
+        preexisting=known,
+        required=comparison.check.required,
         new=downsample(pooled("new", treated)) if treated else None,
         old=downsample(pooled("old", comparison.control)) if comparison.control else None,
     )

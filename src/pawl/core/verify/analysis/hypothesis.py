@@ -60,12 +60,12 @@ def benjamini_hochberg(p_values: Sequence[float]) -> list[float]:
 
 def check_label(comparison: MetricComparison) -> str:
     """Return the metric and its workload or group, for use at the start of a message."""
-    if comparison.gate.by != "cluster":
-        return f"{comparison.gate.title} of {comparison.group}"
+    if comparison.check.by != "cluster":
+        return f"{comparison.check.title} of {comparison.group}"
     return (
-        f"{comparison.gate.title} ({comparison.group})"
+        f"{comparison.check.title} ({comparison.group})"
         if "=" in comparison.group
-        else comparison.gate.title
+        else comparison.check.title
     )
 
 
@@ -75,10 +75,10 @@ def aggregate(gate: MetricCheck, values: Sequence[float]) -> float:
 
 def align_control(comparison: MetricComparison) -> MetricComparison:
     """Trim the control series to the period in which the new nodes have samples."""
-    if comparison.against not in ("old nodes", "same age") or not comparison.treated:
+    if comparison.control_type not in ("old nodes", "same age") or not comparison.treatment:
         return comparison
-    start = min(t.at[0] for t in comparison.treated)
-    end = max(t.at[-1] for t in comparison.treated)
+    start = min(t.at[0] for t in comparison.treatment)
+    end = max(t.at[-1] for t in comparison.treatment)
     cut = [within(line, start, end) for line in comparison.control]
     return msgspec.structs.replace(comparison, control=tuple(line for line in cut if line.at))
 
@@ -94,10 +94,10 @@ def insufficient_samples(
         why = (
             f"{check_label(comparison)}: too few samples{dependent}: {counts[0]} on new nodes and "
             f"{counts[1]} "
-            f"for {comparison.against}, {MIN_SAMPLES} of each are needed."
+            f"for {comparison.control_type}, {MIN_SAMPLES} of each are needed."
         )
     return HypothesisResult(counts=counts, skip_reason=why)
 
 
 def all_lines(comparison: MetricComparison) -> list[Line]:
-    return [*comparison.treated, *comparison.control]
+    return [*comparison.treatment, *comparison.control]

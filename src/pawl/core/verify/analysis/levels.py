@@ -25,9 +25,9 @@ from pawl.core.verify.analysis.series import MetricComparison
 
 def compare(comparison: MetricComparison) -> list[HypothesisResult]:
     """Test the new nodes against the control, together and individually, in each bad direction."""
-    gate = comparison.gate
+    gate = comparison.check
     length = robust.block_length([line.values for line in all_lines(comparison)])
-    new = {t.subject: robust.blocks(t.values, length) for t in comparison.treated}
+    new = {t.subject: robust.blocks(t.values, length) for t in comparison.treatment}
     old = {c.subject: robust.blocks(c.values, length) for c in comparison.control}
     counts = (sum(map(len, new.values())), sum(map(len, old.values())))
     if min(counts) < MIN_SAMPLES:

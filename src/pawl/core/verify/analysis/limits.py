@@ -21,9 +21,9 @@ def evaluate_limit(comparison: MetricComparison) -> MetricResult:
     A violation that also occurred before the upgrade, or also occurs on old nodes, is only
     recorded. It fails the check only if it is worse by more than the check's ratio.
     """
-    gate = comparison.gate
+    gate = comparison.check
     known = ""
-    for line in comparison.treated:
+    for line in comparison.treatment:
         run = _longest_violation(gate, line)
         if run < MIN_CONSECUTIVE_SAMPLES:
             continue
@@ -39,12 +39,14 @@ def evaluate_limit(comparison: MetricComparison) -> MetricResult:
             return _build_result(comparison, "fail", f"{message}.", line)
         known = known or f"{message}; {reason}: not counted as a regression."
     if known:
-        return _build_result(comparison, "pass", known, comparison.treated[0], known=True)
-    if all(len(line.values) < MIN_CONSECUTIVE_SAMPLES for line in comparison.treated):
+        return _build_result(comparison, "pass", known, comparison.treatment[0], known=True)
+    if all(len(line.values) < MIN_CONSECUTIVE_SAMPLES for line in comparison.treatment):
         why = f"{check_label(comparison)}: {MIN_CONSECUTIVE_SAMPLES} samples are needed."
-        return _build_result(comparison, "inconclusive", why, comparison.treated[0])
+        return _build_result(comparison, "inconclusive", why, comparison.treatment[0])
     direction = -1 if gate.direction == "down" else 1
-    line = max(comparison.treated, key=lambda candidate: direction * _worst(gate, candidate.values))
+    line = max(
+        comparison.treatment, key=lambda candidate: direction * _worst(gate, candidate.values)
+    )
     at_worst = format_value(_worst(gate, line.values), gate.unit)
     return _build_result(
         comparison, "pass", f"the worst value of {check_label(comparison)} is {at_worst}.", line
@@ -100,20 +102,20 @@ def _build_result(
 ) -> MetricResult:
     control = pooled("old", comparison.control) if comparison.control else None
     return MetricResult(
-        gate=comparison.gate.name,
+        check=comparison.check.name,
         group=comparison.group,
         kind="limit",
-        unit=comparison.gate.unit,
+        unit=comparison.check.unit,
         verdict=verdict,
         why=why,
-        against=comparison.against,
-        subject=line.subject if comparison.gate.by != "cluster" else "",
-        treated=statistics.median(line.values) if line.values else None,
+        control_type=comparison.control_type,
+        subject=line.subject if comparison.check.by != "cluster" else "",
+        treatment=statistics.median(line.values) if line.values else None,
         control=statistics.median(control.values) if control and control.values else None,
         samples=(len(line.values), len(control.values) if control else 0),
-        known=known,
-        required=comparison.gate.required,
-        limit=comparison.gate.limit,
+        preexisting=known,
+        required=comparison.check.required,
+        limit=comparison.check.limit,
         new=downsample(line),
         old=downsample(control) if control else None,
     )

@@ -110,13 +110,13 @@ class CommandResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a verification check's command.
 
     `code` is the exit code, or the negated signal number. It is None if the command could not start
-    or timed out, in which case `trouble` gives the reason.
+    or timed out, in which case `error` gives the reason.
     """
 
     code: int | None
     seconds: float
     output: str = ""
-    trouble: str = ""
+    error: str = ""
 
 
 def problems(pack: Pack) -> list[str]:
@@ -156,8 +156,8 @@ def to_outcome(check: Check, phase: Phase, result: CommandResult) -> Outcome:
         why = f"{prefix}could not run: the script threw an exception, which k6 ignores."
     elif result.code == 0:
         verdict, why = "pass", f"{prefix}passed."
-    elif result.trouble:
-        verdict, why = "error", f"{prefix}could not run: {result.trouble}"
+    elif result.error:
+        verdict, why = "error", f"{prefix}could not run: {result.error}"
     elif result.code in fails:
         reason = K6_FAILS[result.code] if check.k6 else "failed"
         verdict, why = "fail", f"{prefix}{reason} (exit code {result.code})."

@@ -40,7 +40,7 @@ class BacktestWindow(msgspec.Struct, frozen=True, kw_only=True):
 
     start: float
     end: float
-    called_new: tuple[str, ...]
+    treated_as_new: tuple[str, ...]
     outcome: Literal["pass", "fail", "inconclusive"]
     why: str
     failed: tuple[MetricResult, ...] = ()
@@ -48,10 +48,10 @@ class BacktestWindow(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BacktestResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The results of a backtest. `gates` is the digest of the tested check configuration."""
+    """The results of a backtest. `checks` is the digest of the tested check configuration."""
 
     at: float
-    gates: str
+    checks: str
     windows: tuple[BacktestWindow, ...]
     errors: tuple[str, ...] = ()
 
@@ -73,7 +73,7 @@ class BacktestResult(msgspec.Struct, frozen=True, kw_only=True):
     def by_gate(self) -> dict[str, int]:
         counts: Counter[str] = Counter()
         for w in self.windows:
-            counts.update({r.gate for r in w.failed})
+            counts.update({r.check for r in w.failed})
         return dict(counts.most_common())
 
 
@@ -95,7 +95,7 @@ def backtest_blocker(
     hint = "run `pawl verify --history` to backtest them"
     if history is None:
         return f"the metric checks have not been backtested: {hint}."
-    if history.gates != gates:
+    if history.checks != gates:
         return f"the metric checks have changed since the last backtest: {hint}."
     if now - history.at > MAX_AGE_SECONDS:
         days = (now - history.at) / 86400
@@ -154,7 +154,7 @@ def replay(
             return BacktestWindow(
                 start=start,
                 end=end,
-                called_new=new,
+                treated_as_new=new,
                 outcome="fail",
                 why=confirmed[0].why,
                 failed=tuple(confirmed),
@@ -167,7 +167,7 @@ def replay(
     return BacktestWindow(
         start=start,
         end=end,
-        called_new=new,
+        treated_as_new=new,
         outcome=outcome,
         why=last.why if last else "",
         comparisons=len(comparisons),
@@ -188,5 +188,5 @@ def _truncate(comparison: MetricComparison, now: float) -> MetricComparison:
         return tuple(line for line in trimmed if line.at)
 
     return msgspec.structs.replace(
-        comparison, treated=cut(comparison.treated), control=cut(comparison.control)
+        comparison, treatment=cut(comparison.treatment), control=cut(comparison.control)
     )

@@ -21,29 +21,29 @@ class MetricResult(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         why: An explanation that includes the measured values.
         subject: The worst node, if the failure does not affect the whole group.
-        treated: The value on new nodes in `unit`, or None if there is no data.
+        treatment: The value on new nodes in `unit`, or None if there is no data.
         control: The value of the control in `unit`, or None if there is no data.
         p: The p-value before the correction for multiple tests.
         q: The p-value after that correction.
-        smallest: The smallest relative change that this data could have detected.
-        known: Whether the problem already existed before the upgrade.
+        min_detectable_change: The smallest relative change that this data could have detected.
+        preexisting: Whether the problem already existed before the upgrade.
     """
 
-    gate: str
+    check: str
     group: str
     kind: Kind
     unit: Unit
     verdict: Verdict
     why: str
-    against: Control = "none"
+    control_type: Control = "none"
     subject: str = ""
-    treated: float | None = None
+    treatment: float | None = None
     control: float | None = None
     p: float | None = None
     q: float | None = None
     samples: tuple[int, int] = (0, 0)
-    smallest: float | None = None
-    known: bool = False
+    min_detectable_change: float | None = None
+    preexisting: bool = False
     required: bool = False
     limit: float | None = None
     new: Curve | None = None
@@ -51,14 +51,14 @@ class MetricResult(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def key(self) -> str:
-        return f"{self.gate}/{self.group}"
+        return f"{self.check}/{self.group}"
 
     @property
     def change(self) -> float | None:
         """Return the change relative to the control, where 0.2 means 20 % higher."""
-        if self.treated is None or self.control is None or not self.control:
+        if self.treatment is None or self.control is None or not self.control:
             return None
-        return self.treated / self.control - 1
+        return self.treatment / self.control - 1
 
 
 class MetricEvaluation(msgspec.Struct, frozen=True, kw_only=True):
@@ -71,12 +71,12 @@ class MetricEvaluation(msgspec.Struct, frozen=True, kw_only=True):
     since: float
     verdict: Verdict
     why: str
-    readings: tuple[MetricResult, ...] = ()
+    results: tuple[MetricResult, ...] = ()
     errors: tuple[str, ...] = ()
 
     @property
     def failed(self) -> tuple[MetricResult, ...]:
-        return tuple(r for r in self.readings if r.verdict == "fail")
+        return tuple(r for r in self.results if r.verdict == "fail")
 
 
 MIN_COVERAGE = 0.5
@@ -116,18 +116,18 @@ def summarize_results(
             verdict, why = "pass", "an operator has accepted all results."
     else:
         passed = sum(r.verdict == "pass" for r in active)
-        gates = len({r.gate for r in active if r.verdict == "pass"})
+        gates = len({r.check for r in active if r.verdict == "pass"})
         verdict, why = "pass", f"{gates} metric checks passed, over {passed} comparisons."
     return MetricEvaluation(
-        at=at, since=since, verdict=verdict, why=why, readings=tuple(results), errors=tuple(errors)
+        at=at, since=since, verdict=verdict, why=why, results=tuple(results), errors=tuple(errors)
     )
 
 
 def _inconclusive_reasons(results: Sequence[MetricResult]) -> list[str]:
     """Return one explanation for each metric check that is inconclusive."""
     found = []
-    for gate in dict.fromkeys(r.gate for r in results):
-        check_results = [r for r in results if r.gate == gate]
+    for gate in dict.fromkeys(r.check for r in results):
+        check_results = [r for r in results if r.check == gate]
         inconclusive = [r for r in check_results if r.verdict == "inconclusive"]
         absent = [r for r in check_results if r.verdict == "absent" and r.required]
         passed = sum(r.verdict == "pass" for r in check_results)

@@ -158,14 +158,14 @@ def _build_result(
 ) -> MetricResult:
     line = Line(subject="", at=series.at, values=series.values) if series else None
     return MetricResult(
-        gate=f"rule {rule.name}",
+        check=f"rule {rule.name}",
         group=group or "the cluster",
         kind="limit",
         unit="count",
         verdict="fail" if verdict == "fail" else "absent",
         why=why,
-        treated=series.values[-1] if series else None,
+        treatment=series.values[-1] if series else None,
         samples=(len(series.at) if series else 0, 0),
-        known=known,
+        preexisting=known,
         new=downsample(line) if line else None,
     )

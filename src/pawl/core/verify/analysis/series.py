@@ -81,15 +81,15 @@ class NodeSplit(msgspec.Struct, frozen=True, kw_only=True):
 class MetricComparison(msgspec.Struct, frozen=True, kw_only=True):
     """The data that one metric check compares for a workload, the nodes, or the whole cluster.
 
-    `treated` holds the series of new nodes. `before` holds the baseline from before the upgrade,
+    `treatment` holds the series of new nodes. `before` holds the baseline from before the upgrade,
     which is used to recognize existing problems.
     """
 
-    gate: MetricCheck
+    check: MetricCheck
     group: str
-    treated: tuple[Line, ...] = ()
+    treatment: tuple[Line, ...] = ()
     control: tuple[Line, ...] = ()
-    against: Control = "none"
+    control_type: Control = "none"
     before: tuple[Line, ...] = ()
 
 

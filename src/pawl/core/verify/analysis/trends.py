@@ -48,14 +48,14 @@ class _Growth(msgspec.Struct, frozen=True, kw_only=True):
 
 def trend(comparison: MetricComparison) -> list[HypothesisResult]:
     """Test for sustained growth on the new nodes, together and individually."""
-    gate = comparison.gate
+    gate = comparison.check
     length = max(robust.block_length([line.values for line in all_lines(comparison)]), 2)
     long_enough = length * MIN_BLOCKS
-    treated = [t for t in comparison.treated if len(t.values) >= long_enough]
+    treated = [t for t in comparison.treatment if len(t.values) >= long_enough]
     controls = [c for c in comparison.control if len(c.values) >= long_enough]
     if not treated or not controls:
         counts = (
-            max((len(t.values) // length for t in comparison.treated), default=0),
+            max((len(t.values) // length for t in comparison.treatment), default=0),
             max((len(c.values) // length for c in comparison.control), default=0),
         )
         why = (
@@ -69,7 +69,7 @@ def trend(comparison: MetricComparison) -> list[HypothesisResult]:
             )
         ]
     if (
-        comparison.against != "same age"
+        comparison.control_type != "same age"
         and max(t.at[-1] - t.at[0] for t in treated) < MIN_SECONDS_WITHOUT_HISTORY
     ):
         why = (
@@ -103,7 +103,7 @@ def _test(
     spread: float,
     counts: tuple[int, int],
 ) -> HypothesisResult:
-    gate = comparison.gate
+    gate = comparison.check
     control_growth = statistics.median([o.overall for o in old])
     control_late_growth = statistics.median([o.late for o in old])
     bound = max((gate.ratio - 1) * abs(base), gate.min_change)
@@ -111,7 +111,7 @@ def _test(
         node_variance.moderated_t_test([n.overall for n in new], [o.overall for o in old], spread),
         node_variance.moderated_t_test([n.late for n in new], [o.late for o in old], spread),
     )
-    steady = comparison.against == "same age" or line.late > MIN_LATE_GROWTH_RATIO * line.early
+    steady = comparison.control_type == "same age" or line.late > MIN_LATE_GROWTH_RATIO * line.early
     return HypothesisResult(
         subject=subject,
         p=max(line.p, node_p),

@@ -62,5 +62,5 @@ async def backtest(
         windows.append(window)
         on_window(window)
     return BacktestResult(
-        at=now, gates=digest, windows=tuple(windows), errors=tuple(dict.fromkeys(errors))
+        at=now, checks=digest, windows=tuple(windows), errors=tuple(dict.fromkeys(errors))
     )

@@ -174,7 +174,7 @@ class MetricsCollector:
                 group.start_soon(check_server_rules)
         return CollectedMetrics(
             comparisons=tuple(s for batch in comparisons for s in batch),
-            rules=tuple(sorted(rules, key=lambda r: r.gate)),
+            rules=tuple(sorted(rules, key=lambda r: r.check)),
             errors=tuple(dict.fromkeys(errors)),
         )
 
@@ -253,7 +253,7 @@ class MetricsCollector:
         unsplit = NodeSplit(new=all_nodes, old=frozenset(), placements=pods)
         before = {g: lines for g, (lines, _) in self._group_series(gate, past, unsplit).items()}
         if not groups and not before:
-            return [MetricComparison(gate=gate, group=CLUSTER_GROUP)]
+            return [MetricComparison(check=gate, group=CLUSTER_GROUP)]
         # A replaced member gets a new `instance` label, so a cluster-wide metric counts as missing
         # only when all of its series are gone.
         missing = before if gate.by == "pod" or not groups else {}
@@ -263,11 +263,11 @@ class MetricsCollector:
             if not treated and not self._is_overdue(gate, group, bool(control), scope, pods):
                 continue
             comparison = MetricComparison(
-                gate=gate,
+                check=gate,
                 group=group,
-                treated=treated,
+                treatment=treated,
                 control=control,
-                against="old nodes" if control else "none",
+                control_type="old nodes" if control else "none",
                 before=before.get(group, ()),
             )
             if gate.kind == "trend" and treated:
@@ -318,7 +318,7 @@ class MetricsCollector:
         self, comparison: MetricComparison, query: str, scope: ComparisonScope
     ) -> MetricComparison:
         """Use the same hour of up to three earlier weeks as the control, scaled for growth."""
-        gate, group = comparison.gate, comparison.group
+        gate, group = comparison.check, comparison.group
         length = scope.now - scope.since
         control = []
         for number in range(1, BASELINE_WEEKS + 1):
@@ -333,7 +333,9 @@ class MetricsCollector:
                 control.append(weekly_control(number, window, factor, number * WEEK))
         if not control:
             return comparison
-        return msgspec.structs.replace(comparison, control=tuple(control), against="earlier weeks")
+        return msgspec.structs.replace(
+            comparison, control=tuple(control), control_type="earlier weeks"
+        )
 
     async def _historical_lines(
         self, gate: MetricCheck, group: str, query: str, start: float, end: float
@@ -365,7 +367,7 @@ class MetricsCollector:
 
         Pods that started before the upgrade keep the current pods on old nodes as their control.
         """
-        if comparison.gate.by != "pod":
+        if comparison.check.by != "pod":
             return comparison
         workload_pods = [p for p in pods if p.workload == comparison.group]
         start_times = [
@@ -408,7 +410,7 @@ class MetricsCollector:
                 )
         if not control:
             return comparison
-        return msgspec.structs.replace(comparison, control=tuple(control), against="same age")
+        return msgspec.structs.replace(comparison, control=tuple(control), control_type="same age")
 
     # -- alerting rules ----------------------------------------------------------------------------
 

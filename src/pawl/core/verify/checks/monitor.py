@@ -133,7 +133,9 @@ class MetricCheckMonitor:
             message = f"evaluating the metrics failed, which is a bug in pawl: {error!r}"
             data = msgspec.structs.replace(data, errors=(*data.errors, message))
         run_state = self._journal.view()  # an operator may have paused or resumed in the meantime
-        accepted = frozenset(run_state.gates.accepted) if run_state.gates else frozenset()
+        accepted = (
+            frozenset(run_state.metric_checks.accepted) if run_state.metric_checks else frozenset()
+        )
         evaluation = summarize_results(
             [*results, *data.rules],
             at=self._clock.now(),
@@ -172,7 +174,7 @@ class MetricCheckMonitor:
         Args:
             since: The scheduled end of the soak, as an `anyio.current_time()` value.
         """
-        gates = self._journal.view().gates
+        gates = self._journal.view().metric_checks
         if not self.blocking or gates is None:
             return None
         if self._last_poll_started < since:
@@ -212,7 +214,7 @@ class MetricCheckMonitor:
         self._journaled_failures |= confirmed
         if not self.blocking or run_state.paused:
             return
-        waived = run_state.gates is not None and run_state.gates.waived
+        waived = run_state.metric_checks is not None and run_state.metric_checks.waived
         if confirmed:
             first = next(r for r in evaluation.failed if r.key in confirmed)
             rollback = paths.rollback_advice(self._plan, run_state, self._state())
@@ -232,7 +234,7 @@ class MetricCheckMonitor:
 
     def _journal_evidence(self, evaluation: MetricEvaluation) -> None:
         data = msgspec.json.encode(evaluation, order="sorted").decode()
-        self._journal.append(Evidence(name="gates", data=data, **self._journal.stamp()))
+        self._journal.append(Evidence(name="metric-checks", data=data, **self._journal.stamp()))
 
     def finish(self) -> None:
         """Journal the latest evaluation of the metric checks for the run report."""

@@ -126,12 +126,18 @@ def facts_of(
         image = ""
     else:
         image = manifest.image
-        facts |= {"chosen": manifest.version, "flags": manifest.flags, "grace": manifest.grace}
+        facts |= {
+            "selected_version": manifest.version,
+            "flags": manifest.flags,
+            "grace": manifest.grace,
+        }
         facts["pulls"] = manifest.pulls
     if running:
-        facts["runs"] = runtime.version(running, image)
+        facts["running_version"] = runtime.version(running, image)
     elif not runtime.queried and component in placed:
-        facts["runs"] = facts.get("chosen", "")  # the manifest is the only evidence (PAWL-H030)
+        facts["running_version"] = facts.get(
+            "selected_version", ""
+        )  # the manifest is the only evidence (PAWL-H030)
     if component in placed:
         facts["state"] = "up" if running or not runtime.queried else "starting"
         facts["restarts"] = _restarts(found, placed[component])

@@ -303,7 +303,7 @@ class StaticPods:
             restart_release.version if restart_release else "",
         )
         await self._hosts.guarded(
-            host, epoch, "park", component, path, previous_version, since=checked_at_uptime
+            host, epoch, "stop-pod", component, path, previous_version, since=checked_at_uptime
         )
         if await self._wait_for_container(host, component, runs=False, seconds=timeout):
             self._exited_at[host, component] = time.monotonic()
@@ -320,9 +320,9 @@ class StaticPods:
             return
         await self._restore_manifest(host, component, epoch, "pod")
 
-    async def revive(self, host: str, component: str, epoch: int) -> None:
+    async def recover(self, host: str, component: str, epoch: int) -> None:
         if not self._layout.is_pod(component):
-            await self._units.revive(host, component, epoch)
+            await self._units.recover(host, component, epoch)
             return
         await self._restore_manifest(host, component, epoch, "before")
 
@@ -332,7 +332,7 @@ class StaticPods:
             await self._require_verified_image(host, Manifest(text, component))
         ended = self._exited_at.pop((host, component), 0.0)
         await asyncio.sleep(max(0.0, ended + POD_CLEANUP_SECONDS - time.monotonic()))
-        await self._hosts.guarded(host, epoch, "place", component, path, which)
+        await self._hosts.guarded(host, epoch, "start-pod", component, path, which)
         if not await self._wait_for_container(host, component, runs=True, seconds=START_SECONDS):
             raise StepFailed(
                 f"the kubelet on {host} did not start {component} within {START_SECONDS:g} s."
@@ -395,7 +395,7 @@ class StaticPods:
         """Save the manifest for the pod's next start, without modifying the active manifest."""
         component = before.component
         await self._hosts.guarded(
-            host, epoch, "keep", component, self._layout.flags_file(component)
+            host, epoch, "save-manifest", component, self._layout.flags_file(component)
         )
         if after.text != before.text:
             staged_path = self._saved_manifest_path(component, "pod")

@@ -119,7 +119,7 @@ class Units:
         directory = posixpath.dirname(final)
         expected = {f.name: f.sha256 for f in files}
         checksums = hashing.format_checksums(expected)
-        await self._hosts.guarded(host, epoch, "sweep", posixpath.join(directory, ".pawl-"))
+        await self._hosts.guarded(host, epoch, "cleanup", posixpath.join(directory, ".pawl-"))
         if not force and contains_files(
             await self._staged_checksums(host, component, version), expected
         ):
@@ -305,8 +305,8 @@ class Units:
     async def start(self, host: str, component: str, epoch: int) -> None:
         await self._start(host, component, epoch, "start")
 
-    async def revive(self, host: str, component: str, epoch: int) -> None:
-        await self._start(host, component, epoch, "revive", self._timeouts.stage)
+    async def recover(self, host: str, component: str, epoch: int) -> None:
+        await self._start(host, component, epoch, "recover", self._timeouts.stage)
 
     async def _start(
         self, host: str, component: str, epoch: int, verb: str, seconds: float | None = None

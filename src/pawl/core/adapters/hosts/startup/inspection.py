@@ -26,7 +26,7 @@ _MAX_ROUNDS = 6
 """The maximum depth of file references: unit, process, configuration, kubeconfig, certificate."""
 _MAX_OUTPUT = 8 << 20
 _CLIENTS = ("kubelet", "kube-controller-manager", "kube-scheduler")
-"""The components whose API server address `Host.asks` records."""
+"""The components whose API server address `Host.api_server_urls` records."""
 
 _CA_SUFFIXES = ("ca-file", "cafile", "certificate-authority")
 _KEY_SUFFIXES = {"cert-file": "key-file", "certfile": "keyfile", "client-certificate": "client-key"}
@@ -87,7 +87,7 @@ def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
     for installed in host.installed:
         # An inactive unit without flags is unused, such as kube-proxy on a host without a kubelet.
         if installed.component == "kubectl" or not (
-            installed.flags or installed.up or installed.by_pawl
+            installed.flags or installed.up or installed.stopped_by_pawl
         ):
             continue
         inspector = Inspector(installed.component, files)
@@ -113,7 +113,7 @@ def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
     return replace(
         host,
         certificates=certificate_facts(inspectors),
-        asks={
+        api_server_urls={
             each.component: single_line(each.server)
             for each in inspectors
             if each.component in _CLIENTS and each.server is not None

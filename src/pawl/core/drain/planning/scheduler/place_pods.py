@@ -100,7 +100,7 @@ def _unschedulable_obstacle(key: str, why: str, count: int, *, serving: bool) ->
     return Obstacle(
         code="W104",
         workload=key,
-        forever=True,
+        blocks_forever=True,
         message=f"{pods} cannot be scheduled once the old nodes are cordoned: {why}",
         remedy="Add capacity or relax the scheduling constraint before the upgrade.",
         severity=Severity.BLOCKER if serving else Severity.WARNING,
