@@ -44,7 +44,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: keys  # a Secret's files are the group's to read, and PostgreSQL's library takes a password that is its user's alone
-          image: registry.example/pawl:0.1.0
+          image: registry.example/pawl:0.2.0
           command: [sh, -c, "install -d -m 700 keys && install -m 600 /secret/* keys"]
           securityContext: &confined
             allowPrivilegeEscalation: false
@@ -55,7 +55,7 @@ spec:
             - {name: home, mountPath: /home/pawl}
       containers:
         - name: pawl
-          image: registry.example/pawl:0.1.0
+          image: registry.example/pawl:0.2.0
           args: [serve, /etc/pawl/fleet.yaml, --listen, "0.0.0.0:8484"]
           ports:
             - {name: page, containerPort: 8484}
