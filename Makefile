@@ -1,6 +1,6 @@
 # Each target installs its prerequisites first (tools/setup), and may be interrupted and run again.
 
-.PHONY: help setup demo demo-gitops test test-faults test-full fast pages golden pictures bench clean
+.PHONY: help setup demo demo-gitops test test-faults test-full fast docs dist pages golden pictures bench clean
 
 help:
 	@echo "make demo    create a real cluster, upgrade it under load, print the report (FROM=1.36 TO=1.37)"
@@ -9,6 +9,8 @@ help:
 	@echo "make test-faults  run the fault injection suites on real clusters"
 	@echo "make test-full    run every test, including all lab suites"
 	@echo "make fast    lint, types, layers, ShellCheck, unit and simulator tests (no root)"
+	@echo "make docs    build the documentation site in site/"
+	@echo "make dist    build the wheel and the sdist in dist/"
 	@echo "make pages   regenerate docs/commands.md, the completion scripts and other generated files"
 	@echo "make golden  regenerate the expected output of simulated upgrades (tests/golden)"
 	@echo "make pictures  regenerate the web UI screenshots in docs/images"
@@ -36,6 +38,12 @@ test-full:
 fast:
 	tools/setup python tools/check fast
 
+docs:
+	tools/setup python mkdocs build
+
+dist:
+	tools/setup python hatchling build --clean
+
 pages:
 	tools/setup python python tools/pages
 
@@ -49,5 +57,5 @@ bench:
 	tools/setup run sh -ec 'for each in bench/[a-z]*.py; do echo "== $$each"; python "$$each"; done'
 
 clean:
-	rm -rf .pytest_cache .mypy_cache .ruff_cache .hypothesis .import_linter_cache dist
+	rm -rf .pytest_cache .mypy_cache .ruff_cache .hypothesis .import_linter_cache dist site
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
