@@ -11,7 +11,7 @@ help:
 	@echo "make fast    lint, types, layers, ShellCheck, unit and simulator tests (no root)"
 	@echo "make docs    build the documentation site in site/"
 	@echo "make dist    build the wheel and the sdist in dist/"
-	@echo "make pages   regenerate docs/commands.md, the completion scripts and other generated files"
+	@echo "make pages   regenerate docs/reference/commands.md, the completion scripts and other generated files"
 	@echo "make golden  regenerate the expected output of simulated upgrades (tests/golden)"
 	@echo "make pictures  regenerate the web UI screenshots in docs/images"
 	@echo "make bench   run every benchmark in bench/"

@@ -15,7 +15,7 @@ EXPECTED = {
     "nodes": 19.0,
     "workloads": 3.0,
 }
-"""Seconds of each stage for 3+3+3 machines on two idle cores, as measured (docs/lab.md)."""
+"""Seconds of each stage for 3+3+3 machines on two idle cores, as measured (docs/project/lab.md)."""
 
 
 class Progress:

@@ -1,4 +1,4 @@
-"""Generate docs/commands.md from the CLI definitions.
+"""Generate docs/reference/commands.md from the CLI definitions.
 
 `make pages` writes the file, and a test checks that it is up to date.
 """
@@ -21,7 +21,7 @@ INTRO = """\
 Every command has `--help` with examples; this page is generated from the same text. Cluster
 commands read `--config FILE` (`-c`), which defaults to `$PAWL_CONFIG`, then `./pawl.yaml`. With
 `-o json` or `-o yaml`, standard output is machine-readable and messages go to standard error.
-Every command accepts `-v` and `-vv` for [verbose output](troubleshooting.md#verbose-output).
+Every command accepts `-v` and `-vv` for [verbose output](../how-to/troubleshooting.md#verbose-output).
 
 ## Exit codes
 
@@ -99,7 +99,7 @@ PAGES = {
 
 
 def reference() -> str:
-    """Return the text of docs/commands.md."""
+    """Return the text of docs/reference/commands.md."""
     parts = [INTRO]
     for group in dict.fromkeys(g for g, *_ in COMMANDS):
         parts.append(f"## {group}\n\n| command | what it is for |\n| --- | --- |")

@@ -1,4 +1,4 @@
-"""Generate docs/support.md, the matrix of supported upgrades.
+"""Generate docs/reference/support.md, the matrix of supported upgrades.
 
 An upgrade is "simulated" only if `simulated_upgrades` lists it, because
 tests/slow/test_support_matrix.py plans and runs each entry of that list. It is "tested on a real
@@ -87,7 +87,7 @@ def simulated_upgrades() -> list[Upgrade]:
 
 
 def support_page(directory: Path = RESULTS) -> str:
-    """Return the Markdown of docs/support.md for the lab results in `directory`."""
+    """Return the Markdown of docs/reference/support.md for the lab results in `directory`."""
     files = sorted(directory.glob("*.json"))
     results = [msgspec.json.decode(file.read_bytes(), type=Result) for file in files]
     status = dict.fromkeys(simulated_upgrades(), SIMULATED)
@@ -144,12 +144,12 @@ _PAGE = """\
 
 | Status | Meaning |
 | --- | --- |
-| **tested on a real cluster** | A [lab](lab.md) cluster completed the upgrade under load, with no \
+| **tested on a real cluster** | A [lab](../project/lab.md) cluster completed the upgrade under load, with no \
 lost etcd writes and no failed API requests ([results](#results-on-real-clusters)). |
 | simulated | A test plans and runs the upgrade in pawl's simulator. This checks the order of \
 steps, quorum and version skew. It runs no real binaries and no host scripts. |
 | unsupported | The upgrade is neither tested nor simulated. For a newer version, see \
-[untested minor versions](release-data.md#untested-minor-versions). |
+[untested minor versions](../how-to/release-data.md#untested-minor-versions). |
 
 pawl also plans the patch upgrades and multi-minor upgrades that the tables do not list, if both \
 versions are within the supported range.
@@ -158,7 +158,7 @@ versions are within the supported range.
 
 For targets from {first_emulating} on, the API servers emulate the old minor version first and can \
 be rolled back safely. Earlier targets use a \
-[canary API server](plan.md#upgrades-without-emulation), whose rollback is best effort.
+[canary API server](../explanation/planning.md#upgrades-without-emulation), whose rollback is best effort.
 
 {kubernetes}
 

@@ -1,4 +1,4 @@
-# Regenerates the release data and proposes it in a pull request (docs/release-data.md).
+# Regenerates the release data and proposes it in a pull request (docs/how-to/release-data.md).
 # The repository must allow GitHub Actions to create pull requests. This workflow has no signing key:
 # a maintainer signs the bundle after reviewing the change.
 name: release-data
@@ -35,5 +35,5 @@ jobs:
           git push --force origin release-data
           if [ -z "$(gh pr list --head release-data --json number --jq '.[].number')" ]; then
             gh pr create --head release-data --title 'Update the release data' \
-              --body 'Follow the review checklist in docs/release-data.md before you merge.'
+              --body 'Follow the review checklist in docs/how-to/release-data.md before you merge.'
           fi

@@ -4,7 +4,7 @@
     python deploy/aws/accept.py pawl.yaml cp-1 --grow web   # and a group grows and shrinks by one
 
 Take a cluster for tests, with requests coming through the balancer meanwhile, and no other pawl at
-work. It prints what to set in pawl.yaml. docs/aws.md says what it costs.
+work. It prints what to set in pawl.yaml. docs/how-to/aws.md says what it costs.
 """
 
 from __future__ import annotations

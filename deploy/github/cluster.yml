@@ -1,4 +1,4 @@
-# .github/workflows/cluster.yml: clusters upgraded by pull request (docs/gitops.md).
+# .github/workflows/cluster.yml: clusters upgraded by pull request (docs/how-to/gitops.md).
 #
 # Each environment is a folder below envs/ and has its own self-hosted runner. Anyone who can run a job on
 # a runner has root access to that environment's machines. Before you merge this file:

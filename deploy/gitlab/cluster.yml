@@ -1,4 +1,4 @@
-# .gitlab-ci.yml, or included by it: clusters upgraded by merge request (docs/gitops.md).
+# .gitlab-ci.yml, or included by it: clusters upgraded by merge request (docs/how-to/gitops.md).
 #
 # Each environment is a folder below envs/ and has its own runner. Anyone who can run a job on a runner has
 # root access to that environment's machines. In the project's settings:

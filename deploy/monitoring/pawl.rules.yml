@@ -1,4 +1,4 @@
-# Alerts on the cluster and run metrics that `pawl serve` exports at /metrics (docs/serve.md).
+# Alerts on the cluster and run metrics that `pawl serve` exports at /metrics (docs/how-to/web-ui.md).
 groups:
 - name: pawl
   rules:

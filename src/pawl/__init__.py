@@ -1,6 +1,6 @@
 """pawl upgrades self-hosted Kubernetes clusters on VMs, one verified step at a time.
 
-This module exports the public Python API (docs/python.md). Each name is imported lazily on first
+This module exports the public Python API (docs/reference/python.md). Each name is imported lazily on first
 use, so that `pawl --version` starts quickly.
 """
 

@@ -1,4 +1,4 @@
-"""Runs the example in docs/python.md, unmodified, against the simulator."""
+"""Runs the example in docs/reference/python.md, unmodified, against the simulator."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 import pawl
 from support.paths import ROOT
 
-PAGE = (ROOT / "docs" / "python.md").read_text()
+PAGE = (ROOT / "docs/reference/python.md").read_text()
 LAZY_IMPORT_SCRIPT = """
 import sys
 import pawl
@@ -25,7 +25,7 @@ print(any(name.startswith("pawl.") for name in held), callable(status))
 def test_documented_example_runs(capsys: pytest.CaptureFixture[str]) -> None:
     example, simulated = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
     namespace = {"__name__": "example"}
-    exec(compile(example + simulated, "docs/python.md", "exec"), namespace)
+    exec(compile(example + simulated, "docs/reference/python.md", "exec"), namespace)
     first, *_, last = capsys.readouterr().out.splitlines()
     assert (first, last) == ("['1.36.0']", "done")
 

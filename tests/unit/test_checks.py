@@ -769,7 +769,7 @@ def test_every_code_has_a_test_case() -> None:
 
 
 def test_every_code_is_documented_with_its_meaning() -> None:
-    page = (ROOT / "docs" / "findings.md").read_text()
+    page = (ROOT / "docs/reference/findings.md").read_text()
     sections = set(re.findall(r"^### (PAWL-\w+)", page, re.MULTILINE))
     assert sections == set(CODES) | set(SCAN_CODES.values())
     for code, meaning in CODES.items():

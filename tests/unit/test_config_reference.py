@@ -15,7 +15,7 @@ from support.paths import ROOT
 
 
 def test_settings_reference_is_up_to_date() -> None:
-    page = (ROOT / "docs" / "configuration.md").read_text()
+    page = (ROOT / "docs/reference/configuration.md").read_text()
     assert page == reference(), "run `make pages`"
 
 

@@ -388,7 +388,7 @@ def test_aws_load_balancer_is_recognized() -> None:
     survey = cluster(STACKED, endpoint="https://api-1.elb.eu-central-1.amazonaws.com:6443")
     data, notes = written(survey)
     assert data["load_balancer"] == {"kind": "health"}
-    assert "docs/aws.md" in notes[0]
+    assert "docs/how-to/aws.md" in notes[0]
 
 
 @pytest.mark.parametrize(

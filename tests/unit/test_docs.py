@@ -22,7 +22,7 @@ from pawl.core.model.settings.config import Config
 from pawl.core.verify.analysis.catalog import CATALOG
 from support.paths import ROOT
 
-DOCS = "\n".join(p.read_text() for p in sorted((ROOT / "docs").glob("*.md")))
+DOCS = "\n".join(p.read_text() for p in sorted((ROOT / "docs").rglob("*.md")))
 
 
 @pytest.mark.parametrize("name", [name for _, name, _, _ in COMMANDS])
@@ -33,12 +33,12 @@ def test_every_command_is_documented(name: str) -> None:
 
 
 def test_command_reference_is_up_to_date() -> None:
-    page = (ROOT / "docs" / "commands.md").read_text()
+    page = (ROOT / "docs/reference/commands.md").read_text()
     assert page == reference(), "run `make pages`"
 
 
 def test_support_matrix_is_up_to_date() -> None:
-    assert (ROOT / "docs" / "support.md").read_text() == support_page(), "run `make pages`"
+    assert (ROOT / "docs/reference/support.md").read_text() == support_page(), "run `make pages`"
 
 
 @pytest.mark.parametrize(("failed", "real_cells"), [(0, 1), (1, 0)])
@@ -61,7 +61,7 @@ def test_completion_scripts_are_up_to_date() -> None:
 
 def test_every_variable_that_the_code_reads_is_documented() -> None:
     code = "".join(p.read_text() for p in (ROOT / "src").rglob("*.py"))
-    page = (ROOT / "docs" / "commands.md").read_text()
+    page = (ROOT / "docs/reference/commands.md").read_text()
     read = set(re.findall(r"\bPAWL_[A-Z_]+\b", code))
     assert len(read) > 5
     assert [name for name in sorted(read) if f"`{name}`" not in page] == []
@@ -75,10 +75,10 @@ def test_readme_names_the_two_make_commands(target: str) -> None:
 
 def test_every_page_can_be_reached_from_the_readme() -> None:
     linked = set(re.findall(r"\]\((docs/[^)#]+)", (ROOT / "README.md").read_text()))
-    assert {f"docs/{p.name}" for p in (ROOT / "docs").glob("*.md")} - linked == set()
+    assert {f"docs/{p.name}" for p in (ROOT / "docs").rglob("*.md")} - linked == set()
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/demo.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/tutorials/local-cluster.md"])
 def test_sample_run_output_matches_the_current_format(page: str) -> None:
     """The sample is from a real run, so its times, counts and versions differ from the golden
     run."""
@@ -88,7 +88,7 @@ def test_sample_run_output_matches_the_current_format(page: str) -> None:
     assert [line for line in lines if _normalized(line.removesuffix(" …")) not in printed] == []
 
 
-@pytest.mark.parametrize("page", ["docs/kubeadm.md", "docs/demo.md"])
+@pytest.mark.parametrize("page", ["docs/explanation/kubeadm.md", "docs/tutorials/local-cluster.md"])
 def test_sample_plan_output_matches_the_current_format(page: str) -> None:
     shown = re.search(
         r"(?ms)^Plan \w+ for .*?(?=^(?:Approve|```|\$|===))", (ROOT / page).read_text()
@@ -109,7 +109,7 @@ def _normalized(text: str) -> str:
 
 
 def test_links_between_documents_resolve() -> None:
-    pages = [*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")]
+    pages = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
     headings = {p.resolve(): _anchors(p) for p in pages}
     for page in pages:
         for target, anchor in re.findall(r"\]\(([^)#:]*)(?:#([^)]*))?\)", page.read_text()):
@@ -128,27 +128,29 @@ def _anchors(page: Path) -> set[str]:
 def test_every_setting_is_documented() -> None:
     (schema,), components = msgspec.json.schema_components([Config], ref_template="#/$defs/{name}")
     assert schema
-    page = (ROOT / "docs" / "configuration.md").read_text()
+    page = (ROOT / "docs/reference/configuration.md").read_text()
     for name, section in components.items():
         for setting in section.get("properties", {}):
-            assert f"`{setting}`" in page, f"docs/configuration.md lacks `{setting}` of {name}"
+            assert f"`{setting}`" in page, (
+                f"docs/reference/configuration.md lacks `{setting}` of {name}"
+            )
 
 
 def test_every_benchmark_is_documented() -> None:
-    page = (ROOT / "docs" / "benchmarks.md").read_text()
+    page = (ROOT / "docs/project/benchmarks.md").read_text()
     benches = [p.name for p in (ROOT / "bench").glob("[a-z]*.py")]
     assert len(benches) > 5
     assert [name for name in benches if f"| `bench/{name}` |" not in page] == []
 
 
 def test_every_built_in_metric_check_is_documented() -> None:
-    page = (ROOT / "docs" / "verify.md").read_text()
+    page = (ROOT / "docs/how-to/metric-checks.md").read_text()
     assert [g.name for g in CATALOG if not re.search(rf"[ ,|]{g.name}[ ,(]", page)] == []
 
 
 def _documented_commands() -> dict[str, list[str]]:
     """Return every command line in the docs, help texts and workflows, without shell syntax."""
-    pages = {p.name: p.read_text() for p in [*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")]}
+    pages = {p.name: p.read_text() for p in [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]}
     pages |= {f"{p.parent.name}/{p.name}": p.read_text() for p in ROOT.glob("deploy/*/*.y*ml")}
     pages.update({f"pawl {n} --help": text for n, text in _helps(app)})
     names = {name for _, name, _, _ in COMMANDS}  # a sentence may begin with "pawl" too

@@ -1,1 +1,1 @@
-"""Derive pawl's release data from upstream source code. See docs/release-data.md."""
+"""Derive pawl's release data from upstream source code. See docs/how-to/release-data.md."""

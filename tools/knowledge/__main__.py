@@ -1,4 +1,4 @@
-"""Derive the release data. See docs/release-data.md.
+"""Derive the release data. See docs/how-to/release-data.md.
 
     python -m tools.knowledge update [--minor RELEASE] [--modules-only] [--out FILE]
 

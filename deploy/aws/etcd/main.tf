@@ -1,5 +1,5 @@
 # etcd members that keep their disk and address when they are made anew. An apply after a merge touches none
-# (ignore_changes); `machines.provider: terraform` makes each anew in its turn (docs/terraform.md).
+# (ignore_changes); `machines.provider: terraform` makes each anew in its turn (docs/how-to/terraform.md).
 terraform {
   required_providers {
     aws = {

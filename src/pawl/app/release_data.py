@@ -1,4 +1,4 @@
-"""Install release data, and report which data is in use (docs/release-data.md)."""
+"""Install release data, and report which data is in use (docs/how-to/release-data.md)."""
 
 from __future__ import annotations
 

@@ -150,7 +150,9 @@ def detect_load_balancer(
     if seen is None or blocker:
         blocker = blocker or survey.silent.get(address, "the host could not be inspected")
         if AWS_HOSTNAME.search(name):
-            blocker = "configure it as `aws-nlb` or `aws-elb` to enable that; see docs/aws.md"
+            blocker = (
+                "configure it as `aws-nlb` or `aws-elb` to enable that; see docs/how-to/aws.md"
+            )
         advice = ""
         if address in survey.silent and not AWS_HOSTNAME.search(name):
             advice = ". If it is HAProxy, give pawl SSH access to it and run `pawl init --force`"

@@ -82,7 +82,7 @@ class MetricsWiring:
                 "pawl verify",
                 [
                     "no metrics are configured, so there is nothing to evaluate. Add `metrics: "
-                    "{url: https://…}` to pawl.yaml (docs/verify.md)."
+                    "{url: https://…}` to pawl.yaml (docs/how-to/metric-checks.md)."
                 ],
             )
         if not only:

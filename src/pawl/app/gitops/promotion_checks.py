@@ -43,7 +43,9 @@ def require_promotable(
     if run := history.unfinished_run(source.journal):
         raise Refused([f"run {run} in {name} has not finished yet"])
     if not source.journal.runs():
-        raise Refused([f"{name} has no runs, or its journal is not available; see docs/gitops.md"])
+        raise Refused(
+            [f"{name} has no runs, or its journal is not available; see docs/how-to/gitops.md"]
+        )
     report = report_on(source)
     run_versions = source.journal.plan(report.plan, past=True).releases if report.plan else {}
     runs = {run for product, run in installing_runs(source.journal).items() if product in new}

@@ -2,5 +2,5 @@
 
 `facts` defines the data read from the cluster, `assemble` builds the client list, `compat` checks
 add-ons against each minor-version upgrade, `judge` produces findings, and `render` formats the
-report. See docs/inventory.md.
+report. See docs/how-to/inventory.md.
 """

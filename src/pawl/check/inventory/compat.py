@@ -151,7 +151,9 @@ def merged(data: object, where: str, base: Sequence[Addon] = ()) -> tuple[Addon,
             for row in addon.rows:
                 _ = (row.parts, Minor.parse(row.oldest), row.newest and Minor.parse(row.newest))
     except (msgspec.ValidationError, ValueError) as error:
-        raise ConfigError(where, [f"{error}; see docs/inventory.md, Your own rows"]) from error
+        raise ConfigError(
+            where, [f"{error}; see docs/how-to/inventory.md, Your own rows"]
+        ) from error
     found = {a.name: a for a in (base or shipped())}
     for addon in user_addons:
         existing = found.get(addon.name)

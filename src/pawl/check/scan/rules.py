@@ -47,7 +47,7 @@ CODES = {
     "flag-removed": "PAWL-U003",
     "plugin-removed": "PAWL-U004",
 }
-"""Maps each scan rule to its finding code in a plan. docs/findings.md lists all codes."""
+"""Maps each scan rule to its finding code in a plan. docs/reference/findings.md lists all codes."""
 
 REMEDIES = {
     "kind-dropped": "Migrate to a replacement and delete these objects before the upgrade.",

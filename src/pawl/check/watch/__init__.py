@@ -4,5 +4,5 @@
                                                          │
                                notifications.due <── state.fold        ──> metrics.exposition
 
-This package performs no I/O and does not read the clock. See docs/watch.md for an overview.
+This package performs no I/O and does not read the clock. See docs/how-to/watch.md for an overview.
 """

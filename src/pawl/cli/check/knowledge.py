@@ -15,7 +15,7 @@ from pawl.core.release_data.rows import minor_sort_key
 app = App(
     name="knowledge",
     help="Show the release data that the checks use, derived from upstream source code "
-    "(docs/knowledge.md).",
+    "(docs/project/release-tables.md).",
 )
 
 

@@ -69,7 +69,7 @@ def update(
 
     source = from_ or os.environ.get("PAWL_DATA_URL", "")
     if not source:
-        problem = "pass --from URL|FILE or set PAWL_DATA_URL (see docs/release-data.md)"
+        problem = "pass --from URL|FILE or set PAWL_DATA_URL (see docs/how-to/release-data.md)"
         raise ConfigError("pawl data update", [problem])
     path = installed_path()
     before, after = release_data.update(source, path, sha256=sha256, key=key)

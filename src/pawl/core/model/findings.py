@@ -1,6 +1,6 @@
 """Findings: the problems that block an upgrade or that the operator should know about.
 
-Finding codes are stable, and a test requires each to be documented in docs/findings.md. Every
+Finding codes are stable, and a test requires each to be documented in docs/reference/findings.md. Every
 finding includes a remedy.
 """
 

@@ -115,7 +115,9 @@ def parse_waivers(
     """
     items = data.get("waivers") if isinstance(data, dict) else data
     if not isinstance(items, list):
-        raise ConfigError(where, ["expected a list under `waivers`; see docs/findings.md, Waivers"])
+        raise ConfigError(
+            where, ["expected a list under `waivers`; see docs/reference/findings.md, Waivers"]
+        )
     waivers: list[E] = []
     problems: list[str] = []
     for number, entry in enumerate(items, 1):

@@ -50,7 +50,9 @@ def decode_corrections(data: object, where: str) -> Corrections:
     try:
         decoded = msgspec.convert(data if data is not None else {}, type=Corrections)
     except msgspec.ValidationError as error:
-        raise ConfigError(where, [f"{error}; see docs/knowledge.md, Corrections"]) from error
+        raise ConfigError(
+            where, [f"{error}; see docs/project/release-tables.md, Corrections"]
+        ) from error
     problems = [
         *_invalid_fields(msgspec.to_builtins(decoded), "$"),
         *_duplicate_rows(decoded),

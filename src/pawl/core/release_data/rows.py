@@ -1,6 +1,6 @@
 """Row types of the release data tables.
 
-Minor versions are strings such as "1.25", and "" means "not yet" or "unknown". docs/knowledge.md
+Minor versions are strings such as "1.25", and "" means "not yet" or "unknown". docs/project/release-tables.md
 describes the contents, derivation and limits of each table.
 """
 

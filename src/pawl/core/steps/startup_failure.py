@@ -11,7 +11,7 @@ from pawl.core.model.errors import NEXT_ACTION, StepFailed, Unreachable
 from pawl.core.model.log_excerpt import relevant_lines
 
 CRASHES = 2
-"""Automatic restarts that count as a crash loop (see docs/safety.md)."""
+"""Automatic restarts that count as a crash loop (see docs/explanation/safety.md)."""
 FIRST_CHECK_SECONDS = 5.0
 """A healthy static pod starts within this time, so a normal start causes no additional polls."""
 CHECK_SECONDS = 2.0

@@ -1,7 +1,7 @@
 """Implements the machine provider port with Terraform, for any cloud that Terraform supports.
 
 The module lists its machines in the output `pawl` and ignores changes to their images, so a plain
-apply replaces none of them (docs/terraform.md). `replace` creates a plan with -replace and one
+apply replaces none of them (docs/how-to/terraform.md). `replace` creates a plan with -replace and one
 machine's new image, checks the plan with `terraform.policy`, and applies exactly that plan. pawl,
 not Terraform, controls the order of the rolling upgrade.
 """
@@ -87,7 +87,7 @@ class TerraformMachines:
                 f"Terraform created {name} with {_format_versions(machine.versions)} instead of "
                 f"{_format_versions(image.versions)}: the configuration must read the versions "
                 "from the "
-                "variable `image`, as shown in docs/terraform.md."
+                "variable `image`, as shown in docs/how-to/terraform.md."
             )
         return _to_machine(name, machine)
 

@@ -17,7 +17,7 @@ def with_version(install: tuple[str, ...], version: str) -> tuple[str, ...]:
 
 class AddOnConfig(Section, frozen=True, kw_only=True):
     """An add-on, such as the CNI, that pawl upgrades by running your command. See
-    docs/add-ons.md."""
+    docs/how-to/add-ons.md."""
 
     workload: str
     """The add-on's DaemonSet, Deployment or StatefulSet, such as `kube-system/DaemonSet/cilium`.

@@ -8,7 +8,7 @@ from pawl.core.model.settings.section import LocalPath, Seconds, Section
 
 
 class GitopsConfig(Section, frozen=True, kw_only=True):
-    """Settings for upgrading this cluster through pull requests. See docs/gitops.md."""
+    """Settings for upgrading this cluster through pull requests. See docs/how-to/gitops.md."""
 
     branch: str = "main"
     """The target branch of the pull requests that `promote` and `revert` prepare. `pawl gitops

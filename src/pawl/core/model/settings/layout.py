@@ -56,7 +56,7 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
     kind: Literal["units", "kubeadm"] = "units"
     """`units`: each component is a systemd unit, with binaries under `root` and flags in a file.
     `kubeadm`: etcd and the control plane are static pods, and the kubelet is installed from a
-    package (see docs/kubeadm.md)."""
+    package (see docs/explanation/kubeadm.md)."""
     manifests: str = "/etc/kubernetes/manifests"
     """Directory of the static pod manifests, for `kind: kubeadm`."""
     root: str = "/opt/pawl"
@@ -72,10 +72,10 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
     """Name of a component's systemd unit."""
     binaries: dict[str, BinaryConfig] = field(default_factory=dict)
     """Overrides, by component name, for components that are not installed the way `kind` implies.
-    See docs/kubespray.md."""
+    See docs/how-to/kubespray.md."""
     epoch_file: str = "/var/lib/pawl/{cluster}.epoch"
     """File in which a host stores the highest fencing epoch that it has accepted (see
-    docs/concepts.md). `{cluster}` expands to the cluster name, because two clusters can share a
+    docs/explanation/concepts.md). `{cluster}` expands to the cluster name, because two clusters can share a
     load balancer host."""
     kube_proxy_health_port: Annotated[int, Meta(ge=1, le=65535)] = 10256
     """Port at which kube-proxy answers health checks (its --healthz-bind-address)."""

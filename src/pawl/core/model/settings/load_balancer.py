@@ -22,7 +22,7 @@ class LoadBalancerConfig(Section, frozen=True, kw_only=True):
     connection is refused, such as kubespray's per-node proxy or nginx (`stream`). `virtual-ip`: a
     virtual IP managed by keepalived or kube-vip, which pawl moves off a node before it stops the
     API server. `aws-nlb` and `aws-elb`: an AWS Network or Classic Load Balancer, whose targets pawl
-    deregisters and registers through the AWS API (see docs/aws.md)."""
+    deregisters and registers through the AWS API (see docs/how-to/aws.md)."""
 
     kind: balancing.Kind = "haproxy"
     """Type of the load balancer."""

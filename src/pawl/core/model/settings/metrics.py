@@ -25,7 +25,7 @@ Unit = Literal["s", "bytes", "ratio", "cores", "1/s", "count"]
 class MetricCheckConfig(Section, frozen=True, kw_only=True):
     """A metric check. Use the name of a built-in check to override its settings;
     omitted settings keep their defaults. A custom check requires `kind` and `query`. See
-    docs/verify.md for the effect of each threshold."""
+    docs/how-to/metric-checks.md for the effect of each threshold."""
 
     enabled: bool = True
     """Set to false to disable the check."""
@@ -101,7 +101,7 @@ class MetricsConfig(Section, frozen=True, kw_only=True):
     """PromQL query that maps pods to nodes. Its series must have the labels namespace, pod and
     node."""
     checks: dict[str, MetricCheckConfig] = field(default_factory=dict)
-    """Custom metric checks and overrides of built-in ones, by name. See docs/verify.md."""
+    """Custom metric checks and overrides of built-in ones, by name. See docs/how-to/metric-checks.md."""
     checks_file: AccessFile = ""
     """File with metric checks in the same format as `checks`. Entries in pawl.yaml take
     precedence."""

@@ -23,7 +23,7 @@ class Pace(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
     """Rate limits for relocating pods. They are stored in each plan, so a change requires a new
     plan.
 
-    The default limits follow common practice (see docs/workloads.md).
+    The default limits follow common practice (see docs/explanation/drains.md).
     """
 
     max_starts_ratio: Ratio = 0.05

@@ -19,7 +19,7 @@ FIRST_DAY = "2024-01-01"
 class Window(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """A maintenance window in which a run may change the cluster. Multiple windows are combined.
     pawl does not start work that it expects to overrun the window. If no windows are defined,
-    changes are allowed at any time. See docs/schedule.md for examples."""
+    changes are allowed at any time. See docs/how-to/maintenance-windows.md for examples."""
 
     rule: str
     """When the window opens, as an RFC 5545 (iCalendar) RRULE, such as

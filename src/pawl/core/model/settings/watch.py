@@ -66,7 +66,7 @@ class WatchConfig(Section, frozen=True, kw_only=True):
     interval: Annotated[Duration, Meta(ge=60)] = 21_600.0
     """Time between scans of the cluster."""
     owners: LocalFile = ""
-    """Path to the ownership file. See docs/inventory.md for its format."""
+    """Path to the ownership file. See docs/how-to/inventory.md for its format."""
     digest_days: Annotated[float, Meta(ge=0)] = 7.0
     """Days after an owner's last notification until pawl sends a digest of all open findings. 0
     disables digests."""

@@ -1,7 +1,7 @@
 """Preflight checks: pure functions that turn cluster facts into findings with stable codes.
 
 To add a check, write a function decorated with `@check(CODE="title")` in the module for its
-subject, and add a section to docs/findings.md.
+subject, and add a section to docs/reference/findings.md.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ reports K004 and K005."""
 def run(facts: Facts) -> tuple[Finding, ...]:
     """Run all checks and return their findings, deduplicated and with blockers first.
 
-    The result includes the findings about workload moves (PAWL-W103 and above, docs/workloads.md).
+    The result includes the findings about workload moves (PAWL-W103 and above, docs/explanation/drains.md).
     """
     found = {f for check in REGISTRY.checks for f in check(facts)}
     found.update(facts.moves.findings() if facts.moves else ())

@@ -1,7 +1,7 @@
 """The input of preflight checks, and the registry of checks.
 
 A check is a pure function from facts to findings. Its decorator declares the codes that it can
-report, and a test compares them with docs/findings.md. All checks always run, so that a refused
+report, and a test compares them with docs/reference/findings.md. All checks always run, so that a refused
 plan lists every problem at once.
 """
 

@@ -3,7 +3,7 @@
 pawl stops a static pod by moving its manifest out of the kubelet's directory, edits the manifest
 there, and starts the pod by moving it back atomically. The old pod has therefore terminated before
 the new one is created. Editing a manifest in place delays the kubelet by up to 40 s
-(docs/benchmarks.md).
+(docs/project/benchmarks.md).
 
 Each host pulls images through its own container runtime. Before anything is stopped, pawl extracts
 the binaries, verifies them against the plan's SHA-256 checksums and validates the flags with them.
@@ -37,7 +37,7 @@ POD_CLEANUP_SECONDS = 2.0
 """Seconds that the kubelet needs to clean up a static pod after its container exits.
 
 If the manifest is restored sooner, the kubelet picks it up only 10 to 15 s later (measured,
-docs/benchmarks.md).
+docs/project/benchmarks.md).
 """
 START_SECONDS = 90.0
 """Seconds to wait for the kubelet to create a static pod's sandbox and container.
