@@ -21,7 +21,8 @@ INTRO = """\
 Every command has `--help` with examples; this page is generated from the same text. Cluster
 commands read `--config FILE` (`-c`), which defaults to `$PAWL_CONFIG`, then `./pawl.yaml`. With
 `-o json` or `-o yaml`, standard output is machine-readable and messages go to standard error.
-Every command accepts `-v` and `-vv` for [verbose output](../how-to/troubleshooting.md#verbose-output).
+Every command accepts `-v` and `-vv` for
+[verbose output](../how-to/troubleshooting.md#verbose-output).
 
 ## Exit codes
 

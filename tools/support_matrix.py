@@ -144,7 +144,8 @@ _PAGE = """\
 
 | Status | Meaning |
 | --- | --- |
-| **tested on a real cluster** | A [lab](../project/lab.md) cluster completed the upgrade under load, with no \
+| **tested on a real cluster** | A [lab](../project/lab.md) cluster \
+completed the upgrade under load, with no \
 lost etcd writes and no failed API requests ([results](#results-on-real-clusters)). |
 | simulated | A test plans and runs the upgrade in pawl's simulator. This checks the order of \
 steps, quorum and version skew. It runs no real binaries and no host scripts. |
@@ -158,7 +159,8 @@ versions are within the supported range.
 
 For targets from {first_emulating} on, the API servers emulate the old minor version first and can \
 be rolled back safely. Earlier targets use a \
-[canary API server](../explanation/planning.md#upgrades-without-emulation), whose rollback is best effort.
+[canary API server](../explanation/planning.md#upgrades-without-emulation),
+whose rollback is best effort.
 
 {kubernetes}
 

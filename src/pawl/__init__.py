@@ -1,7 +1,7 @@
 """pawl upgrades self-hosted Kubernetes clusters on VMs, one verified step at a time.
 
-This module exports the public Python API (docs/reference/python.md). Each name is imported lazily on first
-use, so that `pawl --version` starts quickly.
+This module exports the public Python API (docs/reference/python.md). Each name is imported lazily
+on first use, so that `pawl --version` starts quickly.
 """
 
 from __future__ import annotations

@@ -1,4 +1,5 @@
-"""Manual acceptance test of the deploy/aws module with the real AWS provider (see docs/how-to/aws.md).
+"""Manual acceptance test of the deploy/aws module with the real AWS provider (see
+docs/how-to/aws.md).
 
 moto stands in for AWS, and each moto instance is backed by a lab machine that runs etcd. Terraform
 must be able to download the provider from its registry, or from a mirror configured in

@@ -1,4 +1,5 @@
-"""Tests that a new step kind needs only a struct, an executor and a planner (docs/project/extending.md).
+"""Tests that a new step kind needs only a struct, an executor and a planner
+(docs/project/extending.md).
 
 The tests define such a kind and execute it in a full run.
 """

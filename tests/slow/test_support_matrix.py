@@ -1,4 +1,5 @@
-"""Plan and run, in the simulator, every upgrade that docs/reference/support.md lists as "simulated"."""
+"""Plan and run, in the simulator, every upgrade that docs/reference/support.md lists as
+"simulated"."""
 
 from __future__ import annotations
 

@@ -43,7 +43,8 @@ def failed_requests(
         measured: The prober's measurements.
         outages: Requests that were in flight during these intervals are excused.
         excuse_elections: Whether to excuse a write that was in flight when etcd's leader changed.
-            etcd drops it, and the API server returns 500 after 7 s or more (docs/project/benchmarks.md).
+            etcd drops it, and the API server returns 500 after 7 s or more
+            (docs/project/benchmarks.md).
     """
     changes = [leader.at for leader in measured.etcd.leaders[1:]] if measured.etcd else []
     bucket_seconds = (measured.end - measured.start) / BUCKETS

@@ -1,4 +1,5 @@
-"""The exit codes of pawl commands. They are stable for use in pipelines (docs/reference/commands.md)."""
+"""The exit codes of pawl commands. They are stable for use in pipelines
+(docs/reference/commands.md)."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Findings: the problems that block an upgrade or that the operator should know about.
 
-Finding codes are stable, and a test requires each to be documented in docs/reference/findings.md. Every
-finding includes a remedy.
+Finding codes are stable, and a test requires each to be documented in docs/reference/findings.md.
+Every finding includes a remedy.
 """
 
 from __future__ import annotations

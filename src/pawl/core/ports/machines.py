@@ -1,8 +1,9 @@
 """The port for providers that create and delete machines: a cloud, Terraform or your own class.
 
 Operations are idempotent: `add` returns a machine that already exists with that image, and `remove`
-ignores a missing machine. `replace` keeps the machine's data disk and address. docs/project/extending.md
-lists all requirements, and tests/conformance/test_machines.py checks them.
+ignores a missing machine. `replace` keeps the machine's data disk and address.
+docs/project/extending.md lists all requirements, and tests/conformance/test_machines.py checks
+them.
 """
 
 from __future__ import annotations

@@ -28,7 +28,8 @@ DEFAULT_DELAY_SECONDS = 5
 DEFAULT_GRACE_SECONDS = 30
 """The default of terminationGracePeriodSeconds."""
 EXIT_SECONDS = 5
-"""Seconds that an API server needs to exit after its shutdown delay (docs/reference/findings.md, C012)."""
+"""Seconds that an API server needs to exit after its shutdown delay (docs/reference/findings.md,
+C012)."""
 
 
 def required_delay_seconds(balancer: LoadBalancerConfig | None) -> int:

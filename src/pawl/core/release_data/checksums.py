@@ -1,6 +1,7 @@
 """The checksums of known releases. They are release data, so no mirror can change them.
 
-A user's corrections do not apply to them. Custom builds need a SHA256SUMS file (docs/reference/artifacts.md).
+A user's corrections do not apply to them. Custom builds need a SHA256SUMS file
+(docs/reference/artifacts.md).
 """
 
 from __future__ import annotations

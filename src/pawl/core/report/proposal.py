@@ -65,7 +65,7 @@ def _lines(p: Proposal) -> Iterator[str]:
         yield ""
         yield from (f"- {markdown(t)}" for t in p.policy_violations)
         yield ""
-        yield "pawl's docs/how-to/terraform.md describes the policy and how to acknowledge a change."
+        yield "See docs/how-to/terraform.md for the policy and how to acknowledge a change."
         yield ""
     if p.refused:
         yield "**Do not merge.** pawl refuses to run this:"

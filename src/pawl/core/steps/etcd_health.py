@@ -1,7 +1,7 @@
 """The checks before an etcd member stops and after it restarts.
 
-docs/explanation/safety.md gives the sources of the limits: quorum must have held for 2 seconds, a new leader
-may lag by 100 entries, and a leadership transfer has failed if it takes over 5 seconds.
+docs/explanation/safety.md gives the sources of the limits: quorum must have held for 2 seconds, a
+new leader may lag by 100 entries, and a leadership transfer has failed if it takes over 5 seconds.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Implements the machine provider port with Terraform, for any cloud that Terraform supports.
 
 The module lists its machines in the output `pawl` and ignores changes to their images, so a plain
-apply replaces none of them (docs/how-to/terraform.md). `replace` creates a plan with -replace and one
-machine's new image, checks the plan with `terraform.policy`, and applies exactly that plan. pawl,
-not Terraform, controls the order of the rolling upgrade.
+apply replaces none of them (docs/how-to/terraform.md). `replace` creates a plan with -replace and
+one machine's new image, checks the plan with `terraform.policy`, and applies exactly that plan.
+pawl, not Terraform, controls the order of the rolling upgrade.
 """
 
 from __future__ import annotations

@@ -21,7 +21,8 @@ INTRO = """\
 # Configuration
 
 `pawl.yaml` describes how to reach a cluster and how to upgrade it. `pawl init` generates the file
-[from the live cluster](../explanation/kubeadm.md#from-nothing-to-a-plan), and `pawl config check` reports all
+[from the live cluster](../explanation/kubeadm.md), and
+`pawl config check` reports all
 errors in it at once. For validation in your editor, run `pawl config schema > pawl.schema.json` and
 add this comment to pawl.yaml: `# yaml-language-server: $schema=pawl.schema.json`.
 
@@ -65,15 +66,18 @@ pawl: pawl.yaml:
   dash, zsh or another `sh`-compatible shell, and its startup files print nothing in non-interactive
   sessions. `pawl config check --hosts` verifies these requirements.
 - **etcd, API servers, controllers and kubelets** are installed in one of three ways: as static pods
-  with a packaged kubelet ([kubeadm](../explanation/kubeadm.md)); as systemd units that run a regular file
-  ([kubespray](../how-to/kubespray.md)); or as systemd units that run the binary through a symlink and read
+  with a packaged kubelet ([kubeadm](../explanation/kubeadm.md));
+  as systemd units that run a regular file
+  ([kubespray](../how-to/kubespray.md));
+  or as systemd units that run the binary through a symlink and read
   their flags from a file, as shown below.
 - **kube-proxy** has the same requirements if it runs directly on the hosts. kubeadm upgrades its
   own kube-proxy DaemonSet. pawl does not upgrade any other kube-proxy DaemonSet.
 - **etcd members** serve clients over TLS, and you have a client certificate.
 - **Multiple API servers** are behind a load balancer. HAProxy needs a runtime socket with
   `level admin`, and `socat` on its host. [Other load balancers](#load_balancer) are also supported.
-- **Replacing machines** requires a machine provider: Terraform, OpenTofu, or [AWS](../how-to/aws.md) Auto
+- **Replacing machines** requires a machine provider: Terraform, OpenTofu, or
+  [AWS](../how-to/aws.md) Auto
   Scaling groups. You can also [add a provider](../project/extending.md#a-cloud).
 
 ```

@@ -42,8 +42,8 @@ def sanitize_cluster_name(cluster: str) -> str:
 class FindingsConfig(Section, frozen=True, kw_only=True):
     """Checks that `pawl plan` runs in addition to inspecting the live cluster state. All are
     enabled by default, and every plan lists the disabled ones. `waivers`, `corrections` and
-    `addons` are file paths (see docs/reference/findings.md, docs/project/release-tables.md and docs/how-to/inventory.md). A
-    missing waivers file is treated as empty."""
+    `addons` are file paths (see docs/reference/findings.md, docs/project/release-tables.md and
+    docs/how-to/inventory.md). A missing waivers file is treated as empty."""
 
     skip: tuple[Literal["scan", "hosts", "binaries", "changelog", "inventory"], ...] = ()
     """Checks to disable. `scan` inspects API objects, Helm releases, metrics and audit logs, like

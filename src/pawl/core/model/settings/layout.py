@@ -75,8 +75,8 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
     See docs/how-to/kubespray.md."""
     epoch_file: str = "/var/lib/pawl/{cluster}.epoch"
     """File in which a host stores the highest fencing epoch that it has accepted (see
-    docs/explanation/concepts.md). `{cluster}` expands to the cluster name, because two clusters can share a
-    load balancer host."""
+    docs/explanation/concepts.md). `{cluster}` expands to the cluster name, because two clusters can
+    share a load balancer host."""
     kube_proxy_health_port: Annotated[int, Meta(ge=1, le=65535)] = 10256
     """Port at which kube-proxy answers health checks (its --healthz-bind-address)."""
 

@@ -15,7 +15,8 @@ Role = Literal["etcd", "control-plane", "worker", "load-balancer"]
 
 
 class TerraformConfig(Section, frozen=True, kw_only=True):
-    """The Terraform or OpenTofu configuration that declares the machines. See docs/how-to/terraform.md."""
+    """The Terraform or OpenTofu configuration that declares the machines. See
+    docs/how-to/terraform.md."""
 
     directory: LocalPath
     """Directory of the cluster's root module, in which you ran `terraform init`."""

@@ -101,7 +101,8 @@ class MetricsConfig(Section, frozen=True, kw_only=True):
     """PromQL query that maps pods to nodes. Its series must have the labels namespace, pod and
     node."""
     checks: dict[str, MetricCheckConfig] = field(default_factory=dict)
-    """Custom metric checks and overrides of built-in ones, by name. See docs/how-to/metric-checks.md."""
+    """Custom metric checks and overrides of built-in ones, by name. See
+    docs/how-to/metric-checks.md."""
     checks_file: AccessFile = ""
     """File with metric checks in the same format as `checks`. Entries in pawl.yaml take
     precedence."""

@@ -149,7 +149,8 @@ class PolicyConfig(Section, frozen=True, kw_only=True):
     window: tuple[Window, ...] = ()
     freeze: tuple[Freeze, ...] = ()
     packs: tuple[LocalFile, ...] = ()
-    """Verification packs to execute before, during and after each run. See docs/how-to/metric-checks.md."""
+    """Verification packs to execute before, during and after each run. See
+    docs/how-to/metric-checks.md."""
     durations: dict[str, Seconds] = field(default_factory=dict)
     """Estimated duration by step kind (such as "upgrade-api-server"). Overrides the
     estimates that pawl has learned from earlier runs."""

@@ -71,7 +71,8 @@ reports K004 and K005."""
 def run(facts: Facts) -> tuple[Finding, ...]:
     """Run all checks and return their findings, deduplicated and with blockers first.
 
-    The result includes the findings about workload moves (PAWL-W103 and above, docs/explanation/drains.md).
+    The result includes the findings about workload moves (PAWL-W103 and above,
+    docs/explanation/drains.md).
     """
     found = {f for check in REGISTRY.checks for f in check(facts)}
     found.update(facts.moves.findings() if facts.moves else ())

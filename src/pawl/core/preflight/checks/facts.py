@@ -1,8 +1,8 @@
 """The input of preflight checks, and the registry of checks.
 
 A check is a pure function from facts to findings. Its decorator declares the codes that it can
-report, and a test compares them with docs/reference/findings.md. All checks always run, so that a refused
-plan lists every problem at once.
+report, and a test compares them with docs/reference/findings.md. All checks always run, so that a
+refused plan lists every problem at once.
 """
 
 from __future__ import annotations

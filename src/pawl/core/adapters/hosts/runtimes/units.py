@@ -1,9 +1,9 @@
 """The `Runtime` for components that run as systemd units from standalone binaries.
 
 Each version has its own directory under `layout.root`. The `current` link points to the version
-that the unit starts, and an environment file contains the flags (docs/reference/configuration.md, "layout").
-If the unit starts a regular file instead (`layout.binaries`), pawl replaces that file and saves the
-previous binary in a version directory.
+that the unit starts, and an environment file contains the flags (docs/reference/configuration.md,
+"layout"). If the unit starts a regular file instead (`layout.binaries`), pawl replaces that file
+and saves the previous binary in a version directory.
 """
 
 from __future__ import annotations
