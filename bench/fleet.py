@@ -268,8 +268,8 @@ def schedule() -> None:
     read = time.perf_counter()
     entries = predict_calendar([wave for wave, _, _ in WAVES], members, NOW)
     took = time.perf_counter() - read
-    last = max(e.done or 0.0 for e in entries)
-    begun = Counter(e.wave for e in entries if e.begins)
+    last = max(e.ends_at or 0.0 for e in entries)
+    begun = Counter(e.wave for e in entries if e.starts_at)
     print(f"calendar of {len(members)} clusters: {took:.2f} s (wanted: at most 3 s)")
     print(f"{dict(begun)} in {(last - NOW) / DAY:.0f} days")
 

@@ -87,14 +87,14 @@ def way_local(path: str) -> dict[str, float]:
     from pawl.check.lint.manifest_checker import ManifestChecker
     from pawl.check.scan.api_verdicts import ApiVerdicts
     from pawl.check.scan.auditlog import search_patterns
-    from pawl.check.scan.facts import Call
+    from pawl.check.scan.facts import ClientCalls
     from pawl.core.release_data.store import default_release_data
 
     lens = ApiVerdicts(ManifestChecker(default_release_data(), "1.37"))
     started, busy = time.perf_counter(), time.process_time()
     facts = read_local_log(Path(path), search_patterns(lens, "1.36"))
     seconds = time.perf_counter() - started
-    calls = [f for f in facts if isinstance(f, Call)]
+    calls = [f for f in facts if isinstance(f, ClientCalls)]
     return {
         "seconds": seconds,
         "cpu": time.process_time() - busy,

@@ -30,8 +30,8 @@ def default_etcd(kubernetes: str) -> str:
     minor = Minor.parse(kubernetes)
     defaults = {
         Minor.parse(row.minor): row.value
-        for row in default_release_data().demands
-        if (row.on, row.demand) == ("etcd", DEFAULT)
+        for row in default_release_data().requirements
+        if (row.on, row.requirement) == ("etcd", DEFAULT)
     }
     installed = defaults[max((m for m in defaults if m <= minor), default=min(defaults))]
     return ETCD.get(str(Minor.parse(installed)), installed)

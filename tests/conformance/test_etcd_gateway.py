@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from pawl.check.adapters.scan import storage_versions
-from pawl.check.scan.facts import Counted, Encoded, Missed
+from pawl.check.scan.facts import ScannedCount, UnavailableSource, UnreadableObjects
 from pawl.check.scan.storage_versions import AtRiskResource
 from pawl.core.adapters.etcd import EtcdReader, Gateway, GatewayEtcd
 from pawl.core.adapters.etcd.gateway import Range, RangePage
@@ -283,16 +283,16 @@ async def test_storage_versions_are_read_in_pages(gateway: Gateway, cluster: Clu
         gateway, [dead, url], storage_versions.StorageLayout(), [CIDRS, RULES], limit=2
     )
     assert facts == (
-        Counted(what="values in etcd", objects=7),
-        Encoded(
+        ScannedCount(what="values in etcd", objects=7),
+        UnreadableObjects(
             resource="servicecidrs",
             kind="ServiceCIDR",
             api_version="networking.k8s.io/v1alpha1",
             count=3,
             examples=("c1", "c3", "c5"),
         ),
-        Counted(what="values in etcd", objects=1),
-        Missed(
+        ScannedCount(what="values in etcd", objects=1),
+        UnavailableSource(
             where="etcd",
             why="cannot determine the storage version of rules.example.com: the value is encrypted "
             "at rest",
@@ -300,10 +300,10 @@ async def test_storage_versions_are_read_in_pages(gateway: Gateway, cluster: Clu
     )
     own = storage_versions.StorageLayout(overridden_resources=("networking.k8s.io/servicecidrs",))
     (missed,) = await storage_versions.read(gateway, [url], own, [CIDRS])
-    assert isinstance(missed, Missed)
+    assert isinstance(missed, UnavailableSource)
     assert "a separate etcd cluster" in missed.why
     (missed,) = await storage_versions.read(
         gateway, [dead], storage_versions.StorageLayout(), [CIDRS, RULES]
     )
-    assert isinstance(missed, Missed)
+    assert isinstance(missed, UnavailableSource)
     assert missed.where == "etcd/servicecidrs.networking.k8s.io"

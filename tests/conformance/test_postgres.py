@@ -88,9 +88,9 @@ def test_entries_written_after_a_lossy_failover_are_read(
     journal.append(FIRST)
     _, mark = reader.since(0, "a")
     with psycopg.connect(postgres.url, autocommit=True) as admin:
-        admin.execute("ALTER TABLE pawl.events DISABLE TRIGGER keep")
+        admin.execute("ALTER TABLE pawl.events DISABLE TRIGGER append_only")
         admin.execute("DELETE FROM pawl.events WHERE id = %s", [mark])
-        admin.execute("ALTER TABLE pawl.events ENABLE TRIGGER keep")
+        admin.execute("ALTER TABLE pawl.events ENABLE TRIGGER append_only")
         admin.execute(f"ALTER TABLE pawl.events ALTER id RESTART WITH {mark}")
         pid = journal._database._db.info.backend_pid  # type: ignore[attr-defined]
         admin.execute("SELECT pg_terminate_backend(%s)", [pid])

@@ -13,7 +13,7 @@ import pytest
 
 from pawl.check.adapters.scan.audit import AuditLog, read_remote_log
 from pawl.check.scan.auditlog import DEPRECATED
-from pawl.check.scan.facts import Audited, Call, Missed, Note, ScanFact
+from pawl.check.scan.facts import AuditLogFile, ClientCalls, ScanFact, ScanNote, UnavailableSource
 from pawl.core.adapters.hosts import Connections, Inventory
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
@@ -77,34 +77,38 @@ async def test_current_and_rotated_logs_are_read(server: SshConfig, tmp_path: Pa
     os.utime(old, (time.time() - 90 * 86400,) * 2)
     (tmp_path / "audit-policy.yaml").write_text("not a log")
     facts = await read(server, str(log))
-    assert {f.agent for f in facts if isinstance(f, Call)} == {"now/1", "rotated/1", "packed/1"}
-    logs = {Path(f.file).name: f for f in facts if isinstance(f, Audited)}
+    assert {f.agent for f in facts if isinstance(f, ClientCalls)} == {
+        "now/1",
+        "rotated/1",
+        "packed/1",
+    }
+    logs = {Path(f.file).name: f for f in facts if isinstance(f, AuditLogFile)}
     assert logs.keys() == {log.name, rotated.name, packed.name}
     assert logs[log.name].first[:10] == "2026-11-22"
-    assert not [f for f in facts if isinstance(f, Missed)]
+    assert not [f for f in facts if isinstance(f, UnavailableSource)]
 
 
 async def test_records_are_streamed_and_aggregated(server: SshConfig, tmp_path: Path) -> None:
     log = tmp_path / "audit.log"
     log.write_bytes((record("busy/1", "2026-11-23T10:00:00Z") + b"\n") * 20_000)
-    (call,) = [f for f in await read(server, str(log)) if isinstance(f, Call)]
+    (call,) = [f for f in await read(server, str(log)) if isinstance(f, ClientCalls)]
     assert call.count == 20_000
 
 
 async def test_missing_log_is_reported_as_unavailable(server: SshConfig, tmp_path: Path) -> None:
     facts = await read(server, str(tmp_path / "none.log"))
     (missed,) = facts
-    assert isinstance(missed, Missed)
+    assert isinstance(missed, UnavailableSource)
     assert missed.where == f"hosts/cp-1{tmp_path}/none.log"
     (missed,) = await read(server, "?")
-    assert isinstance(missed, Missed)
+    assert isinstance(missed, UnavailableSource)
 
 
 async def test_disabled_audit_logging_is_reported_as_a_note(server: SshConfig) -> None:
     (note,) = await read(server, "")
-    assert isinstance(note, Note)
+    assert isinstance(note, ScanNote)
     (note,) = await read(server, "-")
-    assert isinstance(note, Note)
+    assert isinstance(note, ScanNote)
 
 
 async def test_unreachable_host_is_reported_as_unavailable(
@@ -114,5 +118,5 @@ async def test_unreachable_host_is_reported_as_unavailable(
     connections = Connections(server, Inventory((gone,)))
     log = AuditLog(host="cp-1", path="/audit.log")
     (missed,) = await read_remote_log(connections, log, [DEPRECATED], 7.0)
-    assert isinstance(missed, Missed)
+    assert isinstance(missed, UnavailableSource)
     await connections.aclose()

@@ -314,7 +314,7 @@ async def test_scan_reports_findings_and_unreadable_sources(tmp_path: Path) -> N
         ("live/PodSecurityPolicy", 0): ("kind-dropped", "proven"),
         ("live/PersistentVolume/old", 0): ("volume-removed", "proven"),
         ("live/a/Deployment/site", 0): ("volume-removed", "proven"),
-        ("live/a/HorizontalPodAutoscaler/Deployment", 0): ("reference-gone", "stale"),
+        ("live/a/HorizontalPodAutoscaler/Deployment", 0): ("reference-removed", "stale"),
         ("live/kube-system/ConfigMap/kube-proxy", 0): ("gate-removed", "proven"),
     }
     assert {n.path for n in report.not_read} == {"live/secrets", "live/namespaces", "helm/a/broken"}
@@ -361,7 +361,7 @@ async def test_conversion_webhook_shared_by_crds_is_checked_once(tmp_path: Path)
     ]
     path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
     report, api = await run_scan(tmp_path, {**routes(), path: (200, {"items": crds})})
-    assert [f.rule for f in report.findings].count("crd-conversion-dead") == 3
+    assert [f.rule for f in report.findings].count("crd-conversion-unavailable") == 3
     assert api.paths().count("/api/v1/namespaces/a/services/convert") == 1
 
 

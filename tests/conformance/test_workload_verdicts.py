@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.scan import plan_checks
 from pawl.check.scan.collect import Collector
-from pawl.check.scan.facts import ApiServiceFact, Missed
+from pawl.check.scan.facts import ApiServiceFact, UnavailableSource
 from pawl.check.scan.rules import plan_findings, plan_unread
 from pawl.core.adapters.kube import KubeClient
 from pawl.core.adapters.kube.reader import KubeReader
@@ -204,7 +204,9 @@ async def test_unavailable_metrics_server_is_one_warning(tmp_path: Path) -> None
     collector = Collector(ManifestChecker(default_release_data(), "1.37"), now=0.0)
     collector.add(
         [
-            Missed(where="live/metrics.k8s.io/v1beta1", why="its backend is unavailable"),
+            UnavailableSource(
+                where="live/metrics.k8s.io/v1beta1", why="its backend is unavailable"
+            ),
             ApiServiceFact(name="v1beta1.metrics.k8s.io", service="ns/a", available=False),
         ]
     )

@@ -74,7 +74,11 @@ def pairs() -> Iterator[Pair]:
     for api, to in default_release_data().conversions:
         version, _, kind = api.rpartition("/")
         old = default_release_data().by_api[version, kind]
-        if not old.by_hand and old.name not in NOT_SENT and lint_conversion(api, to, {}):
+        if (
+            not old.needs_manual_migration
+            and old.name not in NOT_SENT
+            and lint_conversion(api, to, {})
+        ):
             yield old, default_release_data().by_api[to, kind]
 
 

@@ -240,7 +240,7 @@ def test_healthy_run_with_packs_completes_without_alerts(
     run.until_held()
 
     def edge_passes() -> bool:
-        seen = pawl.json("verify", "--gate", "websocket-errors", ok=(0, 3))
+        seen = pawl.json("verify", "--check", "websocket-errors", ok=(0, 3))
         edge = [r for r in seen["results"] if r["group"] == "pawl-lab/DaemonSet/edge"]
         assert [r["control_type"] for r in edge if r["verdict"] == "pass"] in ([], ["old nodes"])
         return any(r["verdict"] == "pass" and min(r["samples"]) >= 8 for r in edge)

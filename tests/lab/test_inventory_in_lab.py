@@ -200,9 +200,9 @@ def test_inventory_of_a_real_cluster(cluster: ScanEnvironment) -> None:
     assert set(clients) == {"operator", "cert-manager", "coredns"}, "shop has no RBAC grant"
 
     operator = clients["operator"]
-    assert operator["seen"] == ["rbac", "audit"]
+    assert operator["detected_by"] == ["rbac", "audit"]
     assert operator["callers"][0]["agent"] == "widget-operator/1.4"
-    assert (operator["owner"], operator["owner_by"]) == ("team-web", "namespace web")
+    assert (operator["owner"], operator["owner_source"]) == ("team-web", "namespace web")
     assert operator["chart"] == "widget-operator 0.4.0"
     assert operator["crds"] == ["widgets.example.com"]
     assert "all widgets of example.com" in operator["access"]
@@ -216,8 +216,8 @@ def test_inventory_of_a_real_cluster(cluster: ScanEnvironment) -> None:
     assert ("PAWL-A005", "Helm release web/operator") in codes
     assert ("PAWL-A006", "ConfigMap kube-system/coredns") in codes
     assert ("PAWL-A008", "Deployment web/operator") in codes
-    assert any(c["user"] == "admin" for c in found["outside"])
-    assert not any(c["agent"].startswith("pawl/") for c in found["outside"])
+    assert any(c["user"] == "admin" for c in found["external_callers"])
+    assert not any(c["agent"].startswith("pawl/") for c in found["external_callers"])
     unread = [u for u in found["unread"] if "binaries of pods" not in u["source"]]
     assert unread == []
 
@@ -304,7 +304,7 @@ def test_each_owner_is_notified_once_by_email_and_webhook(
     for secret in (b"s3cret", b"T0P", b"hunter2"):
         assert secret not in everything
     shown = pawl(cluster, "watch", "--show", "-o", "json", "--config", str(config))
-    notified = {f["subject"]: f["told"] for f in json.loads(shown.stdout)}
+    notified = {f["subject"]: f["notified"] for f in json.loads(shown.stdout)}
     assert notified["Helm release web/operator"] == ["mail web@example.com"]
 
 

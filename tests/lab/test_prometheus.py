@@ -397,7 +397,7 @@ def test_verify_command_evaluates_checks_and_draws_charts(configured: Path) -> N
     print(output)
     assert "fail: http latency of shop/StatefulSet/web is 12" in output
     assert any(bar in output for bar in "▁▂▃▄▅▆▇█")
-    code, output = pawl(configured, "--new", "n1", "--gate", "http-5xx", "-o", "json")
+    code, output = pawl(configured, "--new", "n1", "--check", "http-5xx", "-o", "json")
     assert code == 0, output
     assert json.loads(output)["verdict"] == "pass"
     code, output = pawl(configured, "--new", "n9")
@@ -406,7 +406,7 @@ def test_verify_command_evaluates_checks_and_draws_charts(configured: Path) -> N
 
 
 def test_backtest_passes_on_healthy_history(configured: Path) -> None:
-    code, output = pawl(configured, "--history", "--windows", "24", "--days", "0.9", "-o", "json")
+    code, output = pawl(configured, "--backtest", "--windows", "24", "--days", "0.9", "-o", "json")
     found = json.loads(output)
     outcomes = [w["outcome"] for w in found["windows"]]
     assert found["errors"] == []

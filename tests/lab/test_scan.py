@@ -352,8 +352,8 @@ def test_broken_crds_and_api_services_are_found(cluster: ScanEnvironment) -> Non
     found_ = {(f["rule"], f["name"]) for f in report["findings"]}
     assert found_ >= {
         ("crd-stored-version", "widgets.example.com"),
-        ("crd-conversion-dead", "gadgets.example.com"),
-        ("apiservice-dead", "v1.dead.example.com"),
+        ("crd-conversion-unavailable", "gadgets.example.com"),
+        ("apiservice-unavailable", "v1.dead.example.com"),
     }
 
 

@@ -42,7 +42,7 @@ def campaigns(draw: st.DrawFn) -> tuple[tuple[Wave, ...], tuple[RolloutMember, .
                     wave=wave.name,
                     seconds=draw(st.floats(60.0, 8 * HOUR)),
                     schedule=Schedule(windows=(window,)),
-                    first=draw(st.booleans()),
+                    is_canary=draw(st.booleans()),
                 )
             )
     return waves, tuple(members)
@@ -50,7 +50,7 @@ def campaigns(draw: st.DrawFn) -> tuple[tuple[Wave, ...], tuple[RolloutMember, .
 
 def running_count(entries: Sequence[CalendarEntry], wave: str, at: float) -> int:
     return sum(
-        e.wave == wave and e.begins is not None and e.begins <= at < (e.done or 0.0)
+        e.wave == wave and e.starts_at is not None and e.starts_at <= at < (e.ends_at or 0.0)
         for e in entries
     )
 
@@ -66,21 +66,23 @@ def test_calendar_respects_caps_windows_and_wave_order(
     by_name = {m.name: m for m in members}
     for entry in entries:
         member = by_name[entry.cluster]
-        if entry.begins is None:
-            unscheduled = [e for e in entries if e.begins is None and "within a year" in e.why]
-            assert entry.why
+        if entry.starts_at is None:
+            unscheduled = [
+                e for e in entries if e.starts_at is None and "within a year" in e.reason
+            ]
+            assert entry.reason
             assert member.schedule.windows[0].duration < member.seconds or unscheduled
             continue
-        assert entry.done is not None
-        opening = openings(member.schedule, entry.begins)[0]
-        assert opening.begin <= entry.begins
-        assert entry.done <= opening.end
+        assert entry.ends_at is not None
+        opening = openings(member.schedule, entry.starts_at)[0]
+        assert opening.begin <= entry.starts_at
+        assert entry.ends_at <= opening.end
         wave = next(w for w in waves if w.name == entry.wave)
-        assert running_count(entries, wave.name, entry.begins) <= wave.max_concurrent
+        assert running_count(entries, wave.name, entry.starts_at) <= wave.max_concurrent
         earlier = waves[: waves.index(wave)]
         if earlier:
-            before = [e.done for e in entries if e.wave == earlier[-1].name]
-            assert all(d is not None and d + earlier[-1].soak <= entry.begins for d in before)
+            before = [e.ends_at for e in entries if e.wave == earlier[-1].name]
+            assert all(d is not None and d + earlier[-1].soak <= entry.starts_at for d in before)
 
 
 @given(campaigns(), st.integers(0, 200))

@@ -12,7 +12,7 @@ import httpx2
 import pytest
 
 from pawl.check.adapters.scan.audit import AuditLog, read_blocks, read_remote_log
-from pawl.check.scan.facts import Missed
+from pawl.check.scan.facts import UnavailableSource
 from pawl.core.adapters.bounded import LineSplitter, request_bounded
 from pawl.core.adapters.prometheus.http import Http
 from pawl.core.model.errors import Unreachable
@@ -157,7 +157,7 @@ def test_remote_audit_log_limits_the_line_length() -> None:
     host: Any = Host()
     log = AuditLog(host="cp-1", path="/var/log/audit.log")
     [missed] = asyncio.run(read_remote_log(host, log, (b"x",), 7.0))
-    assert isinstance(missed, Missed)
+    assert isinstance(missed, UnavailableSource)
     assert "a line of over 64 MB" in missed.why
     assert host.sent < 100 * MB
 
@@ -170,7 +170,7 @@ def test_audit_log_marker_without_a_file_is_rejected() -> None:
 
     host: Any = Liar()
     [missed] = asyncio.run(read_remote_log(host, AuditLog(host="cp-1", path="/a"), (b"x",), 7.0))
-    assert isinstance(missed, Missed)
+    assert isinstance(missed, UnavailableSource)
     assert "was interrupted" in missed.why
 
 

@@ -198,7 +198,7 @@ async def test_stored_rollback_plan_is_verified() -> None:
     original = await plan(cluster.session(), ETCD)
     approve(cluster.session(), original, by="ana")
     await run(cluster.session(), original.digest, wait=False)  # up to the point of no return
-    back = (await find_rollback(cluster.session())).taken.plan
+    back = (await find_rollback(cluster.session())).selected.plan
     assert back is not None
     for forged in (without(back, BackupEtcd), other_checksums(back, released=False)):
         with pytest.raises(Refused, match="PAWL-P006"):
@@ -220,7 +220,7 @@ async def test_approvals_end_with_their_run(end: str) -> None:
     elif end == "done":
         assert (await run(session, run_id)).done
     else:
-        back = (await find_rollback(session)).taken.plan
+        back = (await find_rollback(session)).selected.plan
         assert back is not None
         assert (await run_rollback(session, run_id, back, by="ana")).done
     runs = cluster.journal.runs()
@@ -235,7 +235,7 @@ async def test_plan_that_was_rolled_back_is_verified_again() -> None:
     cluster = new_cluster()
     original, session = await crashed(cluster), cluster.session()
     (run_id,) = cluster.journal.runs()
-    back = (await find_rollback(session)).taken.plan
+    back = (await find_rollback(session)).selected.plan
     assert back is not None
     assert (await run_rollback(session, run_id, back, by="ana")).done
     cluster.config = replace(cluster.config, policy=replace(POLICY, soak=SoakConfig(etcd=600.0)))

@@ -117,7 +117,7 @@ async def test_upgrade_in_dev_can_be_promoted_to_prod_and_reverted(repo: Repo) -
 
     back = await revert(session, git, "dev")
     assert back.before == OLD
-    assert (set(back.back), back.kept) == ({"etcd"}, {})
+    assert (set(back.downgrade_plans), back.blockers) == ({"etcd"}, {})
     assert back.change
     repo.git("merge", "-q", back.change.branch)
     result = await apply_merged(session, git, repo.at / "dev")
@@ -232,7 +232,7 @@ async def test_revert_reports_versions_that_cannot_be_downgraded(repo: Repo) -> 
     assert await apply_merged(session, git, repo.at / "dev")
     back = await revert(session, git, "dev")
     assert back.change is None
-    assert "kubernetes" in back.kept
+    assert "kubernetes" in back.blockers
 
 
 class FakeTerraform:

@@ -176,8 +176,8 @@ async def test_revert_during_an_unfinished_run_refers_to_rollback(
     with pytest.raises(Refused, match=f"is unfinished.*pawl rollback {run}"):
         await jobs.land()
     found = await find_rollback(session, run)
-    assert found.taken.plan
-    assert (await run_rollback(session, run, found.taken.plan, by="ana")).done
+    assert found.selected.plan
+    assert (await run_rollback(session, run, found.selected.plan, by="ana")).done
     assert await jobs.land() == ""
     assert jobs.versions == {"3.5.33"}
 
@@ -252,7 +252,7 @@ async def test_manual_upgrade_is_not_downgraded_by_the_next_job(
     assert (await run(session, upgrade_plan)).done
     repo.commit("prod: etcd 3.6.14", prod=NEW)
     with pytest.raises(
-        Refused, match=r"3\.6\.14, which was never merged.*apply ENVIRONMENT --again"
+        Refused, match=r"3\.6\.14, which was never merged.*apply ENVIRONMENT --reapply"
     ):
         await apply_merged(session, git, repo.at / "dev")
     comment = render_comment(await propose(session, "dev", repository=git))
@@ -282,10 +282,10 @@ async def test_interrupted_rollback_is_completed_by_the_next_job(tmp_path: Path)
         await jobs.land()
     session = jobs.session()
     found = await find_rollback(session)
-    assert found.taken.plan
+    assert found.selected.plan
     jobs.dies("before", "replace", "etcd-2")
     with jobs.killed():
-        await run_rollback(session, found.run, found.taken.plan, by="ana")
+        await run_rollback(session, found.run, found.selected.plan, by="ana")
     with pytest.raises(Refused, match="rolled back this upgrade"):
         await jobs.land()
     assert jobs.versions == {"3.5.33"}

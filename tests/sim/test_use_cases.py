@@ -178,13 +178,15 @@ async def test_rollback_that_fails_to_start_stops_the_prober() -> None:
     session.prober = prober  # type: ignore[assignment]
     stopped = await run_until_paused(session)
     found = await find_rollback(session)
-    assert found.taken.plan
+    assert found.selected.plan
 
     async def refuse(_: StopRequest, __: anyio.CancelScope) -> None:
         raise Refused(["another pawl holds the Lease"])
 
     with pytest.raises(Refused):
-        await run_rollback(session, stopped.run, found.taken.plan, by="ana", stop_listener=refuse)
+        await run_rollback(
+            session, stopped.run, found.selected.plan, by="ana", stop_listener=refuse
+        )
     assert not prober.runs()
 
 
@@ -214,8 +216,8 @@ async def test_nearest_rollback_is_found_and_executed() -> None:
     forward = await run_until_paused(session)
     found = await find_rollback(session)
     assert found.run == forward.run
-    assert found.taken.plan
-    back = await run_rollback(session, found.run, found.taken.plan, by="ana")
+    assert found.selected.plan
+    back = await run_rollback(session, found.run, found.selected.plan, by="ana")
     assert back.done
     assert {m.version for m in cluster.state().members} == {"3.5.33"}
 

@@ -136,7 +136,7 @@ def test_digest_covers_acknowledgements_and_skipped_checks() -> None:
         item=ReleaseNote(
             id="1-a", version="1.37.0", section="U", category="urgent", text="Mind this."
         ),
-        verdict="needs a person",
+        verdict="needs review",
         evidence=("not known",),
         acknowledged="ada on 2026-11-24",
     )

@@ -213,7 +213,7 @@ def test_note_does_not_apply_only_if_facts_rule_it_out() -> None:
     found = notes()
     for pr in (10, 13, 14, 15):
         assert evaluate_note(found[pr], ALL_READ, default_release_data())[0] == "does not apply", pr
-    assert evaluate_note(found[11], ALL_READ, default_release_data())[0] == "needs a person"
+    assert evaluate_note(found[11], ALL_READ, default_release_data())[0] == "needs review"
 
 
 def facts_with(**fields: object) -> Facts:
@@ -239,19 +239,19 @@ NOT_READ = {
 @pytest.mark.parametrize("pr", [10, 13])
 @pytest.mark.parametrize("facts", NOT_READ.values(), ids=NOT_READ)
 def test_unread_flags_and_gates_require_manual_review(facts: Facts, pr: int) -> None:
-    assert evaluate_note(notes()[pr], facts, default_release_data())[0] == "needs a person"
+    assert evaluate_note(notes()[pr], facts, default_release_data())[0] == "needs review"
 
 
 def test_unread_objects_and_binaries_require_manual_review() -> None:
     found = notes()
     for facts in (facts_with(uses=None), facts_with(uses_unread=("x.yaml:1: is a template",))):
-        assert evaluate_note(found[14], facts, default_release_data())[0] == "needs a person"
+        assert evaluate_note(found[14], facts, default_release_data())[0] == "needs review"
     made = tuple(replace(h, installed=()) for h in cluster().hosts)  # kubeadm uses static pods
     facts = facts_with(state=replace(cluster(), hosts=made))
-    assert evaluate_note(found[15], facts, default_release_data())[0] == "needs a person"
+    assert evaluate_note(found[15], facts, default_release_data())[0] == "needs review"
     windows = ReleaseNote(id="1", version="1.37.0", section="Bug", category="removal",
                    text="Removed the Windows `winkernel` mode")  # fmt: skip
-    for image, verdict in (("Debian", "does not apply"), ("", "needs a person")):
+    for image, verdict in (("Debian", "does not apply"), ("", "needs review")):
         nodes = tuple(replace(n, os_image=image) for n in cluster().nodes)
         facts = facts_with(state=replace(cluster(), nodes=nodes))
         assert evaluate_note(windows, facts, default_release_data())[0] == verdict
@@ -275,7 +275,7 @@ def test_note_with_unchecked_references_requires_manual_review(text: str) -> Non
     notes = f"# v1.37.0\n\n### Other\n\n- {text} ([#7](https://x/pull/7))\n"
     (item,) = between([notes], CURRENT, Version.parse("1.37.0"))
     verdict, evidence = evaluate_note(item, ALL_READ, default_release_data())
-    assert verdict == "needs a person", evidence
+    assert verdict == "needs review", evidence
 
 
 WORKLOAD, FLOWS = "scheduling.k8s.io", "flowcontrol.apiserver.k8s.io"
@@ -298,8 +298,8 @@ WORKLOAD, FLOWS = "scheduling.k8s.io", "flowcontrol.apiserver.k8s.io"
          f"{FLOWS}/v1beta3 FlowSchema", "applies"),
         ("Removed a field of `batch/v1`", "batch/v1 Job", "applies"),
         ("Workload is gone in its old version", f"{WORKLOAD}/v1alpha2 Workload", "applies"),
-        ("Workload is gone in its old version", f"{WORKLOAD}/v1beta1 Workload", "needs a person"),
-        ("Removed a field of `batch/v1`", "apps/v1 Deployment", "needs a person"),
+        ("Workload is gone in its old version", f"{WORKLOAD}/v1beta1 Workload", "needs review"),
+        ("Removed a field of `batch/v1`", "apps/v1 Deployment", "needs review"),
     ],
 )  # fmt: skip
 def test_api_note_matches_only_the_removed_version(text: str, used: str, verdict: str) -> None:
@@ -363,7 +363,7 @@ def test_breaking_note_blocks_only_where_it_applies() -> None:
     item = ReleaseNote(id="1", version="1.37.0", section="Bug", category="breaking", text="t")
     assert EvaluatedNote(item=item, verdict="applies").blocks
     assert not EvaluatedNote(item=item, verdict="applies", acknowledged="Ada").blocks
-    assert not EvaluatedNote(item=item, verdict="needs a person").blocks
+    assert not EvaluatedNote(item=item, verdict="needs review").blocks
 
 
 def test_change_of_default_is_not_ruled_out_by_an_unset_gate() -> None:
@@ -373,8 +373,7 @@ def test_change_of_default_is_not_ruled_out_by_an_unset_gate() -> None:
         "longer allow leading zeros.",
     )  # fmt: skip
     assert (
-        evaluate_note(item, Facts(state("--v=2"), ()), default_release_data())[0]
-        == "needs a person"
+        evaluate_note(item, Facts(state("--v=2"), ()), default_release_data())[0] == "needs review"
     )
 
 
@@ -529,7 +528,7 @@ def facts_without(component: str, api: ApiFacts) -> Facts:
 def test_component_found_on_no_host_may_still_set_a_gate(component: str) -> None:
     facts = facts_without(component, ApiFacts())
     why = f"the settings of {component} were not read"
-    assert evaluate_note(notes()[13], facts, default_release_data()) == ("needs a person", (why,))
+    assert evaluate_note(notes()[13], facts, default_release_data()) == ("needs review", (why,))
     assert evaluate_note(notes()[10], facts, default_release_data())[0] == "does not apply", (
         "the note is about a kubelet flag"
     )
@@ -544,7 +543,7 @@ GATE = FlagUse(component="kube-proxy", flag="--feature-gates=GangScheduling=true
         ((), "does not apply"),
         ((HostUse(host="DaemonSet"),), "does not apply"),
         ((HostUse(host="DaemonSet", flags=(GATE,)),), "applies"),
-        ((HostUse(host="DaemonSet", unread=DENIED.unread),), "needs a person"),
+        ((HostUse(host="DaemonSet", unread=DENIED.unread),), "needs review"),
     ],
 )
 def test_kube_proxy_daemonset_is_used_instead_of_host_data(

@@ -94,12 +94,14 @@ def test_wave_opens_based_on_the_results_of_the_previous_wave() -> None:
     def decision_for(now: float, **dev: object) -> StartDecision:
         return decide((DEV, PROD), [member("dev-1", **dev), member("prod-1")], now)["prod-1"]
 
-    assert "Waiting for 1 cluster of dev, dev-1 first" in decision_for(0.0, begun=0.0).why
-    assert decision_for(30 * HOUR, begun=0.0, done=2 * HOUR) == StartNow()
-    soaks = decision_for(3 * HOUR, begun=0.0, done=2 * HOUR)
+    assert "Waiting for 1 cluster of dev, dev-1 first" in decision_for(0.0, started_at=0.0).why
+    assert decision_for(30 * HOUR, started_at=0.0, completed_at=2 * HOUR) == StartNow()
+    soaks = decision_for(3 * HOUR, started_at=0.0, completed_at=2 * HOUR)
     assert isinstance(soaks, Wait)
     assert (soaks.why, soaks.until) == ("dev is soaking for another 23 h.", 26 * HOUR)
-    decision = decision_for(99 * HOUR, begun=0.0, done=HOUR, against="3 API requests failed")
+    decision = decision_for(
+        99 * HOUR, started_at=0.0, completed_at=HOUR, promotion_blocker="3 API requests failed"
+    )
     assert decision.why == "dev-1 of dev blocks promotion: 3 API requests failed"
 
 
@@ -115,7 +117,7 @@ def test_empty_wave_does_not_open_the_next_one() -> None:
 def test_failed_cluster_blocks_only_its_wave_and_dependent_waves() -> None:
     alone = replace(PROD, after="edge")
     known = [
-        member("dev-1", begun=0.0, failed="The disk is full."),
+        member("dev-1", started_at=0.0, failed="The disk is full."),
         member("dev-2"),
         member("prod-1"),
     ]
@@ -130,7 +132,7 @@ def test_failed_cluster_blocks_only_its_wave_and_dependent_waves() -> None:
 def test_fully_failed_wave_does_not_promote_even_within_its_failure_limit() -> None:
     waves, failed = (
         (replace(DEV, max_failures=1), PROD),
-        member("dev-1", begun=0.0, failed="No disk."),
+        member("dev-1", started_at=0.0, failed="No disk."),
     )
 
     def decision_for(*dev: RolloutMember) -> StartDecision:
@@ -139,13 +141,13 @@ def test_fully_failed_wave_does_not_promote_even_within_its_failure_limit() -> N
     assert decision_for(failed) == Wait(
         "No cluster of dev has completed the upgrade; dev-1 has stopped: No disk."
     )
-    assert decision_for(failed, member("dev-2", begun=0.0, done=HOUR)) == StartNow()
+    assert decision_for(failed, member("dev-2", started_at=0.0, completed_at=HOUR)) == StartNow()
     assert decision_for(replace(failed, skipped="It is switched off.")) == StartNow()
 
 
 def test_full_wave_lists_the_clusters_in_progress() -> None:
     """Regression test: clusters that were only eligible to start were described as running."""
-    for first in ({}, {"begun": 0.0}):
+    for first in ({}, {"started_at": 0.0}):
         known = [member("dev-1", **first), member("dev-2"), member("dev-3")]
         message = why(decide((DEV,), known, 1.0), "dev-3")
         assert (
@@ -159,17 +161,25 @@ def test_canary_with_the_widest_coverage_starts_first() -> None:
     assert select_canaries(uses, 9) == ("b", "c")
     assert select_canaries(uses, 1) == ("b",)
     assert select_canaries(uses, 0) == ()
-    found = decide((DEV,), [member("dev-1"), member("dev-2", first=True)], 0.0)
+    found = decide((DEV,), [member("dev-1"), member("dev-2", is_canary=True)], 0.0)
     assert isinstance(found["dev-2"], StartNow)
     assert "dev-2 is a canary" in why(found, "dev-1")
 
 
 def test_canary_of_an_earlier_rollout_does_not_count_for_this_one() -> None:
     """The canary has a plan for the new release that is not approved yet."""
-    old = member("dev-1", begun=0.0, done=1.0, to={"etcd": "3.6.14"})
-    canary = member("dev-1", first=True, missing="?", to={"etcd": "3.7.0"}, landed=old)
+    old = member("dev-1", started_at=0.0, completed_at=1.0, target_versions={"etcd": "3.6.14"})
+    canary = member(
+        "dev-1",
+        is_canary=True,
+        required_action="?",
+        target_versions={"etcd": "3.7.0"},
+        previous_run=old,
+    )
     for release, waits in (("3.7.0", True), ("3.6.14", False)):
-        found = decide((DEV,), [canary, member("dev-2", to={"etcd": release})], 9.0)["dev-2"]
+        found = decide((DEV,), [canary, member("dev-2", target_versions={"etcd": release})], 9.0)[
+            "dev-2"
+        ]
         assert ("dev-1 is a canary" in found.why) == waits
 
 
@@ -180,22 +190,25 @@ def test_run_waits_for_a_window_that_is_long_enough() -> None:
     assert isinstance(found, Wait)
     assert found.until == 48 * HOUR
     never = predict_calendar((DEV,), [member("dev-1", schedule=nights, seconds=5 * HOUR)], 0.0)
-    assert (never[0].begins, "No window within a year is open" in never[0].why) == (None, True)
+    assert (never[0].starts_at, "No window within a year is open" in never[0].reason) == (
+        None,
+        True,
+    )
 
 
 def test_cluster_that_cannot_start_soon_is_not_a_canary() -> None:
-    others = (member("dev-2", to={"etcd": "3.7.0"}),)
+    others = (member("dev-2", target_versions={"etcd": "3.7.0"}),)
 
     def may(**more: object) -> bool:
         return is_canary_candidate(member("dev-1", **more), others, 0.0)
 
-    assert may(missing="The plan needs an approval.")
+    assert may(required_action="The plan needs an approval.")
     assert may(schedule=nightly(4 * HOUR, start_date="1970-01-08"))
     assert not may(schedule=nightly(4 * HOUR, start_date="1970-01-22"))
     assert not may(schedule=nightly(HOUR)), "the run never fits in its window"
-    assert not may(begun=0.0, failed="The disk is full.")
-    assert may(begun=0.0, done=1.0, to={"etcd": "3.7.0"})
-    assert not may(begun=0.0, done=1.0, to={"etcd": "3.6.14"}), (
+    assert not may(started_at=0.0, failed="The disk is full.")
+    assert may(started_at=0.0, completed_at=1.0, target_versions={"etcd": "3.7.0"})
+    assert not may(started_at=0.0, completed_at=1.0, target_versions={"etcd": "3.6.14"}), (
         "it was upgraded in an earlier rollout"
     )
 
@@ -234,9 +247,9 @@ def test_run_waiting_for_its_next_window_is_not_predicted_as_done(tmp_path: Path
     fleet, now = load_fleet(fleet_file(tmp_path)), time.time()
     dev, prod = predict_calendar(fleet.waves, anyio.run(read, fleet), now)
     opens = now // 86400 * 86400 + 24 * HOUR
-    assert dev.done
-    assert opens < dev.done < opens + 24 * HOUR
-    assert prod.begins == dev.done
+    assert dev.ends_at
+    assert opens < dev.ends_at < opens + 24 * HOUR
+    assert prod.starts_at == dev.ends_at
 
 
 def test_calendar_exports_as_icalendar() -> None:
@@ -287,10 +300,10 @@ def test_members_are_read_from_journals(tmp_path: Path, capsys: pytest.CaptureFi
     Site(tmp_path, "prod-3")
     file = fleet_file(tmp_path)
     found = {m.name: m for m in anyio.run(read, load_fleet(file))}
-    assert found["dev-1"].done
+    assert found["dev-1"].completed_at
     assert found["dev-2"].is_active
-    assert "needs an approval" in found["prod-2"].missing
-    assert found["prod-3"].guessed
+    assert "needs an approval" in found["prod-2"].required_action
+    assert found["prod-3"].estimated
     assert found["prod-3"].seconds == found["prod-1"].seconds
     with pytest.raises(SystemExit) as exited:
         main(["fleet", "status", "-f", str(file)])
@@ -306,8 +319,8 @@ def test_completed_cluster_stays_done_while_its_config_is_invalid(tmp_path: Path
     site = Site(tmp_path, "dev-1").with_completed_run()
     site.file.write_text(site.file.read_text() + "\nhosst: []\n")
     [found] = anyio.run(read, load_fleet(fleet_file(tmp_path)))
-    assert found.done
-    assert "did you mean `hosts`?" in found.missing
+    assert found.completed_at
+    assert "did you mean `hosts`?" in found.required_action
 
 
 def test_local_scheduler_is_rejected_when_clusters_share_a_database(tmp_path: Path) -> None:
@@ -386,9 +399,9 @@ def test_run_without_a_live_process_is_shown_as_stopped(
         main(["fleet", "status", "-o", "json", "-f", str(fleet_file(tmp_path))])
     assert exited.value.code == exit_codes.FINDINGS
     orphaned, running = json.loads(capsys.readouterr().out)
-    assert (orphaned["stands"], running["stands"]) == ("stopped", "at work")
+    assert (orphaned["status"], running["status"]) == ("stopped", "running")
     given = f"--config {tmp_path}/dev-1/pawl.yaml --fleet {tmp_path}/fleet.yaml"
-    assert f"To continue, run: pawl run {given} run-dev-1." in orphaned["why"]
+    assert f"To continue, run: pawl run {given} run-dev-1." in orphaned["reason"]
 
 
 @pytest.mark.anyio
@@ -441,7 +454,7 @@ def test_suggested_command_uses_the_config_of_the_affected_cluster(
     with pytest.raises(SystemExit):
         main(["fleet", "status", "-o", "json", "-f", str(fleet_file(tmp_path))])
     _, prod = json.loads(capsys.readouterr().out)
-    assert re.findall(r"--config (\S+)", prod["why"]) == [f"{tmp_path}/dev-1/pawl.yaml"]
+    assert re.findall(r"--config (\S+)", prod["reason"]) == [f"{tmp_path}/dev-1/pawl.yaml"]
 
 
 def test_rolled_back_upgrade_does_not_promote(tmp_path: Path) -> None:
@@ -495,7 +508,7 @@ def test_unapproved_plan_does_not_revoke_promotion(tmp_path: Path) -> None:
     assert "needs an approval" in why(found, "dev-1")
     assert isinstance(found["prod-1"], StartNow)
     entries = {
-        e.cluster: e.begins or 0.0 for e in predict_calendar(fleet.waves, known, time.time())
+        e.cluster: e.starts_at or 0.0 for e in predict_calendar(fleet.waves, known, time.time())
     }
     assert entries["prod-1"] > entries["dev-1"], "the calendar assumes immediate approval"
     dev.approved()
@@ -588,14 +601,14 @@ def test_promotion_blocker_can_be_accepted_with_a_reason(
         decision = capsys.readouterr()
         return exited.value.code, decision.out + decision.err
 
-    assert "run run-dev-1 has no problems to accept" in accepts("--why", "x")[1]
+    assert "run run-dev-1 has no problems to accept" in accepts("--reason", "x")[1]
     fails()
     assert not opens()
     code, message = accepts()
     assert code == exit_codes.ERROR
     assert "requires a reason" in message
     assert not opens()
-    code, message = accepts("--why", "its own host was down", "--by", "ana")
+    code, message = accepts("--reason", "its own host was down", "--by", "ana")
     assert (code, opens()) == (0, True), message
     with pytest.raises(SystemExit):
         main(["report", dev.run, "-c", str(dev.file)])
@@ -670,7 +683,9 @@ def test_user_impact_is_read_from_the_journal_without_probe_files(tmp_path: Path
     data = '["3 requests of api new failed."]'
     site.journal.append(Evidence(at=time.time(), run=site.run, name=IMPACT_EVIDENCE, data=data))
     [found] = anyio.run(read, load_fleet(fleet_file(tmp_path)))
-    assert found.against.startswith("3 requests of api new failed. To continue, accept this")
+    assert found.promotion_blocker.startswith(
+        "3 requests of api new failed. To continue, accept this"
+    )
 
 
 def test_worker_reads_probe_records_off_the_event_loop(tmp_path: Path) -> None:

@@ -62,7 +62,7 @@ def test_exactly_the_plans_that_were_shown_are_approved(
     assert "nothing was approved" in err
     assert not any(map(approved, dev, shown))
     monkeypatch.setattr("sys.stdin", Answers("y\n", replanned_site=dev[0]))
-    code, out, _ = shell.approve("dev", "--by", "ana", "--why", "change 1234")
+    code, out, _ = shell.approve("dev", "--by", "ana", "--reason", "change 1234")
     assert code == exit_codes.DONE
     assert out.startswith("2 plans: Kubernetes 1.36.0 -> 1.37.0, etcd 3.5.33 -> 3.6.14 (in-place)")
     assert all(f"{p.cluster} {p.digest[:12]}" in out for p in shown)

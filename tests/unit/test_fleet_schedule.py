@@ -80,7 +80,7 @@ def test_status_and_calendar_show_the_command_that_overrides_windows(
         with pytest.raises(SystemExit):
             main(["fleet", command, "-o", "json", "-f", str(file)])
         [row] = json.loads(capsys.readouterr().out)
-        assert f'pawl run --config {site.file} --fleet {file} --now "REASON"' in row["why"]
+        assert f'pawl run --config {site.file} --fleet {file} --now "REASON"' in row["reason"]
 
 
 def test_fleet_run_uses_both_fleet_and_cluster_windows(tmp_path: Path) -> None:

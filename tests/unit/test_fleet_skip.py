@@ -52,31 +52,31 @@ def fleet_file(at: Path, *skipped: str) -> Path:
 @pytest.mark.parametrize(
     "old",
     [
-        {"missing": "No plan exists yet."},
-        {"begun": 0.0, "failed": "The disk is full."},
-        {"begun": 0.0, "done": 1.0, "against": "3 requests failed."},
-        {"first": True},
+        {"required_action": "No plan exists yet."},
+        {"started_at": 0.0, "failed": "The disk is full."},
+        {"started_at": 0.0, "completed_at": 1.0, "promotion_blocker": "3 requests failed."},
+        {"is_canary": True},
     ],
 )
 def test_skipped_cluster_blocks_neither_its_wave_nor_the_next(old: dict[str, object]) -> None:
     for skipped in ("", SKIP_REASON):
         dev = member("dev-old", skipped=skipped, **old)
-        completed = member("dev-1", begun=0.0, done=1.0)
+        completed = member("dev-1", started_at=0.0, completed_at=1.0)
         found = decide((DEV, PROD), (dev, completed, member("prod-1")), 9.0)
         assert isinstance(found["prod-1"], StartNow) == bool(skipped)
         assert not isinstance(found.get("dev-old"), StartNow) or not skipped
 
 
 def test_running_cluster_counts_toward_the_cap_even_if_skipped() -> None:
-    known = (member("dev-old", begun=0.0, skipped=SKIP_REASON), member("dev-1"))
+    known = (member("dev-old", started_at=0.0, skipped=SKIP_REASON), member("dev-1"))
     assert "in progress: dev-old" in decide((DEV,), known, 9.0)["dev-1"].why
 
 
 def test_calendar_lists_skipped_cluster_without_scheduling_it() -> None:
     known = (member("dev-old", skipped=SKIP_REASON), member("dev-1"), member("prod-1"))
     dev, prod, old = predict_calendar((DEV, PROD), known, 60.0)
-    assert (dev.begins, prod.begins) == (60.0, 3660.0)
-    assert (old.cluster, old.begins, old.skipped) == ("dev-old", None, SKIP_REASON)
+    assert (dev.starts_at, prod.starts_at) == (60.0, 3660.0)
+    assert (old.cluster, old.starts_at, old.skipped) == ("dev-old", None, SKIP_REASON)
 
 
 def test_status_and_plan_show_skipped_clusters_with_the_reason(

@@ -246,7 +246,7 @@ URGENT = EvaluatedNote(
     item=ReleaseNote(
         id="1-a", version="1.37.0", section="Urgent", category="urgent", text="Mind this."
     ),
-    verdict="needs a person",
+    verdict="needs review",
     evidence=("not known",),
 )
 

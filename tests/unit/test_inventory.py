@@ -25,7 +25,7 @@ from pawl.check.inventory.facts import (
 )
 from pawl.check.inventory.report import Client, Inventory
 from pawl.check.ownership import Ownership, decode
-from pawl.cli.check.inventory import print_table
+from pawl.cli.check.inventory import print_inventory
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.findings import Severity, finding
@@ -61,7 +61,7 @@ def test_no_image_belongs_to_two_addons() -> None:
 
 def addon(*rows: tuple[str, str, str], **more: object) -> compat.Addon:
     return compat.Addon(
-        name="thing", what="a thing", images=("thing",), **more,  # type: ignore[arg-type]
+        name="thing", description="a thing", images=("thing",), **more,  # type: ignore[arg-type]
         rows=tuple(
             compat.Row(line=a, oldest=b, newest=c, source="its README", as_of="2026-10-01")
             for a, b, c in rows
@@ -70,7 +70,7 @@ def addon(*rows: tuple[str, str, str], **more: object) -> compat.Addon:
 
 
 def hops(what: compat.Addon, version: str, *path: str) -> list[tuple[str, str, str]]:
-    return [(h.verdict, h.move_to, h.when) for h in compat.evaluate_hops(what, version, path)]
+    return [(h.verdict, h.upgrade_to, h.when) for h in compat.evaluate_hops(what, version, path)]
 
 
 TABLE = addon(("1.18", "1.29", "1.33"), ("1.19", "1.31", "1.35"), ("1.20", "1.32", "1.35"),
@@ -90,7 +90,7 @@ def test_gap_upgrades_after_the_hop_and_missing_support_refers_to_the_vendor() -
     gap = addon(("1", "1.30", "1.34"), ("2", "1.35", "1.37"))
     assert hops(gap, "1.9.0", "1.34", "1.35") == [("unsupported", "2", "after")]
     (last,) = compat.evaluate_hops(TABLE, "1.21.0", ("1.36", "1.37"))
-    assert (last.verdict, last.move_to) == ("unsupported", "")
+    assert (last.verdict, last.upgrade_to) == ("unsupported", "")
     assert "contact the vendor" in last.why
 
 
@@ -99,7 +99,7 @@ def test_vendor_statement_determines_the_verdict() -> None:
         row = compat.Row(
             line="1", oldest="1.20", newest="1.30", source="s", as_of="2026-01-01", **more
         )  # type: ignore[arg-type]
-        what = compat.Addon(name="t", what="t", images=("t",), rows=(row,))
+        what = compat.Addon(name="t", description="t", images=("t",), rows=(row,))
         return compat.evaluate_hops(what, "1.0.0", ("1.30", "1.31"))[0].verdict
 
     assert verdict() == "unsupported"
@@ -144,7 +144,12 @@ def test_custom_rows_extend_and_override_the_shipped_ones() -> None:
         "as_of": "2026-11-01",
     }
     own = [
-        {"name": "cert-manager", "what": "x", "images": ["cert-manager-controller"], "rows": [row]}
+        {
+            "name": "cert-manager",
+            "description": "x",
+            "images": ["cert-manager-controller"],
+            "rows": [row],
+        }
     ]
     (merged,) = [a for a in compat.merged(own, "own.yaml") if a.name == "cert-manager"]
     assert hops(merged, "1.21.0", "1.36", "1.37") == [("supported", "", "")]
@@ -240,27 +245,27 @@ def codes(found: Inventory, subject: str) -> dict[str, Severity]:
 
 def test_clients_are_listed_with_how_they_were_detected() -> None:
     found = build()
-    assert {c.name: c.seen for c in found.clients} == {
+    assert {c.name: c.detected_by for c in found.clients} == {
         "cert-manager": ("rbac",),
         "ingress-nginx": ("add-on",),
         "coredns": ("add-on",),
         "helper": ("rbac",),
         "operator": ("rbac", "audit"),
     }, "a default service account without a binding is not a client"
-    assert [c.user for c in found.outside] == ["ci@example.com"]
+    assert [c.user for c in found.external_callers] == ["ci@example.com"]
 
 
 def test_client_has_owner_chart_library_and_crds() -> None:
     found = build()
     operator = client(found, "operator")
-    assert (operator.owner, operator.owner_by) == ("team-web", "its annotation or label")
+    assert (operator.owner, operator.owner_source) == ("team-web", "its annotation or label")
     assert (operator.chart, operator.version) == ("operator 0.4.0", "1.4.0")
     assert (operator.client_go, operator.client_minor) == ("v0.29.1", "1.29")
     assert operator.crds == ("widgets.example.com",)
     assert operator.access == "get, list pods"
     assert client(found, "cert-manager").crds == ("issuers.cert-manager.io",)
     assert client(found, "cert-manager").owner == "team-platform"
-    assert found.orphans == ("lost.example.org",)
+    assert found.unowned_crds == ("lost.example.org",)
     owned = build(ownership=Ownership(rules=decode(
         {"rules": [{"owner": "ada", "namespace": "web"}, {"owner": "bob", "name": "h*"}]}, "o"
     ).rules))  # fmt: skip
@@ -281,7 +286,7 @@ def test_findings_describe_the_breakage_and_the_remedy() -> None:
     (chart,) = [f for f in found.findings if f.code == "PAWL-A005"]
     assert "excludes 1.37" in chart.message
     assert found.exit_code == 2
-    moves = [(h.minor, h.move_to, h.when) for h in client(found, "cert-manager").hops]
+    moves = [(h.minor, h.upgrade_to, h.when) for h in client(found, "cert-manager").hops]
     assert moves == [("1.36", "1.21", "before"), ("1.37", "", "")]
 
 
@@ -324,7 +329,9 @@ def test_finding_shared_by_several_workloads_is_one_line(
         finding("A002", f"Deployment cert-manager/{name}", "is too old.", "Move it.")
         for name in ("webhook", "cainjector")
     ]
-    print_table(Inventory(server="1.36.0", path=("1.36", "1.37"), as_of="", findings=tuple(same)))
+    print_inventory(
+        Inventory(server="1.36.0", path=("1.36", "1.37"), as_of="", findings=tuple(same))
+    )
     out = capsys.readouterr().out
     assert "cert-manager/webhook and 1 more (cert-manager/cainjector): is too old." in out
     assert out.count("PAWL-A002") == 1

@@ -217,7 +217,7 @@ def test_remaining_tables_contain_known_facts() -> None:
     assert in_tree["volume plugin", "kubernetes.io/glusterfs"] == "1.26"
     assert in_tree["volume plugin", "kubernetes.io/rbd"] == "1.31"
     assert in_tree["volume plugin", "kubernetes.io/git-repo"] == "1.33"  # off by default from there
-    kernel = [d.demand for d in tables.demands if d.on == "kernel"]
+    kernel = [d.requirement for d in tables.requirements if d.on == "kernel"]
     assert {"TCP fin timeout namespaced", "nftables kube proxy", "Memory QoS min"} <= {*kernel}
     releases = {(r.project, r.minor): r for r in tables.releases}
     assert releases["kubernetes", "1.29"].end_of_life == "2025-02-28"
@@ -226,7 +226,7 @@ def test_remaining_tables_contain_known_facts() -> None:
 
 
 def test_coverage_reports_completeness_and_rejects_unknown_minors() -> None:
-    assert queries.coverage(default_release_data(), "1.28").verdict == "complete, none"
+    assert queries.coverage(default_release_data(), "1.28").verdict == "complete, no APIs removed"
     assert queries.coverage(default_release_data(), "v1.37").removed["APIs off by default"] > 0
     assert queries.coverage(default_release_data(), "1.27").missing
     for unknown in ("1.38", "1.12", "2.0", "new"):

@@ -30,7 +30,9 @@ def test_only_equivalent_objects_are_fixed() -> None:
     for old, to in proven:
         group, version, kind = old.split("/")
         row = apis[f"{group}/{version} {kind}"]
-        assert fixed[old, to] or row.by_hand, f"no {old} of the corpus is fixed to {to}"
+        assert fixed[old, to] or row.needs_manual_migration, (
+            f"no {old} of the corpus is fixed to {to}"
+        )
     assert len(proven) > 60
 
 

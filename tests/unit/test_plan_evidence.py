@@ -25,7 +25,13 @@ from pawl.check.adapters.manifests import changelogs
 from pawl.check.changelog.facts import ApiFacts
 from pawl.check.inventory.facts import Container, InventoryFacts, WorkloadFact
 from pawl.check.ports.scan import FactSink
-from pawl.check.scan.facts import Call, Missed, Running, ScanFact, Served
+from pawl.check.scan.facts import (
+    ClientCalls,
+    RunningVersion,
+    ScanFact,
+    ServedResource,
+    UnavailableSource,
+)
 from pawl.cli.commands.plan import refusal_code
 from pawl.cli.goal import parse_goal
 from pawl.core.adapters.store.acknowledgements import JournalAcknowledgements
@@ -159,7 +165,7 @@ class Facts:
     facts: tuple[ScanFact, ...]
 
     async def read(self, take: FactSink) -> None:
-        take((Running(minor="1.36"), *self.facts))
+        take((RunningVersion(minor="1.36"), *self.facts))
 
 
 @dataclass
@@ -279,8 +285,8 @@ def test_plan_warns_when_a_service_account_can_read_kubelet_logs() -> None:
 
 OLD = "networking.k8s.io/v1beta1"
 CALLED = (
-    Served(api_version=OLD, kind="ServiceCIDR", resource="servicecidrs"),
-    Call(
+    ServedResource(api_version=OLD, kind="ServiceCIDR", resource="servicecidrs"),
+    ClientCalls(
         host="cp-1",
         user="system:serviceaccount:velero:velero",
         agent="velero/v1.9",
@@ -381,7 +387,7 @@ def test_old_kubeadm_api_version_is_accepted_if_the_plan_converts_it(
 
 
 def test_partial_scan_makes_the_result_incomplete(tmp_path: Path) -> None:
-    hole = Missed(where="live/secrets", why="forbidden")
+    hole = UnavailableSource(where="live/secrets", why="forbidden")
     with pytest.raises(Refused, match="PAWL-S000 scan of live/secrets") as caught:
         planned(ScriptedSession(cluster(), scanned=(hole,)))
     assert refusal_code(caught.value) == 3

@@ -146,7 +146,7 @@ def test_note_does_not_apply_where_facts_rule_it_out(pr: int) -> None:
 
 @pytest.mark.parametrize("pr", sorted(RULES))
 def test_incomplete_facts_decide_nothing(pr: int) -> None:
-    manual_review: Verdict = "needs a person"
+    manual_review: Verdict = "needs review"
     unread = facts_of(unread=(Unread(source="/x", why="permission denied"),))
     incomplete = Facts(unread.state, None, unread.in_use, ApiFacts())
     assert decide(item(pr), incomplete) is None
@@ -185,7 +185,7 @@ def test_subjects_that_can_read_node_logs_are_listed() -> None:
 def test_log_access_needs_manual_review_with_non_rbac_authorizers(
     host: str, fields: dict[str, object]
 ) -> None:
-    assert evaluate_note(item(139837), facts_of((host, fields)), TABLES)[0] == "needs a person"
+    assert evaluate_note(item(139837), facts_of((host, fields)), TABLES)[0] == "needs review"
     plain = flag("--authorization-mode=Node,RBAC", "kube-apiserver")
     assert evaluate_note(item(139837), facts_of(("cp-1", plain)), TABLES)[0] == "does not apply"
 
@@ -210,7 +210,7 @@ def test_kube_proxy_variable_is_looked_up_in_its_daemonset() -> None:
     daemons = HostUse(host="DaemonSet kube-system/kube-proxy")
     assert verdict(daemons) == "does not apply", "a standard kubeadm cluster must not be blocked"
     assert verdict(replace(daemons, **variable(""))) == "applies"
-    assert verdict(read=False) == "needs a person"
+    assert verdict(read=False) == "needs review"
 
 
 @pytest.mark.parametrize("minor", range(32, 38))
@@ -241,7 +241,7 @@ def unreviewed(text: str) -> ReleaseNote:
 def test_kubeadm_note_is_ruled_out_only_for_api_servers_that_are_units() -> None:
     note = unreviewed("kubeadm: the upgrade removes a label from control plane nodes.")
     assert evaluate_note(note, facts_of(), TABLES)[0] == "does not apply"
-    assert evaluate_note(note, with_static_pods(facts_of()), TABLES)[0] == "needs a person"
+    assert evaluate_note(note, with_static_pods(facts_of()), TABLES)[0] == "needs review"
 
 
 @pytest.mark.parametrize(

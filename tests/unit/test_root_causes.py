@@ -85,9 +85,9 @@ def test_removed_flag_is_not_repeated_by_the_target_binary() -> None:
 @pytest.mark.parametrize(
     ("verdict", "waived", "codes"),
     [
-        ("needs a person", False, ["PAWL-U012"]),
+        ("needs review", False, ["PAWL-U012"]),
         ("applies", False, ["PAWL-K001", "PAWL-U012"]),
-        ("needs a person", True, ["PAWL-K001"]),
+        ("needs review", True, ["PAWL-K001"]),
     ],
 )
 def test_undecided_note_is_deferred_only_while_an_unread_source_refuses(

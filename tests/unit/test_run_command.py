@@ -118,7 +118,7 @@ def test_user_without_a_name_is_identified_by_uid(
     assert current_user() == "", "so `pawl init` logs in as root"
 
 
-@pytest.mark.parametrize("words", [("pause", "--why"), ("approve", "abcdef", "--by")])
+@pytest.mark.parametrize("words", [("pause", "--reason"), ("approve", "abcdef", "--by")])
 def test_non_utf_8_argument_is_rejected(desk: Workspace, words: tuple[str, ...]) -> None:
     """A Latin-1 terminal sends bytes that the journal cannot store as text."""
     desk.had("run-1", "paused")
@@ -140,7 +140,7 @@ def test_finished_run_rejects_further_commands(desk: Workspace, verb: str, outco
 
 def test_run_that_stopped_may_still_be_paused(desk: Workspace) -> None:
     desk.had("run-1", "failed")
-    code, out, _ = desk.pawl("pause", "--why", "lunch")
+    code, out, _ = desk.pawl("pause", "--reason", "lunch")
     assert (code, "pawl resume run-1" in out) == (0, True)
     assert isinstance(desk.journal.events("run-1")[-1], Paused)
 
@@ -544,7 +544,7 @@ def test_json_dry_run_prints_one_effect_per_line(capsys: pytest.CaptureFixture[s
     assert print_dry_run(result, "json") == 0
     *effects, end = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     assert {"seconds", "effect", "target"} == set(effects[0])
-    assert (end["outcome"], end["would_break"]) == ("done", [])
+    assert (end["outcome"], end["violations"]) == ("done", [])
 
 
 def test_empty_run_list_prints_a_hint(desk: Workspace) -> None:

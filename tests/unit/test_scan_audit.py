@@ -26,13 +26,15 @@ from pawl.check.scan.auditlog import (
     matching_lines,
     search_patterns,
 )
-from pawl.check.scan.facts import Audited, Call, Missed, Served
+from pawl.check.scan.facts import AuditLogFile, ClientCalls, ServedResource, UnavailableSource
 from pawl.core.release_data.store import default_release_data
 
 SERVED = (
-    Served(api_version="batch/v1beta1", kind="CronJob", resource="cronjobs"),
-    Served(api_version="networking.k8s.io/v1beta1", kind="ServiceCIDR", resource="servicecidrs"),
-    Served(api_version="apps/v1", kind="Deployment", resource="deployments"),
+    ServedResource(api_version="batch/v1beta1", kind="CronJob", resource="cronjobs"),
+    ServedResource(
+        api_version="networking.k8s.io/v1beta1", kind="ServiceCIDR", resource="servicecidrs"
+    ),
+    ServedResource(api_version="apps/v1", kind="Deployment", resource="deployments"),
 )
 
 
@@ -81,7 +83,7 @@ def record(
 PLAIN = record("apps", "v1", "deployments", removed="")
 
 
-def calls(data: bytes, target: str = "1.25") -> list[Call]:
+def calls(data: bytes, target: str = "1.25") -> list[ClientCalls]:
     aggregator = CallAggregator("cp-1")
     for line in matching_lines(data, search_patterns(verdicts(target), "1.24")):
         aggregator.add(line)
@@ -154,18 +156,18 @@ def test_local_log_file_is_read(tmp_path: Path, name: str) -> None:
     data = b"\n".join([PLAIN, record(time="2026-11-23T12:00:00Z"), b""])
     path.write_bytes(gzip.compress(data) if name.endswith(".gz") else data)
     facts = read_local_log(path, [DEPRECATED])
-    assert [type(f) for f in facts] == [Call, Audited]
+    assert [type(f) for f in facts] == [ClientCalls, AuditLogFile]
     log = facts[1]
-    assert isinstance(log, Audited)
+    assert isinstance(log, AuditLogFile)
     assert log.first[:13] == "2026-11-23T10"
 
 
 def test_unreadable_local_file_is_reported(tmp_path: Path) -> None:
     (missing,) = read_local_log(tmp_path / "none", [DEPRECATED])
-    assert isinstance(missing, Missed)
+    assert isinstance(missing, UnavailableSource)
     cut = tmp_path / "cut.gz"
     cut.write_bytes(gzip.compress(record() * 1000)[:-30])
-    assert any(isinstance(f, Missed) for f in read_local_log(cut, [DEPRECATED]))
+    assert any(isinstance(f, UnavailableSource) for f in read_local_log(cut, [DEPRECATED]))
 
 
 def test_audit_log_path_is_derived_from_flags() -> None:

@@ -15,7 +15,7 @@ from pawl.app.releases import known_releases
 from pawl.check.lint.finding import Report
 from pawl.check.ports.scan import FactSink
 from pawl.check.scan.api_verdicts import ApiVerdicts
-from pawl.check.scan.facts import Judged, Missed
+from pawl.check.scan.facts import LintedObjects, UnavailableSource
 from pawl.check.versions import advise
 from pawl.cli.check import inventory, scan, watch
 from pawl.core.adapters.clock import SystemClock
@@ -36,12 +36,12 @@ WAIVERS = "waivers:\n- {rule: api-removed, owner: ada, expires: 2999-01-01, reas
 class Widgets:
     """A scan source with one Widget and an optional unreadable source."""
 
-    def __init__(self, verdicts: ApiVerdicts, missed: Missed | None = None) -> None:
+    def __init__(self, verdicts: ApiVerdicts, missed: UnavailableSource | None = None) -> None:
         self._lens, self._missed = verdicts, missed
 
     async def read(self, take: FactSink) -> None:
         found = self._lens.judge.check(from_python(WIDGET, 1), "live/Widget/w")
-        take((Judged(findings=tuple(found)),))
+        take((LintedObjects(findings=tuple(found)),))
         take((self._missed,) if self._missed else ())
 
 
@@ -49,7 +49,7 @@ class Session:
     """A fake session for a cluster that contains one Widget."""
 
     clock = SystemClock()
-    missed: Missed | None = None
+    missed: UnavailableSource | None = None
 
     def __init__(self, configured: Config) -> None:
         self.config = configured
@@ -91,7 +91,7 @@ def test_scan_uses_configured_corrections_and_waivers(session: Session) -> None:
 
 def test_waiver_can_cover_an_unreadable_scan_source(session: Session) -> None:
     """Regression test: one corrupt Helm release kept the exit code at 3 regardless of waivers."""
-    session.missed = Missed(where="helm/shop/web", why="it is cut short")
+    session.missed = UnavailableSource(where="helm/shop/web", why="it is cut short")
     waivers = Path(session.config.findings.waivers)
     waivers.write_text(WAIVERS)
     assert session.scan("1.37").exit_code == 3

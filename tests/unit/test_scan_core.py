@@ -12,25 +12,25 @@ from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.scan.collect import MAX_LISTED_OBJECTS, Collector
 from pawl.check.scan.facts import (
+    AdmissionWebhookFact,
     ApiServiceFact,
     AppliedManifest,
-    Audited,
+    AuditLogFile,
     Backend,
-    Call,
-    Counted,
-    Definition,
+    ClientCalls,
+    CrdFact,
     DefinitionVersion,
-    Hook,
-    Judged,
+    DeprecatedApiMetric,
+    LintedObjects,
     ManagedFieldsEntry,
-    Missed,
-    Release,
-    Requested,
-    Running,
+    RunningVersion,
     ScanFact,
-    Seen,
-    Served,
-    Stored,
+    ScannedCount,
+    ScannedHelmRelease,
+    ScannedObject,
+    ServedResource,
+    StoredObjectCount,
+    UnavailableSource,
 )
 from pawl.check.scan.objects import LAST_APPLIED, epoch_seconds
 from pawl.check.scan.rules import CODES, RULES, SCAN_ONLY_RULES, plan_findings
@@ -42,8 +42,8 @@ from support.paths import ROOT
 NOW = epoch_seconds("2026-11-24T00:00:00Z")
 OLD, REMOVED, LIVE = "2024-01-01T00:00:00Z", "batch/v1beta1", "batch/v1"
 SERVED = (
-    Served(api_version=REMOVED, kind="CronJob", resource="cronjobs"),
-    Served(api_version=LIVE, kind="CronJob", resource="cronjobs"),
+    ServedResource(api_version=REMOVED, kind="CronJob", resource="cronjobs"),
+    ServedResource(api_version=LIVE, kind="CronJob", resource="cronjobs"),
 )
 """The APIs that a 1.24 cluster serves, as far as these tests need."""
 B, W, INFO = Severity.BLOCKER, Severity.WARNING, Severity.INFO
@@ -64,13 +64,13 @@ def only_finding(*facts: ScanFact, target: str = "1.25") -> LintFinding:
     return finding
 
 
-def cronjob(*writes: ManagedFieldsEntry, applied: str = "", **more: object) -> Seen:
+def cronjob(*writes: ManagedFieldsEntry, applied: str = "", **more: object) -> ScannedObject:
     manifests = ()
     if applied:
         text = {"apiVersion": applied, "kind": "CronJob", "metadata": {"name": "nightly"}}
         manifests = (AppliedManifest(annotation=LAST_APPLIED, text=json.dumps(text)),)
     fields = {"api_version": LIVE, "kind": "CronJob", "namespace": "a", "name": "nightly", **more}
-    return Seen(applied=manifests, writes=writes, **fields)  # type: ignore[arg-type]
+    return ScannedObject(applied=manifests, writes=writes, **fields)  # type: ignore[arg-type]
 
 
 def wrote(manager: str, api: str, time: str = OLD, **more: object) -> ManagedFieldsEntry:
@@ -136,7 +136,9 @@ KUBECTL = "kubectl-client-side-apply"
         ),
     ],
 )
-def test_object_evidence_is_graded(seen: Seen, expected: list[tuple[Severity, str]]) -> None:
+def test_object_evidence_is_graded(
+    seen: ScannedObject, expected: list[tuple[Severity, str]]
+) -> None:
     assert [(s, g) for _, s, g in found(*SERVED, seen)] == expected
 
 
@@ -166,7 +168,7 @@ def test_api_that_is_no_longer_served_cannot_be_in_use() -> None:
 def test_copied_last_applied_annotation_is_ignored() -> None:
     """A ControllerRevision carries the annotations of its DaemonSet."""
     text = '{"apiVersion":"extensions/v1beta1","kind":"DaemonSet","metadata":{"name":"agent"}}'
-    revision = Seen(
+    revision = ScannedObject(
         api_version="apps/v1",
         kind="ControllerRevision",
         namespace="a",
@@ -174,7 +176,7 @@ def test_copied_last_applied_annotation_is_ignored() -> None:
         applied=(AppliedManifest(annotation=LAST_APPLIED, text=text),),
     )
     assert found(revision, target="1.37") == []
-    own = Seen(
+    own = ScannedObject(
         api_version="apps/v1",
         kind="DaemonSet",
         namespace="a",
@@ -189,7 +191,7 @@ def test_removed_fields_are_found_in_the_last_applied_manifest() -> None:
         '{"apiVersion":"v1","kind":"Service","metadata":{"name":"web"},'
         '"spec":{"topologyKeys":["*"]}}'
     )
-    service = Seen(
+    service = ScannedObject(
         api_version="v1",
         kind="Service",
         namespace="a",
@@ -210,10 +212,10 @@ def test_thousands_of_one_kind_are_counted_not_listed() -> None:
 
 
 def test_unread_source_makes_the_report_incomplete() -> None:
-    missed = Missed(where="live/secrets", why="forbidden")
-    report = collected(missed, Counted(what="objects", objects=3)).report()
+    missed = UnavailableSource(where="live/secrets", why="forbidden")
+    report = collected(missed, ScannedCount(what="objects", objects=3)).report()
     assert report.exit_code == 3
-    assert collected(Counted(what="objects", objects=3)).report().exit_code == 0
+    assert collected(ScannedCount(what="objects", objects=3)).report().exit_code == 0
     assert collected(*SERVED, cronjob(wrote("ci", REMOVED)), missed).report().exit_code == 2
     assert collected(*SERVED, cronjob(applied=REMOVED)).report().exit_code == 1
 
@@ -224,15 +226,17 @@ RECENT = "2026-11-23T10:00:00Z"
 VELERO = "velero-server/v1.9.0 (linux/amd64)"
 
 
-def call(agent: str = VELERO, user: str = "system:serviceaccount:v:velero", **more: object) -> Call:
+def call(
+    agent: str = VELERO, user: str = "system:serviceaccount:v:velero", **more: object
+) -> ClientCalls:
     fields = {"host": "cp-1", "api_version": REMOVED, "resource": "cronjobs", "verbs": ("list",),
               "last": RECENT, **more}  # fmt: skip
-    return Call(user=user, agent=agent, **fields)  # type: ignore[arg-type]
+    return ClientCalls(user=user, agent=agent, **fields)  # type: ignore[arg-type]
 
 
-def metric(host: str = "cp-1", **more: object) -> Requested:
+def metric(host: str = "cp-1", **more: object) -> DeprecatedApiMetric:
     fields = {"api_version": REMOVED, "resource": "cronjobs", "removed": "1.25", **more}
-    return Requested(host=host, **fields)  # type: ignore[arg-type]
+    return DeprecatedApiMetric(host=host, **fields)  # type: ignore[arg-type]
 
 
 GC = call(
@@ -241,7 +245,7 @@ GC = call(
     "system:serviceaccount:kube-system:generic-garbage-collector",
 )
 
-PREFERRED = Served(api_version=REMOVED, kind="CronJob", resource="cronjobs", preferred=True)
+PREFERRED = ServedResource(api_version=REMOVED, kind="CronJob", resource="cronjobs", preferred=True)
 
 
 @pytest.mark.parametrize(
@@ -259,12 +263,12 @@ PREFERRED = Served(api_version=REMOVED, kind="CronJob", resource="cronjobs", pre
         ),
         pytest.param([call(last=OLD)], [(W, "stale")], id="long ago"),
         pytest.param(
-            [metric(), Audited(host="cp-1", file="a", first=RECENT)],
+            [metric(), AuditLogFile(host="cp-1", file="a", first=RECENT)],
             [(B, "likely")],
             id="a young log",
         ),
         pytest.param(
-            [metric(), Audited(host="cp-1", file="a", first=OLD)],
+            [metric(), AuditLogFile(host="cp-1", file="a", first=OLD)],
             [(W, "stale")],
             id="a log that would know",
         ),
@@ -317,9 +321,9 @@ LINTED = LintFinding(
 )
 
 
-def release(**more: object) -> Release:
+def release(**more: object) -> ScannedHelmRelease:
     fields = {"namespace": "a", "name": "web", "revision": 3, "status": "failed", **more}
-    return Release(storage="Secret", **fields)  # type: ignore[arg-type]
+    return ScannedHelmRelease(storage="Secret", **fields)  # type: ignore[arg-type]
 
 
 def test_helm_release_blocks_but_its_hooks_only_warn() -> None:
@@ -339,13 +343,13 @@ def test_earlier_removal_is_not_attributed_to_this_upgrade() -> None:
         rule="volume-removed", severity=B, path="live/PersistentVolume/x", line=3, api_version="v1",
         kind="PersistentVolume", name="x", message="gone", minor="1.25",
     )  # fmt: skip
-    fact = Judged(findings=(volume,))
-    assert found(Running(minor="1.24"), fact) == [("volume-removed", B, "proven")]
-    assert found(Running(minor="1.25"), fact) == [("volume-removed", W, "stale")]
+    fact = LintedObjects(findings=(volume,))
+    assert found(RunningVersion(minor="1.24"), fact) == [("volume-removed", B, "proven")]
+    assert found(RunningVersion(minor="1.25"), fact) == [("volume-removed", W, "stale")]
 
 
-def crd(*versions: DefinitionVersion, **more: object) -> Definition:
-    return Definition(name="widgets.example.com", kind="Widget", versions=versions, **more)  # type: ignore[arg-type]
+def crd(*versions: DefinitionVersion, **more: object) -> CrdFact:
+    return CrdFact(name="widgets.example.com", kind="Widget", versions=versions, **more)  # type: ignore[arg-type]
 
 
 V2 = DefinitionVersion(name="v2")
@@ -369,55 +373,61 @@ HOOK = {"kind": "ValidatingWebhookConfiguration", "configuration": "guard", "nam
             crd(V1, DefinitionVersion(name="v1beta1"), stored=("v1beta1", "v1")),
             [("crd-stored-version", INFO)],
         ),
-        (crd(V1, V2, webhook="a/conv", backend=DEAD), [("crd-conversion-dead", B)]),
-        (crd(V1, webhook="a/conv", backend=DEAD), [("crd-conversion-dead", W)]),
+        (crd(V1, V2, webhook="a/conv", backend=DEAD), [("crd-conversion-unavailable", B)]),
+        (crd(V1, webhook="a/conv", backend=DEAD), [("crd-conversion-unavailable", W)]),
         (crd(V1, webhook="a/conv", backend=ALIVE), []),
         (crd(V1, ca_expires=NOW + 86400), [("certificate-expiring", W)]),
         (crd(V1, V2, ca_expires=NOW - 86400), [("certificate-expiring", B)]),
         (crd(V1, ca_expires=NOW - 86400), [("certificate-expiring", W)]),
-        (Hook(**HOOK, ca_expires=NOW - 1), [("certificate-expiring", B)]),  # type: ignore[arg-type]
+        (AdmissionWebhookFact(**HOOK, ca_expires=NOW - 1), [("certificate-expiring", B)]),  # type: ignore[arg-type]
         (
-            Hook(**HOOK, ca_expires=NOW - 1, fails_closed=False),  # type: ignore[arg-type]
+            AdmissionWebhookFact(**HOOK, ca_expires=NOW - 1, fails_closed=False),  # type: ignore[arg-type]
             [("certificate-expiring", W)],
         ),
         (crd(V1, ca_expires=NOW + 90 * 86400), []),
         (ApiServiceFact(name="v1.x", service="a/b", available=True), []),
-        (ApiServiceFact(name="v1.x", service="a/b", available=False), [("apiservice-dead", W)]),
-        (Hook(**HOOK, rules=(RULE,)), [("webhook-rule-gone", W)]),  # type: ignore[arg-type]
         (
-            Hook(
+            ApiServiceFact(name="v1.x", service="a/b", available=False),
+            [("apiservice-unavailable", W)],
+        ),
+        (AdmissionWebhookFact(**HOOK, rules=(RULE,)), [("webhook-rule-removed", W)]),  # type: ignore[arg-type]
+        (
+            AdmissionWebhookFact(
                 **HOOK,  # type: ignore[arg-type]
                 rules=(
                     RULE,
                     HookRulePart(groups=("batch",), versions=("v1",), resources=("jobs",)),
                 ),
             ),
-            [("webhook-rule-gone", W)],
+            [("webhook-rule-removed", W)],
         ),
         (
-            Hook(
+            AdmissionWebhookFact(
                 **HOOK,  # type: ignore[arg-type]
                 rules=(RULE, HookRulePart(groups=("batch",), versions=("v1",), resources=("*",))),
             ),
             [],
         ),
         (
-            Hook(
+            AdmissionWebhookFact(
                 **HOOK,  # type: ignore[arg-type]
                 rules=(HookRulePart(groups=("*",), versions=("*",), resources=("*",)),),
             ),
             [],
         ),
-        (Stored(group="policy", resource="podsecuritypolicies", count=2), [("kind-dropped", B)]),
-        (Stored(group="policy", resource="podsecuritypolicies", count=0), []),
-        (Stored(group="policy", resource="poddisruptionbudgets", count=2), []),
-        (Stored(group="example.com", resource="widgets", count=2), []),
+        (
+            StoredObjectCount(group="policy", resource="podsecuritypolicies", count=2),
+            [("kind-dropped", B)],
+        ),
+        (StoredObjectCount(group="policy", resource="podsecuritypolicies", count=0), []),
+        (StoredObjectCount(group="policy", resource="poddisruptionbudgets", count=2), []),
+        (StoredObjectCount(group="example.com", resource="widgets", count=2), []),
     ],
 )
 def test_crds_webhooks_and_api_services_are_checked(
     fact: ScanFact, expected: list[tuple[str, Severity]]
 ) -> None:
-    psp = Served(
+    psp = ServedResource(
         api_version="policy/v1beta1", kind="PodSecurityPolicy", resource="podsecuritypolicies"
     )
     assert [(r, s) for r, s, _ in found(*SERVED, psp, fact)] == expected
@@ -438,7 +448,7 @@ def test_stuck_deletion_is_reported(
     from datetime import UTC, datetime
 
     when = datetime.fromtimestamp(NOW - age, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    seen = Seen(
+    seen = ScannedObject(
         api_version="v1", kind=kind, namespace="", name="x", deleting=when, finalizers=finalizers
     )
     rules = found(seen)

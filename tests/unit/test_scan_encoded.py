@@ -13,7 +13,7 @@ from pawl.check.adapters.scan.storage_versions import (
 )
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.scan.collect import Collector
-from pawl.check.scan.facts import Encoded, Running
+from pawl.check.scan.facts import RunningVersion, UnreadableObjects
 from pawl.check.scan.rules import plan_findings
 from pawl.check.scan.storage_versions import at_risk_resources
 from pawl.core.release_data.queries import unreadable_storage_versions
@@ -110,8 +110,8 @@ def test_unreadable_objects_block_the_plan_and_are_listed() -> None:
     collector = Collector(ManifestChecker(default_release_data(), "1.37"), now=0.0)
     collector.add(
         [
-            Running(minor="1.35"),
-            Encoded(
+            RunningVersion(minor="1.35"),
+            UnreadableObjects(
                 resource="priorityclasses",
                 kind="PriorityClass",
                 api_version="scheduling.k8s.io/v1alpha1",

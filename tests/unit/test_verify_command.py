@@ -35,9 +35,9 @@ def test_missing_metrics_and_unknown_checks_are_config_errors() -> None:
     unused: Any = None
     configured = config(cluster())
     with pytest.raises(ConfigError, match="no metrics are configured"):
-        MetricsWiring(configured, unused, unused, AsyncExitStack()).demand()
+        MetricsWiring(configured, unused, unused, AsyncExitStack()).require_collector()
     configured = replace(configured, metrics=MetricsConfig(url="https://127.0.0.1:1"))
     wiring = MetricsWiring(configured, unused, unused, AsyncExitStack())
-    assert [g.name for g in wiring.demand(["http-latency"]).gates] == ["http-latency"]
+    assert [g.name for g in wiring.require_collector(["http-latency"]).gates] == ["http-latency"]
     with pytest.raises(ConfigError, match="unknown metric check cpuu; known: "):
-        wiring.demand(["cpuu"])
+        wiring.require_collector(["cpuu"])

@@ -20,7 +20,7 @@ from pawl.check.inventory.report import Client, Inventory
 from pawl.check.lint.finding import LintFinding
 from pawl.check.ownership import Ownership, decode
 from pawl.check.ports.notifier import Undeliverable
-from pawl.check.watch.events import AnyEvent, Appeared, Gone, Looked, Told
+from pawl.check.watch.events import AnyEvent, Appeared, Notified, Resolved, RoundCompleted
 from pawl.check.watch.metrics import exposition
 from pawl.check.watch.notifications import (
     FindingsNotification,
@@ -59,7 +59,7 @@ def sighting(key: str, owner: str = "ada", severity: Severity = Severity.WARNING
 def seen(*keys: str, unread: bool = False, owner: str = "ada") -> RoundResult:
     lost = (Unread(source="CRDs", why="403"),) if unread else ()
     return RoundResult(
-        sightings=tuple(sighting(k, owner) for k in keys),
+        findings=tuple(sighting(k, owner) for k in keys),
         unread=lost,
         server="1.36.0",
         target="1.37",
@@ -80,15 +80,15 @@ def after(*rounds: RoundResult) -> WatchState:
 def test_findings_appear_resolve_and_reappear() -> None:
     state = after(seen("a", "b"))
     events = compare(state, seen("b", "c"), NOW, 1.0)
-    assert [e.sighting.key for e in events if isinstance(e, Appeared)] == ["c"]
-    assert [e.key for e in events if isinstance(e, Gone)] == ["a"]
+    assert [e.finding.key for e in events if isinstance(e, Appeared)] == ["c"]
+    assert [e.key for e in events if isinstance(e, Resolved)] == ["a"]
     assert "a" in after(seen("a"), seen(), seen("a")).open
 
 
 def test_incomplete_round_resolves_nothing() -> None:
     events = compare(after(seen("a")), seen("b", unread=True), NOW, 1.0)
-    assert not [e for e in events if isinstance(e, Gone)]
-    assert [e.unread for e in events if isinstance(e, Looked)] == [("CRDs",)]
+    assert not [e for e in events if isinstance(e, Resolved)]
+    assert [e.unread for e in events if isinstance(e, RoundCompleted)] == [("CRDs",)]
 
 
 @settings(max_examples=60)
@@ -154,7 +154,7 @@ def delivered(state: WatchState, sent: Iterable[FindingsNotification], at: float
     for item in sent:
         keys = tuple(s.key for s in item.new)
         state.apply(
-            Told(at=at, notification=item.id, route=item.route, owner=item.owner, keys=keys)
+            Notified(at=at, notification=item.id, route=item.route, owner=item.owner, keys=keys)
         )
 
 
@@ -371,7 +371,9 @@ async def test_stop_interrupts_a_scan_but_never_a_notification(tmp_path: Path) -
         assert chat.sent == []
         chat.gate.set()
     assert [len(chat.sent), len(mail.sent)] == [1, 1]
-    assert replay_history(SqliteHistory(tmp_path / "watch.db").events()).open["a"].told == {
+    assert replay_history(SqliteHistory(tmp_path / "watch.db").events()).open[
+        "a"
+    ].notified_routes == {
         "chat",
         "mail ada@example.com",
     }
@@ -402,8 +404,8 @@ def test_history_is_private_append_only_and_validated(tmp_path: Path) -> None:
     path = tmp_path / "state" / "watch.db"
     history = SqliteHistory(path)
     events: list[AnyEvent] = [
-        Appeared(at=1.0, sighting=sighting("a")),
-        Looked(at=2.0, seconds=1.0, server="1.36.0", target="1.37", seen=1),
+        Appeared(at=1.0, finding=sighting("a")),
+        RoundCompleted(at=2.0, seconds=1.0, server="1.36.0", target="1.37", finding_count=1),
     ]
     history.append(events)
     assert history.events() == tuple(events)

@@ -351,7 +351,8 @@ def test_handover_is_not_recorded_as_an_operator_resume(tmp_path: Path) -> None:
             session.prober = prober  # type: ignore[assignment]
             paused = replace(ended, run="a", outcome="paused")
             await hand_over(
-                session, RunResult(run="a", ended=paused, back=RunResult(run=site.run, ended=ended))
+                session,
+                RunResult(run="a", ended=paused, rollback=RunResult(run=site.run, ended=ended)),
             )
 
     anyio.run(hand_over_run)

@@ -75,7 +75,7 @@ def test_new_plan_replaces_a_plan_with_an_old_schema(tmp_path: Path) -> None:
         async with open_tracked_clusters(fleet) as clusters:
             assert clusters[0].status.kind == "approval"
             [member] = await rollout_members(fleet, clusters)
-            assert (member.failed, member.begun) == ("", None)
+            assert (member.failed, member.started_at) == ("", None)
 
     anyio.run(check_status)
     found = anyio.run(pending_approvals, fleet, fleet.waves[0], ["plan"])

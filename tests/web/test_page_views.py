@@ -415,7 +415,7 @@ def test_promotion_blocker_can_be_accepted_in_the_web_ui(tmp_path: Path) -> None
             place = f"/cluster/dev/plan/{dev.plan.digest}"
             assert "Reason why this should not block the rollout" in (await client.get(place)).text
             guest = {"X-Forwarded-Groups": "guests"}
-            accepts = f"pawl approve --config {dev.file} run-dev --why"
+            accepts = f"pawl approve --config {dev.file} run-dev --reason"
             assert accepts in (await client.get(place, headers=guest)).text
             form = {
                 "plan": dev.plan.digest,

@@ -84,7 +84,7 @@ class Builder:
             "plugins": self.plugins(),
             "configurations": self.configurations(),
             "in_tree": self.in_tree(),
-            "demands": self.demands(),
+            "requirements": self.requirements(),
             "releases": self.releases_table(),
             "notes": self.notes["notes"],
         }
@@ -194,7 +194,7 @@ class Builder:
             )
         candidates = self._candidates(kind) if removed or tags.get("deprecated") else []
         best = next((c for c in candidates if not c["until"]), None)
-        behaviour = self._behaviour(kind)
+        behavior = self._behavior(kind)
         return {
             "group": group,
             "version": version,
@@ -212,17 +212,17 @@ class Builder:
             "replacement": best["api"] if best else "",
             "field_compatible": best["compatible"] if best else None,
             "candidates": candidates,
-            "behaviour": behaviour.get("behaviour", ""),
+            "behavior": behavior.get("behavior", ""),
             "source": "; ".join(source),
-        } | ({"by_hand": True} if behaviour.get("by_hand") else {})
+        } | ({"needs_manual_migration": True} if behavior.get("needs_manual_migration") else {})
 
     def _unreadable(self, kind: str) -> int | None:
         """Return the first minor version that cannot decode objects stored in this API version."""
         spans = self.scheme.get(kind)
         return spans[-1][1] + 1 if spans and spans[-1][1] < LAST_MINOR else None
 
-    def _behaviour(self, kind: str) -> dict[str, str]:
-        curated: list[dict[str, str]] = json.loads((CURATED / "behaviour.json").read_bytes())
+    def _behavior(self, kind: str) -> dict[str, str]:
+        curated: list[dict[str, str]] = json.loads((CURATED / "behavior.json").read_bytes())
         return next((row for row in curated if row["kind"] == kind), {})
 
     def _candidates(self, kind: str) -> list[Row]:
@@ -346,7 +346,7 @@ class Builder:
 
     def _disagree(self, table: str, subject: str, minor: str, one: str, other: str) -> None:
         self.disagreements.append(
-            {"table": table, "subject": subject, "minor": minor, "one": one, "taken": other}
+            {"table": table, "subject": subject, "minor": minor, "rejected": one, "used": other}
         )
 
     # -- fields ----------------------------------------------------------------------------------
@@ -612,15 +612,15 @@ class Builder:
             told += f", locked off from v1.{locked}.0"
         return {"removed": text(off[0]), "source": told}
 
-    def demands(self) -> list[Row]:
-        rows: list[Row] = json.loads((CURATED / "demands.json").read_bytes())
+    def requirements(self) -> list[Row]:
+        rows: list[Row] = json.loads((CURATED / "requirements.json").read_bytes())
         for n in MINORS:
             for key, value in self.facts[n]["etcd"].items():
                 rows.append(
                     {
                         "on": "etcd",
                         "minor": text(n),
-                        "demand": key.replace("_", " "),
+                        "requirement": key.replace("_", " "),
                         "value": value,
                         "source": f"k8s.io/kubernetes v1.{n}.0",
                     }
@@ -632,7 +632,7 @@ class Builder:
                         {
                             "on": "kernel",
                             "minor": text(n),
-                            "demand": words(key),
+                            "requirement": words(key),
                             "value": value,
                             "source": f"pkg/util/kernel/constants.go v1.{n}.0",
                         }

@@ -18,7 +18,7 @@ class DryRunResult(msgspec.Struct, frozen=True, kw_only=True):
 
     ended: RunEnded
     changes: tuple[Change, ...]
-    broken: tuple[str, ...]
+    violations: tuple[str, ...]
 
 
 async def simulate_run(cluster: ClusterPorts, reference: str = "") -> DryRunResult:
@@ -43,6 +43,6 @@ async def simulate_run(cluster: ClusterPorts, reference: str = "") -> DryRunResu
             raise
     else:
         if not state.unread or ended.outcome != "failed":
-            return DryRunResult(ended=ended, changes=changes, broken=broken)
+            return DryRunResult(ended=ended, changes=changes, violations=broken)
     details = "".join(f"\n- {source}: {why}" for source, why in merge_unread(state.unread))
     raise Unreachable(f"a dry run needs the full cluster state, but could not read:{details}")

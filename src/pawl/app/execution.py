@@ -140,7 +140,7 @@ async def run_with_prober(
         if state.outcome in ENDED or not (state.run or was_running):
             await stop_prober(cluster)
         raise
-    await _stop_prober_unless_needed(cluster, (result.back or result).run, progress)
+    await _stop_prober_unless_needed(cluster, (result.rollback or result).run, progress)
     return result
 
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:  # importing these at runtime would load the whole upgrade eng
     from pawl.app.report import PromotionBlocker
     from pawl.core.engine.cluster_ports import ClusterPorts
 
-PLAN_AUTHOR_EVIDENCE = "plan-made"
+PLAN_AUTHOR_EVIDENCE = "plan-author"
 """Name of the journal evidence entry that records the author of a plan."""
 
 
@@ -71,7 +71,9 @@ def accept(cluster: Cluster, doubt: PromotionBlocker, *, by: str, why: str) -> A
         Refused: The run lost data, is unfinished, or is still running its checks.
     """
     if not why.strip():
-        raise PawlError("accepting a run's problems requires a reason for the journal: pass --why")
+        raise PawlError(
+            "accepting a run's problems requires a reason for the journal: pass --reason"
+        )
     if doubt.is_data_loss:
         raise Refused([doubt.sentence])
     if (

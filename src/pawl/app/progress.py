@@ -18,7 +18,7 @@ class RunResult(msgspec.Struct, frozen=True, kw_only=True):
         ended: The event that ended the run, or None if it was stopped in the middle of a step.
         aborted: Whether the run was aborted, in which case it cannot be resumed.
         checks: The outcomes of the verification packs that ran after the run completed.
-        back: The automatic node rollback (`policy.metric_checks.on_fail`).
+        rollback: The automatic node rollback (`policy.metric_checks.on_fail`).
         until: For the outcome "waiting", the Unix time at which the maintenance window opens.
     """
 
@@ -26,7 +26,7 @@ class RunResult(msgspec.Struct, frozen=True, kw_only=True):
     ended: RunEnded | None
     aborted: bool = False
     checks: tuple[Outcome, ...] = ()
-    back: RunResult | None = None
+    rollback: RunResult | None = None
     until: float | None = None
 
     @property

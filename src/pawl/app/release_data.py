@@ -28,7 +28,7 @@ _TYPES: dict[str, Any] = {
     "configurations": list[rows.Configuration],
     "conversions": list[rows.Conversion],
     "corefile": corefile.Table,
-    "demands": list[rows.VersionRequirement],
+    "requirements": list[rows.VersionRequirement],
     "disagreements": list[rows.Disagreement],
     "fields": list[rows.FieldChange],
     "flags": list[rows.Flag],

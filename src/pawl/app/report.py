@@ -26,7 +26,7 @@ if TYPE_CHECKING:  # importing this at runtime would load the whole upgrade engi
 
 MAX_RUNS_SEARCHED = 10
 """Number of recent runs to search for the run that installed a product's current release."""
-IMPACT_EVIDENCE = "against"
+IMPACT_EVIDENCE = "user-impact"
 """Name of the journal evidence entry in which a runner records the user impact it measured."""
 
 

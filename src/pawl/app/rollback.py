@@ -35,7 +35,7 @@ class RollbackSelection(msgspec.Struct, frozen=True, kw_only=True):
     """The rollback path selected for a run, and the other available paths."""
 
     run: str
-    taken: RollbackProcedure
+    selected: RollbackProcedure
     alternatives: tuple[RollbackOption, ...]
 
 
@@ -71,7 +71,7 @@ async def find_rollback(cluster: Cluster, run: str = "", to_step: str = "") -> R
     if selected.plan is not None:
         journal.save_plan(selected.plan)
     alternatives = tuple(w for w in found.paths if w.to_step != selected.way.to_step)
-    return RollbackSelection(run=run_id, taken=selected, alternatives=alternatives)
+    return RollbackSelection(run=run_id, selected=selected, alternatives=alternatives)
 
 
 async def run_rollback(
@@ -151,7 +151,7 @@ async def roll_back_if_checks_failed(
         stop_listener=stop_listener,
         probe=False,
     )
-    return msgspec.structs.replace(result, back=rollback_result)
+    return msgspec.structs.replace(result, rollback=rollback_result)
 
 
 def describe_rollback_paths(ways: tuple[RollbackOption, ...], run: str) -> list[str]:

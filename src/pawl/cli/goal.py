@@ -40,7 +40,8 @@ def parse_goal(
         part, _, method = word.partition("=")
         if part not in PARTS or method not in STRATEGIES:
             problems.append(
-                f"--strategy {word}: expected PART=HOW with PART one of {', '.join(PARTS)} and HOW "
+                f"--strategy {word}: expected PART=STRATEGY with PART one of {', '.join(PARTS)} "
+                "and STRATEGY "
                 f"one of {', '.join(STRATEGIES)}"
             )
         else:

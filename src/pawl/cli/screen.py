@@ -31,7 +31,7 @@ EXIT_CODE_BY_CHECK_VERDICT = {"fail": exit_codes.FINDINGS, "error": exit_codes.I
 
 def exit_code(result: RunResult) -> int:
     """Return the exit code of a run."""
-    if result.back is not None:
+    if result.rollback is not None:
         return exit_codes.FINDINGS
     if result.ended is None:
         return exit_codes.INTERRUPTED

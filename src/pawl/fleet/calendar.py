@@ -16,17 +16,17 @@ from pawl.fleet.scheduler import RolloutMember, StartNow, Wait, decide
 class CalendarEntry(msgspec.Struct, frozen=True, kw_only=True):
     """The predicted start and end of one cluster's upgrade, in Unix time.
 
-    If the upgrade cannot start or finish, the time is None and `why` gives the reason. `skipped` is
-    the reason why fleet.yaml skips the cluster.
+    If the upgrade cannot start or finish, the time is None and `reason` gives the reason. `skipped`
+    is the reason why fleet.yaml skips the cluster.
     """
 
     cluster: str
     wave: str
-    begins: float | None
-    done: float | None
+    starts_at: float | None
+    ends_at: float | None
     zone: str = "UTC"
-    guessed: bool = False
-    why: str = ""
+    estimated: bool = False
+    reason: str = ""
     skipped: str = ""
 
 
@@ -38,18 +38,20 @@ def predict_calendar(
     The prediction assumes that active runs end on time and that operators provide missing plans and
     approvals immediately.
     """
-    state = {m.name: msgspec.structs.replace(m, missing="", landed=None) for m in members}
+    state = {
+        m.name: msgspec.structs.replace(m, required_action="", previous_run=None) for m in members
+    }
     for member in members:
         if member.is_active:  # An overdue run cannot end in the past.
             state[member.name] = msgspec.structs.replace(
-                state[member.name], ends=max(_predicted_end(member), now + 1.0)
+                state[member.name], predicted_end=max(_predicted_end(member), now + 1.0)
             )
     at = now
     decisions = decide(waves, tuple(state.values()), at)
     while decisions:
         for name, decision in decisions.items():
             if isinstance(decision, StartNow):
-                state[name] = msgspec.structs.replace(state[name], begun=at)
+                state[name] = msgspec.structs.replace(state[name], started_at=at)
         ends = [_predicted_end(m) for m in state.values() if m.is_active]
         retry_times = [
             a.until for a in decisions.values() if isinstance(a, Wait) and a.until is not None
@@ -60,27 +62,31 @@ def predict_calendar(
         at = min(upcoming)
         for member in state.values():
             if member.is_active and _predicted_end(member) <= at:
-                state[member.name] = msgspec.structs.replace(member, done=_predicted_end(member))
+                state[member.name] = msgspec.structs.replace(
+                    member, completed_at=_predicted_end(member)
+                )
         decisions = decide(waves, tuple(state.values()), at)
     blocked = {n: a.why for n, a in decisions.items() if isinstance(a, Wait)}
     entries = (
         CalendarEntry(
             cluster=m.name,
             wave=m.wave,
-            begins=m.begun,
-            done=m.done if m.done is not None or m.begun is None or m.failed else _predicted_end(m),
+            starts_at=m.started_at,
+            ends_at=m.completed_at
+            if m.completed_at is not None or m.started_at is None or m.failed
+            else _predicted_end(m),
             zone=m.schedule.zone,
-            guessed=m.guessed,
-            why="" if m.skipped else m.failed or blocked.get(m.name, ""),
+            estimated=m.estimated,
+            reason="" if m.skipped else m.failed or blocked.get(m.name, ""),
             skipped=m.skipped,
         )
         for m in state.values()
     )
-    return tuple(sorted(entries, key=lambda e: (e.begins or float("inf"), e.cluster)))
+    return tuple(sorted(entries, key=lambda e: (e.starts_at or float("inf"), e.cluster)))
 
 
 def _predicted_end(member: RolloutMember) -> float:
-    return member.ends or (member.begun or 0.0) + member.seconds
+    return member.predicted_end or (member.started_at or 0.0) + member.seconds
 
 
 def to_icalendar(entries: Sequence[CalendarEntry], now: float) -> str:
@@ -91,13 +97,13 @@ def to_icalendar(entries: Sequence[CalendarEntry], now: float) -> str:
             {
                 "UID": f"{entry.cluster}@fleet.pawl",
                 "DTSTAMP": _utc(now),
-                "DTSTART": _utc(entry.begins),
-                "DTEND": _utc(entry.done),
+                "DTSTART": _utc(entry.starts_at),
+                "DTEND": _utc(entry.ends_at),
                 "SUMMARY": f"Upgrade of {entry.cluster}",
-                "STATUS": "TENTATIVE" if entry.guessed else "CONFIRMED",
+                "STATUS": "TENTATIVE" if entry.estimated else "CONFIRMED",
             }
             for entry in entries
-            if entry.begins is not None and entry.done is not None and entry.done >= now
+            if entry.starts_at is not None and entry.ends_at is not None and entry.ends_at >= now
         ),
     )
 

@@ -32,46 +32,46 @@ class RolloutMember(msgspec.Struct, frozen=True, kw_only=True):
         wave: The name of the cluster's wave.
         seconds: The predicted duration of the run.
         schedule: The maintenance windows and freezes of the cluster and the fleet.
-        guessed: Whether the duration is estimated from other clusters instead of a plan.
-        first: Whether this is a canary cluster, for which the rest of its wave waits.
-        begun: Unix time when the run started, or None.
-        done: Unix time when the run completed, or None.
-        ends: The predicted end of a run that is waiting for its next window, otherwise 0.
+        estimated: Whether the duration is estimated from other clusters instead of a plan.
+        is_canary: Whether this is a canary cluster, for which the rest of its wave waits.
+        started_at: Unix time when the run started, or None.
+        completed_at: Unix time when the run completed, or None.
+        predicted_end: The predicted end of a run that is waiting for its next window, otherwise 0.
         unfinished: Whether the run has started and not ended, so that it can be resumed at any
             time.
         failed: The reason why the run stopped, or "".
-        against: The measured problems that block promotion to the next wave, or "".
-        missing: The operator action that is required before the run can start, or "".
+        promotion_blocker: The measured problems that block promotion to the next wave, or "".
+        required_action: The operator action that is required before the run can start, or "".
         skipped: The reason why fleet.yaml skips the cluster, or "".
-        to: The target version of each component.
+        target_versions: The target version of each component.
         source_versions: The version of each component before the upgrade.
-        landed: The state after the previous run, as long as the next plan is unapproved.
+        previous_run: The state after the previous run, as long as the next plan is unapproved.
     """
 
     name: str
     wave: str
     seconds: float
     schedule: Schedule
-    guessed: bool = False
-    first: bool = False
-    begun: float | None = None
-    done: float | None = None
-    ends: float = 0.0
+    estimated: bool = False
+    is_canary: bool = False
+    started_at: float | None = None
+    completed_at: float | None = None
+    predicted_end: float = 0.0
     unfinished: bool = False
     failed: str = ""
-    against: str = ""
-    missing: str = ""
+    promotion_blocker: str = ""
+    required_action: str = ""
     skipped: str = ""
-    to: dict[str, str] = {}
+    target_versions: dict[str, str] = {}
     source_versions: dict[str, str] = {}
-    landed: RolloutMember | None = None
+    previous_run: RolloutMember | None = None
 
     @property
     def is_active(self) -> bool:
-        return self.begun is not None and self.done is None and not self.failed
+        return self.started_at is not None and self.completed_at is None and not self.failed
 
 
-class StartNow(msgspec.Struct, frozen=True, tag="begin"):
+class StartNow(msgspec.Struct, frozen=True, tag="start"):
     """The scheduler's decision that a cluster's upgrade may start now."""
 
     why: str = "Ready to start."
@@ -100,13 +100,13 @@ def decide(
     """Return the decision to start or wait for each cluster that has not started, by cluster
     name."""
     decisions: dict[str, StartDecision] = {
-        m.name: Wait(m.skipped) for m in members if m.skipped and m.begun is None
+        m.name: Wait(m.skipped) for m in members if m.skipped and m.started_at is None
     }
     active = [m for m in members if m.is_active]
     members = [m for m in members if not m.skipped]
-    by_wave = {w.name: [m.landed or m for m in members if m.wave == w.name] for w in waves}
+    by_wave = {w.name: [m.previous_run or m for m in members if m.wave == w.name] for w in waves}
     for index, wave in enumerate(waves):
-        waiting = [m for m in members if m.wave == wave.name and m.begun is None]
+        waiting = [m for m in members if m.wave == wave.name and m.started_at is None]
         if not waiting:
             continue
         previous_wave = _predecessor(wave, waves[:index], by_wave)
@@ -118,10 +118,12 @@ def decide(
             if wave_blocker or previous_wave is None
             else _verified_releases(by_wave[previous_wave.name])
         )
-        canaries = [m for m in members if m.wave == wave.name and m.first and m.done is None]
+        canaries = [
+            m for m in members if m.wave == wave.name and m.is_canary and m.completed_at is None
+        ]
         stopped = [m.name for m in members if m.wave == wave.name and m.failed and m.unfinished]
         occupying = [*(m.name for m in active if m.wave == wave.name), *stopped]
-        for member in sorted(waiting, key=lambda m: not m.first):
+        for member in sorted(waiting, key=lambda m: not m.is_canary):
             decision = wave_blocker or _version_blocker(member, verified)
             decision = (
                 decision or _canary_blocker(member, canaries) or _cluster_blocker(member, now)
@@ -170,15 +172,15 @@ def _previous_wave_blocker(
     failed = [m for m in members if m.failed]
     if len(failed) > previous_wave.max_failures:
         return Wait(f"{failed[0].name} of {name} has stopped: {failed[0].failed}")
-    pending = [m for m in members if m.done is None and not m.failed]
+    pending = [m for m in members if m.completed_at is None and not m.failed]
     if pending:
         message = (
             f"Waiting for {counted(len(pending), 'cluster')} of {name}, {pending[0].name} first."
         )
-        return Wait(f"{message} {pending[0].missing}".rstrip())
-    if blocked := next((m for m in members if m.against), None):
-        return Wait(f"{blocked.name} of {name} blocks promotion: {blocked.against}")
-    completion_times = [m.done for m in members if m.done is not None]
+        return Wait(f"{message} {pending[0].required_action}".rstrip())
+    if blocked := next((m for m in members if m.promotion_blocker), None):
+        return Wait(f"{blocked.name} of {name} blocks promotion: {blocked.promotion_blocker}")
+    completion_times = [m.completed_at for m in members if m.completed_at is not None]
     if not completion_times:  # Tolerated failures do not validate the upgrade.
         stopped = f"{failed[0].name} has stopped: {failed[0].failed}"
         return Wait(f"No cluster of {name} has completed the upgrade; {stopped}")
@@ -191,8 +193,10 @@ def _previous_wave_blocker(
 def _verified_releases(clusters: Sequence[RolloutMember]) -> dict[tuple[str, str], RolloutMember]:
     """Map each (component, version) on the successfully upgraded clusters to one cluster that runs
     it."""
-    done = [m for m in clusters if m.done is not None]
-    return {release: m for m in done for release in {**m.source_versions, **m.to}.items()}
+    done = [m for m in clusters if m.completed_at is not None]
+    return {
+        release: m for m in done for release in {**m.source_versions, **m.target_versions}.items()
+    }
 
 
 def _version_blocker(
@@ -204,7 +208,7 @@ def _version_blocker(
     This happens when the last upgrade of those clusters was part of an earlier rollout.
     """
     for (product, verified_version), other in verified.items():
-        target = member.to.get(product, verified_version)
+        target = member.target_versions.get(product, verified_version)
         if target != verified_version and Version.parse(verified_version) < Version.parse(target):
             return Wait(
                 f"{other.name} of {other.wave} runs {product} {verified_version}, but this plan "
@@ -227,12 +231,12 @@ def _canary_blocker(member: RolloutMember, canaries: Sequence[RolloutMember]) ->
     pending = (
         m
         for m in canaries
-        if not m.landed or _version_blocker(member, _verified_releases([m.landed]))
+        if not m.previous_run or _version_blocker(member, _verified_releases([m.previous_run]))
     )
-    if member.first or (first := next(pending, None)) is None:
+    if member.is_canary or (first := next(pending, None)) is None:
         return None
     why = f"{first.name} is a canary for this wave and must be upgraded first."
-    return Wait(f"{why} {first.missing}".rstrip())
+    return Wait(f"{why} {first.required_action}".rstrip())
 
 
 def is_canary_candidate(member: RolloutMember, others: Sequence[RolloutMember], now: float) -> bool:
@@ -242,20 +246,20 @@ def is_canary_candidate(member: RolloutMember, others: Sequence[RolloutMember], 
     approval, and must not have completed an upgrade to older versions than the other clusters
     target.
     """
-    if member.begun is None:
-        blocker = _cluster_blocker(msgspec.structs.replace(member, missing=""), now)
+    if member.started_at is None:
+        blocker = _cluster_blocker(msgspec.structs.replace(member, required_action=""), now)
         return blocker is None or (
             blocker.until is not None and blocker.until <= now + MAX_CANARY_WAIT
         )
     verified = _verified_releases([member])
     return not member.failed and not any(
-        _version_blocker(m, verified) for m in others if m.begun is None
+        _version_blocker(m, verified) for m in others if m.started_at is None
     )
 
 
 def _cluster_blocker(member: RolloutMember, now: float) -> Wait | None:
     """Return a decision to wait if the cluster needs operator action or a maintenance window."""
-    if member.missing:
-        return Wait(member.missing)
+    if member.required_action:
+        return Wait(member.required_action)
     held = scheduling.delay_for(member.schedule, member.seconds, now)
     return Wait(held.why, held.until) if held else None

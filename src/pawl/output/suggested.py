@@ -20,7 +20,7 @@ COMMANDS_BY_OPTION = {
         "inventory", "pause", "plan", "probe start", "probe status", "probe stop", "report",
         "resume", "rollback", "run", "runs", "scan", "status",
         "support-bundle", "terraform check", "verify",
-        "verify gates", "verify pack", "versions", "waive", "watch", "watch-upgrade", "workloads",
+        "verify checks", "verify pack", "versions", "waive", "watch", "watch-upgrade", "workloads",
     ),
     "--fleet": (
         "fleet approve", "fleet plan", "fleet run", "fleet status", "fleet work", "resume", "run",

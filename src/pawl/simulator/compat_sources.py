@@ -8,7 +8,7 @@ from pawl.check.changelog.facts import ApiFacts
 from pawl.check.inventory.facts import InventoryFacts
 from pawl.check.ports.scan import AuditLogs, FactSink
 from pawl.check.scan.api_verdicts import ApiVerdicts
-from pawl.check.scan.facts import Running
+from pawl.check.scan.facts import RunningVersion
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Version
 from pawl.core.ports.inuse import HostConfigSnapshot
@@ -26,7 +26,7 @@ class EmptyScanSource:
         self._release = release
 
     async def read(self, take: FactSink) -> None:
-        take((Running(minor=str(Version.parse(self._release).minor_line)),))
+        take((RunningVersion(minor=str(Version.parse(self._release).minor_line)),))
 
 
 class EmptyInventorySource:

@@ -207,9 +207,9 @@ class Dashboard:
         if self._forecasts is None:
             entries = predict_calendar(self.fleet.waves, self._members, time.time())
             self._forecasts = {
-                e.cluster: Forecast(begins=e.begins, ends=e.done)
+                e.cluster: Forecast(begins=e.starts_at, ends=e.ends_at)
                 for e in entries
-                if e.begins and e.done
+                if e.starts_at and e.ends_at
             }
         return self._forecasts.get(name)
 

@@ -1,6 +1,6 @@
 # The API server takes it, and the controller finds no target: autoscaling is off.
 # exit: 2
-# expect: 9 blocker reference-gone HorizontalPodAutoscaler cart
+# expect: 9 blocker reference-removed HorizontalPodAutoscaler cart
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata: {name: cart}

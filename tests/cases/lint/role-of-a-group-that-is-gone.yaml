@@ -1,7 +1,7 @@
 # The controller asks for Ingresses of networking.k8s.io by now, and is refused. What is granted in
 # the new group too, or went for good, needs nothing.
 # exit: 1
-# expect: 14 warning reference-gone ClusterRole controller
+# expect: 14 warning reference-removed ClusterRole controller
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: controller}

@@ -1,12 +1,12 @@
 # Each resource counts by itself, and a star stands for what is served. The last four miss nothing.
 # exit: 1
 # says: silently stops calling it for these resources
-# expect: 18 warning webhook-rule-gone ValidatingWebhookConfiguration beside
-# expect: 26 warning webhook-rule-gone ValidatingWebhookConfiguration in-one
-# expect: 34 warning webhook-rule-gone ValidatingWebhookConfiguration any-version
-# expect: 42 warning webhook-rule-gone ValidatingWebhookConfiguration any-group
-# expect: 50 warning webhook-rule-gone ValidatingWebhookConfiguration any-resource
-# expect: 55 warning webhook-rule-gone ValidatingAdmissionPolicyBinding narrow
+# expect: 18 warning webhook-rule-removed ValidatingWebhookConfiguration beside
+# expect: 26 warning webhook-rule-removed ValidatingWebhookConfiguration in-one
+# expect: 34 warning webhook-rule-removed ValidatingWebhookConfiguration any-version
+# expect: 42 warning webhook-rule-removed ValidatingWebhookConfiguration any-group
+# expect: 50 warning webhook-rule-removed ValidatingWebhookConfiguration any-resource
+# expect: 55 warning webhook-rule-removed ValidatingAdmissionPolicyBinding narrow
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration

@@ -1,6 +1,6 @@
 # From 1.22 on no request matches the rule: the policy is off.
 # exit: 1
-# expect: 13 warning webhook-rule-gone ValidatingWebhookConfiguration only-our-hosts
+# expect: 13 warning webhook-rule-removed ValidatingWebhookConfiguration only-our-hosts
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata: {name: only-our-hosts}

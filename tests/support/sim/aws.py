@@ -179,7 +179,7 @@ class SimAws:
 
     def _check_health_termination(self, name: str) -> None:
         for group in self.groups.values():
-            stays = group.checked == "EC2" or "HealthCheck" in group.suspended
+            stays = group.health_check_type == "EC2" or "HealthCheck" in group.suspended
             if name in group.lifecycles and not stays:
                 self.world.violations.append(f"machine {name} was ended for being out")
 

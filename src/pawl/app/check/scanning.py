@@ -14,7 +14,7 @@ from pawl.check.lint.waive import Waiver
 from pawl.check.ports.scan import AuditLogs, ScannableCluster, ScanSource
 from pawl.check.scan import plan_checks
 from pawl.check.scan.collect import Collector
-from pawl.check.scan.facts import Missed
+from pawl.check.scan.facts import UnavailableSource
 from pawl.check.scan.rules import RULES
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import Unreachable
@@ -109,7 +109,7 @@ async def scan_with_state(
     collector.keep(plan_checks.findings(state, uses, target, cluster.config, release_data))
     collector.add(plan_checks.unavailable_host_sources(uses))
     collector.add(
-        Missed(where=f"status/{u.source}", why=u.why)
+        UnavailableSource(where=f"status/{u.source}", why=u.why)
         for u in state.unread
         if not u.source.startswith(IGNORED_SOURCES)
     )

@@ -96,7 +96,7 @@ def make_scanner(cluster: Cluster, to: str) -> Callable[[], Awaitable[RoundResul
             )
         report = waive.apply(report, waivers.by_rule, iso_date(cluster.clock.now()))
         return RoundResult(
-            sightings=(*from_inventory(listed), *from_scan(report.findings, owners)),
+            findings=(*from_inventory(listed), *from_scan(report.findings, owners)),
             unread=(
                 *listed.unread,
                 *(Unread(source=n.path, why=n.why) for n in report.not_read if not n.waived),

@@ -17,7 +17,7 @@ from pawl.check.ownership import Ownership
 from pawl.check.ports.history import History
 from pawl.check.ports.notifier import Notifier, Undeliverable
 from pawl.check.watch import notifications
-from pawl.check.watch.events import AnyEvent, Failed, Told, Undelivered
+from pawl.check.watch.events import AnyEvent, NotificationFailed, Notified, RoundFailed
 from pawl.check.watch.notifications import FindingsNotification
 from pawl.check.watch.state import WatchState, compare, replay_history
 from pawl.check.watch.tracked_finding import RoundResult
@@ -86,7 +86,7 @@ class Watcher:
         try:
             result = await self._scan()
         except PawlError as error:
-            self._record(Failed(at=self._clock.now(), why=str(error)))
+            self._record(RoundFailed(at=self._clock.now(), why=str(error)))
             self._log(f"scan failed: {error}")
             return None
         with anyio.CancelScope(shield=True):
@@ -131,7 +131,7 @@ class Watcher:
             await notifier.send(notification)
         except Undeliverable as error:
             self._log(f"notification failed: {error}; retrying in the next round")
-            return Undelivered(
+            return NotificationFailed(
                 at=self._clock.now(),
                 notification=notification.id,
                 route=notification.route,
@@ -140,7 +140,7 @@ class Watcher:
         self._log(
             f"notified {notification.owner} via {notification.notifier}: {notification.subject}"
         )
-        return Told(
+        return Notified(
             at=self._clock.now(),
             notification=notification.id,
             route=notification.route,
@@ -168,5 +168,5 @@ def _round_summary(state: WatchState, events: tuple[AnyEvent, ...], result: Roun
     )
     return (
         f"{counted(len(state.open), 'finding')} open before Kubernetes {result.target}: "
-        f"{counts['Appeared']} new, {counts['Gone']} resolved{unread}"
+        f"{counts['Appeared']} new, {counts['Resolved']} resolved{unread}"
     )

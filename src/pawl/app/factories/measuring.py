@@ -69,7 +69,7 @@ class MetricsWiring:
             return None
         return MetricsCollector(metrics, config, self.gates, self.rules)
 
-    def demand(self, only: Sequence[str] = ()) -> MetricsCollector:
+    def require_collector(self, only: Sequence[str] = ()) -> MetricsCollector:
         """Return a measurer for the metric checks named in `only`, or for all checks if it is
         empty.
 
@@ -91,7 +91,7 @@ class MetricsWiring:
         if unknown := [name for name in only if name not in known]:
             names = ", ".join(sorted(known))
             raise ConfigError(
-                "--gate", [f"unknown metric check {name}; known: {names}" for name in unknown]
+                "--check", [f"unknown metric check {name}; known: {names}" for name in unknown]
             )
         gates = [g for name, g in known.items() if name in only]
         return MetricsCollector(measurer.metrics, self._config, gates)

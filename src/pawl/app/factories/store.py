@@ -53,9 +53,9 @@ def create_prober(config: Config) -> Prober:
 def shared_database(store: str) -> Database:
     """Return this process's connection to the fleet's database."""
     try:
-        from pawl.fleet.store.postgres import shared_database as database
+        from pawl.fleet.store import postgres
     except ImportError as error:
         raise ConfigError(
             "store", [f"requires {error.name}. Run pip install '.[fleet]' in pawl's checkout"]
         ) from error
-    return database(store)
+    return postgres.shared_database(store)

@@ -116,12 +116,12 @@ def _exclusion_reason(
     cluster: TrackedCluster, member: RolloutMember, pending: tuple[Plan, RunState] | None
 ) -> str | None:
     """Return the reason why a cluster is excluded from the bulk approval of its wave, or None."""
-    if member.skipped and member.begun is None:
+    if member.skipped and member.started_at is None:
         return member.skipped
     if cluster.unread:
         return cluster.status.why
     if pending is None:
-        return None if member.done else member.missing
+        return None if member.completed_at else member.required_action or None
     if pending[0].is_rollback and not pending[1].run:
         command = cluster.with_config_option(f"pawl approve {pending[0].digest[:12]}")
         return f"its plan is a rollback, which must be approved separately: {command}"

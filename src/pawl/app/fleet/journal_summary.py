@@ -19,7 +19,7 @@ from pawl.core.model.run_state import ENDED, RunState
 from pawl.core.ports.journal import Journal
 from pawl.core.scheduling.predict import wall_seconds
 
-NOTIFIED_EVIDENCE = "told"
+NOTIFIED_EVIDENCE = "notified"
 """Name of the journal entry that records the ID of a delivered notification."""
 TAIL_EVENTS = 20
 """Number of events to read from the end of a run to find its outcome. Verification packs write

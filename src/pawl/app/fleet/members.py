@@ -97,7 +97,7 @@ async def rollout_members(
         await checkpoint()  # Let the web UI serve requests in between.
         try:
             member, plan = _build_member(cluster, wave, fleet, now)
-            if (member.landed or member).done and not member.skipped:
+            if (member.previous_run or member).completed_at and not member.skipped:
                 run = cluster.view.run
                 if run not in blocker_cache:
                     blocker_cache[run] = await to_thread.run_sync(
@@ -110,10 +110,12 @@ async def rollout_members(
                 if unreadable is None:
                     raise
                 unreadable[cluster.name] = str(error)
-                member = replace(member, begun=now, failed="The journal cannot be read.")
-        missing = cluster.with_config_option(cluster.config_error or member.missing)
+                member = replace(member, started_at=now, failed="The journal cannot be read.")
+        missing = cluster.with_config_option(cluster.config_error or member.required_action)
         collected.append(
-            replace(member, missing=missing, failed=cluster.with_config_option(member.failed))
+            replace(
+                member, required_action=missing, failed=cluster.with_config_option(member.failed)
+            )
         )
         if plan is not None and not (cluster.config_error or member.skipped):
             plans[cluster.name] = plan
@@ -122,10 +124,13 @@ async def rollout_members(
     if problems:
         raise ConfigError("fleet.yaml", problems)
     median_seconds = median(
-        [m.seconds for m in collected if not m.guessed] or [DEFAULT_RUN_SECONDS]
+        [m.seconds for m in collected if not m.estimated] or [DEFAULT_RUN_SECONDS]
     )
-    pending_products = {"", *(product for m in collected if m.begun is None for product in m.to)}
-    pending_waves = {m.wave for m in collected if m.begun is None and not m.skipped}
+    pending_products = {
+        "",
+        *(product for m in collected if m.started_at is None for product in m.target_versions),
+    }
+    pending_waves = {m.wave for m in collected if m.started_at is None and not m.skipped}
     result = []
     for m, cluster in zip(collected, clusters, strict=True):
         by_product = blocker_cache[done[m.name]] if m.name in done else {}
@@ -137,9 +142,9 @@ async def rollout_members(
         cluster.set_promotion_blockers(
             unaccepted if pending_waves - {m.wave} and not m.skipped else ()
         )
-        last = replace(m.landed, against=blocker_text) if m.landed else None
-        m = replace(m, landed=last, against="" if last else blocker_text)
-        result.append(replace(m, seconds=median_seconds) if m.guessed else m)
+        last = replace(m.previous_run, promotion_blocker=blocker_text) if m.previous_run else None
+        m = replace(m, previous_run=last, promotion_blocker="" if last else blocker_text)
+        result.append(replace(m, seconds=median_seconds) if m.estimated else m)
     return tuple(m for w in fleet.waves for m in _mark_canaries(w, result, plans, now))
 
 
@@ -163,7 +168,9 @@ def rollout_calendar(
     messages."""
     by_name = {c.name: c for c in clusters}
     entries = predict_calendar(fleet.waves, snapshot, now)
-    return tuple(replace(e, why=by_name[e.cluster].with_config_option(e.why)) for e in entries)
+    return tuple(
+        replace(e, reason=by_name[e.cluster].with_config_option(e.reason)) for e in entries
+    )
 
 
 def start_ready_runs(
@@ -253,7 +260,7 @@ def _mark_canaries(
         m.name: plan_features(plans[m.name]) if m.name in eligible else frozenset() for m in in_wave
     }
     canaries = select_canaries(features, wave.canaries)
-    return [replace(m, first=m.name in canaries) for m in in_wave]
+    return [replace(m, is_canary=m.name in canaries) for m in in_wave]
 
 
 def _build_member(
@@ -267,7 +274,7 @@ def _build_member(
         name=cluster.name,
         wave=wave.name,
         seconds=0.0,
-        guessed=True,
+        estimated=True,
         schedule=cluster.policy.schedule,
         skipped=fleet.skip_reason(cluster.name),
     )
@@ -279,13 +286,15 @@ def _build_member(
         elif cluster.unread and not cluster.config_error:  # The database is unavailable.
             raise JournalLost(cluster.status.why)
         else:
-            return replace(member, missing="No plan exists yet: pawl plan --to VERSION."), None
+            return replace(
+                member, required_action="No plan exists yet: pawl plan --to VERSION."
+            ), None
     except JournalLost:
         raise
     except PawlError as error:  # A plan from another version of pawl fails only this cluster.
-        member = replace(member, begun=view.started_at or now, unfinished=_is_unfinished(view))
+        member = replace(member, started_at=view.started_at or now, unfinished=_is_unfinished(view))
         return replace(member, failed=str(error)), None
-    member = replace(member, seconds=journal_summary.seconds(plan), guessed=False)
+    member = replace(member, seconds=journal_summary.seconds(plan), estimated=False)
     if view.run:
         return _with_run_status(cluster, member, plan, view, now), plan
     has_process = has_launched_process(session.state_dir) or session.lock.is_held_in_fleet()
@@ -311,9 +320,12 @@ def _build_member(
             journal_summary.view,
             now,
         )
-        previous_run = last if last.done else None
+        previous_run = last if last.completed_at else None
     member = replace(
-        member, begun=now if has_process else None, missing=missing or "", landed=previous_run
+        member,
+        started_at=now if has_process else None,
+        required_action=missing or "",
+        previous_run=previous_run,
     )
     return _with_versions(member, plan), canary_plan
 
@@ -321,13 +333,13 @@ def _build_member(
 def _unreadable_member(cluster: TrackedCluster, wave: Wave, skipped: str) -> RolloutMember:
     """Return a scheduler placeholder for a cluster whose journal cannot be read."""
     return RolloutMember(
-        name=cluster.name, wave=wave.name, seconds=0.0, guessed=True, schedule=Schedule(),
+        name=cluster.name, wave=wave.name, seconds=0.0, estimated=True, schedule=Schedule(),
         skipped=skipped,
     )  # fmt: skip
 
 
 def _with_versions(member: RolloutMember, plan: Plan) -> RolloutMember:
-    return replace(member, to=plan.releases, source_versions=plan.source.releases)
+    return replace(member, target_versions=plan.releases, source_versions=plan.source.releases)
 
 
 def _with_run_status(
@@ -358,8 +370,8 @@ def _with_run_status(
     done = view.ended_at if view.outcome == "done" and not failed else None
     if has_process:
         done = None  # The runner process still has post-upgrade checks to run and evaluate.
-    member = _with_versions(replace(member, begun=view.started_at, ends=ends), plan)
-    return replace(member, done=done, failed=failed or "", unfinished=_is_unfinished(view))
+    member = _with_versions(replace(member, started_at=view.started_at, predicted_end=ends), plan)
+    return replace(member, completed_at=done, failed=failed or "", unfinished=_is_unfinished(view))
 
 
 def _is_unfinished(view: RunState) -> bool:

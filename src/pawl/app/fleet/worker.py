@@ -307,7 +307,7 @@ async def hand_over(cluster: Cluster, result: RunResult) -> None:
     Unlike `pawl resume`, this does not clear pauses, failures or metric check results. The prober
     is stopped, because the next worker starts its own.
     """
-    for part in (result, result.back):
+    for part in (result, result.rollback):
         if part and part.ended and part.ended.outcome == "interrupted":
             cluster.journal.append(replace(part.ended, at=cluster.clock.now(), outcome=WAITING))
             if cluster.prober is not None:

@@ -93,7 +93,7 @@ async def apply_merged(
         raise Refused(
             [
                 f"{cancellation} (merge {merge.id[:12]}). Revert that merge, or apply it again: "
-                "pawl gitops apply ENVIRONMENT --again"
+                "pawl gitops apply ENVIRONMENT --reapply"
             ]
         )
     if not again and (reasons := out_of_band_upgrade_errors(repository, file, desired, plan)):

@@ -57,7 +57,7 @@ def out_of_band_upgrade_errors(
     return tuple(
         f"the cluster runs {p} {running[p]}, which was never merged. It was upgraded outside of "
         f"Git, and this would downgrade it to {desired[p]}. Merge the running version, or "
-        "downgrade with: pawl gitops apply ENVIRONMENT --again"
+        "downgrade with: pawl gitops apply ENVIRONMENT --reapply"
         for p in ahead
         if all(versions.get(p) != running[p] for versions in history)
     )

@@ -36,13 +36,13 @@ class ProposedChange(msgspec.Struct, frozen=True, kw_only=True):
 class RevertResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of preparing a revert to the previously committed versions (`before`).
 
-    `back` holds a downgrade plan for each product that can be reverted. `kept` holds the reasons
-    why each of the other products cannot.
+    `downgrade_plans` holds a downgrade plan for each product that can be reverted. `blockers` holds
+    the reasons why each of the other products cannot.
     """
 
     before: DesiredVersions
-    back: dict[str, Plan]
-    kept: dict[str, tuple[str, ...]]
+    downgrade_plans: dict[str, Plan]
+    blockers: dict[str, tuple[str, ...]]
     change: ProposedChange | None
 
 
@@ -114,7 +114,9 @@ async def revert(
         except Refused as refused:
             blockers[product] = refused.reasons
     if not downgrade_plans:
-        return RevertResult(before=previous, back=downgrade_plans, kept=blockers, change=None)
+        return RevertResult(
+            before=previous, downgrade_plans=downgrade_plans, blockers=blockers, change=None
+        )
     versions = {p: v for p, v in changed.items() if p in downgrade_plans}
     branch = f"revert/{_slugify(name)}-{_slugify(versions_file.format_versions(versions))}"
     message = f"{name}: revert to {versions_file.format_versions(versions)}"
@@ -122,7 +124,9 @@ async def revert(
         branch, file, versions_file.with_versions(text, versions, str(file)), message
     )
     change = ProposedChange(branch=branch, versions=versions, commit=commit)
-    return RevertResult(before=previous, back=downgrade_plans, kept=blockers, change=change)
+    return RevertResult(
+        before=previous, downgrade_plans=downgrade_plans, blockers=blockers, change=change
+    )
 
 
 def _previous_versions(

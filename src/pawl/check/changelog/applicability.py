@@ -80,7 +80,7 @@ def _evaluate(
     item: ReleaseNote, facts: Facts, knowledge: ReleaseData
 ) -> tuple[Verdict, tuple[str, ...]]:
     if facts.state is None and facts.uses is None:
-        return "needs a person", ("no information about the cluster was provided",)
+        return "needs review", ("no information about the cluster was provided",)
     if decided := decide(item, facts):
         return decided
     if why := _irrelevance_reason(item, facts):
@@ -98,7 +98,7 @@ def _evaluate(
     if evidence:
         return "applies", tuple(dict.fromkeys(evidence))
     if why := _review_reason(item, mentions, {api for api, _ in gone}, facts, knowledge):
-        return "needs a person", (why,)
+        return "needs review", (why,)
     reasons = [f"no component sets --{f}" for f in sorted(mentions.flags)]
     reasons += [f"no component sets the feature gate {g}" for g in sorted(mentions.gates)]
     reasons += [f"no manifest has an object of {api}" for api in sorted({api for api, _ in gone})]

@@ -13,7 +13,7 @@ from pawl.core.model.text import markdown as md
 
 _ORDER: tuple[tuple[Verdict, str], ...] = (
     ("applies", "Applies to this cluster"),
-    ("needs a person", "Needs manual review"),
+    ("needs review", "Needs manual review"),
     ("does not apply", "Does not apply"),
 )
 

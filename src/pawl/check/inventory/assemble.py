@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 
 from pawl.check.inventory import compat, images, rbac
 from pawl.check.inventory.facts import Call, InventoryFacts, Release, WorkloadFact
-from pawl.check.inventory.report import Client, Seen
+from pawl.check.inventory.report import Client, DetectionSource
 from pawl.check.ownership import Ownership
 from pawl.core.model.go_build_info import Binary, client_go_minor
 
@@ -57,32 +57,32 @@ class _ClusterIndex:
         release = self._releases.get(workload.release, NO_RELEASE)
         binary = self._binaries.get(workload.ref, NO_BINARY)
         addon = compat.find(self._addons, parsed, release.chart)
-        seen: list[Seen] = []
+        detected_by: list[DetectionSource] = []
         if access.by_account.get(account) or access.per_namespace.get(account[0]):
-            seen.append("rbac")
+            detected_by.append("rbac")
         if calls:
-            seen.append("audit")
-        if addon and not seen:
-            seen.append("add-on")
-        if not seen:
+            detected_by.append("audit")
+        if addon and not detected_by:
+            detected_by.append("add-on")
+        if not detected_by:
             return None
         version = _version(workload, parsed, release, addon)
         token = self._tokens.get(account) if workload.token is None else workload.token
         notes = []
         if token is False and not calls:
             notes.append("its pods do not mount a service account token by default")
-        if addon and addon.note and addon.rule != "untied":
+        if addon and addon.note and addon.rule != "independent":
             notes.append(addon.note)
         grants = access.grants(account)
-        owner, owner_by = _owner(self._facts, self._ownership, workload)
+        owner, owner_source = _owner(self._facts, self._ownership, workload)
         return Client(
             kind=workload.kind,
             namespace=workload.namespace,
             name=workload.name,
             service_account=workload.service_account,
-            seen=tuple(seen),
+            detected_by=tuple(detected_by),
             owner=owner,
-            owner_by=owner_by,
+            owner_source=owner_source,
             images=tuple(c.image for c in workload.containers),
             version=version,
             release=workload.release,

@@ -25,8 +25,8 @@ from pawl.core.model.version import Minor, Version
 from pawl.core.release_data.bundle import table_json
 
 Basis = Literal["supported", "required", "tested", "client-go"]
-Rule = Literal["", "same-minor", "kube-proxy", "untied"]
-Verdict = Literal["supported", "unsupported", "untested", "breaks", "untied", "unknown"]
+Rule = Literal["", "same-minor", "kube-proxy", "independent"]
+Verdict = Literal["supported", "unsupported", "untested", "breaks", "independent", "unknown"]
 When = Literal["", "before", "with", "after"]
 
 MAX_KUBE_PROXY_SKEW = 3
@@ -93,14 +93,14 @@ class Addon(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     Attributes:
         images: Suffixes of the image repositories that identify the add-on.
         charts: The names of its Helm charts.
-        rule: `same-minor` or `kube-proxy` if its version tracks the Kubernetes version, or `untied`
-            if the project deliberately publishes no compatibility matrix.
+        rule: `same-minor` or `kube-proxy` if its version tracks the Kubernetes version, or
+            `independent` if the project deliberately publishes no compatibility matrix.
         source: The source of `rule`.
         as_of: The date on which `source` was current.
     """
 
     name: str
-    what: str
+    description: str
     images: tuple[str, ...]
     charts: tuple[str, ...] = ()
     rule: Rule = ""
@@ -122,7 +122,7 @@ class Hop(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         version: The add-on version at that point, assuming that earlier recommendations are
             followed.
-        move_to: The recommended add-on release, if the add-on should be upgraded.
+        upgrade_to: The recommended add-on release, if the add-on should be upgraded.
         when: When to install that release, relative to the Kubernetes upgrade.
     """
 
@@ -130,7 +130,7 @@ class Hop(msgspec.Struct, frozen=True, kw_only=True):
     minor: str
     version: str
     verdict: Verdict
-    move_to: str = ""
+    upgrade_to: str = ""
     when: When = ""
     why: str
     source: str = ""
@@ -198,8 +198,8 @@ def evaluate_hops(addon: Addon, version: str, path: Sequence[str]) -> tuple[Hop,
             source=addon.source,
             as_of=addon.as_of,
         )
-        if addon.rule == "untied":
-            hops.append(hop(version=version, verdict="untied", why=addon.note))
+        if addon.rule == "independent":
+            hops.append(hop(version=version, verdict="independent", why=addon.note))
         elif installed is None:
             hops.append(hop(verdict="unknown", why="its version is not known"))
         elif addon.rule == "kube-proxy":
@@ -211,8 +211,8 @@ def evaluate_hops(addon: Addon, version: str, path: Sequence[str]) -> tuple[Hop,
             hops.append(
                 _recommend_release(evaluation, addon, installed, start, minor, minors[number + 1 :])
             )
-        if hops[-1].move_to:
-            installed = _lowest(hops[-1].move_to)
+        if hops[-1].upgrade_to:
+            installed = _lowest(hops[-1].upgrade_to)
     return tuple(hops)
 
 
@@ -228,7 +228,7 @@ def _kube_proxy(hop: functools.partial[Hop], installed: Version, start: Minor, m
             f"kube-proxy {installed} would be {behind} minor versions older than the API servers; "
             f"the limit is {MAX_KUBE_PROXY_SKEW}"
         )
-        return hop(verdict="unsupported", why=why, move_to=str(start), when="before")
+        return hop(verdict="unsupported", why=why, upgrade_to=str(start), when="before")
     if behind < 0:
         why = f"kube-proxy {installed} is newer than the API servers will be"
         return hop(verdict="unsupported", why=why)
@@ -238,14 +238,14 @@ def _kube_proxy(hop: functools.partial[Hop], installed: Version, start: Minor, m
     )
     if not behind:
         return hop(verdict="supported", why=why)
-    return hop(verdict="supported", why=why, move_to=str(minor), when="after")
+    return hop(verdict="supported", why=why, upgrade_to=str(minor), when="after")
 
 
 def _same_minor(hop: functools.partial[Hop], installed: Version, minor: Minor) -> Hop:
     if installed.minor_line == minor:
         return hop(verdict="supported", why=f"its minor version matches Kubernetes {minor}")
     why = f"its minor version must match Kubernetes: install {minor}.x after the control plane"
-    return hop(verdict="untested", why=why, move_to=str(minor), when="after")
+    return hop(verdict="untested", why=why, upgrade_to=str(minor), when="after")
 
 
 def _by_rows(hop: functools.partial[Hop], addon: Addon, installed: Version, minor: Minor) -> Hop:
@@ -297,6 +297,6 @@ def _recommend_release(
     if not spanning:
         advice += f", but not with {start}, so install it immediately after the Kubernetes upgrade"
     return msgspec.structs.replace(
-        hop, move_to=best.line.rstrip("+"), when=when, why=hop.why + advice,
+        hop, upgrade_to=best.line.rstrip("+"), when=when, why=hop.why + advice,
         source=hop.source or best.source, as_of=hop.as_of or best.as_of,
     )  # fmt: skip

@@ -77,7 +77,7 @@ def questions(api_clients: Sequence[Client]) -> tuple[str, ...]:
                 f"{owner}: which release of {product}{version} ({client.ref}) supports Kubernetes "
                 f"{', '.join(unknown)}?"
             )
-        elif not client.addon and "rbac" in client.seen and not client.owner:
+        elif not client.addon and "rbac" in client.detected_by and not client.owner:
             open_questions.append(f"{client.ref} may call the API ({client.access}): who owns it?")
     return tuple(dict.fromkeys(open_questions))
 
@@ -107,7 +107,7 @@ def _group_hops(hops: Sequence[compat.Hop]) -> Iterator[list[compat.Hop]]:
 
     def same(numbered: tuple[int, compat.Hop]) -> tuple[object, ...]:
         number, hop = numbered
-        unknown = hop.verdict == "unknown" and not hop.move_to
+        unknown = hop.verdict == "unknown" and not hop.upgrade_to
         return ("unknown", hop.why) if unknown else ("hop", number)
 
     for _, group in groupby(enumerate(hops), key=same):
@@ -128,9 +128,9 @@ def _hop_finding(client: Client, hop: compat.Hop, until: str) -> Finding | None:
             code, severity = "PAWL-A003", Severity.INFO
         case _:
             return None
-    if hop.move_to:
+    if hop.upgrade_to:
         remedy = (
-            f"Upgrade the add-on to {hop.move_to} {hop.when} the Kubernetes upgrade from "
+            f"Upgrade the add-on to {hop.upgrade_to} {hop.when} the Kubernetes upgrade from "
             f"{hop.start} to {hop.minor}."
         )
     elif hop.verdict == "unknown":

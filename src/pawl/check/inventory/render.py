@@ -17,11 +17,13 @@ from pawl.core.model.page import render_template
 from pawl.core.model.plural import counted
 from pawl.core.model.text import markdown as md
 
-COLUMNS = ("workload", "owner", "version", "chart", "client_go", "seen", "verdict", "next_move")
+COLUMNS = (
+    "workload", "owner", "version", "chart", "client_go", "detected_by", "verdict", "next_upgrade",
+)  # fmt: skip
 CSV_COLUMNS = (
-    "namespace", "kind", "name", "service_account", "owner", "owner_by", "seen", "addon", "version",
-    "images", "release", "chart", "kube_version", "go", "client_go", "access", "bindings", "token",
-    "crds", "callers", "verdicts", "moves", "notes",
+    "namespace", "kind", "name", "service_account", "owner", "owner_source", "detected_by", "addon",
+    "version", "images", "release", "chart", "kube_version", "go", "client_go", "access",
+    "bindings", "token", "crds", "callers", "verdicts", "upgrades", "notes",
 )  # fmt: skip
 
 
@@ -33,9 +35,9 @@ def row(client: Client) -> dict[str, str]:
         "version": " ".join(p for p in (client.addon, client.version) if p) or "-",
         "chart": client.chart or "-",
         "client_go": client.client_minor or "-",
-        "seen": "+".join(client.seen),
+        "detected_by": "+".join(client.detected_by),
         "verdict": verdicts(client) or "-",
-        "next_move": moves(client) or "-",
+        "next_upgrade": upgrades(client) or "-",
     }
 
 
@@ -44,9 +46,9 @@ def verdicts(client: Client) -> str:
     return ", ".join(f"{hop.minor} {hop.verdict}" for hop in client.hops)
 
 
-def moves(client: Client) -> str:
+def upgrades(client: Client) -> str:
     """Format the recommended add-on upgrades, as in "1.21 before 1.36"."""
-    return ", ".join(f"{h.move_to} {h.when} {h.minor}" for h in client.hops if h.move_to)
+    return ", ".join(f"{h.upgrade_to} {h.when} {h.minor}" for h in client.hops if h.upgrade_to)
 
 
 def summary(inventory: Inventory) -> str:
@@ -57,7 +59,7 @@ def summary(inventory: Inventory) -> str:
     return (
         f"{counted(len(found), 'client')} of the API ({addons} known add-ons, {unowned} without "
         "an owner), "
-        f"{counted(len(inventory.outside), 'caller')} from outside; hops {hops}; "
+        f"{counted(len(inventory.external_callers), 'caller')} from outside; hops {hops}; "
         f"{counted(len(inventory.findings), 'finding')}, "
         f"{counted(len(inventory.questions), 'question')}"
     )
@@ -73,14 +75,15 @@ def as_csv(inventory: Inventory) -> str:
         writer.writerow(
             {key: _safe(value) for key, value in {
                 "namespace": c.namespace, "kind": c.kind, "name": c.name,
-                "service_account": c.service_account, "owner": c.owner, "owner_by": c.owner_by,
-                "seen": "; ".join(c.seen), "addon": c.addon, "version": c.version,
+                "service_account": c.service_account, "owner": c.owner,
+                "owner_source": c.owner_source,
+                "detected_by": "; ".join(c.detected_by), "addon": c.addon, "version": c.version,
                 "images": "; ".join(c.images), "release": c.release, "chart": c.chart,
                 "kube_version": c.kube_version, "go": c.go, "client_go": c.client_go,
                 "access": c.access, "bindings": "; ".join(c.bindings), "token": token,
                 "crds": "; ".join(c.crds),
                 "callers": "; ".join(f"{a.agent} ({a.count})" for a in c.callers),
-                "verdicts": verdicts(c), "moves": moves(c), "notes": "; ".join(c.notes),
+                "verdicts": verdicts(c), "upgrades": upgrades(c), "notes": "; ".join(c.notes),
             }.items()}
         )  # fmt: skip
     return out.getvalue()
@@ -123,9 +126,9 @@ def sections(inventory: Inventory) -> list[Section]:
         (
             "Callers from outside",
             ("User", "Agent", "Calls", "Last", "Deprecated APIs"),
-            [_caller(c) for c in inventory.outside],
+            [_caller(c) for c in inventory.external_callers],
         ),
-        ("CRDs without an owner", ("CRD",), [(name,) for name in inventory.orphans]),
+        ("CRDs without an owner", ("CRD",), [(name,) for name in inventory.unowned_crds]),
         ("Not read", ("Source", "Reason"), [(u.source, u.why) for u in inventory.unread]),
         ("Notes", ("Note",), [(note,) for note in inventory.notes]),
     ]  # fmt: skip
@@ -140,14 +143,14 @@ def _finding(f: Finding) -> tuple[str, ...]:
 def _client(c: Client) -> tuple[str, ...]:
     return (
         c.ref,
-        f"{c.owner} (by {c.owner_by})" if c.owner else "?",
+        f"{c.owner} (by {c.owner_source})" if c.owner else "?",
         " ".join(p for p in (c.addon, c.version) if p) or "-",
         c.chart or "-",
         c.client_go or "-",
-        ", ".join(c.seen),
+        ", ".join(c.detected_by),
         c.access or "-",
         verdicts(c) or "-",
-        moves(c) or "-",
+        upgrades(c) or "-",
         ", ".join(c.crds) or "-",
     )
 

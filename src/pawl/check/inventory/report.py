@@ -11,14 +11,14 @@ from pawl.check.inventory.facts import Call
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.findings import Finding, Severity
 
-Seen = Literal["rbac", "audit", "add-on"]
+DetectionSource = Literal["rbac", "audit", "add-on"]
 
 
 class Client(msgspec.Struct, frozen=True, kw_only=True):
     """A workload that is a Kubernetes API client or a known add-on.
 
     Attributes:
-        seen: The evidence for listing the workload.
+        detected_by: The evidence for listing the workload.
         version: The version from its first image, the chart's appVersion or its version label, in
             that order of preference.
         chart: Its Helm chart, as "name version".
@@ -35,9 +35,9 @@ class Client(msgspec.Struct, frozen=True, kw_only=True):
     namespace: str
     name: str
     service_account: str
-    seen: tuple[Seen, ...] = ()
+    detected_by: tuple[DetectionSource, ...] = ()
     owner: str = ""
-    owner_by: str = ""
+    owner_source: str = ""
     images: tuple[str, ...] = ()
     version: str = ""
     release: str = ""
@@ -65,8 +65,9 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         path: The minor versions of the upgrade, starting with the current one.
-        outside: Callers that are not workloads in the cluster, such as users, CI jobs and kubelets.
-        orphans: CRDs that could not be attributed to a workload.
+        external_callers: Callers that are not workloads in the cluster, such as users, CI jobs and
+            kubelets.
+        unowned_crds: CRDs that could not be attributed to a workload.
     """
 
     schema: int = 1
@@ -74,8 +75,8 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
     path: tuple[str, ...]
     as_of: str
     clients: tuple[Client, ...] = ()
-    outside: tuple[Call, ...] = ()
-    orphans: tuple[str, ...] = ()
+    external_callers: tuple[Call, ...] = ()
+    unowned_crds: tuple[str, ...] = ()
     findings: tuple[Finding, ...] = ()
     questions: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()

@@ -43,7 +43,7 @@ class Grants:
                 minor, new_group = gone[0]
                 first, node = next(iter(groups.items()))
                 yield info.finding(
-                    "reference-gone",
+                    "reference-removed",
                     Severity.WARNING,
                     f"the role grants {name} only in the API group {first}, from which they were "
                     f"removed in {minor}; they are now in {new_group}",

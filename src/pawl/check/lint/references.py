@@ -173,7 +173,7 @@ class References:
         kind = node.text("kind")
         if minor := self._versions.last_served(group, kind):
             yield info.finding(
-                "reference-gone",
+                "reference-removed",
                 Severity.BLOCKER,
                 f"{path} refers to {node.text('apiVersion')} {kind}, but {kind} was removed from "
                 f"{group} in {minor}: {consequence}",
@@ -185,7 +185,7 @@ class References:
         api_version, kind = node.text("apiVersion"), node.text("kind")
         if minor := self._versions.removed(api_version, kind):
             yield info.finding(
-                "reference-gone",
+                "reference-removed",
                 Severity.BLOCKER,
                 f"spec.paramKind refers to {api_version} {kind}, which is removed in {minor}: the "
                 "policy fails and rejects all matching requests unless its failurePolicy is Ignore",
@@ -198,14 +198,14 @@ class References:
         if found := unmatched_resources([_rule(rule) for rule in rules], self._versions):
             what = f"webhook {parent.text('name')}" if parent.text("name") else "the policy"
             message, line = found.describe(what, self._target), rules[found.first].line
-            yield info.finding("webhook-rule-gone", Severity.WARNING, message, line=line)
+            yield info.finding("webhook-rule-removed", Severity.WARNING, message, line=line)
 
     def _quota(self, info: ObjectInfo, hard: Node) -> Iterator[LintFinding]:
         for name, node in hard.value.items() if isinstance(hard.value, dict) else ():
             resource, _, group = name.removeprefix("count/").partition(".")
             if name.startswith("count/") and (m := self._versions.last_served(group, resource)):
                 yield info.finding(
-                    "reference-gone",
+                    "reference-removed",
                     Severity.WARNING,
                     f"the quota limits {resource}.{group}, which was removed from {group} in {m}: "
                     "the limit has no effect",

@@ -216,15 +216,15 @@ class Versions:
         if best is None:
             suffix = " and has no replacement" if rule == "api-removed" else ""
             return info.finding(
-                rule, severity, message + suffix, minor=minor, change="none", note=row.behaviour
+                rule, severity, message + suffix, minor=minor, change="none", note=row.behavior
             )
         field_changes = self._changes(info, row, best)
-        is_equivalent = field_changes == () and not row.by_hand
+        is_equivalent = field_changes == () and not row.needs_manual_migration
         if is_equivalent:
             message += f"; use {best.api}, only the apiVersion changes"
         elif field_changes:
             message += f"; use {best.api}, fields change too"
-        elif row.by_hand:
+        elif row.needs_manual_migration:
             message += f"; use {best.api}, which has additional requirements"
         else:
             message += f"; use {best.api}, and compare the fields manually"
@@ -236,7 +236,7 @@ class Versions:
             replacement=best.api,
             change="version" if is_equivalent else "fields",
             fields=field_changes or (),
-            note="" if is_equivalent else row.behaviour,
+            note="" if is_equivalent else row.behavior,
             fixable=is_equivalent and not info.embedded_in,
         )
 

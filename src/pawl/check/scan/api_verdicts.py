@@ -11,7 +11,7 @@ import msgspec
 
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.manifest_checker import ManifestChecker
-from pawl.check.scan.facts import Served
+from pawl.check.scan.facts import ServedResource
 from pawl.core.model.findings import Severity
 from pawl.core.model.yaml_node import from_python
 from pawl.core.release_data.rows import minor_sort_key
@@ -32,7 +32,7 @@ class ApiVerdicts:
         self._kinds: dict[tuple[str, str], str] = {}
         """Maps (apiVersion, resource) to the kind, according to the cluster's API discovery."""
 
-    def add_served(self, fact: Served) -> None:
+    def add_served(self, fact: ServedResource) -> None:
         self._served[fact.api_version, fact.kind] = fact.resource
         self._kinds[fact.api_version, fact.resource] = fact.kind
         if fact.preferred:

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from pawl.check.scan.api_verdicts import ApiVerdicts
-from pawl.check.scan.facts import Call
+from pawl.check.scan.facts import ClientCalls
 from pawl.core.release_data.rows import minor_sort_key
 
 DEPRECATED = b'"k8s.io/deprecated":"true"'
@@ -140,9 +140,9 @@ class CallAggregator:
         client.removed = max(client.removed, audit_annotations.get("k8s.io/removed-release", ""))
         client.deprecated |= audit_annotations.get("k8s.io/deprecated") == "true"
 
-    def facts(self) -> tuple[Call, ...]:
+    def facts(self) -> tuple[ClientCalls, ...]:
         return tuple(
-            Call(
+            ClientCalls(
                 host=self._host,
                 user=user,
                 agent=agent,

@@ -12,23 +12,23 @@ from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.scan import extensions, objects, releases, requests, storage_versions
 from pawl.check.scan.api_verdicts import ApiVerdicts
 from pawl.check.scan.facts import (
+    AdmissionWebhookFact,
     ApiServiceFact,
-    Audited,
-    Call,
-    Counted,
-    Definition,
-    Encoded,
-    Hook,
-    Judged,
-    Missed,
-    Note,
-    Release,
-    Requested,
-    Running,
+    AuditLogFile,
+    ClientCalls,
+    CrdFact,
+    DeprecatedApiMetric,
+    LintedObjects,
+    RunningVersion,
     ScanFact,
-    Seen,
-    Served,
-    Stored,
+    ScannedCount,
+    ScannedHelmRelease,
+    ScannedObject,
+    ScanNote,
+    ServedResource,
+    StoredObjectCount,
+    UnavailableSource,
+    UnreadableObjects,
 )
 from pawl.core.model.findings import Severity
 
@@ -70,45 +70,45 @@ class Collector:
 
     def _add(self, fact: ScanFact) -> None:
         match fact:
-            case Seen():
+            case ScannedObject():
                 self.keep(objects.findings(fact, self.verdicts, self._now))
-            case Counted():
+            case ScannedCount():
                 self._counts[fact.what] += fact.objects
-            case Served():
+            case ServedResource():
                 self.verdicts.add_served(fact)
-            case Release():
+            case ScannedHelmRelease():
                 self._counts["Helm releases"] += 1
                 self.keep(releases.findings(fact, self.verdicts))
-            case Requested():
+            case DeprecatedApiMetric():
                 self._requests.add_metric(fact)
-            case Call():
+            case ClientCalls():
                 self._requests.add_call(fact)
-            case Audited():
+            case AuditLogFile():
                 self._counts["audit logs"] += 1
                 self._requests.add_audit_log(fact)
-            case Definition():
+            case CrdFact():
                 self.keep(extensions.check_crd(fact, self._now, self._certificate_days))
             case ApiServiceFact():
                 self.keep(extensions.check_api_service(fact, self._now, self._certificate_days))
-            case Hook():
+            case AdmissionWebhookFact():
                 self.keep(
                     extensions.check_admission_webhook(
                         fact, self.verdicts, self._now, self._certificate_days
                     )
                 )
-            case Stored():
+            case StoredObjectCount():
                 self.keep(extensions.check_removed_kind(fact, self.verdicts))
-            case Encoded():
+            case UnreadableObjects():
                 self.keep(storage_versions.findings(fact, self.verdicts))
-            case Judged():
+            case LintedObjects():
                 self.keep(
                     objects.grade_full_object_finding(f, self.verdicts) for f in fact.findings
                 )
-            case Running():
+            case RunningVersion():
                 self.verdicts.running = fact.minor
-            case Missed():
+            case UnavailableSource():
                 self._unavailable[fact.where, fact.why] = NotRead(path=fact.where, why=fact.why)
-            case Note():
+            case ScanNote():
                 self._notes.append(fact.text)
             case _:
                 raise TypeError(f"unknown scan fact type: {type(fact).__name__}")
@@ -153,7 +153,9 @@ class Collector:
         ]
         # The message of an unavailable APIService names its Service. A workload with the same name
         # is its backend, so the two findings have one cause.
-        dead = [f.message.split() for f in self._findings.values() if f.rule == "apiservice-dead"]
+        dead = [
+            f.message.split() for f in self._findings.values() if f.rule == "apiservice-unavailable"
+        ]
         distinct = [
             f
             for f in self._findings.values()
@@ -189,10 +191,10 @@ class Collector:
 
 def _unreadable_path(finding: LintFinding) -> str | None:
     """Return the source that cannot be read because of this finding, or None."""
-    if finding.rule == "apiservice-dead":
+    if finding.rule == "apiservice-unavailable":
         version, _, group = finding.name.partition(".")
         return f"live/{group}/{version}"
-    if finding.rule == "crd-conversion-dead" and finding.severity is Severity.BLOCKER:
+    if finding.rule == "crd-conversion-unavailable" and finding.severity is Severity.BLOCKER:
         return f"live/{finding.name}"
     return None
 

@@ -11,7 +11,13 @@ from collections.abc import Iterator
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.references import unmatched_resources
 from pawl.check.scan.api_verdicts import ApiVerdicts
-from pawl.check.scan.facts import ApiServiceFact, Backend, Definition, Hook, Stored
+from pawl.check.scan.facts import (
+    AdmissionWebhookFact,
+    ApiServiceFact,
+    Backend,
+    CrdFact,
+    StoredObjectCount,
+)
 from pawl.core.model.findings import Severity
 from pawl.core.model.plural import counted
 from pawl.core.release_data.rows import minor_sort_key
@@ -22,7 +28,7 @@ CERTIFICATE_DAYS = 30.0
 _CRD = ("apiextensions.k8s.io/v1", "CustomResourceDefinition")
 
 
-def check_crd(fact: Definition, now: float, warning_days: float) -> Iterator[LintFinding]:
+def check_crd(fact: CrdFact, now: float, warning_days: float) -> Iterator[LintFinding]:
     """Yield findings for a CRD's old storage versions, conversion webhook and CA bundle."""
     versions = {v.name: v for v in fact.versions}
     for stored in fact.stored:
@@ -46,14 +52,14 @@ def check_crd(fact: Definition, now: float, warning_days: float) -> Iterator[Lin
         )
     # With a single version, the API server never calls the conversion webhook.
     converts = len({*fact.stored, *(v.name for v in fact.versions if v.served or v.storage)}) > 1
-    if fact.webhook and fact.backend and (why := _backend_problem(fact.backend)):
+    if fact.webhook and fact.backend and (problem := _backend_problem(fact.backend)):
         yield _finding(
-            "crd-conversion-dead",
+            "crd-conversion-unavailable",
             Severity.BLOCKER if converts else Severity.WARNING,
             *_CRD,
             fact.name,
-            f"its conversion webhook {fact.webhook} {why}: {fact.kind} objects stored in another "
-            "version cannot be read or written, and namespace deletion stalls",
+            f"its conversion webhook {fact.webhook} {problem}: {fact.kind} objects stored in "
+            "another version cannot be read or written, and namespace deletion stalls",
             fact.owner,
         )
     subject = *_CRD, fact.name
@@ -69,7 +75,7 @@ def check_api_service(
     subject = "apiregistration.k8s.io/v1", "APIService", fact.name
     if not fact.available:
         yield _finding(
-            "apiservice-dead",
+            "apiservice-unavailable",
             Severity.WARNING,
             *subject,
             f"its backend {fact.service} is unavailable ({fact.why or 'no reason given'}), so its "
@@ -79,7 +85,7 @@ def check_api_service(
 
 
 def check_admission_webhook(
-    fact: Hook, verdicts: ApiVerdicts, now: float, warning_days: float
+    fact: AdmissionWebhookFact, verdicts: ApiVerdicts, now: float, warning_days: float
 ) -> Iterator[LintFinding]:
     """Yield findings for an admission webhook's rules on removed APIs and its CA bundle expiry."""
     subject = "admissionregistration.k8s.io/v1", fact.kind, fact.configuration
@@ -90,13 +96,13 @@ def check_admission_webhook(
         verdicts.is_removed_by_upgrade(row.api_version, row.resource) for row in stale_rules.rows
     ):
         message = stale_rules.describe(f"webhook {fact.name}", verdicts.target)
-        yield _finding("webhook-rule-gone", Severity.WARNING, *subject, message, fact.owner)
+        yield _finding("webhook-rule-removed", Severity.WARNING, *subject, message, fact.owner)
     yield from _check_ca_expiry(
         fact.ca_expires, now, warning_days, *subject, f"webhook {fact.name}", fact.fails_closed
     )
 
 
-def check_removed_kind(fact: Stored, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
+def check_removed_kind(fact: StoredObjectCount, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
     """Yield a blocker if objects exist of a kind that the target does not serve in any version."""
     rows = [
         r

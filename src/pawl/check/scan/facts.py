@@ -17,13 +17,13 @@ class ScanFact(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """Base class for all facts that a scan reads from a cluster."""
 
 
-class Running(ScanFact, frozen=True, kw_only=True):
+class RunningVersion(ScanFact, frozen=True, kw_only=True):
     """The cluster's current minor version, such as "1.36", or the emulated version if set."""
 
     minor: str
 
 
-class Served(ScanFact, frozen=True, kw_only=True):
+class ServedResource(ScanFact, frozen=True, kw_only=True):
     """A resource and API version that the cluster serves, according to API discovery.
 
     `preferred` marks the version that discovery-based clients use even if it is deprecated.
@@ -54,7 +54,7 @@ class AppliedManifest(msgspec.Struct, frozen=True, kw_only=True):
     text: str
 
 
-class Seen(ScanFact, frozen=True, kw_only=True):
+class ScannedObject(ScanFact, frozen=True, kw_only=True):
     """The metadata of a live object that reveals which API versions its clients use.
 
     Attributes:
@@ -75,7 +75,7 @@ class Seen(ScanFact, frozen=True, kw_only=True):
     finalizers: tuple[str, ...] = ()
 
 
-class Requested(ScanFact, frozen=True, kw_only=True):
+class DeprecatedApiMetric(ScanFact, frozen=True, kw_only=True):
     """An `apiserver_requested_deprecated_apis` series: an API called since the server started."""
 
     host: str
@@ -84,7 +84,7 @@ class Requested(ScanFact, frozen=True, kw_only=True):
     removed: str = ""
 
 
-class Audited(ScanFact, frozen=True, kw_only=True):
+class AuditLogFile(ScanFact, frozen=True, kw_only=True):
     """An audit log file that was read, with the timestamp of its first record."""
 
     host: str
@@ -92,7 +92,7 @@ class Audited(ScanFact, frozen=True, kw_only=True):
     first: str = ""
 
 
-class Call(ScanFact, frozen=True, kw_only=True):
+class ClientCalls(ScanFact, frozen=True, kw_only=True):
     """One client's requests to one API, aggregated from one host's audit log.
 
     `deprecated` and `removed` come from the API server's audit annotations. `removed` is the
@@ -113,7 +113,7 @@ class Call(ScanFact, frozen=True, kw_only=True):
     deprecated: bool = False
 
 
-class Release(ScanFact, frozen=True, kw_only=True):
+class ScannedHelmRelease(ScanFact, frozen=True, kw_only=True):
     """A Helm 3 revision that `helm upgrade` would start from, with its lint findings.
 
     `findings` covers the manifest and `hooks` covers the hooks. `storage` is "Secret" or
@@ -147,7 +147,7 @@ class DefinitionVersion(msgspec.Struct, frozen=True, kw_only=True):
     deprecated: bool = False
 
 
-class Definition(ScanFact, frozen=True, kw_only=True):
+class CrdFact(ScanFact, frozen=True, kw_only=True):
     """A CustomResourceDefinition.
 
     `ca_expires` is the expiry of its conversion webhook's CA bundle, in seconds since the epoch.
@@ -173,7 +173,7 @@ class ApiServiceFact(ScanFact, frozen=True, kw_only=True):
     ca_expires: float | None = None
 
 
-class Hook(ScanFact, frozen=True, kw_only=True):
+class AdmissionWebhookFact(ScanFact, frozen=True, kw_only=True):
     """One webhook in a validating or mutating admission webhook configuration."""
 
     kind: str
@@ -185,7 +185,7 @@ class Hook(ScanFact, frozen=True, kw_only=True):
     owner: str = ""
 
 
-class Stored(ScanFact, frozen=True, kw_only=True):
+class StoredObjectCount(ScanFact, frozen=True, kw_only=True):
     """The number of objects of a resource that are stored in etcd, from API server metrics."""
 
     resource: str
@@ -193,7 +193,7 @@ class Stored(ScanFact, frozen=True, kw_only=True):
     count: int
 
 
-class Encoded(ScanFact, frozen=True, kw_only=True):
+class UnreadableObjects(ScanFact, frozen=True, kw_only=True):
     """Objects that are stored in etcd in a version that the target release cannot read.
 
     `examples` lists some of them as "NAMESPACE/NAME".
@@ -206,27 +206,27 @@ class Encoded(ScanFact, frozen=True, kw_only=True):
     examples: tuple[str, ...] = ()
 
 
-class Judged(ScanFact, frozen=True, kw_only=True):
+class LintedObjects(ScanFact, frozen=True, kw_only=True):
     """Lint findings for objects that were read in full, such as PersistentVolumes."""
 
     findings: tuple[LintFinding, ...]
 
 
-class Counted(ScanFact, frozen=True, kw_only=True):
+class ScannedCount(ScanFact, frozen=True, kw_only=True):
     """The number of scanned items of one type, for the summary line of the report."""
 
     what: str
     objects: int
 
 
-class Missed(ScanFact, frozen=True, kw_only=True):
+class UnavailableSource(ScanFact, frozen=True, kw_only=True):
     """A data source that could not be read, which makes the scan report incomplete."""
 
     where: str
     why: str
 
 
-class Note(ScanFact, frozen=True, kw_only=True):
+class ScanNote(ScanFact, frozen=True, kw_only=True):
     """An informational message about the scan that does not affect the exit code."""
 
     text: str

@@ -18,7 +18,7 @@ import msgspec
 
 from pawl.check.lint.finding import Grade, LintFinding
 from pawl.check.scan.api_verdicts import ApiVerdicts
-from pawl.check.scan.facts import ManagedFieldsEntry, Seen
+from pawl.check.scan.facts import ManagedFieldsEntry, ScannedObject
 from pawl.core.model.findings import Severity
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.yaml_node import from_python
@@ -49,7 +49,7 @@ class _VersionEvidence:
     evidence: list[str] = field(default_factory=list)
 
 
-def findings(obj: Seen, verdicts: ApiVerdicts, now: float) -> Iterator[LintFinding]:
+def findings(obj: ScannedObject, verdicts: ApiVerdicts, now: float) -> Iterator[LintFinding]:
     """Yield the findings that an object's metadata indicates for the target version."""
     by_version: dict[str, _VersionEvidence] = {}
     for write in obj.writes:
@@ -84,7 +84,7 @@ def is_kubernetes_manager(manager: str) -> bool:
 
 
 def _newer_supported_write(
-    obj: Seen, write: ManagedFieldsEntry, verdicts: ApiVerdicts
+    obj: ScannedObject, write: ManagedFieldsEntry, verdicts: ApiVerdicts
 ) -> ManagedFieldsEntry | None:
     """Return a later write by the same manager with a still supported API version, or None."""
     for other in obj.writes:
@@ -98,7 +98,7 @@ def _newer_supported_write(
 
 
 def _from_annotations(
-    obj: Seen, verdicts: ApiVerdicts, by_version: dict[str, _VersionEvidence]
+    obj: ScannedObject, verdicts: ApiVerdicts, by_version: dict[str, _VersionEvidence]
 ) -> Iterator[LintFinding]:
     for applied in obj.applied:
         head = _decode_head(applied.text)
@@ -123,7 +123,7 @@ def _from_annotations(
         usage.evidence.append(sentence)
 
 
-def _is_annotation_outdated(obj: Seen, verdicts: ApiVerdicts) -> bool:
+def _is_annotation_outdated(obj: ScannedObject, verdicts: ApiVerdicts) -> bool:
     """Return whether the last-applied annotation's writer has since used a supported API version.
 
     `kubectl apply` rewrites the annotation every time, so its latest managedFields entry takes
@@ -161,7 +161,7 @@ def _decode_head(text: str) -> _Head | None:
 
 
 def _field_findings(
-    obj: Seen, verdicts: ApiVerdicts, api_version: str, text: str
+    obj: ScannedObject, verdicts: ApiVerdicts, api_version: str, text: str
 ) -> Iterator[LintFinding]:
     """Yield findings for removed or newly required fields in an object's last applied manifest.
 
@@ -177,7 +177,7 @@ def _field_findings(
 
 
 def _object_finding(
-    obj: Seen, verdict: LintFinding, grade: Grade, evidence: Iterable[str]
+    obj: ScannedObject, verdict: LintFinding, grade: Grade, evidence: Iterable[str]
 ) -> LintFinding:
     return msgspec.structs.replace(
         verdict,
@@ -211,11 +211,11 @@ def grade_full_object_finding(finding: LintFinding, verdicts: ApiVerdicts) -> Li
     )
 
 
-def path_of(obj: Seen) -> str:
+def path_of(obj: ScannedObject) -> str:
     return "/".join(p for p in ("live", obj.namespace, obj.kind, obj.name) if p)
 
 
-def _check_stuck_deletion(obj: Seen, now: float) -> Iterator[LintFinding]:
+def _check_stuck_deletion(obj: ScannedObject, now: float) -> Iterator[LintFinding]:
     if not obj.deleting:
         return
     elapsed = now - epoch_seconds(obj.deleting)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from pawl.check.lint.finding import LintFinding
-from pawl.check.scan.facts import Missed
+from pawl.check.scan.facts import UnavailableSource
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Target
@@ -100,8 +100,10 @@ def _locate(finding: Finding) -> tuple[str, int, str, str, str]:
     return f"live/{kind}/{rest}", 0, kind, "", rest
 
 
-def unavailable_host_sources(uses: Sequence[HostUse]) -> Iterator[Missed]:
+def unavailable_host_sources(uses: Sequence[HostUse]) -> Iterator[UnavailableSource]:
     """Yield a fact for each component configuration source that could not be read on a host."""
     for use in uses:
         for unread in use.unread:
-            yield Missed(where=f"hosts/{use.host}/{unread.source.lstrip('/')}", why=unread.why)
+            yield UnavailableSource(
+                where=f"hosts/{use.host}/{unread.source.lstrip('/')}", why=unread.why
+            )

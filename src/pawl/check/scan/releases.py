@@ -14,12 +14,12 @@ import msgspec
 
 from pawl.check.lint.finding import LintFinding
 from pawl.check.scan.api_verdicts import ApiVerdicts
-from pawl.check.scan.facts import Release
+from pawl.check.scan.facts import ScannedHelmRelease
 
 _HELM_BREAKING_RULES = ("api-removed", "api-too-new")
 
 
-def findings(release: Release, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
+def findings(release: ScannedHelmRelease, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
     """Yield a Helm release's findings, with lower severity for hooks and existing failures."""
     revision = f"revision {release.revision} ({release.status})"
     if release.updated:

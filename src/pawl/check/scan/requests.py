@@ -18,7 +18,7 @@ import msgspec
 
 from pawl.check.lint.finding import Grade, LintFinding
 from pawl.check.scan.api_verdicts import ApiVerdicts
-from pawl.check.scan.facts import Audited, Call, Requested
+from pawl.check.scan.facts import AuditLogFile, ClientCalls, DeprecatedApiMetric
 from pawl.check.scan.objects import KUBERNETES_MANAGERS, epoch_seconds
 from pawl.core.model.plural import abbreviate, counted
 
@@ -44,22 +44,22 @@ class RequestCorrelator:
 
     def __init__(self, verdicts: ApiVerdicts, now: float, audit_days: float = AUDIT_DAYS) -> None:
         self._verdicts, self._now, self._audit_days = verdicts, now, audit_days
-        self._calls: dict[tuple[str, str, str, str], list[Call]] = defaultdict(list)
+        self._calls: dict[tuple[str, str, str, str], list[ClientCalls]] = defaultdict(list)
         self._internal_calls: set[tuple[str, str, str]] = set()
-        self._metrics: dict[tuple[str, str], dict[str, Requested]] = defaultdict(dict)
-        self._audit_logs: dict[str, list[Audited]] = defaultdict(list)
+        self._metrics: dict[tuple[str, str], dict[str, DeprecatedApiMetric]] = defaultdict(dict)
+        self._audit_logs: dict[str, list[AuditLogFile]] = defaultdict(list)
 
-    def add_call(self, call: Call) -> None:
+    def add_call(self, call: ClientCalls) -> None:
         if is_internal_call(call.user, call.agent):
             self._internal_calls.add((call.host, call.api_version, call.resource))
         else:
             client_key = (call.user, call.agent, call.api_version, call.resource)
             self._calls[client_key].append(call)
 
-    def add_metric(self, fact: Requested) -> None:
+    def add_metric(self, fact: DeprecatedApiMetric) -> None:
         self._metrics[fact.api_version, fact.resource][fact.host] = fact
 
-    def add_audit_log(self, fact: Audited) -> None:
+    def add_audit_log(self, fact: AuditLogFile) -> None:
         self._audit_logs[fact.host].append(fact)
 
     def findings(self) -> Iterator[LintFinding]:
@@ -84,7 +84,9 @@ class RequestCorrelator:
         verdict = self._verdicts.verdict(api_version, kind)
         return verdict or self._verdicts.announced(api_version, kind, removed)
 
-    def _client_finding(self, calls: list[Call], metric_hosts: list[str]) -> LintFinding | None:
+    def _client_finding(
+        self, calls: list[ClientCalls], metric_hosts: list[str]
+    ) -> LintFinding | None:
         first = calls[0]
         removed = max(c.removed for c in calls)
         verdict = self._verdict(first.api_version, first.resource, removed)
@@ -124,7 +126,7 @@ class RequestCorrelator:
             evidence=tuple(evidence),
         )
 
-    def _unknown_client_finding(self, facts: list[Requested]) -> LintFinding | None:
+    def _unknown_client_finding(self, facts: list[DeprecatedApiMetric]) -> LintFinding | None:
         first = facts[0]
         verdict = self._verdict(first.api_version, first.resource, max(f.removed for f in facts))
         if verdict is None:

@@ -18,7 +18,7 @@ import msgspec
 
 from pawl.check.lint.finding import LintFinding
 from pawl.check.scan.api_verdicts import ApiVerdicts
-from pawl.check.scan.facts import Encoded
+from pawl.check.scan.facts import UnreadableObjects
 from pawl.core.model.findings import Severity
 from pawl.core.release_data.rows import Api, minor_sort_key
 from pawl.core.release_data.store import ReleaseData
@@ -72,7 +72,7 @@ def at_risk_resources(
     return tuple(resources)
 
 
-def findings(fact: Encoded, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
+def findings(fact: UnreadableObjects, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
     """Yield a blocker for objects that are stored in a version that the target cannot read."""
     row = verdicts.judge.knowledge.by_api[fact.api_version, fact.kind]
     name = f"{fact.resource}.{row.group}" if row.group else fact.resource

@@ -13,17 +13,17 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, tag=True, tag_field="even
     at: float
 
 
-class Looked(Event, frozen=True, kw_only=True):
+class RoundCompleted(Event, frozen=True, kw_only=True):
     """A scan round completed. `unread` lists the sources that could not be read."""
 
     seconds: float
     server: str
     target: str
-    seen: int
+    finding_count: int
     unread: tuple[str, ...] = ()
 
 
-class Failed(Event, frozen=True, kw_only=True):
+class RoundFailed(Event, frozen=True, kw_only=True):
     """A scan round failed without producing any results."""
 
     why: str
@@ -32,22 +32,22 @@ class Failed(Event, frozen=True, kw_only=True):
 class Appeared(Event, frozen=True, kw_only=True):
     """A scan reported a finding that was not already open."""
 
-    sighting: TrackedFinding
+    finding: TrackedFinding
 
 
 class Changed(Event, frozen=True, kw_only=True):
     """The owner or the remedy of an open finding changed."""
 
-    sighting: TrackedFinding
+    finding: TrackedFinding
 
 
-class Gone(Event, frozen=True, kw_only=True):
+class Resolved(Event, frozen=True, kw_only=True):
     """A complete scan no longer reports a finding. If the finding recurs, it counts as new."""
 
     key: str
 
 
-class Told(Event, frozen=True, kw_only=True):
+class Notified(Event, frozen=True, kw_only=True):
     """A notification was delivered to `route`.
 
     `keys` identifies the new findings in the notification, and is empty for a digest.
@@ -59,7 +59,7 @@ class Told(Event, frozen=True, kw_only=True):
     keys: tuple[str, ...] = ()
 
 
-class Undelivered(Event, frozen=True, kw_only=True):
+class NotificationFailed(Event, frozen=True, kw_only=True):
     """A notification could not be delivered and will be retried in the next round."""
 
     notification: str = ""
@@ -67,4 +67,6 @@ class Undelivered(Event, frozen=True, kw_only=True):
     why: str
 
 
-AnyEvent = Looked | Failed | Appeared | Changed | Gone | Told | Undelivered
+AnyEvent = (
+    RoundCompleted | RoundFailed | Appeared | Changed | Resolved | Notified | NotificationFailed
+)

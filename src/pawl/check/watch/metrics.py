@@ -33,10 +33,10 @@ def _families(state: WatchState, version: str, deadline: str) -> Iterator[Metric
     )
     counts = Counter(
         (
-            str(o.sighting.severity),
-            o.sighting.code,
-            o.sighting.owner or UNKNOWN_OWNER,
-            o.sighting.minor,
+            str(o.finding.severity),
+            o.finding.code,
+            o.finding.owner or UNKNOWN_OWNER,
+            o.finding.minor,
         )
         for o in state.open.values()
     )
@@ -44,9 +44,9 @@ def _families(state: WatchState, version: str, deadline: str) -> Iterator[Metric
         findings.add_metric(labels, count)
     yield findings
     yield GaugeMetricFamily(
-        "pawl_watch_untold_findings",
+        "pawl_watch_unnotified_findings",
         "Number of open findings with no notification sent.",
-        sum(not o.told for o in state.open.values()),
+        sum(not o.notified_routes for o in state.open.values()),
     )
 
     scans = CounterMetricFamily(
@@ -65,7 +65,7 @@ def _families(state: WatchState, version: str, deadline: str) -> Iterator[Metric
             "pawl_watch_last_round_seconds", "Duration of the last scan.", state.last.seconds
         )
         yield GaugeMetricFamily(
-            "pawl_watch_unread_sources",
+            "pawl_watch_unavailable_sources",
             "Number of sources unavailable in the last scan.",
             len(state.last.unread),
         )

@@ -24,7 +24,7 @@ from pawl.core.model.plural import counted
 from pawl.core.model.text import single_line
 
 DAY = 86_400.0
-UNKNOWN_OWNER = "nobody known"
+UNKNOWN_OWNER = "unknown"
 _ADDRESS = re.compile(r"[\w.+'-]+@([\w.-]+)", re.ASCII)
 """Matches exactly one email address. A mail server would treat "eve@a.example,lea@b.example" as two
 recipients."""
@@ -94,7 +94,7 @@ def due_notifications(
     """
     by_route: dict[tuple[str, tuple[str, ...], str], list[OpenFinding]] = defaultdict(list)
     for finding in state.open.values():
-        owner = finding.sighting.owner
+        owner = finding.finding.owner
         for contact in contacts_for(owner, ownership, mail or {}):
             by_route[contact.notifier, contact.to, owner or UNKNOWN_OWNER].append(finding)
     notifications = []
@@ -103,21 +103,19 @@ def due_notifications(
             id="", kind="new", cluster=cluster, owner=owner, notifier=notifier, to=to,
             target=target, deadline=deadline, days_left=days_left(deadline, at),
         )  # fmt: skip
-        new = [o for o in open_findings if notification.route not in o.told]
+        new = [o for o in open_findings if notification.route not in o.notified_routes]
         last = state.notified.get((owner, notification.route), 0.0)
         digest = digest_days > 0 and bool(last) and at - last >= digest_days * DAY
         if not new and not digest:
             continue
-        ordered = sorted(
-            open_findings, key=lambda o: (o.sighting.severity.rank, o.sighting.subject)
-        )
+        ordered = sorted(open_findings, key=lambda o: (o.finding.severity.rank, o.finding.subject))
         notifications.append(
             msgspec.structs.replace(
                 notification,
-                id=_id(notification, [o.sighting.key for o in new], "" if new else iso_date(at)),
+                id=_id(notification, [o.finding.key for o in new], "" if new else iso_date(at)),
                 kind="new" if new else "digest",
-                new=tuple(o.sighting for o in ordered if o in new),
-                open=tuple(o.sighting for o in ordered),
+                new=tuple(o.finding for o in ordered if o in new),
+                open=tuple(o.finding for o in ordered),
                 since=tuple(iso_date(o.since) for o in ordered),
             )
         )

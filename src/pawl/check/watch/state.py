@@ -9,22 +9,23 @@ from pawl.check.watch.events import (
     AnyEvent,
     Appeared,
     Changed,
-    Failed,
-    Gone,
-    Looked,
-    Told,
-    Undelivered,
+    NotificationFailed,
+    Notified,
+    Resolved,
+    RoundCompleted,
+    RoundFailed,
 )
 from pawl.check.watch.tracked_finding import RoundResult, TrackedFinding
 
 
 @dataclass(slots=True)
 class OpenFinding:
-    """An unresolved finding. `told` contains the routes that have been notified about it."""
+    """An unresolved finding. `notified_routes` contains the routes that have been notified about
+    it."""
 
-    sighting: TrackedFinding
+    finding: TrackedFinding
     since: float
-    told: set[str] = field(default_factory=set)
+    notified_routes: set[str] = field(default_factory=set)
 
 
 @dataclass(slots=True)
@@ -44,30 +45,30 @@ class WatchState:
     delivered: dict[str, int] = field(default_factory=dict)
     failed: dict[str, int] = field(default_factory=dict)
     rounds: dict[str, int] = field(default_factory=dict)
-    last: Looked | None = None
+    last: RoundCompleted | None = None
 
     def apply(self, event: AnyEvent) -> None:
         match event:
-            case Looked():
+            case RoundCompleted():
                 self._count("incomplete" if event.unread else "complete")
                 self.last = event
-            case Failed():
+            case RoundFailed():
                 self._count("failed")
             case Appeared():
-                self.open[event.sighting.key] = OpenFinding(sighting=event.sighting, since=event.at)
+                self.open[event.finding.key] = OpenFinding(finding=event.finding, since=event.at)
             case Changed():
-                if existing := self.open.get(event.sighting.key):
-                    existing.sighting = event.sighting
-            case Gone():
+                if existing := self.open.get(event.finding.key):
+                    existing.finding = event.finding
+            case Resolved():
                 self.open.pop(event.key, None)
-            case Told():
+            case Notified():
                 self.notified[event.owner, event.route] = event.at
                 name = notifier_of(event.route)
                 self.delivered[name] = self.delivered.get(name, 0) + 1
                 for key in event.keys:
                     if key in self.open:
-                        self.open[key].told.add(event.route)
-            case Undelivered():
+                        self.open[key].notified_routes.add(event.route)
+            case NotificationFailed():
                 name = notifier_of(event.route)
                 self.failed[name] = self.failed.get(name, 0) + 1
 
@@ -100,28 +101,28 @@ def compare(
         at: The time when the scan finished, in seconds since the epoch.
         seconds: The duration of the scan.
     """
-    keys = {s.key for s in result.sightings}
+    keys = {s.key for s in result.findings}
     events: list[AnyEvent] = [
-        Appeared(at=at, sighting=s)
-        for s in {s.key: s for s in result.sightings}.values()
+        Appeared(at=at, finding=s)
+        for s in {s.key: s for s in result.findings}.values()
         if s.key not in state.open
     ]
-    for sighting in result.sightings:
+    for sighting in result.findings:
         existing = state.open.get(sighting.key)
-        if existing and (existing.sighting.owner, existing.sighting.remedy) != (
+        if existing and (existing.finding.owner, existing.finding.remedy) != (
             sighting.owner,
             sighting.remedy,
         ):
-            events.append(Changed(at=at, sighting=sighting))
+            events.append(Changed(at=at, finding=sighting))
     if not result.unread:
-        events += [Gone(at=at, key=key) for key in state.open if key not in keys]
+        events += [Resolved(at=at, key=key) for key in state.open if key not in keys]
     events.append(
-        Looked(
+        RoundCompleted(
             at=at,
             seconds=seconds,
             server=result.server,
             target=result.target,
-            seen=len(keys),
+            finding_count=len(keys),
             unread=tuple(u.source for u in result.unread),
         )
     )

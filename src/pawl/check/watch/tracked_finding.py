@@ -44,7 +44,7 @@ class TrackedFinding(msgspec.Struct, frozen=True, kw_only=True):
 class RoundResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one scan round. If `unread` is not empty, some findings may be missing."""
 
-    sightings: tuple[TrackedFinding, ...] = ()
+    findings: tuple[TrackedFinding, ...] = ()
     unread: tuple[Unread, ...] = ()
     server: str = ""
     target: str = ""

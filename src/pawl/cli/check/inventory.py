@@ -10,8 +10,7 @@ from cyclopts import Parameter
 
 from pawl.cli import exit_codes
 from pawl.cli.options import OUTPUT, ConfigFile, Kubeconfig, Waivers
-from pawl.cli.tabular import document, emit
-from pawl.cli.tabular import print_table as lines
+from pawl.cli.tabular import document, emit, print_table
 from pawl.core.model.similar_findings import merge_similar, merge_unread
 
 if TYPE_CHECKING:
@@ -123,16 +122,16 @@ def render_inventory(result: Inventory, output: Output) -> str:
         case "html":
             return render.page(result)
         case "table":
-            print_table(result)
+            print_inventory(result)
             return ""
 
 
-def print_table(result: Inventory) -> None:
+def print_inventory(result: Inventory) -> None:
     from pawl.check.inventory import render
 
     if result.clients:
         rows = [render.row(c) for c in result.clients]
-        lines([[row[c] for c in render.COLUMNS] for row in rows], render.COLUMNS)
+        print_table([[row[c] for c in render.COLUMNS] for row in rows], render.COLUMNS)
         print()
     messages = []
     for f in result.findings:
@@ -179,7 +178,7 @@ def print_build_info(paths: tuple[Path, ...], output: Output) -> int:
         emit(build_info, (), output)
         return code
     headers = ("path", "main", "version", "go", "client_go", "kubernetes", "controller_runtime")
-    lines(
+    print_table(
         [
             [b.path, b.main, b.main_version or "-", b.go, b.client_go or "-",
              client_go_minor(b.client_go) or "-", b.controller_runtime or "-"]

@@ -64,7 +64,7 @@ def removals(
 
 
 @app.command
-def stored(
+def storage_versions(
     *,
     to: Annotated[
         str, Parameter(help="Only list storage versions that this minor version cannot read.")
@@ -76,7 +76,7 @@ def stored(
 
     For example:
 
-        pawl knowledge stored --to 1.37
+        pawl knowledge storage-versions --to 1.37
     """
     from pawl.app.check.release_data import load_release_data
     from pawl.core.release_data import queries
@@ -220,9 +220,9 @@ _add_table_command(
     corrected=True,
 )
 _add_table_command(
-    "demands",
+    "requirements",
     "List each minor version's requirements for etcd, the kernel, cgroups and container runtime.",
-    *("on", "minor", "demand", "value", "source"),
+    *("on", "minor", "requirement", "value", "source"),
     corrected=True,
 )
 _add_table_command(
@@ -243,7 +243,7 @@ _add_table_command(
 _add_table_command(
     "disagreements",
     "List conflicts between the sources of the release data, and which value pawl uses.",
-    *("table", "subject", "minor", "one", "taken"),
+    *("table", "subject", "minor", "rejected", "used"),
 )
 
 

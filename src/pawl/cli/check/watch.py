@@ -140,7 +140,7 @@ def _exit_code(result: RoundResult | None, watcher: Watcher) -> int:
 
     if result is None:
         return exit_codes.INCOMPLETE
-    severities = {o.sighting.severity for o in watcher.state.open.values()}
+    severities = {o.finding.severity for o in watcher.state.open.values()}
     if Severity.BLOCKER in severities:
         return exit_codes.REFUSED
     if result.unread or watcher.pending_notifications(result.target):
@@ -198,9 +198,9 @@ def show_history(file: Path, output: Output) -> int:
     if output == "json":
         rows = [
             {
-                **msgspec.to_builtins(o.sighting),
+                **msgspec.to_builtins(o.finding),
                 "since": _format_time(o.since),
-                "told": sorted(o.told),
+                "notified": sorted(o.notified_routes),
             }
             for o in state.open.values()
         ]
@@ -214,8 +214,9 @@ def _print_table(state: WatchState) -> None:
     headers = ("severity", "code", "subject", "owner", "since", "notified")
     print_table(
         [
-            [str(o.sighting.severity), o.sighting.code, o.sighting.subject,
-             o.sighting.owner or "?", _format_time(o.since), ", ".join(sorted(o.told)) or "nobody"]
+            [str(o.finding.severity), o.finding.code, o.finding.subject,
+             o.finding.owner or "?", _format_time(o.since),
+             ", ".join(sorted(o.notified_routes)) or "-"]
             for o in state.open.values()
         ],
         headers,

@@ -49,7 +49,7 @@ def fetch(
     into: Annotated[
         Path | None, Parameter(help="Also copy the binaries to this directory.")
     ] = None,
-    processor: Annotated[
+    arch: Annotated[
         Literal["amd64", "arm64"] | None,
         Parameter(help="The CPU architecture of the hosts. Defaults to that of this machine."),
     ] = None,
@@ -67,7 +67,7 @@ def fetch(
 
         pawl artifact fetch kubernetes 1.37.0
         pawl artifact fetch etcd 3.5.33 3.6.14
-        pawl artifact fetch kubernetes 1.37.0 --processor amd64
+        pawl artifact fetch kubernetes 1.37.0 --arch amd64
         pawl artifact fetch kubernetes 1.37.0 --from /mnt/usb/kubernetes-1.37.0
     """
     if not versions:
@@ -83,9 +83,7 @@ def fetch(
 
     async def run() -> list[Artifact]:
         with ProgressLines() as print_table:
-            fetch = partial(
-                store.artifacts.fetch, architecture=processor or "", progress=print_table
-            )
+            fetch = partial(store.artifacts.fetch, architecture=arch or "", progress=print_table)
             return [await fetch(component, version) for version in versions]
 
     artifacts = anyio.run(run)

@@ -45,8 +45,8 @@ class ClusterStatusRow(msgspec.Struct, frozen=True, kw_only=True):
 
     cluster: str
     wave: str
-    stands: str
-    why: str
+    status: str
+    reason: str
     until: float | None = None
 
 
@@ -90,18 +90,25 @@ async def plan(
         emit(entries, (), output)
     for error in errors:
         print(f"pawl: {error}", file=sys.stderr)
-    is_blocked = errors or any(e.why for e in entries)
+    is_blocked = errors or any(e.reason for e in entries)
     return exit_codes.FINDINGS if is_blocked else exit_codes.DONE
 
 
 def _row(entry: CalendarEntry) -> tuple[str, ...]:
-    if entry.skipped and entry.done is None:
+    if entry.skipped and entry.ends_at is None:
         return entry.cluster, entry.wave, "skipped", entry.skipped
-    if entry.begins is None:
-        return entry.cluster, entry.wave, "never", entry.why
-    about = "about " if entry.guessed else ""
-    done = f"{about}{format_local_time(entry.done, entry.zone)}" if entry.done else entry.why
-    return entry.cluster, entry.wave, f"{about}{format_local_time(entry.begins, entry.zone)}", done
+    if entry.starts_at is None:
+        return entry.cluster, entry.wave, "never", entry.reason
+    about = "about " if entry.estimated else ""
+    done = (
+        f"{about}{format_local_time(entry.ends_at, entry.zone)}" if entry.ends_at else entry.reason
+    )
+    return (
+        entry.cluster,
+        entry.wave,
+        f"{about}{format_local_time(entry.starts_at, entry.zone)}",
+        done,
+    )
 
 
 @app.command
@@ -120,26 +127,26 @@ async def status(*, output: Output = "table", fleet: FleetFile = DEFAULT_FLEET_F
         fleet_members = await rollout_members(settings, clusters)
         decisions = start_decisions(settings, clusters, fleet_members, time.time())
     rows = [_status_row(m, decisions.get(m.name)) for m in fleet_members]
-    emit(rows, ("cluster", "wave", "stands", "why"), output)
-    has_problems = any(m.failed or m.against for m in fleet_members if not m.skipped)
+    emit(rows, ("cluster", "wave", "status", "reason"), output)
+    has_problems = any(m.failed or m.promotion_blocker for m in fleet_members if not m.skipped)
     return exit_codes.FINDINGS if has_problems else exit_codes.DONE
 
 
 def _status_row(member: RolloutMember, decision: StartNow | Wait | None) -> ClusterStatusRow:
     until = None
-    if member.skipped and member.begun is None:
+    if member.skipped and member.started_at is None:
         state, why = "skipped", member.skipped
     elif member.failed:
         state, why = "stopped", f"{member.failed} {member.skipped}".rstrip()
-    elif member.done:
-        state, why = "done", member.against
+    elif member.completed_at:
+        state, why = "done", member.promotion_blocker
     elif decision is None:
-        state, why = "at work", ""
+        state, why = "running", ""
     else:
-        state, why = ("may begin" if isinstance(decision, StartNow) else "waits"), decision.why
+        state, why = ("ready" if isinstance(decision, StartNow) else "waiting"), decision.why
         until = decision.until if isinstance(decision, Wait) else None
     return ClusterStatusRow(
-        cluster=member.name, wave=member.wave, stands=state, why=why, until=until
+        cluster=member.name, wave=member.wave, status=state, reason=why, until=until
     )
 
 

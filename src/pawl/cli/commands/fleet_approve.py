@@ -36,7 +36,7 @@ def approve_wave(
     *names: str,
     yes: Annotated[bool, Parameter(name=["--yes", "-y"], negative=())] = False,
     by: str = "",
-    why: str = "",
+    reason: str = "",
     fleet: FleetFile = DEFAULT_FLEET_FILE,
 ) -> int:
     """Review and approve all plans in a wave that are waiting for approval.
@@ -49,7 +49,7 @@ def approve_wave(
 
         pawl fleet approve dev
         pawl fleet approve dev etcd-last-member control-plane-finalize
-        pawl fleet approve prod --yes --by ana --why "change 1234"
+        pawl fleet approve prod --yes --by ana --reason "change 1234"
 
     Parameters
     ----------
@@ -61,7 +61,7 @@ def approve_wave(
         Show the plans and approve them without a prompt.
     by
         The name of the approver. Defaults to the current user.
-    why
+    reason
         The reason to record in the journal, such as a change ticket number.
     """
     settings = load(fleet)
@@ -84,7 +84,7 @@ def approve_wave(
         print("pawl: nothing was approved; to skip the prompt, pass --yes", file=sys.stderr)
         return exit_codes.FINDINGS
     by = by or current_operator()
-    failed = anyio.run(partial(approve, pending.plans, by=by, why=why))
+    failed = anyio.run(partial(approve, pending.plans, by=by, why=reason))
     for each in failed:
         print(f"pawl: not approved: {each}", file=sys.stderr)
     print(f"approved {part}{counted(len(pending.plans) - len(failed), 'plan')} by {by}")
@@ -113,13 +113,13 @@ def _describe_plans(plans: Sequence[PendingApproval]) -> Iterator[str]:
 
 def _describe_schedule(entries: Sequence[CalendarEntry]) -> Iterator[str]:
     """Yield the time span of the scheduled runs, and the reason for each that will never start."""
-    begins = [(e.begins, e.zone) for e in entries if e.begins is not None]
-    done = [(e.done, e.zone) for e in entries if e.done is not None]
+    begins = [(e.starts_at, e.zone) for e in entries if e.starts_at is not None]
+    done = [(e.ends_at, e.zone) for e in entries if e.ends_at is not None]
     if begins and done:
         yield f"from {format_local_time(*min(begins))} to {format_local_time(*max(done))}"
     for entry in entries:
-        if entry.begins is None:
-            yield f"{entry.cluster} will never start: {entry.why}"
+        if entry.starts_at is None:
+            yield f"{entry.cluster} will never start: {entry.reason}"
 
 
 def _confirm(question: str) -> bool:

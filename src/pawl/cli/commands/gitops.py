@@ -71,7 +71,7 @@ async def apply(
     /,
     *,
     branch: str = "main",
-    again: Annotated[bool, SWITCH] = False,
+    reapply: Annotated[bool, SWITCH] = False,
     probe: Annotated[bool, Parameter(help="Measure the user impact, as in `pawl run`.")] = True,
     output: Annotated[ProgressFormat, OUTPUT] = "table",
 ) -> int:
@@ -88,7 +88,7 @@ async def apply(
     ----------
     branch
         The protected branch. Set it in the CI job; pawl.yaml cannot override it.
-    again
+    reapply
         Apply the merge even if its run was aborted or rolled back, or the cluster is now newer.
     """
     async with wiring.open_session(_config(environment)) as session:
@@ -100,7 +100,7 @@ async def apply(
             session.infrastructure,
             branch=branch,
             actor=ci_actor(os.environ),
-            again=again,
+            again=reapply,
             stop_listener=stop_on_signals,
             probe=probe,
         )
@@ -135,8 +135,8 @@ async def promote_(
     Parameters
     ----------
     accept
-        FIGURE=WHY, repeatable. Accept a missed target that the new versions did not cause. The name
-        and the reason are recorded in the commit message.
+        METRIC=REASON, repeatable. Accept a missed target that the new versions did not cause. The
+        name and the reason are recorded in the commit message.
     """
     accepted = dict(_parse_accept(word) for word in accept)
     target_config = load_config(_config(to), offline=True)
@@ -168,12 +168,12 @@ async def revert_(environment: Environment, /) -> int:
             session, session.repository, _name(environment), session.infrastructure
         )
         branch = session.config.gitops.branch
-    for product, downgrade in result.back.items():
+    for product, downgrade in result.downgrade_plans.items():
         wall = format_duration(predict.wall_seconds(downgrade.steps))
         steps = len(downgrade.steps)
         summary = f"{steps} steps, about {wall}" if steps > 1 else "it still runs that version"
         print(f"{product} can be reverted to {result.before[product]}: {summary}")
-    for product, reasons in result.kept.items():
+    for product, reasons in result.blockers.items():
         print(f"{product} cannot be reverted to {result.before[product]}:")
         for reason in reasons:
             print(f"  - {reason}")
@@ -181,13 +181,13 @@ async def revert_(environment: Environment, /) -> int:
         print("Nothing can be reverted; `pawl rollback` lists the available rollback paths.")
         return exit_codes.REFUSED
     _print_pull_request_commands(result.change, branch)
-    return exit_codes.FINDINGS if result.kept else exit_codes.DONE
+    return exit_codes.FINDINGS if result.blockers else exit_codes.DONE
 
 
 def _parse_accept(word: str) -> tuple[str, str]:
     name, _, why = word.partition("=")
     if not why.strip():
-        raise ConfigError("pawl gitops promote", [f"--accept {word}: expected FIGURE=WHY"])
+        raise ConfigError("pawl gitops promote", [f"--accept {word}: expected METRIC=REASON"])
     return name, why
 
 

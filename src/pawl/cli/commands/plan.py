@@ -129,8 +129,8 @@ def plan(
     strategy: Annotated[
         list[str] | None,
         Parameter(
-            help="PART=HOW, repeatable. PART is etcd, control-plane or nodes. HOW is in-place "
-            "(the default) or replace, which creates new machines.",
+            help="PART=STRATEGY, repeatable. PART is etcd, control-plane or nodes. STRATEGY is "
+            "in-place (the default) or replace, which creates new machines.",
             negative=(),
         ),
     ] = None,

@@ -62,7 +62,7 @@ async def rollback(
     """
     async with wiring.open_session(config) as session:
         selection = await find_rollback(session, run, to_step)
-        procedure, rollback_plan = selection.taken, selection.taken.plan
+        procedure, rollback_plan = selection.selected, selection.selected.plan
         if rollback_plan is None:
             return _print_restore_script(selection, output, yes=yes)
         if output != "json":
@@ -106,7 +106,7 @@ def _print_restore_script(
 
     Raises `Refused` with --yes or JSON output, because an operator must review the script first.
     """
-    path = selection.taken.way
+    path = selection.selected.way
     if yes or output == "json":
         raise Refused(
             [
@@ -117,7 +117,7 @@ def _print_restore_script(
                 *describe_rollback_paths(selection.alternatives, selection.run),
             ]
         )
-    print(selection.taken.commands.rstrip())
+    print(selection.selected.commands.rstrip())
     for line in describe_rollback_paths(selection.alternatives, selection.run):
         _print_stderr(line)
     return 0

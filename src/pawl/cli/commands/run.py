@@ -40,7 +40,7 @@ WINDOW_POLL_SECONDS = 20.0
 
 
 async def approve(
-    digest: str, /, *names: str, by: str = "", why: str = "", config: ConfigFile = None
+    digest: str, /, *names: str, by: str = "", reason: str = "", config: ConfigFile = None
 ) -> int:
     """Approve a plan, or a point of no return in it, by the plan's digest.
 
@@ -51,8 +51,8 @@ async def approve(
 
         pawl approve 4f2a91c0                         # the plan itself
         pawl approve 4f2a91c0 etcd-last-member        # a point of no return in it
-        pawl approve plan.json plan control-plane-finalize --by ana --why "change 1234"
-        pawl approve 20261124-002530-4f2a91 --why "the smoke test's own host was down"
+        pawl approve plan.json plan control-plane-finalize --by ana --reason "change 1234"
+        pawl approve 20261124-002530-4f2a91 --reason "the smoke test's own host was down"
 
     Parameters
     ----------
@@ -62,7 +62,7 @@ async def approve(
         The points of no return to approve, or `plan` (the default) for the plan itself.
     by
         The name of the approver. Defaults to the current user.
-    why
+    reason
         The reason to record, such as a change ticket number. Required for a completed run.
     """
     async with wiring.open_session(config, offline=True) as session:
@@ -74,12 +74,12 @@ async def approve(
                     [f"run {digest} has no problems to accept; `pawl runs` shows its status"]
                 )
             approval = operator_commands.accept(
-                session, blocker, by=by or current_operator(), why=why
+                session, blocker, by=by or current_operator(), why=reason
             )
             print(f"accepted run {digest} by {approval.by}: it no longer blocks other clusters")
             return 0
         for approval in operator_commands.approve(
-            session, digest, *names, by=by or current_operator(), why=why
+            session, digest, *names, by=by or current_operator(), why=reason
         ):
             part = "" if approval.name == "plan" else f"{approval.name} of "
             print(f"approved {part}plan {approval.digest[:12]} by {approval.by}")
@@ -103,7 +103,7 @@ def _next_step_hint(session: wiring.Session, digest: str) -> str:
 
 
 async def run(
-    what: str = "",
+    plan_or_run: str = "",
     /,
     *,
     wait: bool = True,
@@ -135,7 +135,7 @@ async def run(
 
     Parameters
     ----------
-    what
+    plan_or_run
         A plan file, a plan digest or a run ID. Defaults to the unfinished run, or else to the
         latest approved plan.
     wait
@@ -151,7 +151,6 @@ async def run(
     fleet
         A fleet.yaml whose windows and freezes also apply to this run, and whose `web_ui.url` is
         used for links in notifications.
-        links of notifications.
     """
     from pawl.cli.screen import RunScreen
 
@@ -159,12 +158,12 @@ async def run(
         if dry_run:
             from pawl.app.dry_run import simulate_run
 
-            return print_dry_run(await simulate_run(session, what), output)
-        plan, _ = select_run(session.journal, what, session.clock.now())
+            return print_dry_run(await simulate_run(session, plan_or_run), output)
+        plan, _ = select_run(session.journal, plan_or_run, session.clock.now())
         if now:
             operator_commands.run_now(session, plan, why=now, by=current_operator())
-    what, screen = what or plan.digest, RunScreen(output)
-    return await run_in_windows(what, config, screen, wait=wait, probe=probe, fleet=fleet)
+    plan_or_run, screen = plan_or_run or plan.digest, RunScreen(output)
+    return await run_in_windows(plan_or_run, config, screen, wait=wait, probe=probe, fleet=fleet)
 
 
 async def run_in_windows(
@@ -243,7 +242,7 @@ def print_dry_run(result: DryRunResult, output: str) -> int:
     start = result.changes[0].at if result.changes else 0.0
     code = (
         exit_codes.ERROR
-        if result.broken
+        if result.violations
         else EXIT_CODE_BY_OUTCOME.get(result.ended.outcome, exit_codes.ERROR)
     )
     if output == "json":
@@ -252,35 +251,36 @@ def print_dry_run(result: DryRunResult, output: str) -> int:
             line = {"seconds": seconds, "effect": change.verb, "target": change.target}
             print(msgspec.json.encode(line).decode())
         end = {
-            "outcome": result.ended.outcome, "why": result.ended.why, "would_break": result.broken
+            "outcome": result.ended.outcome, "why": result.ended.why,
+            "violations": result.violations,
         }  # fmt: skip
         print(msgspec.json.encode(end).decode())
         return code
     for change in result.changes:
         print(f"{format_duration(change.at - start):>8}  {change.verb:<18} {change.target}")
-    for violation in result.broken:
+    for violation in result.violations:
         print(f"would violate: {violation}")
     print(f"{result.ended.outcome}: {result.ended.why} Nothing was changed.")
     return code
 
 
-async def pause(run: str = "", /, *, why: str = "", config: ConfigFile = None) -> int:
+async def pause(run: str = "", /, *, reason: str = "", config: ConfigFile = None) -> int:
     """Pause a run at its next safe point. The current step finishes and no new step starts.
 
     For example:
 
         pawl pause
-        pawl pause 20261124-002530-4f2a91 --why "incident in payments"
+        pawl pause 20261124-002530-4f2a91 --reason "incident in payments"
 
     Parameters
     ----------
     run
         The ID of the run. Defaults to the latest run.
-    why
+    reason
         The reason to record in the journal and the report.
     """
     async with wiring.open_session(config, offline=True) as session:
-        run_id = operator_commands.pause(session, run, why=why, by=current_operator())
+        run_id = operator_commands.pause(session, run, why=reason, by=current_operator())
         print(f"{run_id} will pause at its next safe point; continue with: pawl resume {run_id}")
     return 0
 
@@ -334,7 +334,7 @@ async def resume(
     return await run_in_windows(run_id, config, screen, wait=True, probe=probe, fleet=fleet)
 
 
-async def abort(run: str = "", /, *, why: str = "", config: ConfigFile = None) -> int:
+async def abort(run: str = "", /, *, reason: str = "", config: ConfigFile = None) -> int:
     """Abort a run, and revert its cordons, taints and load balancer changes.
 
     An aborted run cannot be resumed. Upgraded components stay upgraded; use `pawl rollback` to undo
@@ -343,13 +343,13 @@ async def abort(run: str = "", /, *, why: str = "", config: ConfigFile = None) -
 
     For example:
 
-        pawl abort --why "wrong window"
+        pawl abort --reason "wrong window"
 
     Parameters
     ----------
     run
         The ID of the run. Defaults to the latest run.
-    why
+    reason
         The reason to record in the journal and the report.
     """
     from pawl.app import run as run_service
@@ -361,7 +361,7 @@ async def abort(run: str = "", /, *, why: str = "", config: ConfigFile = None) -
             result = await run_service.abort(
                 session,
                 run_id,
-                why=why,
+                why=reason,
                 by=current_operator(),
                 progress=RunScreen("table"),
                 stop_listener=stop_on_signals,

@@ -34,10 +34,10 @@ app = App(
         "Exit codes: 0 pass, 1 fail, 3 inconclusive or some data could not be read.\n\n"
         "For example:\n\n"
         "    pawl verify                   # evaluate now, with a sparkline per check\n"
-        "    pawl verify --gate http-latency -o json\n"
+        "    pawl verify --check http-latency -o json\n"
         "    pawl verify --new worker-1 --minutes 20\n"
-        "    pawl verify --history         # false alarms over the last week\n"
-        "    pawl verify gates             # the active checks and their thresholds\n"
+        "    pawl verify --backtest        # false alarms over the last week\n"
+        "    pawl verify checks            # the active checks and their thresholds\n"
         "    pawl verify pack shop.yaml --phase after"
     ),
 )
@@ -52,7 +52,7 @@ EXIT_CODE_BY_VERDICT = {
 @app.default
 async def verify(
     *,
-    history: Annotated[
+    backtest: Annotated[
         bool, Parameter(negative=(), help="Backtest the checks on past data instead.")
     ] = False,
     windows: Annotated[int, Parameter(help="The number of past time windows to backtest.")] = 40,
@@ -69,7 +69,7 @@ async def verify(
         float | None,
         Parameter(help="Minutes to evaluate. Default: since the run's first new node, or 30."),
     ] = None,
-    gate: Annotated[
+    check: Annotated[
         tuple[str, ...],
         Parameter(help="Run only these checks.", consume_multiple=True, negative=()),
     ] = (),
@@ -79,7 +79,7 @@ async def verify(
     output: Output = "table",
     config: ConfigFile = None,
 ) -> int:
-    """Evaluate the metric checks now, or backtest them with --history."""
+    """Evaluate the metric checks now, or backtest them with --backtest."""
     errors = [
         f"{name} {value:g}: must be greater than 0"
         for name, value in (("--windows", windows), ("--days", days), ("--minutes", minutes))
@@ -88,9 +88,9 @@ async def verify(
     if errors:
         raise ConfigError("pawl verify", errors)
     async with wiring.open_session(config) as session:
-        measurer = session.measuring.demand(gate)
-        if history:
-            return await _backtest(session, measurer, windows, days, output, save=not gate)
+        measurer = session.measuring.require_collector(check)
+        if backtest:
+            return await _backtest(session, measurer, windows, days, output, save=not check)
         evaluation = await evaluate_now(session, measurer, new, minutes)
     if output == "table":
         _print(evaluation, everything=all_)
@@ -208,43 +208,43 @@ def _print_history(history: BacktestResult, session: Session, *, save: bool) -> 
 # -- configured checks -------------------------------------------------------------------------
 
 
-@app.command
-async def gates(*, output: Output = "table", config: ConfigFile = None) -> int:
+@app.command(name="checks")
+async def list_checks(*, output: Output = "table", config: ConfigFile = None) -> int:
     """List the active metric checks, both built-in and custom, with this cluster's thresholds.
 
     For example:
 
-        pawl verify gates
-        pawl verify gates -o json
+        pawl verify checks
+        pawl verify checks -o json
     """
     async with wiring.open_session(config, offline=True) as session:
         checks = session.measuring.gates
         rules = session.measuring.rules
     rows = [
         {
-            "gate": g.name,
+            "check": g.name,
             "kind": g.kind,
             "by": g.by,
             "allowed": _format_threshold(
                 g.kind, g.direction, g.ratio, g.ratio_down, g.limit, g.unit
             ),
             "query": " ".join(g.query.split()),
-            "why": g.why,
+            "description": g.why,
         }
         for g in checks
     ]
     rows += [
         {
-            "gate": f"rule {r.name}",
+            "check": f"rule {r.name}",
             "kind": "rule",
             "by": "cluster",
-            "allowed": "not true twice",
+            "allowed": "not firing twice",
             "query": " ".join(r.expr.split()),
-            "why": r.summary,
+            "description": r.summary,
         }
         for r in rules
     ]
-    columns = ("gate", "kind", "by", "allowed", "query")
+    columns = ("check", "kind", "by", "allowed", "query")
     if output == "table":
         tabular.print_table([[row[c] for c in columns] for row in rows], columns)
     else:

@@ -9,10 +9,10 @@ _pawl() {
   prev="${COMP_WORDS[COMP_CWORD-1]}"
 
   # Build list of options that take values (to skip their arguments)
-  local options_with_values='--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --corrections --current --days --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --gate --go-cache --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --processor --reason --release --revision --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --why --windows -c -f -k -o'
+  local options_with_values='--accept --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --corrections --current --days --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --release --revision --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
 
   # Build list of all valid command names (to distinguish from positionals)
-  local all_commands='abort apply approve artifact changelog check completion config configurations coverage data demands disagreements etcd fetch fields flags fleet gates gitops import in-tree init inventory knowledge lint list pack pause plan plugins probe promote prune reference releases removals report restore resume revert rollback run runs scan schema serve snapshot start status stop stored support-bundle terraform update verify versions waive watch watch-upgrade work workloads'
+  local all_commands='abort apply approve artifact changelog check checks completion config configurations coverage data disagreements etcd fetch fields flags fleet gates gitops import in-tree init inventory knowledge lint list pack pause plan plugins probe promote prune reference releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle terraform update verify versions waive watch watch-upgrade work workloads'
 
   # Detect command path by collecting valid command words only
   local -a cmd_path=()
@@ -86,7 +86,7 @@ _pawl() {
       case "${cmd_path[@]}" in
         "abort")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--why" "--config" "-c" "--help" "-h" "--version")
+            local -a _c=("--reason" "--config" "-c" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -98,7 +98,7 @@ _pawl() {
               _value_prev="${COMP_WORDS[COMP_CWORD-2]}"
             fi
             case "$_value_prev" in
-              --why)
+              --reason)
                 COMPREPLY=()
                 ;;
               --config)
@@ -115,7 +115,7 @@ _pawl() {
           ;;
         "approve")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--by" "--why" "--config" "-c" "--help" "-h" "--version")
+            local -a _c=("--by" "--reason" "--config" "-c" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -130,7 +130,7 @@ _pawl() {
               --by)
                 COMPREPLY=()
                 ;;
-              --why)
+              --reason)
                 COMPREPLY=()
                 ;;
               --config)
@@ -478,7 +478,7 @@ _pawl() {
               [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
             done
           else
-            local -a _c=("removals" "stored" "gates" "flags" "fields" "releases" "demands" "plugins" "configurations" "in-tree" "disagreements" "coverage")
+            local -a _c=("removals" "storage-versions" "gates" "flags" "fields" "releases" "requirements" "plugins" "configurations" "in-tree" "disagreements" "coverage")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -547,7 +547,7 @@ _pawl() {
           ;;
         "pause")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--why" "--config" "-c" "--help" "-h" "--version")
+            local -a _c=("--reason" "--config" "-c" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -559,7 +559,7 @@ _pawl() {
               _value_prev="${COMP_WORDS[COMP_CWORD-2]}"
             fi
             case "$_value_prev" in
-              --why)
+              --reason)
                 COMPREPLY=()
                 ;;
               --config)
@@ -1061,7 +1061,7 @@ _pawl() {
           ;;
         "verify")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--history" "--windows" "--days" "--new" "--minutes" "--gate" "--all" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
+            local -a _c=("--backtest" "--windows" "--days" "--new" "--minutes" "--check" "--all" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -1085,7 +1085,7 @@ _pawl() {
               --minutes)
                 COMPREPLY=()
                 ;;
-              --gate)
+              --check)
                 COMPREPLY=()
                 ;;
               --output)
@@ -1111,7 +1111,7 @@ _pawl() {
                 COMPREPLY=( $(compgen -f -- "${cur}") )
                 ;;
               *)
-                local -a _c=("gates" "pack")
+                local -a _c=("checks" "pack")
                 local _q
                 COMPREPLY=()
                 for _x in "${_c[@]}"; do
@@ -1381,7 +1381,7 @@ _pawl() {
       case "${cmd_path[@]}" in
         "artifact fetch")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--from" "--source" "--into" "--processor" "--go-cache" "--keep-go-cache" "--config" "-c" "--output" "-o" "--help" "-h" "--version")
+            local -a _c=("--from" "--source" "--into" "--arch" "--config" "-c" "--output" "-o" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -1397,26 +1397,18 @@ _pawl() {
                 COMPREPLY=( $(compgen -f -- "${cur}") )
                 ;;
               --source)
-                local -a _c=("cache" "download" "conda-forge" "build")
-                local _q
                 COMPREPLY=()
-                for _x in "${_c[@]}"; do
-                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
-                done
                 ;;
               --into)
                 COMPREPLY=( $(compgen -f -- "${cur}") )
                 ;;
-              --processor)
+              --arch)
                 local -a _c=("amd64" "arm64")
                 local _q
                 COMPREPLY=()
                 for _x in "${_c[@]}"; do
                   [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
                 done
-                ;;
-              --go-cache)
-                COMPREPLY=()
                 ;;
               --config)
                 COMPREPLY=( $(compgen -f -- "${cur}") )
@@ -1845,7 +1837,7 @@ _pawl() {
           ;;
         "fleet approve")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--yes" "-y" "--by" "--why" "--fleet" "-f" "--help" "-h" "--version")
+            local -a _c=("--yes" "-y" "--by" "--reason" "--fleet" "-f" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -1860,7 +1852,7 @@ _pawl() {
               --by)
                 COMPREPLY=()
                 ;;
-              --why)
+              --reason)
                 COMPREPLY=()
                 ;;
               --fleet)
@@ -2020,7 +2012,7 @@ _pawl() {
           ;;
         "gitops apply")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--branch" "--again" "--probe" "--no-probe" "--output" "-o" "--help" "-h" "--version")
+            local -a _c=("--branch" "--reapply" "--probe" "--no-probe" "--output" "-o" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -2167,45 +2159,6 @@ _pawl() {
               --target)
                 COMPREPLY=()
                 ;;
-              --output)
-                local -a _c=("table" "json" "yaml")
-                local _q
-                COMPREPLY=()
-                for _x in "${_c[@]}"; do
-                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
-                done
-                ;;
-              -o)
-                local -a _c=("table" "json" "yaml")
-                local _q
-                COMPREPLY=()
-                for _x in "${_c[@]}"; do
-                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
-                done
-                ;;
-              --corrections)
-                COMPREPLY=( $(compgen -f -- "${cur}") )
-                ;;
-              *)
-                COMPREPLY=()
-                ;;
-            esac
-          fi
-          ;;
-        "knowledge demands")
-          if [[ ${cur} == -* ]]; then
-            local -a _c=("--output" "-o" "--corrections" "--help" "-h" "--version")
-            local _q
-            COMPREPLY=()
-            for _x in "${_c[@]}"; do
-              [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
-            done
-          else
-            local _value_prev="${prev}"
-            if [[ "$_value_prev" == "=" && $COMP_CWORD -ge 2 ]]; then
-              _value_prev="${COMP_WORDS[COMP_CWORD-2]}"
-            fi
-            case "$_value_prev" in
               --output)
                 local -a _c=("table" "json" "yaml")
                 local _q
@@ -2543,7 +2496,46 @@ _pawl() {
             esac
           fi
           ;;
-        "knowledge stored")
+        "knowledge requirements")
+          if [[ ${cur} == -* ]]; then
+            local -a _c=("--output" "-o" "--corrections" "--help" "-h" "--version")
+            local _q
+            COMPREPLY=()
+            for _x in "${_c[@]}"; do
+              [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+            done
+          else
+            local _value_prev="${prev}"
+            if [[ "$_value_prev" == "=" && $COMP_CWORD -ge 2 ]]; then
+              _value_prev="${COMP_WORDS[COMP_CWORD-2]}"
+            fi
+            case "$_value_prev" in
+              --output)
+                local -a _c=("table" "json" "yaml")
+                local _q
+                COMPREPLY=()
+                for _x in "${_c[@]}"; do
+                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+                done
+                ;;
+              -o)
+                local -a _c=("table" "json" "yaml")
+                local _q
+                COMPREPLY=()
+                for _x in "${_c[@]}"; do
+                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+                done
+                ;;
+              --corrections)
+                COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              *)
+                COMPREPLY=()
+                ;;
+            esac
+          fi
+          ;;
+        "knowledge storage-versions")
           if [[ ${cur} == -* ]]; then
             local -a _c=("--to" "--output" "-o" "--corrections" "--help" "-h" "--version")
             local _q
@@ -2724,7 +2716,7 @@ _pawl() {
             esac
           fi
           ;;
-        "verify gates")
+        "verify checks")
           if [[ ${cur} == -* ]]; then
             local -a _c=("--output" "-o" "--config" "-c" "--help" "-h" "--version")
             local _q

@@ -5,8 +5,8 @@
 function __fish_pawl_using_command
     set -l cmd (commandline -opc)
     set -l subcommands
-    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --corrections --current --days --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --gate --go-cache --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --processor --reason --release --revision --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --why --windows -c -f -k -o'
-    set -l all_commands 'abort apply approve artifact changelog check completion config configurations coverage data demands disagreements etcd fetch fields flags fleet gates gitops import in-tree init inventory knowledge lint list pack pause plan plugins probe promote prune reference releases removals report restore resume revert rollback run runs scan schema serve snapshot start status stop stored support-bundle terraform update verify versions waive watch watch-upgrade work workloads'
+    set -l options_with_values '--accept --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --corrections --current --days --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --release --revision --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
+    set -l all_commands 'abort apply approve artifact changelog check checks completion config configurations coverage data disagreements etcd fetch fields flags fleet gates gitops import in-tree init inventory knowledge lint list pack pause plan plugins probe promote prune reference releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle terraform update verify versions waive watch watch-upgrade work workloads'
     set -l skip_next 0
     # Extract command words (only real subcommand names) from command line
     set -e cmd[1]
@@ -45,7 +45,7 @@ end
 function __fish_pawl_positional_index
     set -l cmd (commandline -opc)
     set -l path_len $argv[1]
-    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --corrections --current --days --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --gate --go-cache --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --processor --reason --release --revision --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --why --windows -c -f -k -o'
+    set -l options_with_values '--accept --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --corrections --current --days --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --release --revision --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
     set -l skip_next 0
     set -l consumed_path 0
     set -l count 0
@@ -116,7 +116,7 @@ complete -c pawl -n __fish_use_subcommand -l version -d 'Display application ver
 complete -c pawl -n '__fish_pawl_using_command abort' -l help -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command abort' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command abort' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command abort' -l why -r -d 'The reason to record in the journal and the report.'
+complete -c pawl -n '__fish_pawl_using_command abort' -l reason -r -d 'The reason to record in the journal and the report.'
 complete -c pawl -n '__fish_pawl_using_command abort' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command abort' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 
@@ -125,7 +125,7 @@ complete -c pawl -n '__fish_pawl_using_command approve' -l help -d 'Display this
 complete -c pawl -n '__fish_pawl_using_command approve' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command approve' -l version -d 'Display application version.'
 complete -c pawl -n '__fish_pawl_using_command approve' -l by -r -d 'The name of the approver. Defaults to the current user.'
-complete -c pawl -n '__fish_pawl_using_command approve' -l why -r -d 'The reason to record, such as a change ticket number. Required for a completed …'
+complete -c pawl -n '__fish_pawl_using_command approve' -l reason -r -d 'The reason to record, such as a change ticket number. Required for a completed …'
 complete -c pawl -n '__fish_pawl_using_command approve' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command approve' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 
@@ -133,7 +133,7 @@ complete -c pawl -n '__fish_pawl_using_command approve' -s c -r -F -d 'The path 
 complete -c pawl -n '__fish_pawl_using_command artifact' -a 'fetch' -d 'Fetch binaries into the cache, verify them, and list them.'
 complete -c pawl -n '__fish_pawl_using_command artifact' -a 'import' -d 'Import binaries from a directory into the cache, replacing any cached copies.'
 complete -c pawl -n '__fish_pawl_using_command artifact' -a 'list' -d 'List the cached artifacts, most recently used first.'
-complete -c pawl -n '__fish_pawl_using_command artifact' -a 'prune' -d 'Remove the least recently used artifacts and the files left by interrupted buil…'
+complete -c pawl -n '__fish_pawl_using_command artifact' -a 'prune' -d 'Remove the least recently used artifacts and the files left by interrupted fetc…'
 # Options for: artifact
 complete -c pawl -n '__fish_pawl_using_command artifact' -l help -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command artifact' -s h -d 'Display this message and exit.'
@@ -144,11 +144,9 @@ complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l help -d 'Displ
 complete -c pawl -n '__fish_pawl_using_command artifact fetch' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l version -d 'Display application version.'
 complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l from -r -F -d 'Search this directory first.'
-complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l source -x -a 'cache download conda-forge build' -d 'Use only these sources, in this order.'
+complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l source -r -d 'Use only these sources: cache, download or module:Class.'
 complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l into -r -F -d 'Also copy the binaries to this directory.'
-complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l processor -x -a 'amd64 arm64' -d 'The CPU architecture of the hosts. Defaults to that of this machine.'
-complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l go-cache -r -d 'The Go cache for builds: default (the system'\''s) or a directory.'
-complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l keep-go-cache -d 'Keep the build'\''s private Go caches (up to 10 GB).'
+complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l arch -x -a 'amd64 arm64' -d 'The CPU architecture of the hosts. Defaults to that of this machine.'
 complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command artifact fetch' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l output -x -a 'table json yaml' -d 'The output format.'
@@ -313,7 +311,7 @@ complete -c pawl -n '__fish_pawl_using_command fleet approve' -l version -d 'Dis
 complete -c pawl -n '__fish_pawl_using_command fleet approve' -l yes -d 'Show the plans and approve them without a prompt.'
 complete -c pawl -n '__fish_pawl_using_command fleet approve' -s y -d 'Show the plans and approve them without a prompt.'
 complete -c pawl -n '__fish_pawl_using_command fleet approve' -l by -r -d 'The name of the approver. Defaults to the current user.'
-complete -c pawl -n '__fish_pawl_using_command fleet approve' -l why -r -d 'The reason to record in the journal, such as a change ticket number.'
+complete -c pawl -n '__fish_pawl_using_command fleet approve' -l reason -r -d 'The reason to record in the journal, such as a change ticket number.'
 complete -c pawl -n '__fish_pawl_using_command fleet approve' -l fleet -r -F -d 'The file that defines the clusters and waves.'
 complete -c pawl -n '__fish_pawl_using_command fleet approve' -s f -r -F -d 'The file that defines the clusters and waves.'
 
@@ -366,7 +364,7 @@ complete -c pawl -n '__fish_pawl_using_command gitops apply' -l help -d 'Display
 complete -c pawl -n '__fish_pawl_using_command gitops apply' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command gitops apply' -l version -d 'Display application version.'
 complete -c pawl -n '__fish_pawl_using_command gitops apply' -l branch -r -d 'The protected branch. Set it in the CI job; pawl.yaml cannot override it.'
-complete -c pawl -n '__fish_pawl_using_command gitops apply' -l again -d 'Apply the merge even if its run was aborted or rolled back, or the cluster is n…'
+complete -c pawl -n '__fish_pawl_using_command gitops apply' -l reapply -d 'Apply the merge even if its run was aborted or rolled back, or the cluster is n…'
 complete -c pawl -n '__fish_pawl_using_command gitops apply' -l probe -d 'Measure the user impact, as in pawl run.'
 complete -c pawl -n '__fish_pawl_using_command gitops apply' -l no-probe -d 'Measure the user impact, as in pawl run.'
 complete -c pawl -n '__fish_pawl_using_command gitops apply' -l output -x -a 'table json' -d 'The output format.'
@@ -381,7 +379,7 @@ complete -c pawl -n '__fish_pawl_using_command gitops plan' -l version -d 'Displ
 complete -c pawl -n '__fish_pawl_using_command gitops promote' -l help -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command gitops promote' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command gitops promote' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command gitops promote' -l accept -r -d 'FIGURE=WHY, repeatable. Accept a missed target that the new versions did not ca…'
+complete -c pawl -n '__fish_pawl_using_command gitops promote' -l accept -r -d 'METRIC=REASON, repeatable. Accept a missed target that the new versions did not…'
 
 # Options for: gitops revert
 complete -c pawl -n '__fish_pawl_using_command gitops revert' -l help -d 'Display this message and exit.'
@@ -429,12 +427,12 @@ complete -c pawl -n '__fish_pawl_using_command inventory' -s o -x -a 'table json
 
 # Subcommands for: knowledge
 complete -c pawl -n '__fish_pawl_using_command knowledge' -a 'removals' -d 'List removed APIs and their replacements.'
-complete -c pawl -n '__fish_pawl_using_command knowledge' -a 'stored' -d 'List etcd storage versions that newer API servers can no longer read.'
+complete -c pawl -n '__fish_pawl_using_command knowledge' -a 'storage-versions' -d 'List etcd storage versions that newer API servers can no longer read.'
 complete -c pawl -n '__fish_pawl_using_command knowledge' -a 'gates' -d 'List feature gates with their stage and default, and when they were locked or r…'
 complete -c pawl -n '__fish_pawl_using_command knowledge' -a 'flags' -d 'List Kubernetes and etcd flags, and when they were added, deprecated or removed.'
 complete -c pawl -n '__fish_pawl_using_command knowledge' -a 'fields' -d 'List API fields that were removed or became required in kinds that are still se…'
 complete -c pawl -n '__fish_pawl_using_command knowledge' -a 'releases' -d 'List Kubernetes and etcd minor versions with release date, end of life and late…'
-complete -c pawl -n '__fish_pawl_using_command knowledge' -a 'demands' -d 'List each minor version'\''s requirements for etcd, the kernel, cgroups and contai…'
+complete -c pawl -n '__fish_pawl_using_command knowledge' -a 'requirements' -d 'List each minor version'\''s requirements for etcd, the kernel, cgroups and contai…'
 complete -c pawl -n '__fish_pawl_using_command knowledge' -a 'plugins' -d 'List admission plugins, and when they were added or removed.'
 complete -c pawl -n '__fish_pawl_using_command knowledge' -a 'configurations' -d 'List component configuration kinds, and when they were added or removed.'
 complete -c pawl -n '__fish_pawl_using_command knowledge' -a 'in-tree' -d 'List in-tree volume plugins and cloud providers, and when they were added or re…'
@@ -460,14 +458,6 @@ complete -c pawl -n '__fish_pawl_using_command knowledge coverage' -l target -r 
 complete -c pawl -n '__fish_pawl_using_command knowledge coverage' -l output -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command knowledge coverage' -s o -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command knowledge coverage' -l corrections -r -F -d 'A file of release data overrides; repeatable.'
-
-# Options for: knowledge demands
-complete -c pawl -n '__fish_pawl_using_command knowledge demands' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command knowledge demands' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command knowledge demands' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command knowledge demands' -l output -x -a 'table json yaml' -d 'The output format.'
-complete -c pawl -n '__fish_pawl_using_command knowledge demands' -s o -x -a 'table json yaml' -d 'The output format.'
-complete -c pawl -n '__fish_pawl_using_command knowledge demands' -l corrections -r -F -d 'A file of release data overrides; repeatable.'
 
 # Options for: knowledge disagreements
 complete -c pawl -n '__fish_pawl_using_command knowledge disagreements' -l help -d 'Display this message and exit.'
@@ -535,14 +525,22 @@ complete -c pawl -n '__fish_pawl_using_command knowledge removals' -l subresourc
 complete -c pawl -n '__fish_pawl_using_command knowledge removals' -l output -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command knowledge removals' -s o -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command knowledge removals' -l corrections -r -F -d 'A file of release data overrides; repeatable.'
-# Options for: knowledge stored
-complete -c pawl -n '__fish_pawl_using_command knowledge stored' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command knowledge stored' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command knowledge stored' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command knowledge stored' -l to -r -d 'Only list storage versions that this minor version cannot read.'
-complete -c pawl -n '__fish_pawl_using_command knowledge stored' -l output -x -a 'table json yaml' -d 'The output format.'
-complete -c pawl -n '__fish_pawl_using_command knowledge stored' -s o -x -a 'table json yaml' -d 'The output format.'
-complete -c pawl -n '__fish_pawl_using_command knowledge stored' -l corrections -r -F -d 'A file of release data overrides; repeatable.'
+# Options for: knowledge requirements
+complete -c pawl -n '__fish_pawl_using_command knowledge requirements' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command knowledge requirements' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command knowledge requirements' -l version -d 'Display application version.'
+complete -c pawl -n '__fish_pawl_using_command knowledge requirements' -l output -x -a 'table json yaml' -d 'The output format.'
+complete -c pawl -n '__fish_pawl_using_command knowledge requirements' -s o -x -a 'table json yaml' -d 'The output format.'
+complete -c pawl -n '__fish_pawl_using_command knowledge requirements' -l corrections -r -F -d 'A file of release data overrides; repeatable.'
+
+# Options for: knowledge storage-versions
+complete -c pawl -n '__fish_pawl_using_command knowledge storage-versions' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command knowledge storage-versions' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command knowledge storage-versions' -l version -d 'Display application version.'
+complete -c pawl -n '__fish_pawl_using_command knowledge storage-versions' -l to -r -d 'Only list storage versions that this minor version cannot read.'
+complete -c pawl -n '__fish_pawl_using_command knowledge storage-versions' -l output -x -a 'table json yaml' -d 'The output format.'
+complete -c pawl -n '__fish_pawl_using_command knowledge storage-versions' -s o -x -a 'table json yaml' -d 'The output format.'
+complete -c pawl -n '__fish_pawl_using_command knowledge storage-versions' -l corrections -r -F -d 'A file of release data overrides; repeatable.'
 
 # Options for: lint
 complete -c pawl -n '__fish_pawl_using_command lint' -l help -d 'Display this message and exit.'
@@ -562,7 +560,7 @@ complete -c pawl -n '__fish_pawl_using_command lint' -l corrections -r -F -d 'A 
 complete -c pawl -n '__fish_pawl_using_command pause' -l help -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command pause' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command pause' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command pause' -l why -r -d 'The reason to record in the journal and the report.'
+complete -c pawl -n '__fish_pawl_using_command pause' -l reason -r -d 'The reason to record in the journal and the report.'
 complete -c pawl -n '__fish_pawl_using_command pause' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command pause' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 
@@ -572,7 +570,7 @@ complete -c pawl -n '__fish_pawl_using_command plan' -s h -d 'Display this messa
 complete -c pawl -n '__fish_pawl_using_command plan' -l version -d 'Display application version.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l to -r -d 'Target Kubernetes minor or release: 1.37 or 1.37.0.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l etcd -r -d 'etcd minor or release (3.6 or 3.6.14), or keep. If kubeadm manages etcd, the de…'
-complete -c pawl -n '__fish_pawl_using_command plan' -l strategy -r -d 'PART=HOW, repeatable. PART is etcd, control-plane or nodes. HOW is in-place (th…'
+complete -c pawl -n '__fish_pawl_using_command plan' -l strategy -r -d 'PART=STRATEGY, repeatable. PART is etcd, control-plane or nodes. STRATEGY is in…'
 complete -c pawl -n '__fish_pawl_using_command plan' -l only -r -d 'Upgrade only these parts: etcd, control-plane, nodes.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l pool -r -d 'Upgrade only the nodes in this pool.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l single-step -d 'Use a canary API server instead of emulation.'
@@ -749,32 +747,32 @@ complete -c pawl -n '__fish_pawl_using_command terraform check' -l config -r -F 
 complete -c pawl -n '__fish_pawl_using_command terraform check' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 
 # Subcommands for: verify
-complete -c pawl -n '__fish_pawl_using_command verify' -a 'gates' -d 'List the active metric checks, both built-in and custom, with this cluster'\''s th…'
+complete -c pawl -n '__fish_pawl_using_command verify' -a 'checks' -d 'List the active metric checks, both built-in and custom, with this cluster'\''s th…'
 complete -c pawl -n '__fish_pawl_using_command verify' -a 'pack' -d 'Run the checks of a verification pack once.'
 # Options for: verify
 complete -c pawl -n '__fish_pawl_using_command verify' -l help -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command verify' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command verify' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command verify' -l history -d 'Backtest the checks on past data instead.'
+complete -c pawl -n '__fish_pawl_using_command verify' -l backtest -d 'Backtest the checks on past data instead.'
 complete -c pawl -n '__fish_pawl_using_command verify' -l windows -r -d 'The number of past time windows to backtest.'
 complete -c pawl -n '__fish_pawl_using_command verify' -l days -r -d 'The number of past days to backtest.'
 complete -c pawl -n '__fish_pawl_using_command verify' -l new -r -d 'Nodes to treat as new. Defaults to those at the plan'\''s or the newest version.'
 complete -c pawl -n '__fish_pawl_using_command verify' -l minutes -r -d 'Minutes to evaluate. Default: since the run'\''s first new node, or 30.'
-complete -c pawl -n '__fish_pawl_using_command verify' -l gate -r -d 'Run only these checks.'
+complete -c pawl -n '__fish_pawl_using_command verify' -l check -r -d 'Run only these checks.'
 complete -c pawl -n '__fish_pawl_using_command verify' -l all -d 'Also list checks that have no data.'
 complete -c pawl -n '__fish_pawl_using_command verify' -l output -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command verify' -s o -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command verify' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command verify' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 
-# Options for: verify gates
-complete -c pawl -n '__fish_pawl_using_command verify gates' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command verify gates' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command verify gates' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command verify gates' -l output -x -a 'table json yaml' -d 'The output format.'
-complete -c pawl -n '__fish_pawl_using_command verify gates' -s o -x -a 'table json yaml' -d 'The output format.'
-complete -c pawl -n '__fish_pawl_using_command verify gates' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
-complete -c pawl -n '__fish_pawl_using_command verify gates' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
+# Options for: verify checks
+complete -c pawl -n '__fish_pawl_using_command verify checks' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command verify checks' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command verify checks' -l version -d 'Display application version.'
+complete -c pawl -n '__fish_pawl_using_command verify checks' -l output -x -a 'table json yaml' -d 'The output format.'
+complete -c pawl -n '__fish_pawl_using_command verify checks' -s o -x -a 'table json yaml' -d 'The output format.'
+complete -c pawl -n '__fish_pawl_using_command verify checks' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
+complete -c pawl -n '__fish_pawl_using_command verify checks' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 
 # Options for: verify pack
 complete -c pawl -n '__fish_pawl_using_command verify pack' -l help -d 'Display this message and exit.'

@@ -332,12 +332,12 @@ _cyclopts_pawl() {
               local -a commands
               commands=(
                 'removals:List removed APIs and their replacements.'
-                'stored:List etcd storage versions that newer API servers can no longer read.'
+                'storage-versions:List etcd storage versions that newer API servers can no longer read.'
                 'gates:List feature gates with their stage and default, and when they were locked or r…'
                 'flags:List Kubernetes and etcd flags, and when they were added, deprecated or removed.'
                 'fields:List API fields that were removed or became required in kinds that are still se…'
                 'releases:List Kubernetes and etcd minor versions with release date, end of life and late…'
-                'demands:List each minor version'\''s requirements for etcd, the kernel, cgroups and contai…'
+                'requirements:List each minor version'\''s requirements for etcd, the kernel, cgroups and contai…'
                 'plugins:List admission plugins, and when they were added or removed.'
                 'configurations:List component configuration kinds, and when they were added or removed.'
                 'in-tree:List in-tree volume plugins and cloud providers, and when they were added or re…'
@@ -373,7 +373,7 @@ _cyclopts_pawl() {
                     '--version[Display application version.]'
 
                   ;;
-                stored)
+                storage-versions)
                   case ${words[CURRENT]} in
                     --output=*)
                       compset -P '--output='
@@ -488,7 +488,7 @@ _cyclopts_pawl() {
                     '--version[Display application version.]'
 
                   ;;
-                demands)
+                requirements)
                   case ${words[CURRENT]} in
                     --output=*)
                       compset -P '--output='
@@ -771,7 +771,7 @@ _cyclopts_pawl() {
                 'fetch:Fetch binaries into the cache, verify them, and list them.'
                 'import:Import binaries from a directory into the cache, replacing any cached copies.'
                 'list:List the cached artifacts, most recently used first.'
-                'prune:Remove the least recently used artifacts and the files left by interrupted buil…'
+                'prune:Remove the least recently used artifacts and the files left by interrupted fetc…'
               )
               _describe -t commands 'command' commands
               ;;
@@ -784,18 +784,13 @@ _cyclopts_pawl() {
                       _files
                       return
                       ;;
-                    --source=*)
-                      compset -P '--source='
-                      compadd -- 'cache' 'download' 'conda-forge' 'build'
-                      return
-                      ;;
                     --into=*)
                       compset -P '--into='
                       _files
                       return
                       ;;
-                    --processor=*)
-                      compset -P '--processor='
+                    --arch=*)
+                      compset -P '--arch='
                       compadd -- 'amd64' 'arm64'
                       return
                       ;;
@@ -814,11 +809,9 @@ _cyclopts_pawl() {
                     '1:kubernetes, etcd, or one component.' \
                     '*:One or more releases\: 1.36.0 1.37.0.' \
                     '*--from[Search this directory first.]:from:_files' \
-                    "*--source[Use only these sources, in this order.]:source:(cache download conda-forge build)" \
+                    '*--source[Use only these sources\: cache, download or module\:Class.]:source' \
                     '*--into[Also copy the binaries to this directory.]:into:_files' \
-                    "*--processor[The CPU architecture of the hosts. Defaults to that of this machine.]:processor:(amd64 arm64)" \
-                    '*--go-cache[The Go cache for builds\: default (the system'\''s) or a directory.]:go-cache' \
-                    '--keep-go-cache[Keep the build'\''s private Go caches (up to 10 GB).]' \
+                    "*--arch[The CPU architecture of the hosts. Defaults to that of this machine.]:arch:(amd64 arm64)" \
                     '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
                     '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
                     "*--output[The output format.]:output:(table json yaml)" \
@@ -1007,7 +1000,7 @@ _cyclopts_pawl() {
           _arguments \
             '*--to[Target Kubernetes minor or release\: 1.37 or 1.37.0.]:to' \
             '*--etcd[etcd minor or release (3.6 or 3.6.14), or keep. If kubeadm manages etcd, the de…]:etcd' \
-            '*--strategy[PART=HOW, repeatable. PART is etcd, control-plane or nodes. HOW is in-place (th…]:strategy' \
+            '*--strategy[PART=STRATEGY, repeatable. PART is etcd, control-plane or nodes. STRATEGY is in…]:strategy' \
             '*--only[Upgrade only these parts\: etcd, control-plane, nodes.]:only' \
             '*--pool[Upgrade only the nodes in this pool.]:pool' \
             '--single-step[Use a canary API server instead of emulation.]' \
@@ -1101,7 +1094,7 @@ _cyclopts_pawl() {
             '1:The plan'\''s digest (at least six digits) or file, or the ID of a completed run.' \
             '*:The points of no return to approve, or plan (the default) for the plan itself.' \
             '*--by[The name of the approver. Defaults to the current user.]:by' \
-            '*--why[The reason to record, such as a change ticket number. Required for a completed …]:why' \
+            '*--reason[The reason to record, such as a change ticket number. Required for a completed …]:reason' \
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
             '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
@@ -1155,7 +1148,7 @@ _cyclopts_pawl() {
           esac
           _arguments \
             '1:The ID of the run. Defaults to the latest run.' \
-            '*--why[The reason to record in the journal and the report.]:why' \
+            '*--reason[The reason to record in the journal and the report.]:reason' \
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
             '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
@@ -1205,7 +1198,7 @@ _cyclopts_pawl() {
           esac
           _arguments \
             '1:The ID of the run. Defaults to the latest run.' \
-            '*--why[The reason to record in the journal and the report.]:why' \
+            '*--reason[The reason to record in the journal and the report.]:reason' \
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
             '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
@@ -1405,7 +1398,7 @@ _cyclopts_pawl() {
                     '--yes[Show the plans and approve them without a prompt.]' \
                     '-y[Show the plans and approve them without a prompt.]' \
                     '*--by[The name of the approver. Defaults to the current user.]:by' \
-                    '*--why[The reason to record in the journal, such as a change ticket number.]:why' \
+                    '*--reason[The reason to record in the journal, such as a change ticket number.]:reason' \
                     '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
                     '*-f[The file that defines the clusters and waves.]:f:_files' \
                     '--help[Display this message and exit.]' \
@@ -1606,12 +1599,12 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments -C \
-            '--history[Backtest the checks on past data instead.]' \
+            '--backtest[Backtest the checks on past data instead.]' \
             '*--windows[The number of past time windows to backtest.]:windows' \
             '*--days[The number of past days to backtest.]:days' \
             '*--new[Nodes to treat as new. Defaults to those at the plan'\''s or the newest version.]:new' \
             '*--minutes[Minutes to evaluate. Default\: since the run'\''s first new node, or 30.]:minutes' \
-            '*--gate[Run only these checks.]:gate' \
+            '*--check[Run only these checks.]:check' \
             '--all[Also list checks that have no data.]' \
             "*--output[The output format.]:output:(table json yaml)" \
             "*-o[The output format.]:o:(table json yaml)" \
@@ -1627,14 +1620,14 @@ _cyclopts_pawl() {
             cmds)
               local -a commands
               commands=(
-                'gates:List the active metric checks, both built-in and custom, with this cluster'\''s th…'
+                'checks:List the active metric checks, both built-in and custom, with this cluster'\''s th…'
                 'pack:Run the checks of a verification pack once.'
               )
               _describe -t commands 'command' commands
               ;;
             args)
               case $words[1] in
-                gates)
+                checks)
                   case ${words[CURRENT]} in
                     --output=*)
                       compset -P '--output='
@@ -1731,7 +1724,7 @@ _cyclopts_pawl() {
                   _arguments \
                     '1:The environment'\''s directory, with its pawl.yaml.:_files' \
                     '*--branch[The protected branch. Set it in the CI job; pawl.yaml cannot override it.]:branch' \
-                    '--again[Apply the merge even if its run was aborted or rolled back, or the cluster is n…]' \
+                    '--reapply[Apply the merge even if its run was aborted or rolled back, or the cluster is n…]' \
                     '--probe[Measure the user impact, as in pawl run.]' \
                     '--no-probe[Measure the user impact, as in pawl run.]' \
                     "*--output[The output format.]:output:(table json)" \
@@ -1745,7 +1738,7 @@ _cyclopts_pawl() {
                   _arguments \
                     '1:The environment in which the versions were tested.:_files' \
                     '2:The environment to promote them to.:_files' \
-                    '*--accept[FIGURE=WHY, repeatable. Accept a missed target that the new versions did not ca…]:accept' \
+                    '*--accept[METRIC=REASON, repeatable. Accept a missed target that the new versions did not…]:accept' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'

@@ -71,7 +71,7 @@ def status_after_run(view: RunState) -> ClusterStatus:
 
 def accept_command(run: str) -> str:
     """Return the command that accepts the promotion blockers of a completed run."""
-    return f"pawl approve {run} --why REASON"
+    return f"pawl approve {run} --reason REASON"
 
 
 def status_awaiting_acceptance(plan: str, run: str, why: str) -> ClusterStatus:

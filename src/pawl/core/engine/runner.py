@@ -35,7 +35,7 @@ from pawl.core.engine.run_journal import RunJournal, RunListener
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.engine.state_cache import StateCache
 from pawl.core.engine.step_runner import RECOVERY_STEP, StepRunner
-from pawl.core.model import run_state as run_view
+from pawl.core.model import run_state
 from pawl.core.model.errors import JournalLost, PawlError, Refused
 from pawl.core.model.events import RunEnded, RunStarted, StepDone, Waiting
 from pawl.core.model.facts.cluster import ClusterState
@@ -120,14 +120,14 @@ class Runner:
 
     async def _with_lock(self, previous: LockRecord) -> RunEnded:
         state = await self._cluster.observe_all()
-        run_state = self._journal.view()
+        initial_view = self._journal.view()
         if clock_errors := self._executor.clock_blockers(
-            self._plan, run_state, state, self._tools.config
+            self._plan, initial_view, state, self._tools.config
         ):
             raise Refused(clock_errors)
         host_epochs = {h.name: h.epoch for h in state.hosts if h.reachable}
         for error in await self._fence.acquire(
-            host_epochs, run_state.epoch, previous, self._report_wait
+            host_epochs, initial_view.epoch, previous, self._report_wait
         ):
             self._report_wait(str(error))
         self._lock.note(
@@ -142,7 +142,7 @@ class Runner:
             RunStarted(
                 plan=self._plan.digest,
                 operator=self._fence.holder,
-                resumed=bool(run_state.run),
+                resumed=bool(initial_view.run),
                 waits=self._wait_for_approval,
                 **self._journal.stamp(),
             )
@@ -161,7 +161,7 @@ class Runner:
                 await self._with_steps(self._restore_components)
                 await self._fence.release()
             raise
-        if ended.outcome in run_view.ENDED:
+        if ended.outcome in run_state.ENDED:
             trusted = plan_records.trusted_hosts(self._cluster.state)
             await plan_records.write(
                 self._tools.hosts, trusted, self._plan, "ended", self._fence.epoch
@@ -209,7 +209,7 @@ class Runner:
                 # A step has ended since the last observation started.
                 state = await self._cluster.refresh(state)
                 continue
-            view = run_view.mark_interrupted(self._journal.view(), self._active.steps)
+            view = run_state.mark_interrupted(self._journal.view(), self._active.steps)
             view = self._record_completed_steps(view, state)
             if not self._active.steps:
                 if self._active.failed:  # A failure takes precedence over a stop request.
@@ -275,7 +275,7 @@ class Runner:
                 note = "Already done."
                 self._journal.append(StepDone(step=step.id, note=note, **self._journal.stamp()))
         return (
-            run_view.mark_interrupted(self._journal.view(), self._active.steps)
+            run_state.mark_interrupted(self._journal.view(), self._active.steps)
             if completed
             else view
         )

@@ -9,7 +9,7 @@ from typing import Literal
 import msgspec
 
 Category = Literal["urgent", "action required", "security", "breaking", "removal", "deprecation"]
-Verdict = Literal["applies", "does not apply", "needs a person"]
+Verdict = Literal["applies", "does not apply", "needs review"]
 
 URGENT: tuple[Category, ...] = ("urgent", "action required")
 """Categories that block a plan until they are ruled out or acknowledged."""

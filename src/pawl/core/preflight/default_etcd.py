@@ -19,13 +19,14 @@ from pawl.core.release_data.store import ReleaseData
 
 MINIMUM = "kubeadm minimum external"
 DEFAULT = "kubeadm default"
-"""Row names in the `demands` table of the release data."""
+"""Row names in the `requirements` table of the release data."""
 
 
-def required(knowledge: ReleaseData, demand: str, minor: Minor) -> Version | None:
-    """Return the etcd version that the release data row `demand` gives for a Kubernetes minor."""
-    for row in knowledge.demands:
-        if (row.on, row.demand, minor_of(row.minor)) == ("etcd", demand, minor):
+def required(knowledge: ReleaseData, requirement: str, minor: Minor) -> Version | None:
+    """Return the etcd version that the release data row `requirement` gives for a Kubernetes
+    minor."""
+    for row in knowledge.requirements:
+        if (row.on, row.requirement, minor_of(row.minor)) == ("etcd", requirement, minor):
             return Version.parse(row.value)
     return None
 

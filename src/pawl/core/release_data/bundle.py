@@ -26,7 +26,15 @@ SCHEMA = 1
 DATA = Path(__file__).with_name("data")
 MANIFEST = DATA / "manifest.json"
 _TABLES = (
-    *("addons", "apis", "configurations", "conversions", "demands", "disagreements", "etcd_rules"),
+    *(
+        "addons",
+        "apis",
+        "configurations",
+        "conversions",
+        "requirements",
+        "disagreements",
+        "etcd_rules",
+    ),
     *("fields", "flags", "gates", "in_tree", "notes", "plugins", "releases", "sources", "sums"),
     *("addon_compatibility", "corefile"),
 )

@@ -37,7 +37,7 @@ class Corrections(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     flags: tuple[Flag, ...] = ()
     fields: tuple[FieldChange, ...] = ()
     releases: tuple[Release, ...] = ()
-    demands: tuple[VersionRequirement, ...] = ()
+    requirements: tuple[VersionRequirement, ...] = ()
     drop: tuple[str, ...] = ()
 
 

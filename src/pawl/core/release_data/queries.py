@@ -36,7 +36,7 @@ class Removal(msgspec.Struct, frozen=True, kw_only=True):
 class UnreadableStorageVersion(msgspec.Struct, frozen=True, kw_only=True):
     """An etcd storage version that API servers cannot read, starting with minor `unreadable`.
 
-    `pawl knowledge stored` lists these rows.
+    `pawl knowledge storage-versions` lists these rows.
     """
 
     group: str
@@ -253,7 +253,7 @@ def coverage(knowledge: ReleaseData, target: str) -> Coverage:
     missing = tuple(sorted(expected - read.keys()))
     verdict = "complete" if not missing else f"complete except for {', '.join(missing)}"
     if not apis:
-        verdict += ", none"  # no APIs were removed; `counts` lists other removals
+        verdict += ", no APIs removed"  # `counts` lists other removals
     return Coverage(
         target=minor,
         as_of=knowledge.as_of,

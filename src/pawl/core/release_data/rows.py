@@ -43,9 +43,9 @@ class Api(Row, frozen=True, kw_only=True):
         announced: A future minor in which the API's source tags schedule its removal.
         unreadable: The first minor that cannot read objects stored in etcd in this version, because
             its scheme lacks the version. It is "" if all known minors can.
-        behaviour: Describes behavior changes in the replacement API.
-        by_hand: Whether the replacement rejects objects that this API accepted, which `Conversion`
-            does not capture.
+        behavior: Describes behavior changes in the replacement API.
+        needs_manual_migration: Whether the replacement rejects objects that this API accepted,
+            which `Conversion` does not capture.
     """
 
     group: str
@@ -64,8 +64,8 @@ class Api(Row, frozen=True, kw_only=True):
     replacement: str = ""
     field_compatible: bool | None = None
     candidates: tuple[ReplacementApi, ...] = ()
-    behaviour: str = ""
-    by_hand: bool = False
+    behavior: str = ""
+    needs_manual_migration: bool = False
 
     @property
     def api_version(self) -> str:
@@ -235,7 +235,7 @@ class VersionRequirement(Row, frozen=True, kw_only=True):
 
     on: str
     minor: str
-    demand: str
+    requirement: str
     value: str
 
 
@@ -256,13 +256,13 @@ class Release(Row, frozen=True, kw_only=True):
 
 
 class Disagreement(msgspec.Struct, frozen=True, kw_only=True):
-    """A conflict between two release data sources: `one` was rejected and `taken` is used."""
+    """A conflict between two release data sources: the rejected value and the value in use."""
 
     table: str
     subject: str
     minor: str
-    one: str
-    taken: str
+    rejected: str
+    used: str
 
 
 def minor_sort_key(minor: str) -> tuple[int, int]:

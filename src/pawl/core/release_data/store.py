@@ -56,7 +56,7 @@ class ReleaseData:
     flags = _lazy_table("flags", Flag)
     fields = _lazy_table("fields", FieldChange)
     releases = _lazy_table("releases", Release)
-    demands = _lazy_table("demands", VersionRequirement)
+    requirements = _lazy_table("requirements", VersionRequirement)
     addons = _lazy_table("addons", AddonApi)
     plugins = _lazy_table("plugins", Plugin)
     configurations = _lazy_table("configurations", Configuration)

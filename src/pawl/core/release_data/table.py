@@ -26,7 +26,7 @@ KEYS: dict[str, tuple[type[Row], Callable[[Any], str]]] = {
     "flags": (Flag, lambda r: f"{r.component}/{r.flag}"),
     "fields": (FieldChange, lambda r: f"{r.definition}.{r.field}@{r.minor}"),
     "releases": (Release, lambda r: f"{r.project}/{r.minor}"),
-    "demands": (VersionRequirement, lambda r: f"{r.on}/{r.minor}/{r.demand}"),
+    "requirements": (VersionRequirement, lambda r: f"{r.on}/{r.minor}/{r.requirement}"),
 }
 """The row type and key function of each table that accepts user corrections. A correction replaces
 the row with the same key."""

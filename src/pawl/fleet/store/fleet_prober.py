@@ -58,7 +58,7 @@ class FleetProber(ProberProcess):
         if time.monotonic() - self._last_query >= COPY_INTERVAL / 2:
             rows = self._database.execute(
                 "SELECT source, max(until) FROM pawl.probes WHERE cluster = %s GROUP BY source "
-                "ORDER BY max(ends) DESC LIMIT 1",
+                "ORDER BY max(ended_at) DESC LIMIT 1",
                 self._cluster,
             )
             self._last_query, self._newest = time.monotonic(), rows[0] if rows else None
@@ -82,7 +82,7 @@ class FleetProber(ProberProcess):
         self._copy()
         sources = self._database.execute(
             "SELECT source FROM pawl.probes WHERE cluster = %s GROUP BY source "
-            "HAVING max(ends) >= %s AND min(begins) <= %s ORDER BY source",
+            "HAVING max(ended_at) >= %s AND min(started_at) <= %s ORDER BY source",
             self._cluster,
             start,
             end,
@@ -124,7 +124,7 @@ class FleetProber(ProberProcess):
         with contextlib.suppress(PawlError):
             while self._database.execute(
                 "DELETE FROM pawl.probes WHERE ctid = ANY(ARRAY(SELECT ctid FROM pawl.probes "
-                "WHERE ends < extract(epoch FROM clock_timestamp())::float8 - %s LIMIT %s)) "
+                "WHERE ended_at < extract(epoch FROM clock_timestamp())::float8 - %s LIMIT %s)) "
                 "RETURNING 1",
                 RETENTION_SECONDS,
                 DELETE_BATCH_ROWS,
@@ -171,7 +171,7 @@ class FleetProber(ProberProcess):
         times = [r.at for r in evidence.parse((lines[0], lines[-1]))] or [0.0]
         self._database.execute(
             # A concurrent copy starts at the same offset, so only one of the two rows is kept.
-            "INSERT INTO pawl.probes (cluster, source, since, until, begins, ends, lines) "
+            "INSERT INTO pawl.probes (cluster, source, since, until, started_at, ended_at, lines) "
             "VALUES (%s, %s, %s, %s, %s, %s, %s) ON CONFLICT DO NOTHING",
             self._cluster,
             source,

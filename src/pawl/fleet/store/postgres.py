@@ -96,17 +96,17 @@ CREATE TABLE IF NOT EXISTS pawl.probes (
     source text COLLATE "C" NOT NULL,
     since bigint NOT NULL,
     until bigint NOT NULL,
-    begins double precision NOT NULL,
-    ends double precision NOT NULL,
+    started_at double precision NOT NULL,
+    ended_at double precision NOT NULL,
     lines bytea NOT NULL,
     PRIMARY KEY (cluster, source, since)
 );
-CREATE OR REPLACE FUNCTION pawl.keep() RETURNS trigger LANGUAGE plpgsql AS
+CREATE OR REPLACE FUNCTION pawl.reject_change() RETURNS trigger LANGUAGE plpgsql AS
     $$ BEGIN RAISE 'the journal is append-only'; END $$;
-CREATE OR REPLACE TRIGGER keep BEFORE UPDATE OR DELETE OR TRUNCATE ON pawl.events
-    FOR EACH STATEMENT EXECUTE FUNCTION pawl.keep();
-CREATE OR REPLACE TRIGGER keep BEFORE UPDATE OR DELETE OR TRUNCATE ON pawl.plans
-    FOR EACH STATEMENT EXECUTE FUNCTION pawl.keep();
+CREATE OR REPLACE TRIGGER append_only BEFORE UPDATE OR DELETE OR TRUNCATE ON pawl.events
+    FOR EACH STATEMENT EXECUTE FUNCTION pawl.reject_change();
+CREATE OR REPLACE TRIGGER append_only BEFORE UPDATE OR DELETE OR TRUNCATE ON pawl.plans
+    FOR EACH STATEMENT EXECUTE FUNCTION pawl.reject_change();
 COMMENT ON TABLE pawl.events IS 'format 1';
 """
 

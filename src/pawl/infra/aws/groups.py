@@ -29,7 +29,7 @@ REPLACES_TAG = "pawl:replaces"
 SHA256_TAG_PREFIX = "pawl:sha256:"
 """The prefix of the tags `pawl:sha256:VERSION:COMPONENT:FILE`, which the first boot verifies its
 downloads against. The version is in the key because a group has two releases during an upgrade."""
-TARGET_SIZE_TAG, SUSPENDED_TAG = "pawl:wants", "pawl:holds"
+TARGET_SIZE_TAG, SUSPENDED_TAG = "pawl:target-size", "pawl:suspended"
 """Group-only tags that record the target size including the new instance, and the Auto Scaling
 processes that pawl suspended."""
 SCALING_PROCESSES = ("AlarmNotification", "ScheduledActions")
@@ -89,7 +89,7 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
     suspended: tuple[str, ...]
     balancers: frozenset[str]
     """Target group ARNs and Classic Load Balancer names that new instances are registered with."""
-    checked: str
+    health_check_type: str
     """The group's health check type: "EC2" or "ELB"."""
     tags: dict[str, str]
     instances: tuple[Instance, ...]
@@ -121,7 +121,7 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
         `balancer` is the load balancer that pawl registers API servers with. If the group also uses
         other load balancers, automatic registration stays on, because pawl does not manage those.
         """
-        health_checks = (HEALTH_CHECK_PROCESS,) if "ELB" in self.checked else ()
+        health_checks = (HEALTH_CHECK_PROCESS,) if "ELB" in self.health_check_type else ()
         registration = (REGISTRATION_PROCESS,) if self.balancers == {balancer} else ()
         return (*INTERFERING_PROCESSES, *health_checks, *registration)
 
@@ -211,7 +211,7 @@ async def describe(aws: Aws, name: str) -> Group:
         template=_template(group),
         suspended=tuple(str(p["ProcessName"]) for p in group.get("SuspendedProcesses", ())),
         balancers=_balancers(group),
-        checked=str(group.get("HealthCheckType", "")),
+        health_check_type=str(group.get("HealthCheckType", "")),
         tags=_tags(group),
         instances=await _instances(aws, lifecycles),
     )

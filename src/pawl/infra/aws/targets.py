@@ -191,7 +191,7 @@ async def check_not_auto_terminated(aws: Aws, instance: str) -> None:
     response = await aws("autoscaling", "describe_auto_scaling_instances", InstanceIds=[instance])
     for membership in response.get("AutoScalingInstances", ()):
         group = await groups.describe(aws, str(membership["AutoScalingGroupName"]))
-        if "ELB" in group.checked and not groups.HEALTH_REPLACEMENT_PROCESSES & set(
+        if "ELB" in group.health_check_type and not groups.HEALTH_REPLACEMENT_PROCESSES & set(
             group.suspended
         ):
             raise StepFailed(

@@ -15,8 +15,13 @@ import msgspec
 from pawl.check.adapters.scan import metrics
 from pawl.check.adapters.scan.audit import AuditLogReader
 from pawl.check.inventory.facts import Call
-from pawl.check.scan.facts import Audited, Missed, Requested, ScanFact
-from pawl.check.scan.facts import Call as ApiCall
+from pawl.check.scan.facts import (
+    AuditLogFile,
+    ClientCalls,
+    DeprecatedApiMetric,
+    ScanFact,
+    UnavailableSource,
+)
 from pawl.check.scan.requests import OWN_USER_AGENT_PREFIX
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.model.facts.cluster import Unread
@@ -53,20 +58,24 @@ async def read(
 
 def summarize_calls(found: Sequence[ScanFact]) -> CallerSummary:
     """Aggregate the facts from an API usage scan into the summary that the inventory needs."""
-    calls = [f for f in found if isinstance(f, ApiCall)]
+    calls = [f for f in found if isinstance(f, ClientCalls)]
     return CallerSummary(
         calls=_by_client(calls),
-        logged=bool(calls) or any(isinstance(f, Audited) for f in found),
+        logged=bool(calls) or any(isinstance(f, AuditLogFile) for f in found),
         requested=tuple(
-            (f"{f.api_version}/{f.resource}", f.removed) for f in found if isinstance(f, Requested)
+            (f"{f.api_version}/{f.resource}", f.removed)
+            for f in found
+            if isinstance(f, DeprecatedApiMetric)
         ),
-        unread=tuple(Unread(source=f.where, why=f.why) for f in found if isinstance(f, Missed)),
+        unread=tuple(
+            Unread(source=f.where, why=f.why) for f in found if isinstance(f, UnavailableSource)
+        ),
     )
 
 
-def _by_client(calls: Sequence[ApiCall]) -> tuple[Call, ...]:
+def _by_client(calls: Sequence[ClientCalls]) -> tuple[Call, ...]:
     """Return one `Call` for each user and user agent, aggregated over all hosts and APIs."""
-    clients: dict[tuple[str, str], list[ApiCall]] = defaultdict(list)
+    clients: dict[tuple[str, str], list[ClientCalls]] = defaultdict(list)
     for call in calls:
         if not call.agent.startswith(OWN_USER_AGENT_PREFIX):
             clients[call.user, call.agent].append(call)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pawl.check.adapters.scan.helm import read_revisions
 from pawl.check.inventory.facts import Release
-from pawl.check.scan.facts import Missed
+from pawl.check.scan.facts import UnavailableSource
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.helm import chart_of
 from pawl.core.model.facts.cluster import Unread
@@ -15,7 +15,7 @@ async def read(client: KubeClient) -> tuple[tuple[Release, ...], tuple[Unread, .
     found: dict[str, Release] = {}
     unread: list[Unread] = []
     async for result in read_revisions(client, chart_of):
-        if isinstance(result, Missed):
+        if isinstance(result, UnavailableSource):
             unread.append(Unread(source=result.where, why=result.why))
         elif isinstance(result, tuple):
             revision, chart = result

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, BinaryIO
 import msgspec
 
 from pawl.check.scan.auditlog import CallAggregator, first_timestamp_in, matching_lines
-from pawl.check.scan.facts import Audited, Missed, Note, ScanFact
+from pawl.check.scan.facts import AuditLogFile, ScanFact, ScanNote, UnavailableSource
 from pawl.core.adapters.bounded import MAX_LINE_BYTES, LineSplitter
 from pawl.core.model.errors import PawlError, Unreachable
 
@@ -82,7 +82,7 @@ class AuditLogReader:
         If there are no search strings, all calls are included.
         """
         if not self.files and not self.hosts:
-            yield (Note(text="no audit log was read, so API clients cannot be identified"),)
+            yield (ScanNote(text="no audit log was read, so API clients cannot be identified"),)
         for path in self.files:
             yield await asyncio.to_thread(read_local_log, path, patterns)
         if self.connections is not None:
@@ -103,13 +103,13 @@ async def read_remote_log(
     where = f"hosts/{log.host}{log.path}"
     if log.path == UNKNOWN:
         why = "cannot locate the audit log: the API server's flags were not found (`layout.flags`)"
-        return (Missed(where=f"hosts/{log.host}", why=why),)
+        return (UnavailableSource(where=f"hosts/{log.host}", why=why),)
     if not log.path.startswith("/"):
         problem = "writes its audit log to stdout" if log.path else "has no audit log"
         if log.path == IN_CONTAINER:
             problem = "writes its audit log outside any hostPath volume"
         return (
-            Note(
+            ScanNote(
                 text=f"the API server on {log.host} {problem}, so clients of deprecated APIs "
                 "cannot be identified there (set --audit-log-path and an audit policy at level "
                 "Metadata)"
@@ -130,9 +130,11 @@ async def read_remote_log(
                     parser.parse_line(line)
             await process.wait_closed()
     except PawlError as error:
-        return (Missed(where=where, why=str(error)), *parser.facts())
+        return (UnavailableSource(where=where, why=str(error)), *parser.facts())
     if not parser.ended:
-        parser.missed.append(Missed(where=where, why="reading the audit log was interrupted"))
+        parser.missed.append(
+            UnavailableSource(where=where, why="reading the audit log was interrupted")
+        )
     return parser.facts()
 
 
@@ -141,9 +143,9 @@ class _OutputParser:
 
     def __init__(self, host: str) -> None:
         self.host, self.ended = host, False
-        self.missed: list[Missed] = []
+        self.missed: list[UnavailableSource] = []
         self._calls = CallAggregator(host)
-        self._files: list[Audited] = []
+        self._files: list[AuditLogFile] = []
         self._records = 0
 
     def parse_line(self, line: bytes) -> None:
@@ -153,7 +155,7 @@ class _OutputParser:
             if self._records == MAX_RECORDS:
                 file = self._files[-1].file if self._files else ""
                 self.missed.append(
-                    Missed(
+                    UnavailableSource(
                         where=f"hosts/{self.host}{file}",
                         why=(
                             f"the audit log has more than {MAX_RECORDS:,} calls to deprecated "
@@ -170,11 +172,13 @@ class _OutputParser:
         match marker:
             case b"#file":
                 self._records = 0
-                self._files.append(Audited(host=self.host, file=value.decode(errors="replace")))
+                self._files.append(
+                    AuditLogFile(host=self.host, file=value.decode(errors="replace"))
+                )
             case b"#first" if self._files:
                 file = self._files.pop().file
                 self._files.append(
-                    Audited(host=self.host, file=file, first=first_timestamp_in(value))
+                    AuditLogFile(host=self.host, file=file, first=first_timestamp_in(value))
                 )
             case b"#unread":
                 file = value.decode(errors="replace")
@@ -184,14 +188,14 @@ class _OutputParser:
                     "read; "
                     "check the path and that it is readable with sudo"
                 )
-                self.missed.append(Missed(where=f"hosts/{self.host}{file}", why=why))
+                self.missed.append(UnavailableSource(where=f"hosts/{self.host}{file}", why=why))
             case b"#end":
                 self.ended = True
 
     def facts(self) -> tuple[ScanFact, ...]:
         if self._calls.unparsable:
             self.missed.append(
-                Missed(
+                UnavailableSource(
                     where=f"hosts/{self.host}",
                     why=f"{self._calls.unparsable} audit records could not be parsed",
                 )
@@ -214,7 +218,10 @@ def read_local_log(path: Path, patterns: Sequence[bytes]) -> tuple[ScanFact, ...
                     calls.add(line)
     except (OSError, EOFError, zlib.error, Unreachable) as error:
         why = getattr(error, "strerror", None) or str(error)
-        return (Missed(where=str(path), why=f"the audit log cannot be read: {why}"), *calls.facts())
+        return (
+            UnavailableSource(where=str(path), why=f"the audit log cannot be read: {why}"),
+            *calls.facts(),
+        )
     why = (
         ""
         if first_timestamp
@@ -223,8 +230,8 @@ def read_local_log(path: Path, patterns: Sequence[bytes]) -> tuple[ScanFact, ...
     if calls.unparsable:
         why = f"{calls.unparsable} audit records could not be parsed"
     if why:
-        return (*calls.facts(), Missed(where=str(path), why=why))
-    return (*calls.facts(), Audited(host=str(path), file=str(path), first=first_timestamp))
+        return (*calls.facts(), UnavailableSource(where=str(path), why=why))
+    return (*calls.facts(), AuditLogFile(host=str(path), file=str(path), first=first_timestamp))
 
 
 def read_blocks(file: BinaryIO | gzip.GzipFile, size: int = BLOCK_BYTES) -> Iterator[bytes]:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from pawl.check.scan.facts import Missed, Served
+from pawl.check.scan.facts import ServedResource, UnavailableSource
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.model.errors import PawlError
 
@@ -94,7 +94,9 @@ class _Resources(msgspec.Struct):
     resources: tuple[_Resource, ...] = ()
 
 
-async def discover(client: KubeClient) -> tuple[tuple[Resource, ...], tuple[Missed, ...]]:
+async def discover(
+    client: KubeClient,
+) -> tuple[tuple[Resource, ...], tuple[UnavailableSource, ...]]:
     """Discover all API resources in all served versions.
 
     Returns:
@@ -107,7 +109,7 @@ async def discover(client: KubeClient) -> tuple[tuple[Resource, ...], tuple[Miss
         *(_get_discovery(client, path) for path in ("/api", "/apis"))
     )
     resources: list[Resource] = []
-    failures: list[Missed] = []
+    failures: list[UnavailableSource] = []
     unaggregated: list[tuple[str, str, int]] = []
     for response in (core, named_groups):
         for group in response.items:
@@ -165,12 +167,12 @@ def _resources(
     ]
 
 
-def _discovery_failure(group: str, version: str, why: str) -> Missed:
+def _discovery_failure(group: str, version: str, why: str) -> UnavailableSource:
     name = f"{group}/{version}" if group else version
-    return Missed(where=f"live/{name}", why=f"API discovery failed for {name}: {why}")
+    return UnavailableSource(where=f"live/{name}", why=f"API discovery failed for {name}: {why}")
 
 
-def to_served_facts(resources: Iterable[Resource]) -> list[Served]:
+def to_served_facts(resources: Iterable[Resource]) -> list[ServedResource]:
     """Convert discovered API resources to scan facts, marking the preferred version of each."""
     listed = list(resources)
     best_order: dict[tuple[str, str], int] = {}
@@ -178,7 +180,7 @@ def to_served_facts(resources: Iterable[Resource]) -> list[Served]:
         name = r.group, r.resource
         best_order[name] = min(r.order, best_order.get(name, r.order))
     return [
-        Served(
+        ServedResource(
             api_version=r.api_version,
             kind=r.kind,
             resource=r.resource,

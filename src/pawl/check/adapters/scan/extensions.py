@@ -17,13 +17,13 @@ from msgspec import field
 from pawl.check.adapters.definitions import CRD_PAGE_QUERY, CrdObject
 from pawl.check.ownership import owner_of
 from pawl.check.scan.facts import (
+    AdmissionWebhookFact,
     ApiServiceFact,
     Backend,
-    Counted,
-    Definition,
-    Hook,
-    Missed,
+    CrdFact,
     ScanFact,
+    ScannedCount,
+    UnavailableSource,
 )
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.objects import EndpointSlice, IgnoredResponse
@@ -66,7 +66,7 @@ async def read_crds(
     crds = await client.list_all(PATHS["CustomResourceDefinition"], CrdObject, CRD_PAGE_QUERY)
     deprecated: set[tuple[str, str]] = set()
     backends: dict[str, Backend] = {}  # cached, because a thousand CRDs can share one webhook
-    facts: list[ScanFact] = [Counted(what="CRDs", objects=len(crds))]
+    facts: list[ScanFact] = [ScannedCount(what="CRDs", objects=len(crds))]
     for crd in crds:
         group = crd.metadata.name.partition(".")[2]
         deprecated |= {
@@ -86,7 +86,7 @@ async def read_crds(
                 )
                 backends[webhook] = backend
         facts.append(
-            Definition(
+            CrdFact(
                 name=crd.metadata.name,
                 kind=crd.spec.names.kind,
                 versions=crd.spec.versions,
@@ -131,7 +131,7 @@ async def read_admission_webhooks(client: KubeClient) -> tuple[ScanFact, ...]:
             metadata = configuration.metadata
             for hook in configuration.webhooks or ():
                 facts.append(
-                    Hook(
+                    AdmissionWebhookFact(
                         kind=kind,
                         configuration=metadata.name,
                         name=hook.name,
@@ -178,11 +178,12 @@ FactReader = Callable[[], Awaitable[tuple[ScanFact, ...]]]
 
 
 async def read_or_report(where: str, part: FactReader) -> tuple[ScanFact, ...]:
-    """Read one data source and return its facts, or a `Missed` fact if the read fails."""
+    """Read one data source and return its facts, or a `UnavailableSource` fact if the read
+    fails."""
     try:
         return await part()
     except PawlError as error:
-        return (Missed(where=where, why=str(error)),)
+        return (UnavailableSource(where=where, why=str(error)),)
 
 
 async def read(client: KubeClient) -> tuple[ScanFact, ...]:

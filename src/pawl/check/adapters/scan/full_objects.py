@@ -13,7 +13,7 @@ import msgspec
 from pawl.check.adapters.manifests.streams import documents_in
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.manifest_checker import ManifestChecker
-from pawl.check.scan.facts import Judged, Missed, ScanFact
+from pawl.check.scan.facts import LintedObjects, ScanFact, UnavailableSource
 from pawl.core.adapters.documents.trees import Unparsable, from_json, parse_json_object
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.objects import ListMeta
@@ -34,7 +34,7 @@ VOLUME_KINDS = (
 would duplicate the findings of their owners."""
 RULES = {
     **{PATHS[kind]: ("volume-removed",) for kind in VOLUME_KINDS},
-    PATHS["HorizontalPodAutoscaler"]: ("reference-gone",),
+    PATHS["HorizontalPodAutoscaler"]: ("reference-removed",),
     "/api/v1/namespaces/kube-system/configmaps": (
         "configuration-removed",
         "gate-removed",
@@ -56,18 +56,19 @@ class _Page(msgspec.Struct):
 
 
 async def read(client: KubeClient, judge: ManifestChecker) -> AsyncIterator[tuple[ScanFact, ...]]:
-    """Yield the lint findings for each page of objects, or a `Missed` fact if a list fails."""
+    """Yield the lint findings for each page of objects, or a `UnavailableSource` fact if a list
+    fails."""
     for path, rules in RULES.items():
         query = {"limit": PAGE_LIMIT}
         while True:
             try:
                 body = await client.raw(path, query)
                 findings = tuple(f for f in _lint_page(body, judge) if f.rule in rules)
-                yield (Judged(findings=findings),)
+                yield (LintedObjects(findings=findings),)
                 token = msgspec.json.decode(body, type=_Page).metadata.more
             except (PawlError, Unparsable, msgspec.DecodeError) as error:
                 name = path.rpartition("/")[2]
-                yield (Missed(where=f"live/{name}", why=str(error)),)
+                yield (UnavailableSource(where=f"live/{name}", why=str(error)),)
                 break
             if not token:
                 break

@@ -12,7 +12,7 @@ from typing import TypeVar
 from pawl.check.adapters.manifests.linting import Linter
 from pawl.check.lint.finding import LintFinding, NotRead
 from pawl.check.lint.manifest_checker import ManifestChecker
-from pawl.check.scan.facts import Missed, Note, Release, ScanFact
+from pawl.check.scan.facts import ScanFact, ScannedHelmRelease, ScanNote, UnavailableSource
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.helm import PATHS, STORAGES, Revision, fetch, in_use, revisions
 from pawl.core.model.errors import PawlError
@@ -25,13 +25,13 @@ twenty times this size, and parsing it would take gigabytes of memory."""
 
 async def read_revisions(
     client: KubeClient, read: Callable[[KubeClient, Revision], Awaitable[T]]
-) -> AsyncIterator[tuple[Revision, T] | Missed | Note]:
+) -> AsyncIterator[tuple[Revision, T] | UnavailableSource | ScanNote]:
     """Call `read` for each Helm revision in use, and yield the result or the reason it failed."""
     for storage in STORAGES:
         try:
             active = in_use(await revisions(client, storage))
         except PawlError as error:
-            yield Missed(where=f"helm/{PATHS[storage]}", why=str(error))
+            yield UnavailableSource(where=f"helm/{PATHS[storage]}", why=str(error))
             continue
         for revision in active:
             where = f"helm/{revision.namespace}/{revision.release}"
@@ -39,11 +39,11 @@ async def read_revisions(
                 yield revision, await read(client, revision)
             except PawlError as error:
                 if isinstance(error, KubeRefused) and error.code == 404:
-                    yield Note(
+                    yield ScanNote(
                         text=f"{where}: revision {revision.number} was deleted during the scan"
                     )
                 else:
-                    yield Missed(where=where, why=str(error))
+                    yield UnavailableSource(where=where, why=str(error))
 
 
 async def read(client: KubeClient, judge: ManifestChecker) -> AsyncIterator[tuple[ScanFact, ...]]:
@@ -57,7 +57,7 @@ async def read(client: KubeClient, judge: ManifestChecker) -> AsyncIterator[tupl
         findings, unread = _lint_manifest(judge, release.manifest, where)
         hooks = "\n---\n".join(h.manifest for h in release.hooks or ())
         hook_findings, hooks_unread = _lint_manifest(judge, hooks, where)
-        fact = Release(
+        fact = ScannedHelmRelease(
             namespace=revision.namespace,
             name=revision.release,
             revision=revision.number,
@@ -70,7 +70,7 @@ async def read(client: KubeClient, judge: ManifestChecker) -> AsyncIterator[tupl
             hooks=hook_findings,
         )
         reasons = [f"a manifest {n.why}" for n in (*unread, *hooks_unread)]
-        yield (fact, *(Missed(where=where, why=why) for why in reasons))
+        yield (fact, *(UnavailableSource(where=where, why=why) for why in reasons))
 
 
 def _lint_manifest(

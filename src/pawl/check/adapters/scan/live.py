@@ -18,7 +18,13 @@ from pawl.check.adapters.scan.discovery import (
 from pawl.check.ports.scan import FactSink
 from pawl.check.scan.api_verdicts import ApiVerdicts
 from pawl.check.scan.auditlog import search_patterns
-from pawl.check.scan.facts import Counted, Missed, Note, Running, ScanFact
+from pawl.check.scan.facts import (
+    RunningVersion,
+    ScanFact,
+    ScannedCount,
+    ScanNote,
+    UnavailableSource,
+)
 from pawl.check.scan.storage_versions import AtRiskResource, at_risk_resources
 from pawl.core.adapters.kube.apiserver import advertised_api_servers
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
@@ -71,12 +77,12 @@ class LiveScan:
         resources: tuple[Resource, ...] = ()
         try:
             running = _effective_minor(await self._client.get("/version", VersionInfo))
-            take([Running(minor=running)])
+            take([RunningVersion(minor=running)])
             resources, missed = await discover(self._client)
             take(to_served_facts(resources))
             take(missed)
         except PawlError as error:
-            take([Missed(where="live", why=str(error))])
+            take([UnavailableSource(where="live", why=str(error))])
         parts = (
             self._read_objects(resources, running, take),
             _forward_batches(helm.read(self._client, self._verdicts.judge), take),
@@ -108,7 +114,7 @@ class LiveScan:
                 f"these resources may be stored in a version that {judge.target} cannot read: "
                 f"{names}"
             )
-            take([Note(text=text)])
+            take([ScanNote(text=text)])
             return
         take(await self._read_storage_versions(candidates))
 
@@ -120,7 +126,7 @@ class LiveScan:
             facts, deprecated_crds = await extensions.read_crds(self._client)
             take(facts)
         except PawlError as error:
-            take([Missed(where="live/customresourcedefinitions", why=str(error))])
+            take([UnavailableSource(where="live/customresourcedefinitions", why=str(error))])
         known = self._verdicts.judge.knowledge.by_api
 
         def is_deprecated(r: Resource) -> bool:
@@ -136,7 +142,7 @@ class LiveScan:
         if names:
             take(
                 [
-                    Note(
+                    ScanNote(
                         text="skipped resources that are only served in deprecated versions, "
                         f"which the scan must not call: {', '.join(names)}"
                     )
@@ -155,13 +161,13 @@ class LiveScan:
     async def _list(self, resource: Resource, take: FactSink) -> None:
         try:
             async for count, objects in metadata.list_pages(self._client, resource, self._verdicts):
-                take([Counted(what="objects", objects=count), *objects])
+                take([ScannedCount(what="objects", objects=count), *objects])
         except KubeRefused as error:
             if error.code in (404, 405):  # removed since discovery, or not listable
                 return
-            take([Missed(where=f"live/{resource.name}", why=str(error))])
+            take([UnavailableSource(where=f"live/{resource.name}", why=str(error))])
         except PawlError as error:
-            take([Missed(where=f"live/{resource.name}", why=str(error))])
+            take([UnavailableSource(where=f"live/{resource.name}", why=str(error))])
 
     async def _read_metrics(self, take: FactSink) -> None:
         servers = self._servers
@@ -173,7 +179,7 @@ class LiveScan:
                 ]
             except PawlError as error:
                 why = f"cannot determine the API server addresses: {error}"
-                take([Missed(where="requests", why=why)])
+                take([UnavailableSource(where="requests", why=why)])
                 return
         for facts in await asyncio.gather(
             *(metrics.read(self._client, s.host, s.url) for s in servers)

@@ -13,7 +13,7 @@ from msgspec import field
 
 from pawl.check.adapters.scan.discovery import Resource
 from pawl.check.scan.api_verdicts import ApiVerdicts
-from pawl.check.scan.facts import AppliedManifest, ManagedFieldsEntry, Seen
+from pawl.check.scan.facts import AppliedManifest, ManagedFieldsEntry, ScannedObject
 from pawl.check.scan.objects import ANNOTATIONS, LAST_APPLIED
 from pawl.core.adapters.kube.client import GONE, KubeClient, KubeRefused
 from pawl.core.adapters.kube.objects import METADATA_LIST, ListMeta
@@ -83,7 +83,7 @@ _PAGE = msgspec.json.Decoder(_Page)
 
 async def list_pages(
     client: KubeClient, resource: Resource, verdicts: ApiVerdicts
-) -> AsyncIterator[tuple[int, list[Seen]]]:
+) -> AsyncIterator[tuple[int, list[ScannedObject]]]:
     """List a resource, and yield each page's object count and the objects relevant to the scan.
 
     If a continue token has expired, the request is retried once with the new token from the error
@@ -118,7 +118,7 @@ async def list_pages(
         }
 
 
-def _to_fact(meta: _Meta, resource: Resource, verdicts: ApiVerdicts) -> Seen | None:
+def _to_fact(meta: _Meta, resource: Resource, verdicts: ApiVerdicts) -> ScannedObject | None:
     """Convert object metadata to a scan fact, or return None if it cannot cause a finding.
 
     Almost all objects return None.
@@ -139,7 +139,7 @@ def _to_fact(meta: _Meta, resource: Resource, verdicts: ApiVerdicts) -> Seen | N
         (ANNOTATIONS[0], object_annotations.last_applied),
         (ANNOTATIONS[1], object_annotations.kapp),
     )
-    return Seen(
+    return ScannedObject(
         api_version=resource.api_version,
         kind=kind,
         namespace=meta.namespace,

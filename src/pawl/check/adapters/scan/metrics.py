@@ -10,7 +10,13 @@ from __future__ import annotations
 import re
 from contextlib import aclosing
 
-from pawl.check.scan.facts import Counted, Missed, Requested, ScanFact, Stored
+from pawl.check.scan.facts import (
+    DeprecatedApiMetric,
+    ScanFact,
+    ScannedCount,
+    StoredObjectCount,
+    UnavailableSource,
+)
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.model.errors import PawlError
 
@@ -22,7 +28,8 @@ _LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 
 
 async def read(client: KubeClient, host: str, url: str) -> tuple[ScanFact, ...]:
-    """Read the scan facts from one API server's metrics, or a `Missed` fact if that fails."""
+    """Read the scan facts from one API server's metrics, or a `UnavailableSource` fact if that
+    fails."""
     facts: dict[tuple[str, ...], ScanFact] = {}
     try:
         async with aclosing(client.lines("/metrics", url)) as lines:
@@ -40,18 +47,18 @@ async def read(client: KubeClient, host: str, url: str) -> tuple[ScanFact, ...]:
                     facts["stored", stored.resource, stored.group] = stored
     except PawlError as error:
         return (
-            Missed(
+            UnavailableSource(
                 where=f"requests/{host}",
                 why=str(error),
             ),
         )
-    return (Counted(what="API servers", objects=1), *facts.values())
+    return (ScannedCount(what="API servers", objects=1), *facts.values())
 
 
-def _parse_deprecated_request(host: str, line: str) -> Requested:
+def _parse_deprecated_request(host: str, line: str) -> DeprecatedApiMetric:
     labels = dict(_LABEL.findall(line))
     group, version = labels.get("group", ""), labels.get("version", "")
-    return Requested(
+    return DeprecatedApiMetric(
         host=host,
         api_version=f"{group}/{version}" if group else version,
         resource=labels.get("resource", ""),
@@ -59,7 +66,7 @@ def _parse_deprecated_request(host: str, line: str) -> Requested:
     )
 
 
-def _parse_object_count(line: str) -> Stored | None:
+def _parse_object_count(line: str) -> StoredObjectCount | None:
     labels = dict(_LABEL.findall(line))
     name, group_label = labels.get("resource", ""), labels.get("group")
     if group_label is None:
@@ -70,4 +77,4 @@ def _parse_object_count(line: str) -> Stored | None:
         count = int(float(line.rsplit(" ", 1)[1]))
     except ValueError:
         return None
-    return Stored(resource=resource, group=group, count=count) if count > 0 else None
+    return StoredObjectCount(resource=resource, group=group, count=count) if count > 0 else None

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from pawl.check.scan.facts import Counted, Encoded, Missed, ScanFact
+from pawl.check.scan.facts import ScanFact, ScannedCount, UnavailableSource, UnreadableObjects
 from pawl.check.scan.storage_versions import AtRiskResource
 from pawl.core.adapters.etcd.gateway import Gateway, RangePage
 from pawl.core.model.errors import PawlError, Unreachable
@@ -75,7 +75,7 @@ async def read(
         try:
             found, why = await _scan_resource(gateway, urls, store, suspect, limit)
         except PawlError as error:
-            facts.append(Missed(where=f"etcd/{suspect.name}", why=str(error)))
+            facts.append(UnavailableSource(where=f"etcd/{suspect.name}", why=str(error)))
             if isinstance(error, Unreachable):
                 break  # no member is reachable, so the other resources would fail too
             continue
@@ -83,7 +83,7 @@ async def read(
         if why:
             unchecked.setdefault(why, []).append(suspect.name)
     facts += [
-        Missed(
+        UnavailableSource(
             where="etcd", why=f"cannot determine the storage version of {', '.join(names)}: {why}"
         )
         for why, names in unchecked.items()
@@ -116,9 +116,9 @@ async def _scan_resource(
         if not page.more or not page.kvs:
             break
         start = page.kvs[-1].key + b"\0"
-    facts: list[ScanFact] = [Counted(what="values in etcd", objects=total)] if total else []
+    facts: list[ScanFact] = [ScannedCount(what="values in etcd", objects=total)] if total else []
     facts += [
-        Encoded(
+        UnreadableObjects(
             resource=suspect.resource,
             kind=suspect.kind,
             api_version=version,

@@ -1,4 +1,4 @@
-"""Store the latest result of `pawl verify --history`, the backtest of the metric checks, in the
+"""Store the latest result of `pawl verify --backtest`, the backtest of the metric checks, in the
 journal."""
 
 from __future__ import annotations

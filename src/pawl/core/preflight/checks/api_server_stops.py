@@ -56,7 +56,7 @@ def _shutdown_problem(
 ) -> tuple[str, str] | None:
     """Return (message, remedy) for a problem with an API server's shutdown settings, or None.
 
-    For a static pod, the plan itself adds settings that are unset (`planning.api_stops`).
+    For a static pod, the plan itself adds settings that are unset (`planning.api_server_stops`).
     """
     configured = flags.value_of(server.flags, graceful_stop.DELAY)
     delay, grace_period = (

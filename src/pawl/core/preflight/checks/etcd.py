@@ -15,6 +15,7 @@ from pawl.core.model.version import Version, minor_of
 from pawl.core.preflight import etcd, interrupted, quorum
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
+from pawl.core.release_data.etcd_rules import RemovedEtcdFlag
 
 DEFAULT_QUOTA = 2 * 1024**3
 """The quota in bytes if `--quota-backend-bytes` is 0 or unset (etcd docs, system limits). A
@@ -288,7 +289,7 @@ def dropped(facts: Facts) -> Iterator[Finding]:
 
 
 def _refused(
-    host: str, installed: Installed, setting: Setting, row: etcd.RemovedEtcdFlag, remedy: str
+    host: str, installed: Installed, setting: Setting, row: RemovedEtcdFlag, remedy: str
 ) -> Iterator[Finding]:
     """Report a removed setting that the operator has to change."""
     name, current = setting.name, minor_of(installed.version)

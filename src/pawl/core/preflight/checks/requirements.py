@@ -1,7 +1,8 @@
 """Checks of the target's host requirements: container runtime, cgroups, kernel, cloud provider.
 
-The requirements and their sources are in the `demands` table of `pawl.core.release_data`. An unmet
-requirement is a blocker if a component would not start, and a warning if it only ends support.
+The requirements and their sources are in the `requirements` table of `pawl.core.release_data`. An
+unmet requirement is a blocker if a component would not start, and a warning if it only ends
+support.
 """
 
 from __future__ import annotations
@@ -69,7 +70,8 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "U008",
                 subject,
-                f"is older than Kubernetes {unmet.minor} supports ({unmet.value}: {unmet.demand}).",
+                f"is older than Kubernetes {unmet.minor} supports "
+                f"({unmet.value}: {unmet.requirement}).",
                 f"Upgrade the runtime before or soon after this upgrade. See {unmet.source}.",
                 minor=unmet.minor,
                 where=node.name,
@@ -94,7 +96,7 @@ def _unmet(
     """
     rows = [
         row
-        for row in sorted(facts.knowledge.demands, key=lambda r: minor_sort_key(r.minor))
+        for row in sorted(facts.knowledge.requirements, key=lambda r: minor_sort_key(r.minor))
         if row.on == name
         and minor_sort_key(row.minor) <= minor_sort_key(target)
         and not _meets(version, row.value)
@@ -178,19 +180,19 @@ def kernels(facts: Facts) -> Iterator[Finding]:
         kernel = _numbers(host.kernel)[:2] if host else ()
         if not kernel:
             continue
-        for row in facts.knowledge.demands:
+        for row in facts.knowledge.requirements:
             if (
                 row.on != "kernel"
                 or minor_sort_key(row.minor) > minor_sort_key(target)
                 or kernel >= _numbers(row.value)
             ):
                 continue
-            if where := _enabled_at(use, component, row.demand):
+            if where := _enabled_at(use, component, row.requirement):
                 yield finding(
                     "U010",
                     f"kernel {host.kernel if host else ''} on {use.host}",
                     f"is older than {row.value}, which {component} requires for an enabled feature "
-                    f"({row.demand}).",
+                    f"({row.requirement}).",
                     "Upgrade the kernel, or disable the feature.",
                     minor=row.minor,
                     where=where,
@@ -198,9 +200,9 @@ def kernels(facts: Facts) -> Iterator[Finding]:
                 )
 
 
-def _enabled_at(use: HostUse, component: str, demand: str) -> str:
+def _enabled_at(use: HostUse, component: str, requirement: str) -> str:
     """Return the file location that enables a kernel-dependent feature, or "" if it is off."""
-    if demand == "nftables kube proxy" and component == "kube-proxy":
+    if requirement == "nftables kube proxy" and component == "kube-proxy":
         for flag in use.of(component):
             if flag.name == "proxy-mode" and flag.value == "nftables":
                 return place(use.host, flag.path, flag.line)
@@ -208,7 +210,7 @@ def _enabled_at(use: HostUse, component: str, demand: str) -> str:
             mode = document.setting("mode")
             if mode and mode.value == "nftables":
                 return place(use.host, document.path, mode.line)
-    if demand == "Memory QoS min" and component == "kubelet":
+    if requirement == "Memory QoS min" and component == "kubelet":
         return next((g.where for g in gates(use, component) if g.name == "MemoryQoS" and g.on), "")
     return ""
 

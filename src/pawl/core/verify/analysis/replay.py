@@ -92,7 +92,7 @@ def backtest_blocker(
         gates: The digest of the current check configuration.
         allowed: The highest acceptable false alarm rate, as a fraction.
     """
-    hint = "run `pawl verify --history` to backtest them"
+    hint = "run `pawl verify --backtest` to backtest them"
     if history is None:
         return f"the metric checks have not been backtested: {hint}."
     if history.checks != gates:
