@@ -94,7 +94,7 @@ def test_ini_and_yaml_inventories_are_equivalent(tmp_path: Path, name: str, text
         ),
         ("n\n[bastion]\nb ansible_host='{{ x }}'", "is not a valid jump host"),
         ("n ansible_host='1", "line 1: No closing quotation"),
-        ("# nobody", "contains no hosts; `ansible-inventory --list --yaml -i`"),
+        ("# no hosts", "contains no hosts; `ansible-inventory --list --yaml -i`"),
         ("#!/usr/bin/env python3\nimport json", "is a dynamic inventory"),
     ],
 )
@@ -176,7 +176,7 @@ def test_adjacent_group_vars_are_applied(tmp_path: Path) -> None:
     assert login.from_inventory(path, login.Login()).key == "", (
         "the key file exists only on another user's workstation"
     )
-    path.write_text("n ansible_ssh_private_key_file=~nobody-of-this-name/key\n")
+    path.write_text("n ansible_ssh_private_key_file=~no-such-user/key\n")
     assert login.from_inventory(path, login.Login()).key == ""
 
 

@@ -220,7 +220,7 @@ def facts_with(**fields: object) -> Facts:
     return dataclasses.replace(ALL_READ, **fields)  # type: ignore[arg-type]
 
 
-UNKNOWN_NODE = Node(name="somebody-else's", os_image="Debian")
+UNKNOWN_NODE = Node(name="unknown-node", os_image="Debian")
 DENIED = in_use(HOSTS[0], unread=(Unread(source="/x", why="denied"),))
 REST = tuple(map(in_use, HOSTS[1:]))
 NOT_READ = {

@@ -13,7 +13,7 @@ AT = {"at": 1.0, "run": "r", "epoch": 1}
 @pytest.mark.parametrize(
     ("paused_by", "waived"),
     [(GATES, True), ("packs", False), ("ada@ops", False), ("", True)],
-    ids=["the gates' pause", "a pack's", "a person's", "their patience ended the run"],
+    ids=["metric check pause", "pack pause", "operator pause", "timeout"],
 )
 def test_resuming_an_unrelated_pause_does_not_waive_metric_checks(
     paused_by: str, waived: bool

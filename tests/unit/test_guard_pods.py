@@ -76,8 +76,8 @@ def test_manually_restored_manifest_is_left_in_place(host: Host) -> None:
 def test_full_disk_does_not_prevent_switching_to_the_old_binary(host: Host) -> None:
     old = host.at / "etcd/3.6.8"
     old.mkdir(parents=True)
-    (old / "etcd").write_text("a program")
+    (old / "etcd").write_text("a binary")
     (old / ".checksums.new").symlink_to("/dev/full")
-    checksums = f"{hashlib.sha256(b'a program').hexdigest()}  etcd\n"
+    checksums = f"{hashlib.sha256(b'a binary').hexdigest()}  etcd\n"
     assert host.guard("switch", str(old.parent), old.name, stdin=checksums) == 0
     assert (old.parent / "current").readlink() == Path(old.name)

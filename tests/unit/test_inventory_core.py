@@ -262,7 +262,7 @@ def test_damaged_file_never_crashes_the_reader(data: st.DataObject) -> None:
 
 OLD = """\
 .:53 {
-    errors # say it
+    errors # log errors
     health { lameduck 5s }
     kubernetes cluster.local in-addr.arpa {
         pods insecure

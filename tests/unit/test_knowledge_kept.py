@@ -17,12 +17,12 @@ def test_result_is_cached_until_the_query_binary_or_go_version_changes(tmp_path:
 
         return kept(made_of, answer, cache=tmp_path, go=go)
 
-    first = ["program", {"k8s.io/api": "api@v0.36.0"}, ["kinds"]]
+    first = ["binary", {"k8s.io/api": "api@v0.36.0"}, ["kinds"]]
     assert [extract(first), extract(first)] == ["answer 1"] * 2
     others = (
-        ["program, changed", {"k8s.io/api": "api@v0.36.0"}, ["kinds"]],
-        ["program", {"k8s.io/api": "api@v0.37.0"}, ["kinds"]],
-        ["program", {"k8s.io/api": "api@v0.36.0"}, ["flags"]],
+        ["binary, changed", {"k8s.io/api": "api@v0.36.0"}, ["kinds"]],
+        ["binary", {"k8s.io/api": "api@v0.37.0"}, ["kinds"]],
+        ["binary", {"k8s.io/api": "api@v0.36.0"}, ["flags"]],
     )
     assert [extract(other) for other in others] == ["answer 2", "answer 3", "answer 4"]
     assert extract(first, go="go1.27") == "answer 5"

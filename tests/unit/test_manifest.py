@@ -30,7 +30,7 @@ spec:
     - kube-apiserver
     - --advertise-address=198.18.0.11
     - --etcd-servers=https://127.0.0.1:2379 # its own
-    # asked for by the auditors
+    # required by the auditors
     - --tls-cipher-suites=A,B
     image: registry.k8s.io/kube-apiserver:v1.36.0
     name: kube-apiserver

@@ -54,7 +54,7 @@ def test_unresponsive_staged_binary_does_not_reject_the_plan() -> None:
 
         async def flag_errors(self, *question: object) -> tuple[str, ...]:
             Slow.requests += 1
-            raise Unreachable("it did not say")
+            raise Unreachable("no response")
 
     slow: Any = Slow()
     assert anyio.run(validate_flags_on_hosts, state, Target(etcd="3.6.14"), slow) == ()

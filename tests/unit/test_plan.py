@@ -50,7 +50,7 @@ def test_unknown_field_of_an_action_is_refused() -> None:
         decode(tampered(smuggle))
 
 
-@pytest.mark.parametrize("value", ["/tmp/program", "../etcd", "-rf", "a b", "etcd\n", "$(id)"])
+@pytest.mark.parametrize("value", ["/tmp/binary", "../etcd", "-rf", "a b", "etcd\n", "$(id)"])
 def test_action_fields_reject_paths_and_options(value: str) -> None:
     """Every string of every action is typed, except the ones that are only displayed."""
     displayed = {"kind", "scope", "approval", "consequence"}

@@ -39,12 +39,12 @@ class FakeFlagValidator:
     """Fake hosts whose staged kube-apiserver rejects one flag."""
 
     def __init__(self) -> None:
-        self.asked: list[tuple[str, str, str]] = []
+        self.requests: list[tuple[str, str, str]] = []
 
     async def flag_errors(
         self, host: str, component: str, version: str, flags: object
     ) -> tuple[str, ...]:
-        self.asked.append((host, component, version))
+        self.requests.append((host, component, version))
         return ("unknown flag: --gone",) if component == "kube-apiserver" else ()
 
 
@@ -152,7 +152,7 @@ def test_staged_binary_that_rejects_a_flag_blocks_the_plan() -> None:
     oracle = FakeFlagValidator()
     with pytest.raises(Refused, match="unknown flag: --gone"):
         make_plan(parse_goal(to="1.37.0"), state, runtime=oracle)
-    assert oracle.asked == [("cp-1", "kube-apiserver", "1.37.0")]
+    assert oracle.requests == [("cp-1", "kube-apiserver", "1.37.0")]
 
 
 def test_only_unread_sources_make_exit_code_3() -> None:

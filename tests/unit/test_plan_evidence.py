@@ -82,7 +82,7 @@ class ScriptedSession:
     depends: InventoryFacts = EMPTY_INVENTORY
     addons: tuple[str, ...] = ()
     upgraded: tuple[AddOnConfig, ...] = ()
-    asked: list[str] = field(default_factory=list)
+    validated: list[str] = field(default_factory=list)
     read_hosts: bool = False
     scans: int = 0
     running: Workloads = field(default_factory=Workloads)
@@ -121,7 +121,7 @@ class ScriptedSession:
     async def validate(
         self, readings: Sequence[HostConfigSnapshot], component: str, version: str
     ) -> tuple[FlagRejection, ...] | None:
-        self.asked.append(f"{component} {version}")
+        self.validated.append(f"{component} {version}")
         if component == "kube-proxy":
             raise Unreachable("no answer")
         return self.answers.get(component, ())
@@ -538,7 +538,7 @@ def test_skipped_checks_are_listed_and_not_run(tmp_path: Path) -> None:
     upgrade_plan = planned(session, **without)
     assert {(left.name, left.why) for left in upgrade_plan.skipped_checks} == set(without.items())
     assert not session.read_hosts
-    assert session.asked == []
+    assert session.validated == []
     assert upgrade_plan.notes == ()
 
 

@@ -102,7 +102,7 @@ def test_time_without_a_running_process_is_not_measured() -> None:
     events = (
         StepStarted(at=0, run="r", step=first, attempt=1),
         RunStarted(at=9000, run="r", plan=PLAN.digest, operator="o", resumed=True),
-        StepDone(at=9001, run="r", step=first, note="Its end state stands already."),
+        StepDone(at=9001, run="r", step=first, note="Already done."),
         StepStarted(at=9002, run="r", step=second, attempt=1),
         StepDone(at=9001, run="r", step=second),  # the clock was set back
     )

@@ -43,7 +43,7 @@ class Server(ApiClient):
             ("/api/v1/namespaces/pawl-probe/configmaps?labelSelector=app%3Dpawl-probe", None),
         ),
     ],
-    ids=["its own", "somebody else's"],
+    ids=["created by the prober", "preexisting"],
 )
 def test_only_a_namespace_created_by_the_prober_is_deleted(
     labels: dict[str, str], deleted: tuple[str, Any]

@@ -58,7 +58,7 @@ def test_repeated_begin_and_unknown_finish_are_ignored() -> None:
 def test_backoff_halves_once_per_interval_and_recovers_after_clean_batches() -> None:
     throttle = Throttle(8)
     for at in (0.0, 0.1, BACKOFF_INTERVAL_SECONDS - 0.1):
-        throttle.slow_down("the API asks for fewer requests", at)
+        throttle.slow_down("the API is throttling requests", at)
     assert throttle.allowed == 4
     throttle.slow_down("again", BACKOFF_INTERVAL_SECONDS)
     assert (throttle.allowed, throttle.why) == (2, "again")

@@ -61,7 +61,7 @@ THREW = (
         ("thresholds have failed", 99, "", "fail"),
         ("a threshold with abortOnFail has failed", 99, "", "fail"),
         ("exec.test.fail()", 110, "", "fail"),
-        ("a check() fails and no threshold asks for it", 0, "checks_failed......: 100.00%", "pass"),
+        ("a check() fails and no threshold covers it", 0, "checks_failed......: 100.00%", "pass"),
         ("an iteration throws", 0, THREW, "error"),
         ("the same with K6_LOG_FORMAT=json", 0, '"source":"stacktrace"', "error"),
         ("setup() is too slow", 100, "", "error"),
