@@ -7,34 +7,34 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from pawl.core.report.evidence import AnyRecord, Request
-from pawl.core.report.measured import INTERNAL_LANES
+from pawl.core.report.measured import INTERNAL_PROBES
 
 SLOW = 300.0
 """Latency in milliseconds above which a request is reported as slow."""
 
 
 def late(records: Iterable[AnyRecord], begun: Sequence[tuple[float, str]]) -> list[dict[str, Any]]:
-    """Return a row of slow and failed user requests for each operation, lane and cause.
+    """Return a row of slow and failed user requests for each operation, probe and cause.
 
     `begun` lists the start time and name of each operation, in chronological order.
     """
     times = [at for at, _ in begun]
     found: dict[tuple[str, str, str], list[Request]] = {}
     for r in records:
-        if isinstance(r, Request) and r.lane not in INTERNAL_LANES and (not r.ok or r.ms > SLOW):
+        if isinstance(r, Request) and r.probe not in INTERNAL_PROBES and (not r.ok or r.ms > SLOW):
             before = bisect_right(times, r.at)
             during = begun[before - 1][1] if before else "before"
-            found.setdefault((during, r.lane, r.error or ", ".join(r.rules)), []).append(r)
+            found.setdefault((during, r.probe, r.error or ", ".join(r.rules)), []).append(r)
     return [
         {
             "during": during,
-            "lane": lane,
+            "probe": probe,
             "failed": sum(not r.ok for r in requests),
             "slow": sum(r.ok for r in requests),
             "slowest (ms)": round(max(r.ms for r in requests)),
             "how": how,
         }
-        for (during, lane, how), requests in found.items()
+        for (during, probe, how), requests in found.items()
     ]
 
 

@@ -182,7 +182,7 @@ def figures(path: Path, told: Report) -> dict[str, Any]:
     answers = [
         at
         for r in records
-        if isinstance(r, Request) and r.lane == "api new" and r.ok
+        if isinstance(r, Request) and r.probe == "api new" and r.ok
         if told.start <= (at := r.at + r.ms / 1000) <= told.end
     ]
     away = [
@@ -190,13 +190,15 @@ def figures(path: Path, told: Report) -> dict[str, Any]:
         for g in write_gaps([told.start, *answers, told.end])
         if g.seconds > DOWNTIME_THRESHOLD_SECONDS
     ]
-    lanes = {lane.name: lane for lane in m.lanes}
-    new, kept = lanes["api new"], lanes["api reused"]
+    probes = {probe.name: probe for probe in m.probes}
+    new, kept = probes["api new"], probes["api reused"]
     soaks = sum(s.seconds or 0.0 for s in told.steps if s.kind == "soak")
     made = restarts(config, told.start)
     journal = events(path) if told.plan else ()
     again = repeated_work(journal)
-    early = [lane.before.worst_ms for lane in (new, kept) if lane.before and lane.before.worst_ms]
+    early = [
+        probe.before.worst_ms for probe in (new, kept) if probe.before and probe.before.worst_ms
+    ]
     return {
         "acknowledged writes lost": m.etcd.lost,
         "acknowledged writes": m.etcd.acked,
@@ -209,7 +211,7 @@ def figures(path: Path, told: Report) -> dict[str, Any]:
         "API away, longest (s)": round(max(away, default=0.0), 1),
         "API away, in all (s)": round(sum(away), 1),
         "without one etcd member, in all (s)": round(sum(d.seconds for d in m.etcd.down), 1),
-        "requests to `web` failed": lanes["service web"].failed,
+        "requests to `web` failed": probes["service web"].failed,
         "whole run (s)": round(told.end - told.start),
         "of it soaking (s)": round(soaks),
         **{f"restarts on each control plane: {n}": max(counts) for n, counts in made.items()},

@@ -253,7 +253,7 @@ def ssh_of(config: Config) -> Callable[[HostConfig, str], list[str]]:
 
 
 def figures(m: ProbeResults) -> dict[str, Any]:
-    e, lanes = m.etcd, {lane.name: lane for lane in m.lanes}
+    e, probes = m.etcd, {probe.name: probe for probe in m.probes}
     found: dict[str, Any] = {
         "seconds": round(m.end - m.start, 1),
         "seconds not measured": round(sum(h.seconds for h in m.gaps), 1),
@@ -267,19 +267,19 @@ def figures(m: ProbeResults) -> dict[str, Any]:
         "watch events missed": m.watch.missed if m.watch else None,
         "prober's own worst delay (ms)": m.control_worst_ms,
     }
-    api = [lanes[n] for n in ("api new", "api reused") if n in lanes]
-    found["api requests failed"] = sum(lane.failed for lane in api) if len(api) == 2 else None
-    for lane in api:
-        found[f"{lane.name}: requests"] = lane.requests
-        found[f"{lane.name}: lost seconds"] = lane.lost_seconds if lane.requests else None
-        found[f"{lane.name}: slowest (ms)"] = lane.worst_ms
-        found[f"{lane.name}: slow ones"] = [
-            (round(s.at - m.start, 1), s.op, round(s.ms), s.control_ms) for s in lane.slowest[:5]
+    api = [probes[n] for n in ("api new", "api reused") if n in probes]
+    found["api requests failed"] = sum(probe.failed for probe in api) if len(api) == 2 else None
+    for probe in api:
+        found[f"{probe.name}: requests"] = probe.requests
+        found[f"{probe.name}: lost seconds"] = probe.lost_seconds if probe.requests else None
+        found[f"{probe.name}: slowest (ms)"] = probe.worst_ms
+        found[f"{probe.name}: slow ones"] = [
+            (round(s.at - m.start, 1), s.op, round(s.ms), s.control_ms) for s in probe.slowest[:5]
         ]
-    for name, lane in lanes.items():
+    for name, probe in probes.items():
         if name.startswith("service "):
-            found[f"{name}: failed"] = lane.failed if lane.requests else None
-            found[f"{name}: slowest (ms)"] = lane.worst_ms
+            found[f"{name}: failed"] = probe.failed if probe.requests else None
+            found[f"{name}: slowest (ms)"] = probe.worst_ms
     return found
 
 

@@ -140,7 +140,7 @@ def noticed(*reports: Report) -> tuple[int, int, int]:
         if m is None or m.etcd is None or m.etcd.lost is None:
             raise RuntimeError(f"not all was measured: {told.verdict.summary}")
         lost += m.etcd.lost
-        failed.update({lane.name: lane.failed for lane in m.lanes})
+        failed.update({probe.name: probe.failed for probe in m.probes})
     return lost, failed["api new"] + failed["api reused"], failed["service web"]
 
 

@@ -15,8 +15,9 @@ from msgspec.structs import replace
 
 from pawl.app.discovery.hosts import DiscoveredHost
 from pawl.app.discovery.layout import detect_layout
-from pawl.core.adapters.hosts.connection import Connections, RemoteResult
+from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.etcd_settings import EtcdSettingsReader
+from pawl.core.adapters.hosts.remote_output import RemoteResult
 from pawl.core.model.facts import edits, etcd_flags
 from pawl.core.model.facts.etcd_settings import EtcdSettings
 from pawl.core.model.facts.survey import SurveyedComponent, SurveyedHost

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from pawl.core.model.settings.probes import ServiceProbe
-from pawl.core.verify.prober.services import NodeList, ServiceLane
+from pawl.core.verify.prober.services import NodeList, ServiceProber
 from support.pki import Authority
 
 
@@ -32,8 +32,8 @@ def first_record(server: ThreadingHTTPServer, url: str) -> Any:
     async def run() -> None:
         nodes: Any = NodeList(None)  # type: ignore[arg-type]
         probe = ServiceProbe(name="shop", urls=(url,))
-        lane = ServiceLane(probe, nodes, records, per_second=5.0, deadline=20.0)
-        running = asyncio.create_task(lane.run())
+        sender = ServiceProber(probe, nodes, records, per_second=5.0, deadline=20.0)
+        running = asyncio.create_task(sender.run())
         while not records:
             await asyncio.sleep(0.01)
         running.cancel()

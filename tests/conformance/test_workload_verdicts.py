@@ -21,7 +21,7 @@ from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.scenario import replace_all
-from pawl.core.model.facts.cluster import Workload
+from pawl.core.model.facts.workloads import Workload
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Target
 from pawl.core.preflight import checks

@@ -231,7 +231,7 @@ def test_no_request_fails_behind_a_load_balancer_that_only_checks_readyz(
         }
         assert servers == {("1.37.0", "1.36")}
         measured = pawl.measured()
-        assert next(lane for lane in measured.lanes if lane.name == "api new").requests > 100
+        assert next(probe for probe in measured.probes if probe.name == "api new").requests > 100
         assert failed_requests(measured, cluster.balancer_outages(), excuse_elections=False) == []
     finally:
         cluster.ssh("lb", f"mv {HAPROXY}.before {HAPROXY} && systemctl restart haproxy")

@@ -94,8 +94,8 @@ def test_external_upgrade_is_watched_with_only_a_kubeconfig(
     assert report.measured is not None, done.stderr
     assert report.measured.exited_cleanly
     assert report.measured.etcd is None
-    lanes = {lane.name: lane for lane in report.measured.lanes}
-    assert min(lane.requests for lane in lanes.values()) > 10
-    assert all(lane.before is not None for lane in lanes.values())
+    probes = {probe.name: probe for probe in report.measured.probes}
+    assert min(probe.requests for probe in probes.values()) > 10
+    assert all(probe.before is not None for probe in probes.values())
     assert report.measured.watch is not None
     assert report.measured.watch.missed == 0

@@ -19,7 +19,7 @@ from pawl.core.model.errors import Unreachable
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.model.settings.probes import ServiceProbe
 from pawl.core.verify.prober.http1 import Http1Connection
-from pawl.core.verify.prober.services import NodeList, ServiceLane
+from pawl.core.verify.prober.services import NodeList, ServiceProber
 from pawl.core.verify.prober.transport import AttemptFailed, HttpRequest
 
 MB = 1 << 20
@@ -70,8 +70,8 @@ def test_service_probe_limits_the_response_size(head: bytes, piece: bytes, statu
             probe = ServiceProbe(name="shop", urls=(f"http://127.0.0.1:{port}/",))
             nodes: Any = NodeList(None)  # type: ignore[arg-type]
             sink: Any = Sink()
-            lane = ServiceLane(probe, nodes, sink, per_second=10.0, deadline=20.0)
-            running = asyncio.create_task(lane.run())
+            sender = ServiceProber(probe, nodes, sink, per_second=10.0, deadline=20.0)
+            running = asyncio.create_task(sender.run())
             while not records:
                 await asyncio.sleep(0.01)
             running.cancel()

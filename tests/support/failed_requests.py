@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from pawl.core.report.lanes import BUCKETS, RequestSample
 from pawl.core.report.measured import ProbeResults
+from pawl.core.report.probe_stats import BUCKETS, RequestSample
 
 LEADER_DETECTION_SECONDS = 2.0
 """Maximum time for the prober to detect an etcd leader change on a heavily loaded host."""
@@ -60,16 +60,16 @@ def failed_requests(
     def in_outage(at: float, seconds: float) -> bool:
         return any(start - seconds - LOG_DELAY <= at <= end + LOG_DELAY for start, end in outages)
 
-    lanes = [lane for lane in measured.lanes if lane.name in ("api new", "api reused")]
-    assert [lane.requests > 0 for lane in lanes] == [True, True], "nothing was measured"
+    probes = [probe for probe in measured.probes if probe.name in ("api new", "api reused")]
+    assert [probe.requests > 0 for probe in probes] == [True, True], "nothing was measured"
     found = []
-    for lane in lanes:
-        listed = [r for r in lane.slowest if r.error and not in_outage(r.at, r.ms / 1000)]
-        found += [f"{lane.name}: {r}" for r in listed if not dropped(r)]
-        # A lane lists only a few failures. The time of the others is known to within a bucket.
+    for probe in probes:
+        listed = [r for r in probe.slowest if r.error and not in_outage(r.at, r.ms / 1000)]
+        found += [f"{probe.name}: {r}" for r in listed if not dropped(r)]
+        # A probe lists only a few failures. The time of the others is known to within a bucket.
         excused = sum(
-            b.failed for b in lane.buckets if in_outage(b.at, bucket_seconds + b.worst_ms / 1000)
+            b.failed for b in probe.buckets if in_outage(b.at, bucket_seconds + b.worst_ms / 1000)
         )
-        if (unlisted := lane.failed - excused - len(listed)) > 0:
-            found.append(f"{lane.name}: {unlisted} more")
+        if (unlisted := probe.failed - excused - len(listed)) > 0:
+            found.append(f"{probe.name}: {unlisted} more")
     return found

@@ -146,18 +146,20 @@ class Site:
         return self
 
     def with_probe_results(self, failed: int = 0) -> Site:
-        """Write ten minutes of probe results, with `failed` failed requests in each lane."""
+        """Write ten minutes of probe results, with `failed` failed requests in each probe."""
         folder, now = self.state / "probes", time.time()
         folder.mkdir()
         records: list[Started | Request] = [
-            Started(at=now - 600, cluster=self.name, pid=1, version="0", lanes={})
+            Started(at=now - 600, cluster=self.name, pid=1, version="0", probes={})
         ]
         for second in range(600):
-            for lane, usual in (("api new", 9.0), ("api reused", 3.0), ("service web", 14.0)):
+            for probe, usual in (("api new", 9.0), ("api reused", 3.0), ("service web", 14.0)):
                 ms = usual + (second * 7919 % 13) + (55.0 if second % 200 < 4 else 0.0)
                 error = "HTTP 503" if second < failed else ""
                 at = now - 600 + second
-                records.append(Request(at=at, lane=lane, op="GET", ms=ms, status=200, error=error))
+                records.append(
+                    Request(at=at, probe=probe, op="GET", ms=ms, status=200, error=error)
+                )
         lines = b"".join(msgspec.json.encode(r) + b"\n" for r in records)
         (folder / "probe-20270101T000000Z.ndjson").write_bytes(lines)
         return self

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from pawl.core.model.facts.cluster import Workload
+from pawl.core.model.facts.workloads import Workload
 from pawl.core.model.plan import Target
 from pawl.core.planning.planner import plan
 from support.cluster_states import cluster, config

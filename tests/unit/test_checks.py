@@ -17,18 +17,14 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import (
     INSPECTION_FAILED,
-    AddOn,
     BalancerMember,
     Certificate,
     ClusterState,
-    DisruptionBudget,
     Installed,
     Machine,
     Node,
     Taint,
     Unread,
-    Webhook,
-    Workload,
 )
 from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting
 from pawl.core.model.facts.startup import (
@@ -37,6 +33,7 @@ from pawl.core.model.facts.startup import (
     ProblemKind,
     StartupProblem,
 )
+from pawl.core.model.facts.workloads import AddOn, DisruptionBudget, Webhook, Workload
 from pawl.core.model.findings import Severity
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.add_ons import AddOnConfig

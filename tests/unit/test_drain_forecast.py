@@ -33,13 +33,8 @@ from pawl.core.drain.planning.scenario import Scenario
 from pawl.core.model.actions import RetireNode
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts import edits
-from pawl.core.model.facts.cluster import (
-    CONTROL_PLANE_POOL,
-    ClusterState,
-    DisruptionBudget,
-    Unread,
-    Workload,
-)
+from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
+from pawl.core.model.facts.workloads import DisruptionBudget, Workload
 from pawl.core.model.findings import Severity
 from pawl.core.model.plan import Target
 from pawl.core.model.planned_change import PlannedChange

@@ -68,7 +68,7 @@ def test_lost_writes_are_unknown_without_a_read_back() -> None:
 def _prober(at: float, hash_: int, *, ends: bool = True, lost: int = 0) -> list[ev.AnyRecord]:
     """Return records of a prober that writes to three etcd members for 9 s and then reads back."""
     found: list[ev.AnyRecord] = [
-        ev.Started(at=at, cluster="c", pid=1, version="1", lanes={"etcd": 1.0})
+        ev.Started(at=at, cluster="c", pid=1, version="1", probes={"etcd": 1.0})
     ]
     for i in range(9):
         write = ev.EtcdWrite(at=at + i, writer=0, seq=i, ms=2.0, revision=int(at) + i, endpoint="e")
@@ -156,18 +156,18 @@ def test_loss_is_reported_even_if_another_member_is_unreachable() -> None:
     assert (indicator.ok, indicator.value) == (False, "3 of 9")
 
 
-def test_lane_that_ended_early_is_inconclusive() -> None:
-    """A prober bug ended the lane, while the other lanes and the ticks continued."""
-    lanes = {"api new": 1.0, "api reused": 1.0, "etcd": 1.0}
+def test_probe_that_ended_early_is_inconclusive() -> None:
+    """A prober bug ended the probe, while the other probes and the ticks continued."""
+    probes = {"api new": 1.0, "api reused": 1.0, "etcd": 1.0}
     records: list[ev.AnyRecord] = [
-        ev.Started(at=100.0, cluster="c", pid=1, version="1", lanes=lanes)
+        ev.Started(at=100.0, cluster="c", pid=1, version="1", probes=probes)
     ]
     for at in map(float, range(100, 301)):
         records.append(ev.Tick(at=at, control_ms=1, loop_ms=1, cpu=0))
-        records.append(ev.Request(at=at, lane="api new", op="get", ms=2.0, status=200))
+        records.append(ev.Request(at=at, probe="api new", op="get", ms=2.0, status=200))
         if at <= 150.0:
             records += [
-                ev.Request(at=at, lane="api reused", op="get", ms=2.0, status=200),
+                ev.Request(at=at, probe="api reused", op="get", ms=2.0, status=200),
                 ev.EtcdWrite(at=at, writer=0, seq=int(at), ms=2.0, revision=7, endpoint="e"),
             ]
     reported = {f.name: f for f in _indicators(records, 100.0, 300.0)}

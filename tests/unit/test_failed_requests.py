@@ -7,8 +7,8 @@ from collections.abc import Iterable
 import pytest
 
 from pawl.core.report.evidence import Request
-from pawl.core.report.lanes import LaneAggregator
 from pawl.core.report.measured import ProbeResults
+from pawl.core.report.probe_stats import ProbeAggregator
 from support.failed_requests import balancer_outages, failed_requests
 
 LOG = """\
@@ -25,19 +25,19 @@ DURING = [1100 + tenth / 10 for tenth in range(40)]
 
 
 def measured(failures: Iterable[float]) -> ProbeResults:
-    requests = LaneAggregator(1000, 1480)
+    requests = ProbeAggregator(1000, 1480)
     for at in failures:
         requests.add(
-            Request(lane="api new", at=at, op="get", ms=5, status=0, error="connection reset")
+            Request(probe="api new", at=at, op="get", ms=5, status=0, error="connection reset")
         )
-    other = LaneAggregator(1000, 1480)
-    other.add(Request(lane="api reused", at=1001, op="get", ms=5, status=200))
+    other = ProbeAggregator(1000, 1480)
+    other.add(Request(probe="api reused", at=1001, op="get", ms=5, status=200))
     return ProbeResults(
         start=1000,
         end=1480,
         gaps=(),
         exited_cleanly=True,
-        lanes=(requests.lane("api new", {}, (), 0), other.lane("api reused", {}, (), 0)),
+        probes=(requests.probe("api new", {}, (), 0), other.probe("api reused", {}, (), 0)),
         etcd=None,
         watch=None,
         control_worst_ms=None,

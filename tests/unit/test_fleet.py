@@ -622,7 +622,7 @@ def test_promotion_blocker_can_be_accepted_with_a_reason(
 def test_data_loss_cannot_be_accepted(tmp_path: Path) -> None:
     lost = EtcdStats(acked=10, lost=3, read_back_from=3, ids_unchanged=True, hashes_equal=False)
     fields: Any = dict.fromkeys(f.name for f in msgspec.structs.fields(ProbeResults) if f.required)
-    fields |= {"start": 0.0, "end": 1.0, "gaps": (), "lanes": (), "etcd": lost}
+    fields |= {"start": 0.0, "end": 1.0, "gaps": (), "probes": (), "etcd": lost}
     measured = ProbeResults(**fields)
     missed = [f for f in evaluate_indicators(measured, unreverted_changes=2) if f.ok is False]
     assert [f.name for f in missed if is_data_integrity_failure(f.description)] == list(

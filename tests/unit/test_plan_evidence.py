@@ -38,7 +38,8 @@ from pawl.core.adapters.store.acknowledgements import JournalAcknowledgements
 from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import ConfigError, Refused, Unreachable
-from pawl.core.model.facts.cluster import AddOn, ClusterState, Unread
+from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.release_notes import Acknowledgement
 from pawl.core.model.settings.add_ons import AddOnConfig

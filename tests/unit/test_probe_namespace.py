@@ -27,7 +27,7 @@ class Server(ApiClient):
         if request.method == "DELETE":
             self.deleted.append((request.path, json.loads(request.body or b"null")))
         body = {"metadata": {"name": "pawl-probe", "uid": "u1", "labels": self.labels}}
-        record = Request(at=0.0, lane="helper", op=op, ms=1.0, status=200)
+        record = Request(at=0.0, probe="helper", op=op, ms=1.0, status=200)
         return RequestOutcome(record, HttpResponse(200, {}, json.dumps(body).encode()))
 
 

@@ -54,7 +54,7 @@ class ListingClient(ApiClient):
         self, op: str, request: HttpRequest, expect: tuple[int, ...] = (200, 201)
     ) -> RequestOutcome:
         answer = HttpResponse(200, {}, b'{"metadata": {"resourceVersion": "7"}}')
-        return RequestOutcome(Request(at=0.0, lane="api", op=op, ms=1.0, status=200), answer)
+        return RequestOutcome(Request(at=0.0, probe="api", op=op, ms=1.0, status=200), answer)
 
 
 @pytest.mark.parametrize("kind", [RefusingPool, ExpiringPool])

@@ -52,9 +52,9 @@ def test_prober_status_summarizes_its_records(
     out = process.directory(Path(load_config(file, offline=True).state))
     out.mkdir(parents=True)
     records = [
-        Started(at=time.time() - 60.0, cluster="gone", pid=1, version="0", lanes={"api new": 1.0}),
-        Request(at=time.time() - 50.0, lane="api new", op="get", ms=7.0, status=200),
-        Request(at=time.time() - 40.0, lane="api new", op="get", ms=9.0, status=0, error="reset"),
+        Started(at=time.time() - 60.0, cluster="gone", pid=1, version="0", probes={"api new": 1.0}),
+        Request(at=time.time() - 50.0, probe="api new", op="get", ms=7.0, status=200),
+        Request(at=time.time() - 40.0, probe="api new", op="get", ms=9.0, status=0, error="reset"),
     ]
     (out / "probe-1.ndjson").write_bytes(b"\n".join(map(msgspec.json.encode, records)))
     started = process.start_time(os.getpid()) or 0

@@ -1,4 +1,4 @@
-"""Failures of the prober itself: a full disk and errors in its lanes."""
+"""Failures of the prober itself: a full disk and errors in its probes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def test_records_are_buffered_until_a_full_disk_has_space(tmp_path: Path) -> Non
     assert [r.at for r in parse(file.read_bytes().splitlines())] == [*map(float, range(100))]
 
 
-def test_lane_continues_after_an_error_and_reports_it_once() -> None:
+def test_probe_continues_after_an_error_and_reports_it_once() -> None:
     counter, errors = itertools.count(1), list[str]()
 
     async def request() -> None:
@@ -36,9 +36,9 @@ def test_lane_continues_after_an_error_and_reports_it_once() -> None:
             raise ValueError("not JSON")
 
     async def ten_seconds() -> None:
-        lane = asyncio.create_task(restart_on_error(lambda: every(0.5, request), errors.append))
+        probe = asyncio.create_task(restart_on_error(lambda: every(0.5, request), errors.append))
         await asyncio.sleep(10)
-        lane.cancel()
+        probe.cancel()
 
     run_virtual(ten_seconds())
     assert next(counter) > 15

@@ -30,11 +30,11 @@ class Leases(ApiClient):
     ) -> RequestOutcome:
         if (lease := self.left.pop(0)) is None:
             return RequestOutcome(
-                Request(at=0.0, lane="api", op=op, ms=1.0, status=0, error="lost"), None
+                Request(at=0.0, probe="api", op=op, ms=1.0, status=0, error="lost"), None
             )
         spec = dict(zip(("holderIdentity", "leaseTransitions"), lease, strict=True))
         answer = HttpResponse(200, {}, json.dumps({"spec": spec}).encode())
-        return RequestOutcome(Request(at=0.0, lane="api", op=op, ms=1.0, status=200), answer)
+        return RequestOutcome(Request(at=0.0, probe="api", op=op, ms=1.0, status=200), answer)
 
 
 @pytest.mark.parametrize(

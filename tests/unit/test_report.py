@@ -85,7 +85,7 @@ def test_indicators_are_unmeasured_without_a_prober() -> None:
 
 def test_failed_request_determines_the_verdict() -> None:
     ticks = [ev.Tick(at=100.0 + i, control_ms=1, loop_ms=1, cpu=i / 10) for i in range(16)]
-    bad = ev.Request(at=112.0, lane="api new", op="get", ms=50.0, status=0, error="reset <x>")
+    bad = ev.Request(at=112.0, probe="api new", op="get", ms=50.0, status=0, error="reset <x>")
     report = model.build(PLAN, run(), measure([*ticks, bad], 100.0, 115.0))
     assert report.verdict.ok is False
     assert "1 of 1 requests failed" in report.verdict.summary
@@ -110,10 +110,10 @@ def _measured(before: float, during: float, *, lead: float = 60.0) -> model.Repo
     records: list[ev.AnyRecord] = []
     for second in range(first, 116):
         records.append(ev.Tick(at=float(second), control_ms=1, loop_ms=1, cpu=second / 10))
-        for lane in ("api new", "api reused"):
+        for probe in ("api new", "api reused"):
             ms = before if second < 112 else during
             ms = 900.0 if second == first else ms  # its first connection
-            records.append(ev.Request(at=second + 0.5, lane=lane, op="get", ms=ms, status=200))
+            records.append(ev.Request(at=second + 0.5, probe=probe, op="get", ms=ms, status=200))
     events = run()
     return model.build(
         PLAN, events, measure(records, 100.0, 115.0, baseline=model.baseline_interval(events))
@@ -135,7 +135,7 @@ def test_service_that_already_failed_is_inconclusive() -> None:
             records += [
                 ev.Tick(at=float(second), control_ms=1, loop_ms=1, cpu=second / 10),
                 ev.Request(
-                    at=second + 0.5, lane="service web", op="get", ms=5.0, status=0, error=error
+                    at=second + 0.5, probe="service web", op="get", ms=5.0, status=0, error=error
                 ),
             ]
         events = run()
@@ -179,7 +179,7 @@ def latency_ok(*slow: float, baseline_outlier: float = 20.0, requests: int = 200
     ]
     for start, durations in ((90.0, before), (112.0, times)):
         records += [
-            ev.Request(at=start + n / 10_000, lane="api new", op="get", ms=ms, status=200)
+            ev.Request(at=start + n / 10_000, probe="api new", op="get", ms=ms, status=200)
             for n, ms in enumerate(durations)
         ]
     report = model.build(
@@ -213,7 +213,7 @@ def test_etcd_write_stall_is_a_gap_longer_than_two_election_timeouts(gap: float,
 
 
 def test_retried_requests_are_shown_next_to_failed_ones() -> None:
-    plain = ev.Request(at=112.0, lane="api new", op="get", ms=5.0, status=200)
+    plain = ev.Request(at=112.0, probe="api new", op="get", ms=5.0, status=200)
     retried = msgspec.structs.replace(plain, tries=2, rules=("retry-after", "goaway"))
     report = model.build(PLAN, run(), measure([plain, retried], 100.0, 115.0))
     assert "| 0 of 2; 1 retried |" in markdown.render(report)
@@ -225,9 +225,9 @@ def test_failed_requests_are_listed_with_the_delay_of_the_prober() -> None:
         ev.Tick(at=100.0 + i, control_ms=5 if i < 5 else 1, loop_ms=1, cpu=0) for i in range(16)
     ]
     for i in range(20):
-        refused = ev.Request(at=101.0, lane="api new", op="get", ms=1, status=0, error="refused")
+        refused = ev.Request(at=101.0, probe="api new", op="get", ms=1, status=0, error="refused")
         records.append(msgspec.structs.replace(refused, at=101.0 + i / 10))
-    records.append(ev.Request(at=112.0, lane="api new", op="list", ms=600.0, status=200))
+    records.append(ev.Request(at=112.0, probe="api new", op="list", ms=600.0, status=200))
     text = markdown.render(model.build(PLAN, run(), measure(records, 100.0, 115.0)))
     assert "| 00:01:41 | api new | get | 1.0 ms | refused | 5.0 ms |" in text
     assert "| 600.0 ms | 600.0 ms | none |" in text

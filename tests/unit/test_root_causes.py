@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from pawl.cli.commands.plan import refusal_code
 from pawl.core.model.errors import Refused
-from pawl.core.model.facts.cluster import Certificate, ClusterState, Unread, Workload
+from pawl.core.model.facts.cluster import Certificate, ClusterState, Unread
+from pawl.core.model.facts.workloads import Workload
 from pawl.core.model.findings import finding
 from pawl.core.model.plan import Target
 from pawl.core.model.release_notes import EvaluatedNote, ReleaseNote

@@ -9,7 +9,6 @@ from rich.console import Group
 
 from pawl.cli import status_tables
 from pawl.core.model.facts.cluster import (
-    AddOn,
     BalancerMember,
     Certificate,
     ClusterState,
@@ -18,6 +17,7 @@ from pawl.core.model.facts.cluster import (
     Node,
     Unread,
 )
+from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.output.plain_console import PlainConsole
 

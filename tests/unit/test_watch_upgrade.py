@@ -50,14 +50,14 @@ ROLLED = [
 
 
 def records(start: float, end: float, failed: float = 0.0) -> list[ev.AnyRecord]:
-    """Two requests a second on each lane; the one at `failed` fails."""
+    """Two requests a second on each probe; the one at `failed` fails."""
     found: list[ev.AnyRecord] = []
     for half in range(int(2 * start), int(2 * end) + 1):
         at = half / 2
         found.append(ev.Tick(at=at, control_ms=1, loop_ms=1, cpu=at / 10))
-        for lane in ("api new", "api reused"):
+        for probe in ("api new", "api reused"):
             error = "status 503" if at == failed else ""
-            found.append(ev.Request(at=at, lane=lane, op="get", ms=9.0, status=200, error=error))
+            found.append(ev.Request(at=at, probe=probe, op="get", ms=9.0, status=200, error=error))
     return found
 
 

@@ -13,15 +13,14 @@ from pawl.core.model.facts.cluster import (
     Certificate,
     ClusterState,
     Controller,
-    DisruptionBudget,
     EtcdMember,
     Host,
     Installed,
     Machine,
     Node,
     Unread,
-    Workload,
 )
+from pawl.core.model.facts.workloads import DisruptionBudget, Workload
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.version import Minor
 

@@ -15,8 +15,8 @@ from pawl.web.dashboard import Dashboard
 from pawl.web.dashboard_cluster import DashboardCluster
 
 PATH = "/metrics"
-MAX_LANES = 50
-"""Maximum number of probe lanes that are exported per cluster, to limit label cardinality."""
+MAX_PROBES = 50
+"""Maximum number of probes that are exported per cluster, to limit label cardinality."""
 
 
 def exposition(dashboard: Dashboard) -> str:
@@ -55,9 +55,9 @@ def _families(dashboard: Dashboard) -> Iterator[Metric]:
         "pawl_run_requests_failed_total", "Number of probe requests that failed.", labels=labels
     )
     for c in clusters:
-        for lane, totals in sorted(c.user_impact.counters.items())[:MAX_LANES] if c.alive else ():
-            sent.add_metric([c.name, lane], totals.requests)
-            failed.add_metric([c.name, lane], totals.failed)
+        for probe, totals in sorted(c.user_impact.counters.items())[:MAX_PROBES] if c.alive else ():
+            sent.add_metric([c.name, probe], totals.requests)
+            failed.add_metric([c.name, probe], totals.failed)
     yield sent
     yield failed
 

@@ -196,9 +196,9 @@ def cluster_page(
     steps: tuple[Step, ...] = plan.steps if plan else ()
     done = [s for s in steps if view.step(s.id).done]
     running = [s for s in steps if view.step(s.id).running]
-    context, lanes = (
+    context, probes = (
         action_context(dashboard, tracked, launched=launched),
-        tracked.user_impact.lanes,
+        tracked.user_impact.probes,
     )
     update, is_finished = alert_for(tracked.status, view), not tracked.status.steps
     planned = context.plan if context else plan
@@ -215,10 +215,10 @@ def cluster_page(
         "rollback": done[-1].rollback if done and not is_finished else None,
         "is_finished": is_finished,
         "newer_plan": tracked.newer_plan if context else "",
-        "lanes": sorted(lanes.items()),
-        "sent": sum(lane.requests for lane in lanes.values()),
-        "failed": sum(lane.failed for lane in lanes.values()),
-        "slowest": max((lane.worst_ms for lane in lanes.values()), default=0.0),
+        "probes": sorted(probes.items()),
+        "sent": sum(probe.requests for probe in probes.values()),
+        "failed": sum(probe.failed for probe in probes.values()),
+        "slowest": max((probe.worst_ms for probe in probes.values()), default=0.0),
         "buttons": action_buttons(context) if context and permissions.operate else (),
         "launched": launched,
         "alive": tracked.alive,

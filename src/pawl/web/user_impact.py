@@ -9,12 +9,12 @@ import msgspec
 from pawl.core.model.errors import PawlError
 from pawl.core.ports.prober import Prober
 from pawl.core.report.evidence import EtcdWrite, Request, parse
-from pawl.core.report.measured import INTERNAL_LANES
+from pawl.core.report.measured import INTERNAL_PROBES
 
 POINT_SECONDS = 10
 """Time span of one point in the latency chart."""
 MAX_POINTS = 720
-"""Number of chart points that are kept per probe lane, which covers two hours."""
+"""Number of chart points that are kept per probe, which covers two hours."""
 CHUNK_BYTES = 1_000_000
 """Bytes of prober output to read per call. Parsing them blocks the web UI for about 50 ms."""
 MAX_BACKLOG_BYTES = 32 * CHUNK_BYTES
@@ -40,7 +40,7 @@ class UserImpact:
     """Incrementally aggregates the output of a cluster's most recent prober.
 
     Attributes:
-        lanes: The totals for each probe lane since the prober started.
+        probes: The totals for each probe since the prober started.
         counters: The totals since the web UI first read the output. Prometheus counters use these,
             so that old failures are not counted again after `pawl serve` restarts.
     """
@@ -50,7 +50,7 @@ class UserImpact:
         self._name = ""
         self._offset = 0
         self._points: dict[str, deque[Point]] = {}
-        self.lanes: dict[str, Point] = {}
+        self.probes: dict[str, Point] = {}
         self.counters: dict[str, Point] = {}
         self._caught_up = False
 
@@ -61,8 +61,8 @@ class UserImpact:
         except (PawlError, OSError):  # The next poll retries.
             return False
         for record in parse(data.splitlines()):
-            if isinstance(record, Request) and record.lane not in INTERNAL_LANES:
-                self._count(record.lane, record)
+            if isinstance(record, Request) and record.probe not in INTERNAL_PROBES:
+                self._count(record.probe, record)
             elif isinstance(record, EtcdWrite):
                 self._count("etcd writes", record)
         self._caught_up = self._caught_up or caught_up
@@ -76,7 +76,7 @@ class UserImpact:
             return b"", False
         name, size = newest
         if name != self._name:
-            self._name, self._points, self.lanes = name, {}, {}
+            self._name, self._points, self.probes = name, {}, {}
             self._offset = max(0, size - MAX_BACKLOG_BYTES)
         data = self._prober.read(name, self._offset, CHUNK_BYTES)
         caught_up = self._offset + len(data) >= size
@@ -84,23 +84,23 @@ class UserImpact:
         self._offset += len(data)
         return data, caught_up
 
-    def _count(self, lane: str, record: Request | EtcdWrite) -> None:
+    def _count(self, probe: str, record: Request | EtcdWrite) -> None:
         at = int(record.at) // POINT_SECONDS * POINT_SECONDS
-        points = self._points.setdefault(lane, deque(maxlen=MAX_POINTS))
+        points = self._points.setdefault(probe, deque(maxlen=MAX_POINTS))
         if not points or points[-1].at < at:
             points.append(Point(at))
         points[-1].add(record)
-        self.lanes.setdefault(lane, Point(at)).add(record)
-        counted = self.counters.setdefault(lane, Point(at))
+        self.probes.setdefault(probe, Point(at)).add(record)
+        counted = self.counters.setdefault(probe, Point(at))
         if self._caught_up:
             counted.add(record)
 
     def chart_data(self) -> dict[str, list[object]]:
         """Return the data series of the latency chart: the timestamps, then the maximum latency of
-        each probe lane."""
+        each probe."""
         times = sorted({p.at for points in self._points.values() for p in points})
         series: dict[str, list[object]] = {"at": list(times)}
-        for lane, points in sorted(self._points.items()):
+        for probe, points in sorted(self._points.items()):
             slowest = {p.at: round(p.worst_ms, 1) for p in points}
-            series[lane] = [slowest.get(t) for t in times]
+            series[probe] = [slowest.get(t) for t in times]
         return series

@@ -16,7 +16,7 @@ from pawl.core.report.measured import ProbeResults
 from support.paths import TESTS
 
 RESULTS = TESTS / "lab" / "results"
-API_LANES = ("api new", "api reused")
+API_PROBES = ("api new", "api reused")
 
 
 def assert_no_user_impact(measured: ProbeResults) -> None:
@@ -25,10 +25,10 @@ def assert_no_user_impact(measured: ProbeResults) -> None:
     assert measured.watch is not None
     assert measured.etcd.acked > 0
     assert (measured.etcd.lost, measured.watch.missed) == (0, 0)
-    lanes = [lane for lane in measured.lanes if lane.name in API_LANES]
-    assert [lane.requests > 0 for lane in lanes] == [True, True]
-    failures = [(lane.name, slow) for lane in lanes for slow in lane.slowest if slow.error]
-    assert sum(lane.failed for lane in lanes) == 0, failures
+    probes = [probe for probe in measured.probes if probe.name in API_PROBES]
+    assert [probe.requests > 0 for probe in probes] == [True, True]
+    failures = [(probe.name, slow) for probe in probes for slow in probe.slowest if slow.error]
+    assert sum(probe.failed for probe in probes) == 0, failures
 
 
 def record(
@@ -47,7 +47,7 @@ def record(
     if not os.environ.get("PAWL_RECORD_RESULTS"):
         return
     assert measured.etcd is not None
-    lanes = [lane for lane in measured.lanes if lane.name in API_LANES]
+    probes = [probe for probe in measured.probes if probe.name in API_PROBES]
     result = {
         "date": datetime.now(UTC).date().isoformat(),
         "layout": layout,
@@ -56,8 +56,8 @@ def record(
         "control_planes": len(after["api_servers"]),
         "etcd_members": len(after["members"]),
         "seconds": round(measured.end - measured.start),
-        "api_requests": sum(lane.requests for lane in lanes),
-        "failed_api_requests": sum(lane.failed for lane in lanes),
+        "api_requests": sum(probe.requests for probe in probes),
+        "failed_api_requests": sum(probe.failed for probe in probes),
         "etcd_writes": measured.etcd.acked,
         "lost_writes": measured.etcd.lost,
         "note": note,

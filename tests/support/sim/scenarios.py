@@ -18,7 +18,8 @@ from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import Aborted, Approved, Paused
-from pawl.core.model.facts.cluster import Certificate, ClusterState, DisruptionBudget, Webhook
+from pawl.core.model.facts.cluster import Certificate, ClusterState
+from pawl.core.model.facts.workloads import DisruptionBudget, Webhook
 from pawl.core.model.plan import Plan, Target, encode
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.planning import render

@@ -106,18 +106,18 @@ def status(*, output: Output = "table", config: ConfigFile = None) -> int:
         now = max(time.time(), first.at)  # the clock may have been set back
         measurements = measure(chain([first], records), first.at, now)
     assert measurements is not None  # there is at least one record
-    etcd, lanes = (
+    etcd, probes = (
         measurements.etcd or EtcdStats(),
-        [lane for lane in measurements.lanes if lane.requests],
+        [probe for probe in measurements.probes if probe.requests],
     )
     facts = {
         "running": True,
         "pid": handle.pid,
         "file": str(handle.path),
         "seconds": round(now - first.at),
-        "requests": sum(lane.requests for lane in lanes),
-        "requests_failed": sum(lane.failed for lane in lanes),
-        "requests_slowest_ms": max((lane.worst_ms or 0.0 for lane in lanes), default=None),
+        "requests": sum(probe.requests for probe in probes),
+        "requests_failed": sum(probe.failed for probe in probes),
+        "requests_slowest_ms": max((probe.worst_ms or 0.0 for probe in probes), default=None),
         "etcd_writes": etcd.acked + etcd.failed,
         "etcd_writes_failed": etcd.failed,
         "watch_events_missed": measurements.watch.missed if measurements.watch else None,

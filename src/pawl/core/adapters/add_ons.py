@@ -13,7 +13,7 @@ from pawl.core.adapters.kube.paths import object_path
 from pawl.core.adapters.kube.rollouts import as_add_on
 from pawl.core.adapters.packs import commands
 from pawl.core.model.errors import StepFailed, Temporary
-from pawl.core.model.facts.cluster import AddOn, Images
+from pawl.core.model.facts.workloads import AddOn, Images
 from pawl.core.model.settings.add_ons import AddOnConfig, with_version
 
 

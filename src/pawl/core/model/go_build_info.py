@@ -18,7 +18,7 @@ import struct
 from collections.abc import Generator
 from dataclasses import dataclass, field
 
-from pawl.core.model.facts.cluster import Fact
+from pawl.core.model.facts.fact import Fact
 
 MAGIC = b"\xff Go buildinf:"
 MAX_SECTIONS = 512

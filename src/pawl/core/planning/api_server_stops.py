@@ -1,4 +1,4 @@
-"""Predicts the user impact of stopping an API server, and plans its graceful shutdown."""
+"""Plans API server restarts: their order, their user impact and the graceful shutdown."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pawl.core.model.actions import AnyAction
 from pawl.core.model.actions.action import Swap
 from pawl.core.model.actions.api_server import RollApiServer
 from pawl.core.model.facts import edits, flags
-from pawl.core.model.facts.cluster import ClusterState, Installed
+from pawl.core.model.facts.cluster import ApiServer, ClusterState, Installed
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
@@ -17,6 +17,22 @@ API_SERVER = "kube-apiserver"
 QUORUM_LOST = (
     "the API is down during the restart, because two etcd members need each other for quorum"
 )
+
+
+def in_upgrade_order(state: ClusterState) -> list[ApiServer]:
+    """Return the API servers in upgrade order, with interrupted and unready servers first.
+
+    The holder of the virtual IP comes last, so that the address fails over only once, to a server
+    that is already upgraded.
+    """
+    return sorted(
+        state.api_servers,
+        key=lambda a: (
+            a.ready and state.in_balancer(a.host),
+            state.holds_address(a.host),
+            a.host,
+        ),
+    )
 
 
 def disruption(host: str, state: ClusterState, config: Config) -> str:

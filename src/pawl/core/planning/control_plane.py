@@ -21,8 +21,6 @@ emulation is refused, because the new controller manager would be newer than the
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 from pawl.core.model.actions import (
     AddControlPlane,
     FinalizeApiServer,
@@ -39,21 +37,20 @@ from pawl.core.model.facts import edits, markers
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller, Node
 from pawl.core.model.facts.effective_version import effective_api_server_minor
 from pawl.core.model.version import Minor, Version
-from pawl.core.planning.api_server_stops import API_SERVER, disruption
+from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgrade_order
 from pawl.core.planning.backups import add_point_of_no_return, back_up
 from pawl.core.planning.control_plane_nodes import (
     combined_restart_node,
     emulates,
     finalize_with_kubelet,
 )
+from pawl.core.planning.control_plane_rollback import roll_back_control_plane
 from pawl.core.planning.draft import STAGE_DESCRIPTION, Draft
 from pawl.core.planning.kubeadm import plan_config_update
 from pawl.core.preflight import canary, renewal, skew
 from pawl.core.preflight.versions import mixed_direction_blocker, version_of
 
 FINALIZE_APPROVAL = "control-plane-finalize"
-Versions = Mapping[tuple[str, str], Version]
-"""A version for each (component, host)."""
 
 
 def plan_control_plane(draft: Draft, target: Version) -> None:
@@ -123,22 +120,6 @@ def _api_server_hosts(state: ClusterState) -> tuple[str, ...]:
     return tuple(sorted(a.host for a in state.api_servers))
 
 
-def _in_upgrade_order(state: ClusterState) -> list[ApiServer]:
-    """Return the API servers in upgrade order, with interrupted and unready servers first.
-
-    The holder of the virtual IP comes last, so that the address fails over only once, to a server
-    that is already upgraded.
-    """
-    return sorted(
-        state.api_servers,
-        key=lambda a: (
-            a.ready and state.in_balancer(a.host),
-            state.holds_address(a.host),
-            a.host,
-        ),
-    )
-
-
 def _hosts_losing_vip(state: ClusterState, target: Version) -> set[str]:
     """Return the hosts that hold the virtual IP and will lose it when upgraded to `target`."""
     behind = (a for a in state.api_servers if version_of(API_SERVER, a, state) != target)
@@ -186,7 +167,7 @@ def _plan_canary(draft: Draft, target: Version) -> None:
     base, new = f"control-plane/{target}", target.minor_line
     host = canary.canary_host(draft.state, new)
     if host is None:
-        host = _in_upgrade_order(draft.state)[0].host
+        host = in_upgrade_order(draft.state)[0].host
         back_up(
             draft,
             f"{base}/{canary.BACKUP}",
@@ -223,7 +204,7 @@ def _plan_canary(draft: Draft, target: Version) -> None:
 
 
 def _upgrade_all(draft: Draft, target: Version, emulate: str) -> None:
-    for server in _in_upgrade_order(draft.state):
+    for server in in_upgrade_order(draft.state):
         current = version_of(API_SERVER, server, draft.state)
         if current is None or current <= target:
             _renew(draft, server, target)
@@ -266,7 +247,7 @@ def _upgrade_api_server(draft: Draft, server: ApiServer, target: Version, emulat
 
 
 def _replace(draft: Draft, target: Version, emulate: str) -> None:
-    servers = _in_upgrade_order(draft.state)
+    servers = in_upgrade_order(draft.state)
     old = [
         a for a in servers if (v := version_of(API_SERVER, a, draft.state)) is None or v < target
     ]
@@ -397,121 +378,3 @@ def _upgrade_controllers(draft: Draft, target: Version) -> None:
                 "the new minor version. The leader is upgraded last.",
                 disruption="control loops pause for a few seconds, until a new leader is elected",
             )
-
-
-def roll_back_control_plane(draft: Draft, to: Versions, *, best_effort: bool = False) -> None:
-    """Add the steps that roll each (component, host) back to the version that `to` gives.
-
-    A replacement machine whose predecessor still exists is retired instead.
-
-    Args:
-        draft: The plan to extend. It is refused if an API server already serves a newer minor.
-        to: The old version for each (component, host).
-        best_effort: Roll back a canary API server although it serves a newer minor.
-    """
-    state = draft.state
-    too_new = [
-        a.host
-        for a in state.api_servers
-        if (target := to.get((API_SERVER, a.host))) is not None
-        and (m := effective_api_server_minor(a, state)) is not None
-        and m > target.minor_line
-    ]
-    if too_new and not best_effort:
-        draft.refuse(
-            f"API server {', '.join(too_new)} already serves a newer minor than "
-            f"{min(to.values()).minor_line}, so the old binary might not be able to read all "
-            "stored data. Run `pawl rollback` to list the rollback paths of the upgrade run.",
-            "P005",
-        )
-        return
-    retired = set()
-    for component, host in to:
-        old = markers.predecessors(state).get(host) if component == API_SERVER else None
-        if old and (not state.balancer or state.balancer_member(old) is not None):
-            _reinstate_old_machine(draft, old, host)
-            retired.add(host)
-        elif old:
-            _retire(draft, old, host, "Completes the removal of a machine that is out of service.")
-    remaining = {(name, host): old for (name, host), old in to.items() if host not in retired}
-    # Controllers must not be newer than an API server, so they normally roll back first. A canary
-    # is a minor ahead of them already, and would be two ahead after their rollback.
-    parts = (_roll_back_controllers, _roll_back_api_servers)
-    for roll_back in reversed(parts) if best_effort else parts:
-        roll_back(draft, state, remaining)
-
-
-def _roll_back_controllers(draft: Draft, state: ClusterState, to: Versions) -> None:
-    for component in CONTROLLERS:
-        for c in state.controllers:
-            current, target = version_of(c.component, c, state), to.get((component, c.host))
-            if c.component == component and current and target and current > target:
-                _roll_back_controller(draft, c, current, target)
-
-
-def _roll_back_api_servers(draft: Draft, state: ClusterState, to: Versions) -> None:
-    for server in _in_upgrade_order(state):
-        current, target = version_of(API_SERVER, server, state), to.get((API_SERVER, server.host))
-        if target is None:
-            continue
-        action = UpgradeApiServer(host=server.host, source=str(current or ""), target=str(target))
-        if current == target and action.is_complete(draft.state):
-            continue
-        serves = effective_api_server_minor(server, state)
-        draft.stage("control-plane", server.host, API_SERVER, target)
-        draft.add(
-            f"control-plane/{target}/upgrade/{server.host}",
-            action,
-            why="Restarts the canary API server with the old binary (best effort)."
-            if serves and serves > target.minor_line
-            else "Restarts the API server with the old binary, which can read all stored data.",
-            disruption=disruption(server.host, draft.state, draft.config),
-        )
-
-
-def _reinstate_old_machine(draft: Draft, old: str, new: str) -> None:
-    """Add the steps that return machine `old` to service and retire its replacement `new`.
-
-    An interrupted retirement may already have stopped the old machine's components.
-    """
-    server = draft.state.api_server(old)
-    version = version_of(API_SERVER, server, draft.state) if server else None
-    if version is None:
-        draft.refuse(f"The version of API server {old} is unknown. Start it first.", "P002")
-        return
-    for c in draft.state.controllers:
-        if c.host == old:
-            _roll_back_controller(draft, c, version, version)
-    draft.add(
-        f"control-plane/{version}/upgrade/{old}",
-        UpgradeApiServer(host=old, source=str(version), target=str(version)),
-        why="Returns the API server to service, because its retirement is being rolled back.",
-    )
-    _retire(draft, new, old, f"Removes the replacement machine, because {old} still exists.")
-
-
-def _retire(draft: Draft, host: str, successor: str, why: str) -> None:
-    server = draft.state.api_server(successor)
-    version = str(version_of(API_SERVER, server, draft.state) or "") if server else ""
-    draft.add(
-        f"control-plane/{version}/retire/{host}",
-        RetireControlPlane(host=host, successor=successor, source=version),
-        why=why,
-        disruption=disruption(host, draft.state, draft.config),
-    )
-
-
-def _roll_back_controller(
-    draft: Draft, controller: Controller, current: Version, target: Version
-) -> None:
-    draft.stage("control-plane", controller.host, controller.component, target)
-    draft.add(
-        f"control-plane/{target}/{controller.component}/{controller.host}",
-        UpgradeController(
-            component=controller.component,
-            host=controller.host,
-            source=str(current),
-            target=str(target),
-        ),
-        why="Rolls back the controller, which must not be newer than any API server.",
-    )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from pawl.core.model.facts.cluster import AddOn, Images
+from pawl.core.model.facts.workloads import AddOn, Images
 from pawl.core.model.settings.add_ons import AddOnConfig
 
 

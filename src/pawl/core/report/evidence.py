@@ -33,12 +33,12 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag_fie
 
 class Started(Record, frozen=True, kw_only=True, tag="start"):
     """The first record in a prober file: the prober's identity and the requests per second of each
-    probe lane."""
+    probe."""
 
     cluster: str
     pid: int
     version: str
-    lanes: dict[str, float]
+    probes: dict[str, float]
     format: int = FORMAT
     writes: str = ""
     """The identifier in the names of the etcd keys that this prober writes."""
@@ -52,7 +52,7 @@ class Request(Record, frozen=True, kw_only=True, tag="r"):
     order. `error` is empty if the request succeeded.
     """
 
-    lane: str
+    probe: str
     op: str
     ms: float
     status: int
@@ -126,7 +126,7 @@ class WatchOpened(Record, frozen=True, kw_only=True, tag="o"):
 class Tick(Record, frozen=True, kw_only=True, tag="t"):
     """The prober's heartbeat, written once per second.
 
-    It contains the slowest round trip to the prober's own loopback echo server (the control lane),
+    It contains the slowest round trip to the prober's own loopback echo server (the control probe),
     the longest event loop delay, and the CPU seconds that the prober has used so far.
     """
 
@@ -178,7 +178,7 @@ class HashSeen(Record, frozen=True, kw_only=True, tag="h"):
 class Note(Record, frozen=True, kw_only=True, tag="n"):
     """A caveat about the measurement, which is shown in the report."""
 
-    lane: str
+    probe: str
     text: str
 
 

@@ -14,14 +14,14 @@ from msgspec.structs import replace
 
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plural import counted
-from pawl.core.report.lanes import SLOW_MS, Lane
 from pawl.core.report.measured import EtcdStats, ProbeResults, WatchStats
+from pawl.core.report.probe_stats import SLOW_MS, ProbeStats
 
 P99_MS = 1000.0
 """The Kubernetes API call latency SLO for single objects (kubernetes/community,
 sig-scalability/slos/api_call_latency.md)."""
 SLOW_REQUESTS = 5
-"""Requests per lane that may exceed `SLOW_MS`. This is half a second of traffic at the default
+"""Requests per probe that may exceed `SLOW_MS`. This is half a second of traffic at the default
 rate, so a stall is detected even if the run is too long for it to affect the 99th percentile."""
 WRITE_STALL_MS = 2000.0
 """Twice etcd's default election timeout: longer than a leader change should take."""
@@ -29,7 +29,7 @@ LONG_OUTAGE = 60.0
 """Downtime of an etcd member, in seconds, above which the report shows the duration next to the
 number of members down."""
 MIN_BASELINE_FAILURES = 5
-"""Number of failed requests before the run at which a probe lane counts as already failing."""
+"""Number of failed requests before the run at which a probe counts as already failing."""
 WRITES_LOST, ETCD_CONSISTENCY = "acknowledged etcd writes lost", "etcd member ids and HashKV"
 DATA_INTEGRITY_INDICATORS = (WRITES_LOST, ETCD_CONSISTENCY)
 """The indicators that detect lost or inconsistent etcd data."""
@@ -72,14 +72,14 @@ def evaluate_indicators(
         unreverted_changes: The number of temporary changes that pawl has not reverted, or None if
             another tool performed the upgrade.
     """
-    lanes = {lane.name: lane for lane in measured.lanes} if measured else {}
+    probes = {probe.name: probe for probe in measured.probes} if measured else {}
     indicators = [_coverage(measured), *_etcd((measured and measured.etcd) or EtcdStats())]
     for name, label in (("api new", "new connections"), ("api reused", "reused connections")):
-        lane = lanes.pop(name, Lane(name=name))
+        probe = probes.pop(name, ProbeStats(name=name))
         label = f"API through the load balancer, {label}"
-        indicators += [_failed_requests(lane, label), _latency(lane, label)]
+        indicators += [_failed_requests(probe, label), _latency(probe, label)]
     indicators.append(_watch((measured and measured.watch) or WatchStats()))
-    indicators += [_failed_requests(lane, name) for name, lane in sorted(lanes.items())]
+    indicators += [_failed_requests(probe, name) for name, probe in sorted(probes.items())]
     if unreverted_changes is not None:
         ok = unreverted_changes == 0
         description = "all temporary changes were reverted"
@@ -164,15 +164,15 @@ def _watch(watch: WatchStats) -> Indicator:
     return _indicator("watch events missed", value, "0", ok, f"{value} watch events missed")
 
 
-def _failed_requests(lane: Lane, label: str) -> Indicator:
-    """Evaluate the failed requests of a probe lane. The result is inconclusive if the failure rate
+def _failed_requests(probe: ProbeStats, label: str) -> Indicator:
+    """Evaluate the failed requests of a probe. The result is inconclusive if the failure rate
     was at least as high before the run."""
-    value, name = f"{lane.failed} of {lane.requests:,}", f"{label}: requests failed"
-    baseline = lane.before
+    value, name = f"{probe.failed} of {probe.requests:,}", f"{label}: requests failed"
+    baseline = probe.before
     if (
         baseline
         and baseline.failed >= MIN_BASELINE_FAILURES
-        and baseline.failed * lane.requests >= lane.failed * baseline.requests
+        and baseline.failed * probe.requests >= probe.failed * baseline.requests
     ):
         baseline_text = f"before the run {baseline.failed} of {baseline.requests:,}"
         description = f"{label}: {value} requests failed, {baseline_text}"
@@ -183,15 +183,15 @@ def _failed_requests(lane: Lane, label: str) -> Indicator:
             ok=None,
             description=description,
         )
-    during = f" during {lane.lost_seconds} s" if lane.failed else ""
+    during = f" during {probe.lost_seconds} s" if probe.failed else ""
     result = _indicator(
         name,
-        f"{value}{during}; {lane.retried:,} retried",
+        f"{value}{during}; {probe.retried:,} retried",
         "0",
-        lane.failed == 0 if lane.requests else None,
+        probe.failed == 0 if probe.requests else None,
         f"{label}: {value} requests failed",
     )
-    return _inconclusive_if_idle(result, lane.idle_seconds)
+    return _inconclusive_if_idle(result, probe.idle_seconds)
 
 
 def _inconclusive_if_idle(figure: Indicator, idle_seconds: float) -> Indicator:
@@ -205,17 +205,17 @@ def _inconclusive_if_idle(figure: Indicator, idle_seconds: float) -> Indicator:
     )
 
 
-def _latency(lane: Lane, label: str) -> Indicator:
+def _latency(probe: ProbeStats, label: str) -> Indicator:
     """Evaluate the 99th percentile and the number of slow requests against the baseline."""
-    baseline = (lane.before and lane.before.p90_ms) or 0.0
+    baseline = (probe.before and probe.before.p90_ms) or 0.0
     limit, threshold = P99_MS + baseline, f"{(SLOW_MS + baseline) / 1000:.1f} s"
     target = f"p99 ≤ {limit:,.0f} ms, ≤ {SLOW_REQUESTS} over {threshold}"
-    p99 = lane.p99_ms or 0.0
-    value = f"p99 {p99:,.0f} ms, {lane.over_threshold:,} over {threshold}"
-    ok = p99 <= limit and lane.over_threshold <= SLOW_REQUESTS if lane.requests else None
+    p99 = probe.p99_ms or 0.0
+    value = f"p99 {p99:,.0f} ms, {probe.over_threshold:,} over {threshold}"
+    ok = p99 <= limit and probe.over_threshold <= SLOW_REQUESTS if probe.requests else None
     description = (
         f"{label}: the 99th percentile was {p99:,.0f} ms, and "
-        f"{counted(lane.over_threshold, 'request')} took longer than {threshold}"
+        f"{counted(probe.over_threshold, 'request')} took longer than {threshold}"
     )
     return _indicator(f"{label}: latency", value, target, ok, description)
 

@@ -40,20 +40,20 @@ from pawl.core.report.evidence import (
     unmeasured_intervals,
     write_gaps,
 )
-from pawl.core.report.lanes import (
+from pawl.core.report.probe_stats import (
     MIN_BASELINE_REQUESTS,
     Bucket,
-    Lane,
-    LaneActivity,
-    LaneAggregator,
     LatencyBuckets,
+    ProbeActivity,
+    ProbeAggregator,
+    ProbeStats,
 )
 
 WARM_UP = 2.0
 """Seconds after the prober starts that are excluded from the baseline, because its first
 connections are always slow."""
-INTERNAL_LANES = frozenset({"api prober"})
-"""Probe lanes that carry the prober's own housekeeping requests and are excluded from reports."""
+INTERNAL_PROBES = frozenset({"api prober"})
+"""Probes that carry the prober's own housekeeping requests and are excluded from reports."""
 
 
 class WriteGap(msgspec.Struct, frozen=True, kw_only=True):
@@ -124,7 +124,7 @@ class ProbeResults(msgspec.Struct, frozen=True, kw_only=True):
     gaps: tuple[Interval, ...]
     exited_cleanly: bool
     """Whether every prober process exited cleanly."""
-    lanes: tuple[Lane, ...]
+    probes: tuple[ProbeStats, ...]
     etcd: EtcdStats | None
     watch: WatchStats | None
     control_worst_ms: float | None
@@ -164,10 +164,10 @@ class _RecordAggregator:
         self.start, self.end = start, end
         self.baseline = baseline or Interval(math.inf, -math.inf)
         self.probers: list[_ProberRecords] = []
-        self.lanes: dict[str, LaneAggregator] = {}
+        self.probes: dict[str, ProbeAggregator] = {}
         self.acks, self.acks_before = array("d"), array("d")
         self.failed = self.stalled = 0
-        self.write_activity = LaneActivity()
+        self.write_activity = ProbeActivity()
         self.delivered = self.missed = 0
         self.lag: float | None = None
 
@@ -192,17 +192,17 @@ class _RecordAggregator:
                 prober.by_type.setdefault(type(record), []).append(record)
 
     def _request(self, r: Request, prober: _ProberRecords, inside: bool) -> None:
-        if r.lane in INTERNAL_LANES:
+        if r.probe in INTERNAL_PROBES:
             return
-        if r.lane not in self.lanes:
-            self.lanes[r.lane] = LaneAggregator(self.start, self.end)
+        if r.probe not in self.probes:
+            self.probes[r.probe] = ProbeAggregator(self.start, self.end)
         if inside:
-            self.lanes[r.lane].add(r)
+            self.probes[r.probe].add(r)
         if (
             max(self.baseline.start, prober.warm_up_end) <= r.at
             and r.at + r.ms / 1000 < self.baseline.end
         ):
-            self.lanes[r.lane].add_baseline(r)
+            self.probes[r.probe].add_baseline(r)
 
     def _write(self, w: EtcdWrite, prober: _ProberRecords, inside: bool) -> None:
         acked_at = w.acked_at
@@ -252,13 +252,13 @@ def measure(
     control_latency = LatencyBuckets(start, end)
     for t in ticks:
         control_latency.add(t.at, max(t.control_ms, t.loop_ms))
-    rates = {n: rate for p in probers for s in p.only(Started) for n, rate in s.lanes.items()}
+    rates = {n: rate for p in probers for s in p.only(Started) for n, rate in s.probes.items()}
     for name, rate in rates.items():
         if rate and name != "etcd":
-            aggregator.lanes.setdefault(name, LaneAggregator(start, end))
-    lanes = [
-        requests.lane(name, control, holes, rates.get(name, 0.0))
-        for name, requests in aggregator.lanes.items()
+            aggregator.probes.setdefault(name, ProbeAggregator(start, end))
+    probes = [
+        requests.probe(name, control, holes, rates.get(name, 0.0))
+        for name, requests in aggregator.probes.items()
     ]
     opened = aggregator.within(WatchOpened)
     watch = None
@@ -275,13 +275,13 @@ def measure(
         end=end,
         gaps=holes,
         exited_cleanly=all(p.only(Stopped) for p in probers),
-        lanes=tuple(lane for lane in lanes if lane.requests or rates.get(lane.name)),
+        probes=tuple(probe for probe in probes if probe.requests or rates.get(probe.name)),
         etcd=_etcd(aggregator, probers, holes, rates.get("etcd", 0.0)),
         watch=watch,
         control_worst_ms=max(control.values(), default=None),
         control_buckets=control_latency.buckets(),
         cpu_share=_cpu_share(probers),
-        notes=tuple(dict.fromkeys(f"{n.lane}: {n.text}" for p in probers for n in p.only(Note))),
+        notes=tuple(dict.fromkeys(f"{n.probe}: {n.text}" for p in probers for n in p.only(Note))),
         unreadable_lines=len(aggregator.within(Unreadable)),
     )
 

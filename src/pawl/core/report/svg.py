@@ -1,6 +1,6 @@
 """Lay out the report's timeline as SVG elements, which templates/timeline.svg renders.
 
-Steps, versions, probe lanes and etcd share one time axis. Colors are set through CSS classes, so
+Steps, versions, probes and etcd share one time axis. Colors are set through CSS classes, so
 that the page's light and dark themes apply.
 """
 
@@ -11,12 +11,12 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from pawl.core.report.evidence import STALL_MS
-from pawl.core.report.lanes import BUCKETS, Bucket
+from pawl.core.report.probe_stats import BUCKETS, Bucket
 from pawl.core.report.report import Report
 from pawl.core.report.tables import format_time
 
 LEFT, RIGHT, WIDTH = 190.0, 30.0, 1100.0
-ROW, LANE = 18.0, 54.0
+ROW, PROBE = 18.0, 54.0
 FLOOR_MS, CEILING_MS = 1.0, 10_000.0
 
 
@@ -113,18 +113,18 @@ def timeline(r: Report) -> dict[str, object]:
         c.title(
             "Maximum latency, 1 ms to 10 s; the dashed line is 100 ms; full-height bars are errors"
         )
-        for lane in r.measured.lanes:
-            _lane(c, lane.name, lane.buckets)
-        _lane(c, "control (the prober)", r.measured.control_buckets)
+        for probe in r.measured.probes:
+            _probe(c, probe.name, probe.buckets)
+        _probe(c, "control (the prober)", r.measured.control_buckets)
         if e := r.measured.etcd:
             c.title("etcd as seen by clients")
-            c.label("write gaps", LANE)
+            c.label("write gaps", PROBE)
             for gap in e.gaps:
-                height = level(gap.ms) * (LANE - 8)
+                height = level(gap.ms) * (PROBE - 8)
                 css = "slow" if gap.ms > STALL_MS else "ok"
                 end = gap.at + gap.ms / 1000
-                c.bar(gap.at, end, c.y + LANE - 4 - height, height, css, f"{gap.ms:.0f} ms")
-            c.y += LANE
+                c.bar(gap.at, end, c.y + PROBE - 4 - height, height, css, f"{gap.ms:.0f} ms")
+            c.y += PROBE
             c.label("leader", ROW)
             for i, leader in enumerate(e.leaders):
                 end = e.leaders[i + 1].at if i + 1 < len(e.leaders) else r.end
@@ -147,21 +147,21 @@ def timeline(r: Report) -> dict[str, object]:
     return {"width": f"{WIDTH:.0f}", "height": f"{c.y + 8:.0f}", "elements": _axis(c) + c.parts}
 
 
-def _lane(c: Canvas, name: str, buckets: Sequence[Bucket]) -> None:
-    c.label(name if buckets else f"{name}: not measured", LANE)
-    base = c.y + LANE - 4
-    line = base - level(STALL_MS) * (LANE - 8)
+def _probe(c: Canvas, name: str, buckets: Sequence[Bucket]) -> None:
+    c.label(name if buckets else f"{name}: not measured", PROBE)
+    base = c.y + PROBE - 4
+    line = base - level(STALL_MS) * (PROBE - 8)
     c.path("ref", f"M{LEFT} {line:.1f}H{WIDTH - RIGHT}")
     width = max((WIDTH - LEFT - RIGHT) / BUCKETS - 0.6, 1.0)
     for b in buckets:
-        height = max((1.0 if b.failed else level(b.worst_ms)) * (LANE - 8), 1.0)
+        height = max((1.0 if b.failed else level(b.worst_ms)) * (PROBE - 8), 1.0)
         css = "bad" if b.failed else ("slow" if b.worst_ms > STALL_MS else "ok")
         tooltip = (
             f"{format_time(b.at, c.start)} {name}: {b.requests} requests, slowest "
             f"{b.worst_ms:.0f} ms, " + (f"{b.failed} failed" if b.failed else "none failed")
         )
         c.rect(css, tooltip, x=c.x(b.at), y=base - height, width=width, height=height)
-    c.y += LANE
+    c.y += PROBE
 
 
 def _axis(c: Canvas) -> list[Element]:

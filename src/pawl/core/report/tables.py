@@ -13,8 +13,8 @@ from pawl.core.report.incidents import Incident
 from pawl.core.report.report import Report, StepRow
 
 Row = tuple[str, ...]
-SAMPLES_PER_LANE = 5
-"""Number of failed or slow requests to list for each probe lane. The JSON report contains more."""
+SAMPLES_PER_PROBE = 5
+"""Number of failed or slow requests to list for each probe. The JSON report contains more."""
 RESULT_LABELS = {True: "ok", False: "MISSED", None: "inconclusive"}
 """The label for an indicator that met its target, missed it, or could not be evaluated."""
 
@@ -91,9 +91,9 @@ def tables(report: Report) -> list[Table]:
             ],
         ),
         Table(
-            "Probe lanes",
+            "Probes",
             (
-                "lane",
+                "probe",
                 "requests",
                 "failed",
                 "retried",
@@ -105,31 +105,31 @@ def tables(report: Report) -> list[Table]:
             ),
             [
                 (
-                    lane.name,
-                    f"{lane.requests:,}",
-                    str(lane.failed),
-                    str(lane.retried),
-                    str(lane.stalled),
-                    *map(format_milliseconds, (lane.p50_ms, lane.p99_ms, lane.worst_ms)),
-                    ", ".join(f"{k} ×{v}" for k, v in lane.rules.items()) or "none",
+                    probe.name,
+                    f"{probe.requests:,}",
+                    str(probe.failed),
+                    str(probe.retried),
+                    str(probe.stalled),
+                    *map(format_milliseconds, (probe.p50_ms, probe.p99_ms, probe.worst_ms)),
+                    ", ".join(f"{k} ×{v}" for k, v in probe.rules.items()) or "none",
                 )
-                for lane in (report.measured.lanes if report.measured else ())
+                for probe in (report.measured.probes if report.measured else ())
             ],
         ),
         Table(
             "Failed and slow requests",
-            ("at", "lane", "request", "took", "error", "the prober's own delay"),
+            ("at", "probe", "request", "took", "error", "the prober's own delay"),
             [
                 (
                     at(x.at),
-                    lane.name,
+                    probe.name,
                     x.op,
                     format_milliseconds(x.ms),
                     x.error or "none",
                     format_milliseconds(x.control_ms),
                 )
-                for lane in (report.measured.lanes if report.measured else ())
-                for x in lane.slowest[:SAMPLES_PER_LANE]
+                for probe in (report.measured.probes if report.measured else ())
+                for x in probe.slowest[:SAMPLES_PER_PROBE]
             ],
         ),
         Table(
@@ -204,7 +204,7 @@ def notes(report: Report) -> list[str]:
         errors = m.etcd.read_back_errors if m.etcd else ()
         lines += [f"etcd writes could not be read back from {error}" for error in errors]
         lines.append(
-            "The prober's own longest delay (control lane) was "
+            "The prober's own longest delay (control probe) was "
             f"{format_milliseconds(m.control_worst_ms)}. "
             "Latencies below this value may be caused by the prober rather than the cluster."
         )

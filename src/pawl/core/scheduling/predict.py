@@ -97,9 +97,9 @@ def schedule(
         total = step.seconds if durations is None else durations[step.id]
         remaining = max(0.0, total - (spent or {}).get(step.id, 0.0))
         if isinstance(step.action, StageBinaries):
-            lane = min(range(MAX_CONCURRENT_UPLOADS), key=free.__getitem__)
-            begin = max(begin, free[lane])
-            free[lane] = begin + remaining
+            slot = min(range(MAX_CONCURRENT_UPLOADS), key=free.__getitem__)
+            begin = max(begin, free[slot])
+            free[slot] = begin + remaining
         found[step.id] = (begin, begin + remaining)
     return found
 

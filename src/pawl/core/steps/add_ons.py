@@ -7,7 +7,7 @@ from pawl.core.model.actions import InstallAddOn, SetAddOnImages, UpgradeAddOns
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, name_of, release_of
-from pawl.core.model.facts.cluster import AddOn
+from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.steps import component, staging
 from pawl.core.steps.executors import performs

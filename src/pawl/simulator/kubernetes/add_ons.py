@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.add_ons import at_release
-from pawl.core.model.facts.cluster import AddOn, Images
+from pawl.core.model.facts.workloads import AddOn, Images
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.simulator.process import SimPort
 

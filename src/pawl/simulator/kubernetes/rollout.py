@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from math import ceil, inf
 
-from pawl.core.model.facts.cluster import AddOn, Images
 from pawl.core.model.facts.images import version_of
+from pawl.core.model.facts.workloads import AddOn, Images
 
 SECONDS_PER_POD = 12.0
 """The time to replace one pod, as measured for kube-proxy in the lab."""

@@ -1,4 +1,4 @@
-// Draws the maximum latency of each probe lane, and refreshes the chart while the page is visible.
+// Draws the maximum latency of each probe, and refreshes the chart while the page is visible.
 (() => {
   const container = document.getElementById("latency-chart");
   const refreshMs = 5000;
@@ -7,11 +7,11 @@
   async function draw() {
     const response = await fetch(container.dataset.src).catch(() => null);
     if (!response || !response.ok) return;
-    const { at, zone, ...lanes } = await response.json();
+    const { at, zone, ...probes } = await response.json();
     if (at.length < 2) return;
     container.hidden = false;
-    const names = Object.keys(lanes);
-    const data = [at, ...Object.values(lanes)];
+    const names = Object.keys(probes);
+    const data = [at, ...Object.values(probes)];
     if (chart && chart.series.length === data.length) return chart.setData(data);
     if (chart) chart.destroy();
     const textColor = getComputedStyle(document.documentElement).color;

@@ -24,21 +24,24 @@ from typing import BinaryIO
 from weakref import WeakKeyDictionary
 
 import asyncssh
-import msgspec
-from msgspec.structs import force_setattr
 
 from pawl.core.adapters.call_log import READ, describe_command, logged
 from pawl.core.adapters.deadlines import root_cause
 from pawl.core.adapters.hosts.inventory import Inventory
 from pawl.core.adapters.hosts.login import LOGIN_SECONDS, jump_host, log_in
-from pawl.core.adapters.hosts.persistent_shell import OutputTooLong, PersistentShell, ShellExited
+from pawl.core.adapters.hosts.persistent_shell import PersistentShell, ShellExited
+from pawl.core.adapters.hosts.remote_output import (
+    CHUNK_BYTES,
+    RemoteResult,
+    decode,
+    read_output,
+    run_in_shell,
+)
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.cluster import NOT_ROOT
 from pawl.core.model.settings.access import SshConfig
-from pawl.core.model.text import escape_controls, single_line
+from pawl.core.model.text import single_line
 
-CHUNK_BYTES = 1 << 20
-"""The chunk size in bytes for uploading files and reading command output."""
 SESSION_RETRY_SECONDS = 0.05
 """Seconds between attempts to open an SSH session on a host that is at its session limit."""
 MAX_SESSION_RETRIES = 40
@@ -53,31 +56,10 @@ QUOTING_PROBE = "\\'\n!$x"
 """Characters that non-POSIX shells misinterpret inside quotes, used to test the login shell."""
 MAX_OUTPUT_BYTES = 256 << 20
 """The output limit of one command. The largest, a busy node's connection list, is tens of MB."""
-MAX_STDERR_CHARS = 1 << 16
-"""The number of stderr characters to keep. Longer output is truncated in the middle."""
 
 
 Forwards = dict[tuple[str, int], int]
 """The local port of each SSH port forward, by remote address and port."""
-
-
-class RemoteResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of a remote command. `code` is its exit status, or -1 if a signal killed it."""
-
-    code: int
-    out: str
-    err: str
-
-    def __post_init__(self) -> None:
-        """Truncate and sanitize stderr, which appears in messages. stdout is left unchanged."""
-        err, half = self.err, MAX_STDERR_CHARS // 2
-        cut = err if len(err) <= MAX_STDERR_CHARS else f"{err[:half]}\n...\n{err[-half:]}"
-        force_setattr(self, "err", escape_controls(cut))
-
-    @property
-    def error_line(self) -> str:
-        """The command's stderr as a single line, for use in error messages."""
-        return single_line(self.err)
 
 
 class NotRoot(Unreachable):
@@ -198,7 +180,7 @@ class Connections:
                         process.stdin.write(chunk)
                         await process.stdin.drain()
                 process.stdin.write_eof()
-            out, err = await _read_output(name, process, self._max_bytes)
+            out, err = await read_output(name, process, self._max_bytes)
             if process.exit_status is None:
                 # There is no exit status or signal, so the channel closed while the command was
                 # running.
@@ -282,15 +264,15 @@ class Connections:
         async with self._use(name, timeout) as connection:
             if idle := self._idle_shells.pop(name, None):
                 with contextlib.suppress(ShellExited):  # the idle shell may have been killed
-                    response = await _run_in_shell(name, idle, argv, stdin, max_bytes, clock)
+                    response = await run_in_shell(name, idle, argv, stdin, max_bytes, clock)
                     self._release_shell(name, connection, idle)
                     return response
             shell = PersistentShell(await self._start_process(name, connection, ["/bin/sh"]))
             try:
-                response = await _run_in_shell(name, shell, argv, stdin, max_bytes, clock)
+                response = await run_in_shell(name, shell, argv, stdin, max_bytes, clock)
             except ShellExited as ended:
                 self._drop(name, connection)
-                reason = single_line(_text(ended.args[0])[-300:]) or "the SSH connection was lost"
+                reason = single_line(decode(ended.args[0])[-300:]) or "the SSH connection was lost"
                 raise Unreachable(f"{name} returned incomplete output: {reason}") from None
             self._release_shell(name, connection, shell)
             return response
@@ -381,7 +363,7 @@ class Connections:
         """
         argv = ["exec", "/bin/sh", "-c", 'printf %s "$1"', "sh", QUOTING_PROBE]
         process = await connection.create_process(shlex.join(argv), encoding=None)
-        out, err = await _read_output(name, process, CHUNK_BYTES)
+        out, err = await read_output(name, process, CHUNK_BYTES)
         if out == QUOTING_PROBE:
             return
         reason = single_line(err or out)
@@ -402,7 +384,7 @@ class Connections:
         if user == "root":
             return
         process = await self._start_process(name, connection, ["/bin/sh", "-c", ":"])
-        _, err = await _read_output(name, process, CHUNK_BYTES)
+        _, err = await read_output(name, process, CHUNK_BYTES)
         if process.exit_status == 0:
             return
         stderr = " ".join(err.split()) or f"exit code {process.exit_status}"
@@ -459,58 +441,3 @@ class Connections:
         self._idle_shells.clear()
         if self._jump is not None:
             self._jump.close()
-
-
-async def _run_in_shell(
-    name: str,
-    shell: PersistentShell,
-    argv: Sequence[str],
-    stdin: str,
-    max_bytes: int,
-    clock: Callable[[], float],
-) -> tuple[RemoteResult, float, float]:
-    """Run a command in a persistent shell, with the result of `query_timed`; close it on
-    failure."""
-    times = [clock()]
-    try:
-        code, out, err = await shell.run(argv, stdin, max_bytes, lambda: times.append(clock()))
-    except BaseException as error:
-        shell.close()
-        if isinstance(error, OutputTooLong):
-            raise _too_long(name, max_bytes) from None
-        raise
-    return RemoteResult(code=code, out=_text(out), err=_text(err)), times[0], times[1]
-
-
-def _too_long(name: str, max_bytes: int) -> Unreachable:
-    return Unreachable(f"the command output from {name} exceeded the limit of {max_bytes >> 20} MB")
-
-
-async def _read_output(
-    name: str, process: asyncssh.SSHClientProcess[bytes], max_bytes: int
-) -> tuple[str, str]:
-    """Read a remote command's stdout and stderr until it exits or the connection is lost.
-
-    Raises Unreachable if either exceeds `max_bytes` bytes, so that a host cannot exhaust local
-    memory.
-    """
-
-    async def read(stream: asyncssh.SSHReader[bytes]) -> str:
-        """Read a stream and decode it once at the end, because a character can span two chunks."""
-        kept, size = list[bytes](), 0
-        with contextlib.suppress(asyncssh.DisconnectError):
-            while chunk := await stream.read(CHUNK_BYTES):
-                kept.append(chunk)
-                size += len(chunk)
-                if size > max_bytes:
-                    process.close()
-                    raise _too_long(name, max_bytes)
-        return _text(b"".join(kept))
-
-    out, err = await asyncio.gather(read(process.stdout), read(process.stderr))
-    await process.wait_closed()
-    return out, err
-
-
-def _text(data: object) -> str:
-    return data.decode("utf-8", "replace") if isinstance(data, bytes) else str(data or "")

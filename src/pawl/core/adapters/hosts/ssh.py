@@ -20,7 +20,8 @@ from pathlib import Path
 import anyio
 
 from pawl.core.adapters.hosts import hashing
-from pawl.core.adapters.hosts.connection import Connections, RemoteResult
+from pawl.core.adapters.hosts.connection import Connections
+from pawl.core.adapters.hosts.remote_output import RemoteResult
 from pawl.core.model.errors import CheckExpired, Fenced, StepFailed, Temporary, Unreachable
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig

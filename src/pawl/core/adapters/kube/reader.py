@@ -22,15 +22,8 @@ from pawl.core.drain.inventory.facts import has_primary_label
 from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.drain.inventory.owners import is_custom, top_level_owner
 from pawl.core.model.errors import PawlError
-from pawl.core.model.facts.cluster import (
-    AddOn,
-    ClusterState,
-    DisruptionBudget,
-    Node,
-    Unread,
-    Webhook,
-    Workload,
-)
+from pawl.core.model.facts.cluster import ClusterState, Node, Unread
+from pawl.core.model.facts.workloads import AddOn, DisruptionBudget, Webhook, Workload
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.version import parse_reported_version
 from pawl.core.ports.lease import LEASES

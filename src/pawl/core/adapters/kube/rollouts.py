@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pawl.core.adapters.kube.objects import WorkloadObject, WorkloadSpec
-from pawl.core.model.facts.cluster import AddOn, Images
+from pawl.core.model.facts.workloads import AddOn, Images
 from pawl.core.model.plural import counted
 
 ADDON_MANAGER_LABEL = "addonmanager.kubernetes.io/mode"

@@ -21,7 +21,7 @@ from pawl.core.drain.inventory.api_objects import (
 from pawl.core.drain.inventory.facts import AdmissionWebhook
 from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.drain.inventory.webhooks import Labels, blocks_own_backend, selects
-from pawl.core.model.facts.cluster import Webhook
+from pawl.core.model.facts.workloads import Webhook
 
 if TYPE_CHECKING:
     from pawl.core.adapters.kube.reader import PodFact

@@ -1,4 +1,4 @@
-"""Slows down a drain when a dependency of the moving pods is close to its CPU limit.
+"""Slows down a drain when a dependency of the moving pods is not Ready or short of CPU.
 
 Each client that starts opens new connections to its dependencies, which costs them CPU.
 """
@@ -38,3 +38,19 @@ class DependencyLoad:
             for pod, load in (await self._ctx.tools.kube.cpu_utilization(namespace)).items():
                 if load > BUSY_CPU_RATIO and f"{namespace}/{pod}" in dependency_pods:
                     drains.throttle.slow_down(f"{pod} uses {load:.0%} of its CPU", now)
+
+
+def dependency_blocker(ctx: Context, settings: WorkloadDrain, node_returns: bool) -> str | None:
+    """Describe a pod of the workload's dependencies that is not Ready, or return None.
+
+    Clients of a dependency do not move while one of its pods is not Ready.
+    """
+    if not settings.dependencies:
+        return None
+    for p in ctx.drains.cache.pods.values():
+        if node_returns and not p.node:
+            continue  # The pod is Pending until this node is uncordoned.
+        starting = not p.ready and p.owner and not (p.terminating or p.finished)
+        if starting and (workload := workload_of(p)) in settings.dependencies:
+            return f"{p.namespace}/{p.name} of {workload} is not Ready"
+    return None

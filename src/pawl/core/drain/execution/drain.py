@@ -16,12 +16,12 @@ pod carries a marker, so a resumed run continues the surge instead of detaching 
 
 from __future__ import annotations
 
-from pawl.core.drain.execution.dependency_load import DependencyLoad
+from pawl.core.drain.execution.dependency_load import DependencyLoad, dependency_blocker
+from pawl.core.drain.execution.drain_messages import pod_names, termination_reason, timeout_message
 from pawl.core.drain.execution.drain_order import (
     DrainOrder,
     WorkloadDrain,
     drain_order,
-    workload_of,
 )
 from pawl.core.drain.execution.eviction import MAX_CONCURRENT_EVICTIONS, evict, next_retry_delay
 from pawl.core.drain.execution.node_markers import restore_markers
@@ -33,7 +33,7 @@ from pawl.core.drain.state.watch_cache import RECHECK, Subscription
 from pawl.core.engine import ownership
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
-from pawl.core.model.plural import abbreviate, counted
+from pawl.core.model.plural import counted
 from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
 from pawl.core.ports.watch import WatchedBudget, WatchedNode, WatchEvent
 from pawl.core.report.drain_times import EVIDENCE, DrainTimes
@@ -99,7 +99,7 @@ class _Drain:
         self.tiers = TierProgress(ctx, order, self._is_moving, node_returns)
         self.namespaces: set[str] = set()
         self.last = (-1, -1)
-        self.provider_load = DependencyLoad(ctx)
+        self.dependency_load = DependencyLoad(ctx)
         self.changes = DrainChanges(ctx, node)
         self.subscription: Subscription | None = None
 
@@ -143,7 +143,9 @@ class _Drain:
                 if not pods:
                     timeout = max(timeout, MIN_READY_TIMEOUT_SECONDS)
                 if ctx.now() - progressed_at >= timeout:
-                    raise DrainTimeout(self._timeout_message(pods, timeout, reasons.rstrip(".")))
+                    raise DrainTimeout(
+                        timeout_message(self.node, self.order, pods, timeout, reasons.rstrip("."))
+                    )
                 await self.subscription.wait(self._sleep_seconds(pods, progressed_at + timeout))
 
     def _stays_on_node(self, p: Pod) -> bool:
@@ -155,26 +157,6 @@ class _Drain:
         bypasses = p.tolerates_cordon or (self.node_returns and self.order.of(p).pinned)
         return p.stays_on_node or (
             bypasses and bool(self.seen_uids) and p.uid not in self.seen_uids
-        )
-
-    def _timeout_message(self, pods: list[Pod], timeout: float, reasons: str) -> str:
-        if guarded := [p for p in pods if self.order.waits_for_operator(p) and not p.terminating]:
-            budgets = {f"{p.namespace}/{b}" for p in guarded for b in self.order.of(p).budgets}
-            return (
-                f"The drain of {self.node} timed out after {timeout:.0f} s: {reasons}. "
-                "Check why the operator has not opened PodDisruptionBudget "
-                f"{abbreviate(sorted(budgets))}"
-                ", then run `pawl resume`."
-            )
-        if pods:
-            return (
-                f"The drain of {self.node} timed out after {timeout:.0f} s: {reasons}. Add "
-                "capacity "
-                "for these pods or relax their PodDisruptionBudget, then run `pawl resume`."
-            )
-        return (
-            f"{self.node} is drained, but the replacement pods are not Ready after "
-            f"{timeout:.0f} s: {reasons}. Check these pods, then run `pawl resume`."
         )
 
     def close(self) -> None:
@@ -261,13 +243,13 @@ class _Drain:
             [blocker] if blocker else [why for u, why in self.reasons.items() if u in remaining]
         )
         terminating = [p for p in pods if p.terminating]
-        reasons += [_termination_reason(p) for p in terminating] if not reasons else []
+        reasons += [termination_reason(p) for p in terminating] if not reasons else []
         summary = "; ".join(sorted(set(reasons))[:3])
         if not pods:
             self.ctx.waiting(f"{self.node} is drained; {summary}")
         elif summary:
             self.ctx.waiting(f"{counted(len(pods), 'pod', 'are')} left on {self.node}; {summary}")
-        return "; ".join(sorted(set(reasons))) or _names(pods) + " did not terminate"
+        return "; ".join(sorted(set(reasons))) or pod_names(pods) + " did not terminate"
 
     def _reject_bare_pods(self, pods: list[Pod]) -> None:
         bare = [
@@ -280,8 +262,8 @@ class _Drain:
         ]
         if bare:
             raise StepFailed(
-                f"{_names(bare)} on {self.node} has no controller to recreate it on another node. "
-                "Delete or move the pod, then run `pawl resume`."
+                f"{pod_names(bare)} on {self.node} has no controller to recreate it on another "
+                "node. Delete or move the pod, then run `pawl resume`."
             )
 
     # -- selecting pods ----------------------------------------------------------------------
@@ -311,7 +293,7 @@ class _Drain:
                 status = stuck if p.pending else "is running to completion"
                 self.reasons[p.uid] = f"pod {p.namespace}/{p.name} {status}"
             elif can_surge(p, settings.method):
-                await self.provider_load.slow_down(settings)
+                await self.dependency_load.slow_down(settings)
                 await self._detach(p, settings)
             elif self._is_due(p) and await self._prepare_eviction(p, settings):
                 due.append(p)
@@ -395,26 +377,11 @@ class _Drain:
             settings.workload,
             settings.max_concurrent,
             dict(settings.needs),
-            self._dependency_blocker(settings),
+            dependency_blocker(self.ctx, settings, self.node_returns),
         )
         if why:
             self.reasons[p.uid] = f"pod {p.namespace}/{p.name} is waiting: {why}"
         return not why
-
-    def _dependency_blocker(self, settings: WorkloadDrain) -> str | None:
-        """Describe a pod of the workload's dependencies that is not Ready, or return None.
-
-        Clients of a dependency do not move while one of its pods is not Ready.
-        """
-        if not settings.dependencies:
-            return None
-        for p in self.ctx.drains.cache.pods.values():
-            if self.node_returns and not p.node:
-                continue  # The pod is Pending until this node is uncordoned.
-            starting = not p.ready and p.owner and not (p.terminating or p.finished)
-            if starting and (workload := workload_of(p)) in settings.dependencies:
-                return f"{p.namespace}/{p.name} of {workload} is not Ready"
-        return None
 
     def _start_move(self, p: Pod, settings: WorkloadDrain, owner: str, ready: int) -> None:
         self.moves[p.uid] = (p.namespace, owner, ready)
@@ -516,14 +483,3 @@ class _Drain:
                     f"{namespace}/{owner} is not fully Ready yet: {format_readiness(status)}"
                 )
                 self._check_unschedulable(uid, status)
-
-
-def _termination_reason(pod: Pod) -> str:
-    """Explain why a terminating pod still exists."""
-    if pod.finalizers:
-        return f"pod {pod.namespace}/{pod.name} is blocked by finalizer {pod.finalizers[0]}"
-    return f"pod {pod.namespace}/{pod.name} is terminating (grace period {pod.grace_seconds:.0f} s)"
-
-
-def _names(pods: list[Pod]) -> str:
-    return "pod " + abbreviate([f"{p.namespace}/{p.name}" for p in pods])

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from pawl.core.model.actions.action import Action
 from pawl.core.model.facts import add_ons
-from pawl.core.model.facts.cluster import AddOn, ClusterState, Images
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.workloads import AddOn, Images
 from pawl.core.model.names import Name, VersionText, WorkloadName
 from pawl.core.model.version import Version
 

@@ -6,7 +6,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from pawl.core.model.facts.cluster import AddOn, ClusterState, Images
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.images import (
     FROZEN_REGISTRY,
     REGISTRY,
@@ -15,6 +15,7 @@ from pawl.core.model.facts.images import (
     registry_of,
     version_of,
 )
+from pawl.core.model.facts.workloads import AddOn, Images
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Version
 from pawl.core.model.version_table import KUBEADM_NEW_REGISTRY_SINCE

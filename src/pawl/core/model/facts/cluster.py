@@ -10,11 +10,12 @@ from __future__ import annotations
 
 from typing import Literal
 
-import msgspec
 from msgspec.structs import force_setattr
 
 from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting, Source
+from pawl.core.model.facts.fact import Fact
 from pawl.core.model.facts.startup import ApiServerTrust, KubeletIdentity, StartupProblem
+from pawl.core.model.facts.workloads import AddOn, DisruptionBudget, Webhook, Workload
 from pawl.core.model.text import single_line
 
 CONTROL_PLANE_POOL = "control-plane"
@@ -22,10 +23,6 @@ CONTROL_PLANE_POOL = "control-plane"
 INSPECTION_FAILED = "accepted the SSH connection, but the inspection script failed"
 NOT_ROOT = "cannot become root"
 """Phrases in `Unread.why` that identify a host whose SSH server did answer."""
-
-
-class Fact(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=False):
-    """The base class of observed data: immutable, compared by value and serializable as JSON."""
 
 
 class Unread(Fact, frozen=True, kw_only=True):
@@ -349,76 +346,6 @@ class Machine(Fact, frozen=True, kw_only=True):
     versions: dict[str, str] = {}
     replaced_by: str = ""
     replaces: str = ""
-
-
-class DisruptionBudget(Fact, frozen=True, kw_only=True):
-    """A PodDisruptionBudget and its current status (policy/v1)."""
-
-    namespace: str
-    name: str
-    allowed: int
-    healthy: int
-    desired_healthy: int
-    expected: int
-    max_unavailable: str = ""
-    min_available: str = ""
-    selected: tuple[str, ...] = ()
-    """The selected pods, as "namespace/name"."""
-    sync_failed: str = ""
-    """Why the controller cannot compute the status (condition DisruptionAllowed, reason
-    SyncFailed)."""
-    observed: bool = True
-    """Whether the controller has computed the status at least once."""
-    operator: str = ""
-    """The custom resource ("Kind/name") whose operator can open the PDB during a drain, or ""."""
-    resolvable: bool = False
-    """Whether a surge or a switchover is likely to open the PDB. The drain forecast decides."""
-
-
-class Workload(Fact, frozen=True, kw_only=True):
-    """A workload controller with its desired and ready replica counts."""
-
-    kind: str
-    namespace: str
-    name: str
-    desired: int
-    ready: int
-    nodes: tuple[str, ...] = ()
-
-
-Images = tuple[tuple[str, str], ...]
-"""The (container, image) pairs of a workload, in the order of its pod template."""
-
-
-class AddOn(Fact, frozen=True, kw_only=True):
-    """An add-on that an upgrade changes, such as "kube-system/DaemonSet/kube-proxy".
-
-    `rolling` is the reason why its rollout is incomplete, or "". `externally_managed` is true if
-    another tool manages the add-on, in which case kubeadm must not update it.
-    """
-
-    workload: str
-    images: Images = ()
-    rolling: str = ""
-    externally_managed: bool = False
-
-
-class Webhook(Fact, frozen=True, kw_only=True):
-    """An admission webhook with `failurePolicy: Fail`.
-
-    Attributes:
-        nodes: The nodes that run the ready pods of its backend.
-        resources: The intercepted resources that moving a pod requires ("pods", "leases").
-        blocks_backend: Whether it intercepts the creation of its own backend's pods.
-        in_use: Whether its selectors match any existing object.
-    """
-
-    name: str
-    service: str
-    nodes: tuple[str, ...] = ()
-    resources: tuple[str, ...] = ("pods",)
-    blocks_backend: bool = True
-    in_use: bool = True
 
 
 class ClusterState(Fact, frozen=True, kw_only=True):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from pawl.core.model.facts.cluster import Fact
 from pawl.core.model.facts.etcd_settings import EtcdSettings
+from pawl.core.model.facts.fact import Fact
 from pawl.core.model.facts.flags import value_of
 
 

@@ -41,10 +41,10 @@ from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Version
 from pawl.core.planning import add_ons as plan_add_ons
-from pawl.core.planning import control_plane as plan_control_plane
 from pawl.core.planning import etcd as plan_etcd
 from pawl.core.planning import nodes as plan_nodes
 from pawl.core.planning.api_server_stops import API_SERVER
+from pawl.core.planning.control_plane_rollback import roll_back_control_plane
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.planner import source_of
 from pawl.core.planning.rollback.paths import NOTHING, steps_to_undo
@@ -299,7 +299,7 @@ def _control_plane(draft: Draft, actions: list[AnyAction], *, best_effort: bool)
                         to[c.component, new] = Version.parse(action.source)
                 to[API_SERVER, new] = Version.parse(action.source)
     if to:
-        plan_control_plane.roll_back_control_plane(draft, to, best_effort=best_effort)
+        roll_back_control_plane(draft, to, best_effort=best_effort)
 
 
 def _etcd(draft: Draft, actions: list[AnyAction]) -> None:

@@ -10,7 +10,7 @@ from pawl.core.drain.planning.forecast import DrainForecast, nodes_to_drain
 from pawl.core.drain.planning.obstacles import DEGRADED_REMEDY, RESOLUTIONS, RETRY_REMEDY
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
-from pawl.core.model.facts.cluster import DisruptionBudget, Webhook
+from pawl.core.model.facts.workloads import DisruptionBudget, Webhook
 from pawl.core.model.findings import Finding, finding
 from pawl.core.preflight import interrupted
 from pawl.core.preflight.add_ons import add_ons_in_scope

@@ -11,7 +11,8 @@ from collections.abc import Iterator
 from typing import Literal
 
 from pawl.core.model.facts import flags as flag_facts
-from pawl.core.model.facts.cluster import Fact, Unread
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.facts.fact import Fact
 
 SELinux = Literal["", "disabled", "permissive", "enforcing"]
 

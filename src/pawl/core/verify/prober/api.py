@@ -171,7 +171,7 @@ served from etcd."""
 
 
 @dataclass
-class ApiLane:
+class ApiProbe:
     """Sends API requests at a fixed rate: half reads (alternating GET and LIST), half writes.
 
     Reads are open-loop. Writes come from several writers, each of which creates, patches and

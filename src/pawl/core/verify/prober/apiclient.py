@@ -56,9 +56,9 @@ class Pool:
 class ApiClient:
     """Sends the requests of one API probe. `deadline` is the timeout in seconds, with retries."""
 
-    def __init__(self, pool: Pool, lane: str, *, fresh: bool, deadline: float) -> None:
+    def __init__(self, pool: Pool, probe: str, *, fresh: bool, deadline: float) -> None:
         self._pool = pool
-        self._lane = lane
+        self._probe = probe
         self._fresh = fresh
         self._deadline = deadline
 
@@ -104,7 +104,7 @@ class ApiClient:
                 error = f"status {response.status}, but the body is not a Kubernetes object"
         record = Request(
             at=started_at,
-            lane=self._lane,
+            probe=self._probe,
             op=op,
             ms=round((time.monotonic() - started) * 1000, 2),
             status=response.status if response else 0,

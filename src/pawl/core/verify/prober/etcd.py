@@ -156,7 +156,7 @@ async def record_hashes(members: Sequence[Gateway], sink: Sink) -> None:
             revision = min((int(read["header"]["revision"]) for read in reads), default=0)
     except (AttemptFailed, TimeoutError, ValueError) as failure:
         text = f"HashKV: not measured, could not determine a common revision ({failure})"
-        sink.write(Note(at=time.time(), lane="etcd", text=text))
+        sink.write(Note(at=time.time(), probe="etcd", text=text))
         return
     for gateway in members:
         found: dict[str, Any] = {}

@@ -102,7 +102,7 @@ class Prober:
         up."""
         p = self._config.probes
         writes = p.etcd_writes_per_second if self._etcd_hosts else 0.0
-        lanes = {
+        probes = {
             "api new": p.api_per_second,
             "api reused": p.api_per_second,
             "etcd": writes,
@@ -113,7 +113,7 @@ class Prober:
                 cluster=self._config.cluster,
                 pid=os.getpid(),
                 version=__version__,
-                lanes=lanes,
+                probes=probes,
                 writes=self._run,
             )
         )
@@ -142,7 +142,7 @@ class Prober:
         ]
         if self._holder:
             watchers.append(self._supervise("lease", partial(self._stop_on_takeover, helper)))
-        lanes_running: list[asyncio.Task[None]] = []
+        probes_running: list[asyncio.Task[None]] = []
         if any(s.node_port for s in p.services):
             watchers.append(self._supervise("nodes", nodes.run))
         for host, gateway in self._named_gateways():
@@ -153,27 +153,27 @@ class Prober:
         except TimeoutError:
             self._note("watch", "the watch could not be opened at startup; retrying")
         for name, client in (("new", fresh), ("reused", reused)):
-            lane = api.ApiLane(f"api {name}", client, self._sink, ledger, p.api_per_second)
-            lanes_running.append(self._supervise(lane.name, lane.run))
-        lanes_running.append(self._supervise("etcd", writers.run))
+            probe = api.ApiProbe(f"api {name}", client, self._sink, ledger, p.api_per_second)
+            probes_running.append(self._supervise(probe.name, probe.run))
+        probes_running.append(self._supervise("etcd", writers.run))
         for s in p.services:
-            service = services.ServiceLane(
+            service = services.ServiceProber(
                 s, nodes, self._sink, per_second=p.service_per_second, deadline=self._deadline
             )
-            lanes_running.append(self._supervise(f"service {s.name}", service.run))
+            probes_running.append(self._supervise(f"service {s.name}", service.run))
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._stop.wait(), p.max_hours * 3600)
-        await self._shut_down(lanes_running, watchers, ledger, writers, helper)
+        await self._shut_down(probes_running, watchers, ledger, writers, helper)
 
     async def _shut_down(
         self,
-        lanes: list[asyncio.Task[None]],
+        probes: list[asyncio.Task[None]],
         watchers: list[asyncio.Task[None]],
         ledger: api.WatchTracker,
         writers: etcd.Writers,
         helper: ApiClient,
     ) -> None:
-        await _cancel(lanes)
+        await _cancel(probes)
         await ledger.wait_for_pending()
         if not self._taken_over:
             await self._read_back(writers)
@@ -240,14 +240,14 @@ class Prober:
             await asyncio.sleep(0.5)
         self._note("api", "could not set up the namespace pawl-probe; the API probes will fail")
 
-    def _note(self, lane: str, text: str) -> None:
-        self._sink.write(Note(at=time.time(), lane=lane, text=text))
+    def _note(self, probe: str, text: str) -> None:
+        self._sink.write(Note(at=time.time(), probe=probe, text=text))
 
     def _supervise(
-        self, lane: str, work: Callable[[], Coroutine[Any, Any, None]]
+        self, probe: str, work: Callable[[], Coroutine[Any, Any, None]]
     ) -> asyncio.Task[None]:
         """Start a probe task that is restarted after a crash and does not affect other probes."""
-        return asyncio.create_task(restart_on_error(work, partial(self._note, lane)))
+        return asyncio.create_task(restart_on_error(work, partial(self._note, probe)))
 
 
 async def _cancel(tasks: list[asyncio.Task[None]]) -> None:

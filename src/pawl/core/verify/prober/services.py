@@ -68,7 +68,7 @@ def eligible_address(node: dict[str, Any]) -> str:
     return ""
 
 
-class ServiceLane:
+class ServiceProber:
     """Sends HTTP GET requests to one Service at a fixed rate and records the results."""
 
     def __init__(
@@ -137,7 +137,7 @@ class ServiceLane:
         self._sink.write(
             Request(
                 at=round(started_at, 4),
-                lane=f"service {self._probe.name}",
+                probe=f"service {self._probe.name}",
                 op="get",
                 ms=round((time.monotonic() - started) * 1000, 2),
                 status=status,

@@ -1,4 +1,4 @@
-"""Aggregate the requests of a probe lane, which is one stream of synthetic requests to one target.
+"""Aggregate the requests of a probe, which is one stream of synthetic requests to one target.
 
 Requests are aggregated as they are read, because twelve hours produce three million of them.
 """
@@ -16,16 +16,16 @@ import msgspec
 from pawl.core.report.evidence import STALL_MS, Interval, Request, percentile, unmeasured_intervals
 
 BUCKETS = 240
-"""Number of time buckets in the latency chart of a probe lane."""
+"""Number of time buckets in the latency chart of a probe."""
 MIN_BASELINE_REQUESTS = 20
 """Minimum number of requests before the run that is needed to compute a baseline latency."""
 SLOW_MS = 2000.0
 """Latency in milliseconds above which a request counts as slow. This is twice the one-second
 Retry-After that an API server normally returns while it shuts down."""
 MAX_SAMPLES = 12
-"""Number of sample requests to keep per probe lane: failed requests first, then the slowest."""
+"""Number of sample requests to keep per probe: failed requests first, then the slowest."""
 IDLE_THRESHOLD = 30.0
-"""Seconds without a request after which a probe lane counts as idle. Lanes with a low request rate
+"""Seconds without a request after which a probe counts as idle. Probes with a low request rate
 get a longer threshold."""
 
 
@@ -52,8 +52,8 @@ class RequestSample(msgspec.Struct, frozen=True, kw_only=True):
     control_ms: float | None
 
 
-class LaneBaseline(msgspec.Struct, frozen=True, kw_only=True):
-    """The baseline of a probe lane, measured before the run changed anything.
+class ProbeBaseline(msgspec.Struct, frozen=True, kw_only=True):
+    """The baseline of a probe, measured before the run changed anything.
 
     `p90_ms` and `worst_ms` describe the successful requests, and are None if there were too few.
     """
@@ -64,14 +64,14 @@ class LaneBaseline(msgspec.Struct, frozen=True, kw_only=True):
     p90_ms: float | None = None
 
 
-class Lane(msgspec.Struct, frozen=True, kw_only=True):
-    """The request statistics of one probe lane during a run.
+class ProbeStats(msgspec.Struct, frozen=True, kw_only=True):
+    """The request statistics of one probe during a run.
 
     Attributes:
         retried: Requests that succeeded only after a retry.
         over_threshold: Requests that took more than `SLOW_MS` longer than the baseline's p90.
         lost_seconds: Wall-clock seconds in which at least one request failed.
-        idle_seconds: Seconds in which the prober was running but this lane sent no requests.
+        idle_seconds: Seconds in which the prober was running but this probe sent no requests.
         before: The baseline, or None if there were too few requests before the run.
     """
 
@@ -90,7 +90,7 @@ class Lane(msgspec.Struct, frozen=True, kw_only=True):
     slowest: tuple[RequestSample, ...] = ()
     errors: dict[str, int] = {}
     buckets: tuple[Bucket, ...] = ()
-    before: LaneBaseline | None = None
+    before: ProbeBaseline | None = None
 
 
 class LatencyBuckets:
@@ -125,8 +125,8 @@ class LatencyBuckets:
         )
 
 
-class LaneActivity:
-    """Tracks the seconds in which a probe lane had a request in flight."""
+class ProbeActivity:
+    """Tracks the seconds in which a probe had a request in flight."""
 
     def __init__(self) -> None:
         self._seconds = set[int]()
@@ -137,9 +137,9 @@ class LaneActivity:
     def idle_seconds(
         self, start: float, end: float, holes: Sequence[Interval], rate: float
     ) -> float:
-        """Return the number of seconds in which the probe lane sent no requests.
+        """Return the number of seconds in which the probe sent no requests.
 
-        This detects a crashed lane, which would otherwise report no failures.
+        This detects a crashed probe, which would otherwise report no failures.
 
         Args:
             start: The start of the period, in Unix time.
@@ -157,12 +157,12 @@ class LaneActivity:
         )
 
 
-class LaneAggregator:
-    """Aggregates one probe lane's requests during the run (`start` to `end`) and before it."""
+class ProbeAggregator:
+    """Aggregates one probe's requests during the run (`start` to `end`) and before it."""
 
     def __init__(self, start: float, end: float) -> None:
         self._start, self._end = start, end
-        self._buckets, self._activity = LatencyBuckets(start, end), LaneActivity()
+        self._buckets, self._activity = LatencyBuckets(start, end), ProbeActivity()
         self._stalled = self._failed = self._retried = 0
         self._failed_seconds = set[int]()
         self._rules, self._errors = Counter[str](), Counter[str]()
@@ -193,14 +193,14 @@ class LaneAggregator:
         else:
             self._baseline_failed += 1
 
-    def lane(
+    def probe(
         self, name: str, control: Mapping[int, float], holes: Sequence[Interval], rate: float
-    ) -> Lane:
-        """Return the statistics of the lane. `control` maps each second to the prober's own longest
-        delay in milliseconds."""
+    ) -> ProbeStats:
+        """Return the statistics of the probe. `control` maps each second to the prober's own
+        longest delay in milliseconds."""
         times, before = self._buckets.all_ms(), self._baseline()
         threshold = SLOW_MS + ((before and before.p90_ms) or 0.0)
-        return Lane(
+        return ProbeStats(
             name=name,
             requests=len(times),
             failed=self._failed,
@@ -232,12 +232,12 @@ class LaneAggregator:
     def _slowest(self) -> list[Request]:
         return sorted(self._samples, key=lambda r: (r.ok, -r.ms))[:MAX_SAMPLES]
 
-    def _baseline(self) -> LaneBaseline | None:
+    def _baseline(self) -> ProbeBaseline | None:
         requests = len(self._baseline_ms) + self._baseline_failed
         if requests < MIN_BASELINE_REQUESTS:
             return None
         times = self._baseline_ms if len(self._baseline_ms) >= MIN_BASELINE_REQUESTS else ()
-        return LaneBaseline(
+        return ProbeBaseline(
             requests=requests,
             failed=self._baseline_failed,
             worst_ms=max(times, default=None),

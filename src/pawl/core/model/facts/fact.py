@@ -1,0 +1,9 @@
+"""The base class of observed data."""
+
+from __future__ import annotations
+
+import msgspec
+
+
+class Fact(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=False):
+    """The base class of observed data: immutable, compared by value and serializable as JSON."""

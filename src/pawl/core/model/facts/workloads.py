@@ -1,0 +1,75 @@
+"""The observed state of workloads, PodDisruptionBudgets, add-ons and admission webhooks."""
+
+from __future__ import annotations
+
+from pawl.core.model.facts.fact import Fact
+
+
+class DisruptionBudget(Fact, frozen=True, kw_only=True):
+    """A PodDisruptionBudget and its current status (policy/v1)."""
+
+    namespace: str
+    name: str
+    allowed: int
+    healthy: int
+    desired_healthy: int
+    expected: int
+    max_unavailable: str = ""
+    min_available: str = ""
+    selected: tuple[str, ...] = ()
+    """The selected pods, as "namespace/name"."""
+    sync_failed: str = ""
+    """Why the controller cannot compute the status (condition DisruptionAllowed, reason
+    SyncFailed)."""
+    observed: bool = True
+    """Whether the controller has computed the status at least once."""
+    operator: str = ""
+    """The custom resource ("Kind/name") whose operator can open the PDB during a drain, or ""."""
+    resolvable: bool = False
+    """Whether a surge or a switchover is likely to open the PDB. The drain forecast decides."""
+
+
+class Workload(Fact, frozen=True, kw_only=True):
+    """A workload controller with its desired and ready replica counts."""
+
+    kind: str
+    namespace: str
+    name: str
+    desired: int
+    ready: int
+    nodes: tuple[str, ...] = ()
+
+
+Images = tuple[tuple[str, str], ...]
+"""The (container, image) pairs of a workload, in the order of its pod template."""
+
+
+class AddOn(Fact, frozen=True, kw_only=True):
+    """An add-on that an upgrade changes, such as "kube-system/DaemonSet/kube-proxy".
+
+    `rolling` is the reason why its rollout is incomplete, or "". `externally_managed` is true if
+    another tool manages the add-on, in which case kubeadm must not update it.
+    """
+
+    workload: str
+    images: Images = ()
+    rolling: str = ""
+    externally_managed: bool = False
+
+
+class Webhook(Fact, frozen=True, kw_only=True):
+    """An admission webhook with `failurePolicy: Fail`.
+
+    Attributes:
+        nodes: The nodes that run the ready pods of its backend.
+        resources: The intercepted resources that moving a pod requires ("pods", "leases").
+        blocks_backend: Whether it intercepts the creation of its own backend's pods.
+        in_use: Whether its selectors match any existing object.
+    """
+
+    name: str
+    service: str
+    nodes: tuple[str, ...] = ()
+    resources: tuple[str, ...] = ("pods",)
+    blocks_backend: bool = True
+    in_use: bool = True

@@ -1,0 +1,140 @@
+"""Plans the rollback of API servers and controllers to their previous versions."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from pawl.core.model.actions import (
+    RetireControlPlane,
+    UpgradeApiServer,
+    UpgradeController,
+)
+from pawl.core.model.actions.controllers import CONTROLLERS
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.cluster import ClusterState, Controller
+from pawl.core.model.facts.effective_version import effective_api_server_minor
+from pawl.core.model.version import Version
+from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgrade_order
+from pawl.core.planning.draft import Draft
+from pawl.core.preflight.versions import version_of
+
+Versions = Mapping[tuple[str, str], Version]
+"""A version for each (component, host)."""
+
+
+def roll_back_control_plane(draft: Draft, to: Versions, *, best_effort: bool = False) -> None:
+    """Add the steps that roll each (component, host) back to the version that `to` gives.
+
+    A replacement machine whose predecessor still exists is retired instead.
+
+    Args:
+        draft: The plan to extend. It is refused if an API server already serves a newer minor.
+        to: The old version for each (component, host).
+        best_effort: Roll back a canary API server although it serves a newer minor.
+    """
+    state = draft.state
+    too_new = [
+        a.host
+        for a in state.api_servers
+        if (target := to.get((API_SERVER, a.host))) is not None
+        and (m := effective_api_server_minor(a, state)) is not None
+        and m > target.minor_line
+    ]
+    if too_new and not best_effort:
+        draft.refuse(
+            f"API server {', '.join(too_new)} already serves a newer minor than "
+            f"{min(to.values()).minor_line}, so the old binary might not be able to read all "
+            "stored data. Run `pawl rollback` to list the rollback paths of the upgrade run.",
+            "P005",
+        )
+        return
+    retired = set()
+    for component, host in to:
+        old = markers.predecessors(state).get(host) if component == API_SERVER else None
+        if old and (not state.balancer or state.balancer_member(old) is not None):
+            _reinstate_old_machine(draft, old, host)
+            retired.add(host)
+        elif old:
+            _retire(draft, old, host, "Completes the removal of a machine that is out of service.")
+    remaining = {(name, host): old for (name, host), old in to.items() if host not in retired}
+    # Controllers must not be newer than an API server, so they normally roll back first. A canary
+    # is a minor ahead of them already, and would be two ahead after their rollback.
+    parts = (_roll_back_controllers, _roll_back_api_servers)
+    for roll_back in reversed(parts) if best_effort else parts:
+        roll_back(draft, state, remaining)
+
+
+def _roll_back_controllers(draft: Draft, state: ClusterState, to: Versions) -> None:
+    for component in CONTROLLERS:
+        for c in state.controllers:
+            current, target = version_of(c.component, c, state), to.get((component, c.host))
+            if c.component == component and current and target and current > target:
+                _roll_back_controller(draft, c, current, target)
+
+
+def _roll_back_api_servers(draft: Draft, state: ClusterState, to: Versions) -> None:
+    for server in in_upgrade_order(state):
+        current, target = version_of(API_SERVER, server, state), to.get((API_SERVER, server.host))
+        if target is None:
+            continue
+        action = UpgradeApiServer(host=server.host, source=str(current or ""), target=str(target))
+        if current == target and action.is_complete(draft.state):
+            continue
+        serves = effective_api_server_minor(server, state)
+        draft.stage("control-plane", server.host, API_SERVER, target)
+        draft.add(
+            f"control-plane/{target}/upgrade/{server.host}",
+            action,
+            why="Restarts the canary API server with the old binary (best effort)."
+            if serves and serves > target.minor_line
+            else "Restarts the API server with the old binary, which can read all stored data.",
+            disruption=disruption(server.host, draft.state, draft.config),
+        )
+
+
+def _reinstate_old_machine(draft: Draft, old: str, new: str) -> None:
+    """Add the steps that return machine `old` to service and retire its replacement `new`.
+
+    An interrupted retirement may already have stopped the old machine's components.
+    """
+    server = draft.state.api_server(old)
+    version = version_of(API_SERVER, server, draft.state) if server else None
+    if version is None:
+        draft.refuse(f"The version of API server {old} is unknown. Start it first.", "P002")
+        return
+    for c in draft.state.controllers:
+        if c.host == old:
+            _roll_back_controller(draft, c, version, version)
+    draft.add(
+        f"control-plane/{version}/upgrade/{old}",
+        UpgradeApiServer(host=old, source=str(version), target=str(version)),
+        why="Returns the API server to service, because its retirement is being rolled back.",
+    )
+    _retire(draft, new, old, f"Removes the replacement machine, because {old} still exists.")
+
+
+def _retire(draft: Draft, host: str, successor: str, why: str) -> None:
+    server = draft.state.api_server(successor)
+    version = str(version_of(API_SERVER, server, draft.state) or "") if server else ""
+    draft.add(
+        f"control-plane/{version}/retire/{host}",
+        RetireControlPlane(host=host, successor=successor, source=version),
+        why=why,
+        disruption=disruption(host, draft.state, draft.config),
+    )
+
+
+def _roll_back_controller(
+    draft: Draft, controller: Controller, current: Version, target: Version
+) -> None:
+    draft.stage("control-plane", controller.host, controller.component, target)
+    draft.add(
+        f"control-plane/{target}/{controller.component}/{controller.host}",
+        UpgradeController(
+            component=controller.component,
+            host=controller.host,
+            source=str(current),
+            target=str(target),
+        ),
+        why="Rolls back the controller, which must not be newer than any API server.",
+    )
