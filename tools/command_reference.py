@@ -44,6 +44,8 @@ described with each command below.
 
 | variable | meaning |
 | --- | --- |
+| `NO_COLOR` | if set, disables colors |
+| `KUBECONFIG` | the default kubeconfig of `pawl init` and of `--context` |
 | `PAWL_CONFIG` | path to pawl.yaml, if `--config` is not given |
 | `PAWL_CACHE` | the cache; else `$XDG_CACHE_HOME/pawl`, else `~/.cache/pawl` |
 | `PAWL_DATA` | installed release data; else `$XDG_DATA_HOME/pawl`, else `~/.local/share/pawl` |
@@ -61,6 +63,9 @@ pawl completion fish > ~/.config/fish/completions/pawl.fish
 """
 
 PAGES = {
+    "upgrade": "run.md",
+    "version": "#pawl-version",
+    "help": "#pawl-help-command",
     "status": "status.md",
     "plan": "plan.md",
     "waive": "findings.md#waivers",

@@ -21,7 +21,7 @@ from pawl.core.drain.inventory import quantity
 from pawl.core.drain.inventory.service_references import ServiceIndex
 from pawl.core.model import text
 from pawl.core.model.errors import StepFailed
-from pawl.core.model.events import RunStarted
+from pawl.core.model.events import RunStarted, Waiting
 from pawl.core.model.events import StepFailed as Failed
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.facts.images import version_of
@@ -230,8 +230,8 @@ def test_live_view_escapes_untrusted_text(monkeypatch: pytest.MonkeyPatch) -> No
     def show() -> None:
         screen = live.screen_for("live", plan, set())
         screen.event(Failed(at=0.0, run="r", step="s", why=hostile))
-        screen._last = hostile  # type: ignore[union-attr]
-        terminal.console().print(screen._render())  # type: ignore[union-attr]
+        screen.event(Waiting(at=0.0, run="r", step="s", why=hostile))
+        terminal.console().print(screen.render())  # type: ignore[union-attr]
 
     output = on_a_terminal(monkeypatch, show)
     assert "a\\u001b]52;c;cm0= [/docs/evictions]" in output

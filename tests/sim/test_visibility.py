@@ -140,14 +140,14 @@ async def test_journal_shows_the_current_wait_or_change() -> None:
 
 
 @virtual
-async def test_drain_progress_is_printed_at_most_every_10_seconds() -> None:
+async def test_log_shows_a_wait_once_and_not_its_progress() -> None:
     out = io.StringIO()
     lines = PlainLines(build_plan(SimCluster(), ETCD), set(), out)
     for i in range(50):
         why = f"{60 - i} pods are left on worker-1; shop/web-{'x' * i} is terminating"
         lines.event(Waiting(at=i / 2, run="run", step="drain", why=why))
     lines.event(Waiting(at=25.0, run="run", step="drain", why="node worker-1 is not Ready."))
-    assert len(out.getvalue().splitlines()) == 4
+    assert len(out.getvalue().splitlines()) == 2
 
 
 @virtual

@@ -15,7 +15,6 @@ import anyio
 import pytest
 import yaml
 from msgspec.structs import replace
-from rich.console import Console
 
 from pawl.app.dry_run import DryRunResult
 from pawl.app.execution import run_with_prober
@@ -42,7 +41,6 @@ from pawl.core.model.events import (
     Resumed,
     RunEnded,
     RunStarted,
-    StepDone,
     StepStarted,
     Waiting,
 )
@@ -336,25 +334,6 @@ def test_terminal_that_cannot_redraw_gets_lines(
     assert isinstance(screen_for("table", desk.plan, set()), PlainLines)
     monkeypatch.setenv("TERM", "xterm")
     assert isinstance(screen_for("table", desk.plan, set()), LiveView)
-
-
-def test_steps_of_an_earlier_process_show_no_duration(desk: Workspace) -> None:
-    first, second = (s.id for s in desk.plan.steps[:2])
-    view = LiveView(desk.plan, {first}, Console(file=io.StringIO()))
-    view.event(StepStarted(at=5.0, run="r", step=second, attempt=1))
-    view.event(StepDone(at=12.0, run="r", step=second))
-    assert [view._row(step, 1.0, 12.0)[2] for step in (first, second)] == ["", "7 s"]
-
-
-def test_live_view_truncates_nothing_at_80_columns(desk: Workspace) -> None:
-    """The host name is at the end of the step ID."""
-    step = max((s.id for s in desk.plan.steps[:6]), key=len)
-    view = LiveView(desk.plan, set(), Console(file=(captured := io.StringIO()), width=80))
-    view.event(StepStarted(at=5.0, run="r", step=step, attempt=1))
-    view.progress(step, "waits for worker-1")
-    view._live.console.print(view._render())
-    assert f"  {step}" in captured.getvalue()
-    assert "\n  waits for worker-1" in captured.getvalue()
 
 
 def _approved(desk: Workspace, name: str) -> Plan:

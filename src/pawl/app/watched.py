@@ -21,7 +21,7 @@ from pawl.core.verify.prober.kubeconfig import current_context
 
 @asynccontextmanager
 async def open_watched(
-    config: Path | None, kubeconfig: Path | None, evidence: Path
+    config: Path | None, kubeconfig: Path | None, evidence: Path, context: str = ""
 ) -> AsyncIterator[WatchedCluster]:
     """Yield the prober and observer for a cluster that another tool is about to upgrade.
 
@@ -31,7 +31,7 @@ async def open_watched(
         ConfigError: Neither a pawl.yaml nor a kubeconfig is available.
         Locked: Another pawl process is running on this cluster and is already probing it.
     """
-    async with open_cluster(config, kubeconfig) as cluster:
+    async with open_cluster(config, kubeconfig, context) as cluster:
         if isinstance(cluster, Session):
             check_free(cluster.lock)
             yield WatchedCluster(

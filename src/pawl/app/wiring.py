@@ -7,13 +7,15 @@ does not import the SSH library. Leaving the context closes all open connections
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+import asyncio
+from collections.abc import AsyncIterator, Coroutine
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from pawl.app.session.apis import ApiSession
+from pawl.core.model.errors import ConfigError
 
 if TYPE_CHECKING:
     from pawl.app.factories.measuring import MetricsWiring
@@ -25,6 +27,8 @@ if TYPE_CHECKING:
     from pawl.core.ports.observer import Observer
     from pawl.core.verify.checks.monitor import MetricCheckSetup
     from pawl.core.verify.checks.silencing import SilenceSetup
+
+T = TypeVar("T")
 
 
 class Session(ApiSession):
@@ -109,4 +113,25 @@ async def open_session(
     found = find_config(path)
     config = load_with_fleet(found, fleet, offline=offline)
     async with AsyncExitStack() as stack:
-        yield Session(config, found, stack, ScheduleFiles(config, found, fleet))
+        files = ScheduleFiles(config, found, fleet)
+        if config.simulator is None:
+            yield Session(config, found, stack, files)
+        else:
+            from pawl.app.simulation import SimulatedSession
+
+            yield SimulatedSession(config, found, stack, files)
+
+
+def run_in_loop(main: Coroutine[Any, Any, T], path: Path | str | None = None) -> T:
+    """Run a coroutine like `asyncio.run`, in virtual time if pawl.yaml selects the simulator."""
+    from pawl.core.adapters.config import find_config, load_config
+
+    try:
+        simulator = load_config(find_config(path), offline=True).simulator
+    except ConfigError:  # the coroutine reports this if it needs the file
+        simulator = None
+    if simulator is None:
+        return asyncio.run(main)
+    from pawl.simulator.virtual import run_virtual
+
+    return run_virtual(main, simulator.speed)

@@ -12,7 +12,7 @@ from pathlib import Path
 from cyclopts import App, ArgumentCollection, Group, Parameter
 
 from pawl import __version__
-from pawl.cli.command_list import COMMANDS, GROUPS, INTRO
+from pawl.cli.command_list import COMMANDS, GROUPS, INTRO, NOTES
 from pawl.cli.options import format_default
 from pawl.core.model.errors import ConfigError
 from pawl.output import suggested, terminal
@@ -27,7 +27,7 @@ def build() -> App:
         suppress_keyboard_interrupt=False,  # `main` prints how to continue
         name="pawl",
         version=__version__,
-        help="\n\n".join(INTRO),
+        help="\n\n".join((*INTRO, *NOTES)),
         default_parameter=Parameter(show_default=format_default),
         config=(_require_utf8, _remember_options),
     )

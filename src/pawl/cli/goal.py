@@ -21,6 +21,7 @@ def parse_goal(
     single_step: bool = False,
     allow_untested: bool = False,
     release: Sequence[str] = (),
+    command: str = "pawl plan",
 ) -> Goal:
     """Convert the options of `pawl plan` to a `Goal`. Raises ConfigError listing every problem."""
     problems: list[str] = []
@@ -75,7 +76,7 @@ def parse_goal(
         else:
             releases[minor] = exact
     if problems:
-        raise ConfigError("pawl plan", problems)
+        raise ConfigError(command, problems)
     return Goal(
         kubernetes=to,
         etcd=etcd,

@@ -12,7 +12,7 @@ import os
 import re
 import signal
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import TYPE_CHECKING
 
@@ -20,7 +20,7 @@ from pawl import __version__
 from pawl.cli import exit_codes
 from pawl.cli.check import plain_lint
 from pawl.cli.check.lint_files import lint_files
-from pawl.cli.command_list import overview
+from pawl.cli.command_list import print_overview
 from pawl.core.model.errors import Busy, ConfigError, Fenced, PawlError, Refused, Unreachable
 from pawl.output import terminal
 
@@ -168,9 +168,7 @@ def _dispatch(args: list[str]) -> object:
     more than half of their startup time (`python -X importtime -m pawl …`).
     """
     if not args or args in (["--help"], ["-h"]):
-        import shutil
-
-        print(overview(min(shutil.get_terminal_size().columns, 100)), end="")
+        print_overview()
         return exit_codes.DONE
     if args == ["--version"]:
         print(__version__)
@@ -182,9 +180,15 @@ def _dispatch(args: list[str]) -> object:
     from pawl.cli.application import app
 
     try:
-        return app(args, result_action="return_value", exit_on_error=False, print_error=False)
+        command, bound, _ = app.parse_args(args, exit_on_error=False, print_error=False)
     except CycloptsError as error:
         raise PawlError(_usage_error(error)) from error
+    result = command(*bound.args, **bound.kwargs)
+    if not isinstance(result, Coroutine):
+        return result
+    from pawl.app.wiring import run_in_loop
+
+    return run_in_loop(result, bound.arguments.get("config"))
 
 
 def _usage_error(error: CycloptsError) -> str:
@@ -194,6 +198,11 @@ def _usage_error(error: CycloptsError) -> str:
     if message.startswith("Unused Tokens"):
         extra = " ".join(error.unused_tokens or ())
         message = f"`{command}` got the unexpected argument `{extra}`; is an option name missing?"
+    elif re.match(r"Unknown option\W+--(kubeconfig|context)\b", message):
+        message += (
+            " Commands use the cluster in pawl.yaml; create that file with "
+            "`pawl init --kubeconfig FILE --context NAME`."
+        )
     return f"{message}\n`{command} --help` lists the options, with examples"
 
 

@@ -14,6 +14,9 @@ ConfigFile = Annotated[Path | None, Parameter(name=["--config", "-c"], help=CONF
 Kubeconfig = Annotated[
     Path | None, Parameter(help="Use only the Kubernetes API with this kubeconfig, not pawl.yaml.")
 ]
+Context = Annotated[
+    str, Parameter(help="Use this context of --kubeconfig, $KUBECONFIG or ~/.kube/config.")
+]
 Format = Literal["table", "json", "yaml"]
 OUTPUT = Parameter(name=["--output", "-o"], help="The output format.")
 """The `--output` option, for commands with their own formats: `Annotated[Literal[…], OUTPUT]`."""

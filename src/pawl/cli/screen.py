@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import signal
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import anyio
 
@@ -55,6 +57,22 @@ class RunScreen(Progress):
         self._last_message = ""
         self._running = False
         self._idle = Interval()
+        self._is_suspended = False
+        self.result: RunResult | None = None
+        """The result of the run, once it has ended."""
+
+    @contextmanager
+    def suspended(self) -> Iterator[None]:
+        """Hide the live view and the heartbeat during the block, to make room for a prompt."""
+        self._is_suspended = True
+        if self._view is not None:
+            self._view.close()
+        try:
+            yield
+        finally:
+            self._is_suspended = False
+            if self._view is not None and self._running:
+                self._view.open()
 
     def on_start(self, plan: Plan, done: frozenset[str]) -> None:
         self._view = screen_for(self._output, plan, set(done))
@@ -70,6 +88,8 @@ class RunScreen(Progress):
             self._view.progress(step, why)
 
     def heartbeat(self, now: float, activity: str) -> None:
+        if self._is_suspended:
+            return
         if self._view is not None and self._running:
             self._view.heartbeat(now, activity)
         elif self._idle.is_due(now):
@@ -79,7 +99,7 @@ class RunScreen(Progress):
         """Clear the live view, and print the run's outcome and the command that continues it."""
         if self._view is not None:
             self._view.close()
-        self._running = False
+        self._running, self.result = False, result
         if result is None:
             return
         if result.ended is None:

@@ -33,8 +33,8 @@ def render(state: ClusterState, limits: LimitConfig, seconds: float) -> list[Ren
         table = _table("Problems", "object", "problem")
         for subject, problem_text in found:
             table.add_row(Text(subject, "red"), problem_text)
-        parts.append(table)
-    parts += [t for t in _layers(state) if t.row_count]
+        parts += ["", table]
+    parts += [part for t in _layers(state) if t.row_count for part in ("", t)]
     return parts
 
 

@@ -12,17 +12,19 @@ import sys
 import time
 from collections import defaultdict
 from collections.abc import Callable
-from typing import Protocol, TextIO
+from typing import Protocol, TextIO, cast
 
 import msgspec
 from rich.console import Console, Group, RenderableType
 from rich.live import Live
+from rich.padding import Padding
 from rich.progress_bar import ProgressBar
 from rich.spinner import Spinner
 from rich.table import Table
 from rich.text import Text
 
 from pawl.core.engine.run_journal import RunListener
+from pawl.core.model.actions import StageBinaries
 from pawl.core.model.durations import format_duration
 from pawl.core.model.events import (
     Aborted,
@@ -49,8 +51,6 @@ from pawl.core.scheduling.remaining import RemainingTime
 from pawl.output import terminal
 from pawl.output.suggested import with_user_options
 
-CONTEXT_STEPS = 4
-"""Number of steps that the live view shows before and after the running steps."""
 QUIET_SECONDS = 10.0
 """Idle time before a heartbeat is printed, and the minimum time between similar wait messages."""
 _DETAILS = re.compile(r"\d+|(?s:[;(].*)")
@@ -135,7 +135,11 @@ class JsonLines(RunListener):
 
 
 class PlainLines(RunListener):
-    """Prints one line for each step and each new wait reason, for logs and pipes."""
+    """Prints one line for each change of state, for logs and pipes.
+
+    The progress of a wait is not a change of state. Only the heartbeat shows it, when the run has
+    been silent for `QUIET_SECONDS`.
+    """
 
     def __init__(self, plan: Plan, done: set[str], out: TextIO) -> None:
         self._printer = LinePrinter(out)
@@ -145,6 +149,7 @@ class PlainLines(RunListener):
         self._started: dict[str, float] = {}
         self._idle = Interval()
         self._waits: defaultdict[tuple[str, str], Interval] = defaultdict(Interval)
+        self._current_wait: dict[str, str] = {}
         self._last_verdict = ""
 
     def open(self) -> None:
@@ -181,6 +186,7 @@ class PlainLines(RunListener):
                 return f"run {event.run} {verb}, about {left} to go"
             case StepStarted():
                 self._started[event.step] = event.at
+                self._current_wait.pop(event.step, None)
                 attempt = f" (attempt {event.attempt})" if event.attempt > 1 else ""
                 return f"> {event.step}{attempt}"
             case StepDone():
@@ -193,8 +199,12 @@ class PlainLines(RunListener):
                 summary = event.why.partition("\n")[0]  # the run's last message has the rest
                 return f"! {event.step} failed: {summary}"
             case Waiting():
-                similar = self._waits[event.step, _DETAILS.sub("", event.why)]
-                return f"  waiting: {event.why}" if similar.is_due(event.at) else ""
+                kind = _DETAILS.sub("", event.why)
+                is_same = self._current_wait.get(event.step) == kind
+                if is_same or not self._waits[event.step, kind].is_due(event.at):
+                    return ""
+                self._current_wait[event.step] = kind
+                return f"  {'' if event.why.startswith('waiting ') else 'waiting: '}{event.why}"
             case Paused():
                 return f"  paused by {event.by}: {event.why}"
             case Resumed():
@@ -217,28 +227,37 @@ class PlainLines(RunListener):
 
 
 class LiveView(RunListener):
-    """A live terminal view of the current steps, wait reasons, progress and remaining time."""
+    """Shows one updating line per active step and a progress bar, below the steps that have ended.
+
+    Steps that only stage binaries leave no line behind, because a plan has several per host.
+    """
 
     def __init__(self, plan: Plan, done: set[str], console: Console) -> None:
-        self._plan = plan
+        self._steps = {step.id: step for step in plan.steps}
         self._remaining = RemainingTime(plan, done)
-        self._status: dict[str, str] = dict.fromkeys(done, "done")
+        self._started: dict[str, float] = {}
+        """The start time of each active step."""
         self._why: dict[str, str] = {}
-        self._began: dict[str, float] = {}
-        self._took: dict[str, float] = {}
         self._effect: dict[str, str] = {}
-        self._last = ""
-        self._activity = ""
-        self._gates = ""
-        self._spinner = Spinner("dots")
-        self._live = Live(console=console, get_renderable=self._render, refresh_per_second=5)
+        self._wait = self._activity = self._checks = ""
+        self._explained = ""
+        """The first line of the latest log excerpt, which a failure does not repeat."""
+        self._clock = (0.0, time.monotonic())
+        """The run's latest timestamp, and the monotonic time at which it was received."""
+        self._spinner = Spinner("dots", style="cyan")
+        self._console = console
+        self._live: Live | None = None
 
     def open(self) -> None:
+        self._live = Live(
+            console=self._console, get_renderable=self.render, refresh_per_second=8, transient=True
+        )
         self._live.start()
 
     def close(self) -> None:
         try:
-            self._live.stop()
+            if self._live is not None:
+                self._live.stop()
         except OSError:
             redirect_to_devnull(sys.stdout)
 
@@ -246,82 +265,87 @@ class LiveView(RunListener):
         self._why[step] = why
 
     def heartbeat(self, now: float, activity: str) -> None:
-        """Show the activity below the steps when none is running. A running step has a timer."""
-        self._activity = "" if "running" in self._status.values() else activity
+        """Show the activity when no step is active. An active step has its own timer."""
+        self._clock = (now, time.monotonic())
+        self._activity = "" if self._started else activity
 
     def event(self, event: AnyEvent) -> None:
         self._remaining.event(event)
-        self._activity = ""
+        self._clock, self._activity = (event.at, time.monotonic()), ""
         match event:
+            case RunStarted():
+                self._print(Text(f"Run {event.run} {'resumed' if event.resumed else 'started'}"))
             case StepStarted():
-                self._status[event.step] = "running"
-                self._began[event.step] = event.at
+                self._started[event.step] = event.at
                 self._why.pop(event.step, None)
-                self._last = ""
-            case StepDone():
-                self._status[event.step] = "done"
-                self._took[event.step] = event.at - self._began.get(event.step, event.at)
-                self._why.pop(event.step, None)
-            case StepFailed():
-                self._status[event.step] = "failed"
-                self._why[event.step] = event.why.partition("\n")[0]
+                self._wait = ""
+                self._print()
+            case StepDone() | StepFailed():
+                self._end_step(event)
             case EffectIntended():
                 self._effect[event.step] = f"{event.effect} {event.target}"
                 if event.effect not in MOVES:
                     self._why.pop(event.step, None)
-            case Waiting():  # put a command on its own line for easy copying
-                self._last = with_user_options(event.why).replace(": pawl ", ":\npawl ")
+            case Waiting() if event.step not in self._started:
+                # Put a command on its own line, so that it is easy to copy.
+                self._wait = with_user_options(event.why).replace(": pawl ", ":\npawl ")
+            case Waiting() if "\n" in event.why:  # a log excerpt, which does not fit on one line
+                self._explained = event.why.partition("\n")[0]
+                self._print(Padding.indent(Text(event.why, "yellow"), 2))
+            case Quarantined():
+                self._print(Text(f"! node {event.node} was not upgraded", "yellow"))
+                self._print(Padding.indent(Text(event.why, "yellow"), 2))
             case HealthChecksEvaluated():
-                self._gates = f"metric checks {event.verdict}: {event.why}"
-            case RunEnded() | Paused() | Aborted():
-                self._last = with_user_options(event.why)
+                self._checks = f"metric checks {event.verdict}: {event.why}"
+            case Paused() | Aborted():
+                self._wait = with_user_options(event.why)
 
-    def _render(self) -> RenderableType:
-        now = time.time()
-        steps = self._plan.steps
-        current = [i for i, s in enumerate(steps) if self._status.get(s.id) == "running"]
-        if not current:
-            pending = [i for i, s in enumerate(steps) if self._status.get(s.id) != "done"]
-            current = pending[:1] or [len(steps) - 1]
-        first = max(0, current[0] - CONTEXT_STEPS)
-        last = min(len(steps), current[-1] + CONTEXT_STEPS + 1)
-        table = Table.grid(padding=(0, 1))
-        predicted_seconds = self._remaining.predicted(now)
-        for step in steps[first:last]:
-            mark, style, seconds, why = self._row(step.id, predicted_seconds[step.id], now)
-            label = Text.assemble(f"{seconds:>10}  ", (step.id, style))
-            if why:  # use separate lines, so that no name is truncated
-                label.append(f"\n{why}", "red" if style == "red" else "yellow")
-            table.add_row(mark, label)
-        done = len(self._remaining.done & {s.id for s in steps})
+    def _end_step(self, event: StepDone | StepFailed) -> None:
+        started = self._started.pop(event.step, None)  # None if an earlier process ran the step
+        took = "" if started is None else format_duration(event.at - started)
+        step = self._steps.get(event.step)
+        if isinstance(event, StepFailed):
+            self._print(Text.assemble((f"✗ {event.step}", "red"), (f"  {took}", "dim")))
+            if (reason := event.why.partition("\n")[0]) != self._explained:
+                self._print(Padding.indent(Text(reason, "red"), 2))
+        elif step is None or not isinstance(step.action, StageBinaries):
+            self._print(Text.assemble(("✓ ", "green"), event.step, (f"  {took}", "dim")))
+
+    def _print(self, *permanent: RenderableType) -> None:
+        """Redraw the live lines and print above them. A closed terminal does not stop the run."""
+        try:
+            if self._live is not None and self._live.is_started:
+                self._live.refresh()
+            for renderable in permanent:
+                self._console.print(renderable)
+        except OSError:
+            redirect_to_devnull(sys.stdout)
+
+    def render(self) -> RenderableType:
+        """Return the updating part of the view. The refresh thread also calls this."""
+        at, received = self._clock
+        now = at + time.monotonic() - received
+        lines = [self._step_line(s, now - started) for s, started in list(self._started.items())]
+        done, total = len(self._steps.keys() & self._remaining.done), len(self._steps)
         footer = Table.grid(padding=(0, 1))
         footer.add_row(
-            ProgressBar(total=len(steps), completed=done, width=30),
-            f"{done}/{len(steps)} steps, about {format_duration(self._remaining.seconds(now))} "
-            "left",
+            ProgressBar(total=total, completed=done, width=30, complete_style="cyan"),
+            f"{done}/{total} steps, about {format_duration(self._remaining.seconds(now))} left",
         )
-        gates = [Text(self._gates, style="dim")] if self._gates else []
-        activity = [Text(self._activity, style="dim")] if self._activity and not self._last else []
-        return Group(table, footer, *gates, *activity, Text(self._last, style="dim"))
+        notes = [Text(self._checks, "dim"), Text(self._wait or self._activity, "yellow")]
+        return Group(*lines, footer, *(note for note in notes if note))
 
-    def _row(self, step: str, predicted: float, now: float) -> tuple[RenderableType, str, str, str]:
-        """Return a step's status icon, name style, duration, and wait or failure reason."""
-        match self._status.get(step):
-            case "done":
-                took = self._took.get(step)  # None if an earlier process ran the step
-                return Text("✓", "green"), "dim", "" if took is None else format_duration(took), ""
-            case "failed":
-                return Text("✗", "red"), "red", "", self._why.get(step, "")
-            case "running":
-                spent = format_duration(now - self._began.get(step, now))
-                return (
-                    self._spinner,
-                    "bold",
-                    spent,
-                    self._why.get(step) or self._effect.get(step, ""),
-                )
-            case _:
-                return Text("·", "dim"), "dim", f"~{format_duration(predicted)}", ""
+    def _step_line(self, step: str, seconds: float) -> Text:
+        """Return a step's line. The status comes last, so that a narrow terminal cuts only that."""
+        status = (self._why.get(step) or self._effect.get(step, "")).partition("\n")[0]
+        return Text.assemble(
+            cast(Text, self._spinner.render(time.monotonic())),
+            (f" {step}", "bold"),
+            (f"  {format_duration(round(seconds))}  ", "dim"),
+            (status, "yellow"),
+            no_wrap=True,
+            overflow="ellipsis",
+        )
 
 
 def screen_for(output: str, plan: Plan, done: set[str]) -> JsonLines | PlainLines | LiveView:

@@ -19,13 +19,13 @@ COMMANDS_BY_OPTION = {
         "etcd restore", "etcd snapshot", "etcd verify",
         "inventory", "pause", "plan", "probe start", "probe status", "probe stop", "report",
         "resume", "rollback", "run", "runs", "scan", "status",
-        "support-bundle", "terraform check", "verify",
+        "support-bundle", "terraform check", "upgrade", "verify",
         "verify checks", "verify pack", "versions", "waive", "watch", "watch-upgrade", "workloads",
     ),
     "--fleet": (
         "fleet approve", "fleet plan", "fleet run", "fleet status", "fleet work", "resume", "run",
     ),
-    "--no-probe": ("gitops apply", "resume", "rollback", "run"),
+    "--no-probe": ("gitops apply", "resume", "rollback", "run", "upgrade"),
 }  # fmt: skip
 """Options to carry over to suggested commands, each with the commands that accept it."""
 _NAMES = sorted(

@@ -129,6 +129,7 @@ class SimCluster:
         elections: int | None = 1,
         stacked: bool = False,
         kubeadm: bool = False,
+        created_at: float = EPOCH,
     ) -> None:
         """Create a healthy cluster.
 
@@ -137,10 +138,11 @@ class SimCluster:
                 them.
             stacked: Run the etcd members on the control plane hosts.
             kubeadm: Like `stacked`, with static pods and kube-proxy as a DaemonSet.
+            created_at: The Unix time at which the virtual loop started.
         """
         stacked = stacked or kubeadm
         self._kubeadm = kubeadm
-        self.world = World(kubeadm_config=kubernetes)
+        self.world = World(kubeadm_config=kubernetes, created_at=created_at)
         self.journal = MemoryJournal()
         self.lock = SimLock()
         world = self.world
@@ -197,7 +199,7 @@ class SimCluster:
                 world.etcd.enable_random_elections(elections)
         world.settle()
         for pod in world.pods.pods.values():
-            pod.ready_at = EPOCH
+            pod.ready_at = created_at
         world.violations.clear()
         self.config = self._config(policy)
 
@@ -212,9 +214,9 @@ class SimCluster:
         for component, version in parts.items():
             host.install(component, version)
             unit = host.units[component]
-            unit.state, unit.version, unit.ready_at = "up", version, EPOCH - 3600
+            unit.state, unit.version, unit.ready_at = "up", version, self.world.created_at - 3600
             unit.checksum = host.staged_checksum(component, version)
-            unit.since = EPOCH - 3600
+            unit.since = self.world.created_at - 3600
         self.world.hosts[name] = host
 
     def _run_as_pods(self, host: SimHost) -> None:

@@ -138,7 +138,7 @@ class SimEtcd:
         self.settle()
 
     def index(self) -> int:
-        return 10_000 + int((self.world.now - 1_800_000_000.0) * ENTRIES_PER_SECOND)
+        return 10_000 + int((self.world.now - self.world.created_at) * ENTRIES_PER_SECOND)
 
     def applied(self, host: str) -> int:
         """Return the member's applied index. A restarted member catches up at ten times the write

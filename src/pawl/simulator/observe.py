@@ -49,7 +49,7 @@ def _snapshot(world: World, clock_offset: float) -> ClusterState:
     if world.has_balancer and not world.balancer_up:
         unread.append(Unread(source="load balancer", why="no answer from its runtime socket"))
     return ClusterState(
-        cluster="sim",
+        cluster=world.cluster,
         taken_at=world.now + clock_offset,
         hosts=tuple(_host(world, name, clock_offset) for name in sorted(world.hosts)),
         members=()

@@ -27,7 +27,7 @@ class PawlProcess:
     def __init__(self, world: World, name: str = "pawl") -> None:
         self.world = world
         self.name = name
-        self.clock = VirtualClock()
+        self.clock = VirtualClock(epoch=world.clock.epoch)
         self._running = asyncio.Event()
         self._running.set()
 

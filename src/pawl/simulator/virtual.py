@@ -8,14 +8,19 @@ at the same virtual times.
 from __future__ import annotations
 
 import asyncio
+import math
 import selectors
+import time
 from collections.abc import Coroutine
+from functools import partial
 from typing import Any, TypeVar
 
 T = TypeVar("T")
 
 EPOCH = 1_800_000_000.0
 """The Unix time at virtual time zero (2027-01-15)."""
+MAX_LAG_SECONDS = 0.5
+"""The real time that a paced loop catches up on after it has been busy."""
 
 
 class Deadlock(RuntimeError):
@@ -42,32 +47,55 @@ class _JumpingSelector(selectors.SelectSelector):
         return ready
 
 
+class _PacedSelector(_JumpingSelector):
+    """A selector that advances the clock by at most `speed` seconds per real second."""
+
+    def __init__(self, speed: float) -> None:
+        super().__init__()
+        self._speed = speed
+        self._advanced_at = time.monotonic()
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        if timeout == 0:
+            return []
+        if timeout is None:  # Only a signal or a thread can wake the loop.
+            return selectors.SelectSelector.select(self)
+        now = time.monotonic()
+        due = max(self._advanced_at, now - MAX_LAG_SECONDS) + timeout / self._speed
+        ready = selectors.SelectSelector.select(self, max(0.0, due - now))
+        if not ready:
+            self.elapsed += timeout
+            self._advanced_at = due
+        return ready
+
+
 class VirtualLoop(asyncio.SelectorEventLoop):
-    def __init__(self) -> None:
-        self._jumping = _JumpingSelector()
+    def __init__(self, speed: float = math.inf) -> None:
+        self._jumping = _JumpingSelector() if speed == math.inf else _PacedSelector(speed)
         super().__init__(self._jumping)
 
     def time(self) -> float:
         return self._jumping.elapsed
 
 
-def run_virtual(main: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine like `asyncio.run`, but in virtual time."""
-    with asyncio.Runner(loop_factory=VirtualLoop) as runner:
+def run_virtual(main: Coroutine[Any, Any, T], speed: float = math.inf) -> T:
+    """Run a coroutine like `asyncio.run`, at up to `speed` virtual seconds per real second."""
+    with asyncio.Runner(loop_factory=partial(VirtualLoop, speed)) as runner:
         return runner.run(main)
 
 
 class VirtualClock:
     """A `pawl.core.ports.clock.Clock` for the running virtual loop.
 
-    `offset` is the clock's error in seconds. Change it to simulate a clock jump.
+    `offset` is the clock's error in seconds. Change it to simulate a clock jump. `epoch` is the
+    Unix time at which the loop's clock is zero.
     """
 
-    def __init__(self, offset: float = 0.0) -> None:
-        self.offset = offset
+    def __init__(self, offset: float = 0.0, epoch: float = EPOCH) -> None:
+        self.offset, self.epoch = offset, epoch
 
     def now(self) -> float:
-        return EPOCH + asyncio.get_running_loop().time() + self.offset
+        return self.epoch + asyncio.get_running_loop().time() + self.offset
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(max(0.0, seconds))

@@ -39,7 +39,7 @@ from pawl.simulator.machine import (
     release_checksums,
 )
 from pawl.simulator.observe import snapshot
-from pawl.simulator.virtual import VirtualClock
+from pawl.simulator.virtual import EPOCH, VirtualClock
 
 LOAD_BALANCER = "lb-1"
 PROXY_HEALTH = 10256
@@ -79,6 +79,8 @@ def listening(world: World, host: str) -> set[int]:
 
 @dataclass
 class World:
+    cluster: str = "sim"
+    created_at: float = EPOCH
     hosts: dict[str, SimHost] = field(default_factory=dict)
     balancer: dict[str, BalancerEntry] = field(default_factory=dict)
     has_balancer: bool = True
@@ -136,7 +138,7 @@ class World:
     """Returns the open ports of a host. Tests can replace this function."""
 
     def __post_init__(self) -> None:
-        self._clock = VirtualClock()
+        self.clock = VirtualClock(epoch=self.created_at)
         self._at: float | None = None
         self._heap: list[tuple[float, int, Callable[[], object]]] = []
         self._order = itertools.count()
@@ -152,7 +154,7 @@ class World:
 
     @property
     def now(self) -> float:
-        return self._at if self._at is not None else self._clock.now()
+        return self._at if self._at is not None else self.clock.now()
 
     @contextmanager
     def instant(self) -> Iterator[None]:
@@ -170,9 +172,25 @@ class World:
         """Cancel all scheduled events."""
         self._heap.clear()
 
+    def complete_transitions(self) -> None:
+        """Apply the outcome of the scheduled events that were lost when the world was saved."""
+        for host in self.hosts.values():
+            for component, unit in host.units.items():
+                if unit.state == "starting":  # in a crash loop
+                    unit.state = "failed"
+                elif unit.state == "stopping":
+                    unit.state = "down"
+                    if component in host.pods and component not in host.stopped:
+                        self.start(host, component)
+                elif unit.ready_at != NEVER:
+                    unit.ready_at = min(unit.ready_at, self.now)
+                    self._came_up(host, component)
+        self.etcd.storage = self.etcd.cluster
+        self.settle()
+
     def advance(self) -> None:
         """Apply all scheduled events that are due."""
-        while self._heap and self._heap[0][0] <= self._clock.now():
+        while self._heap and self._heap[0][0] <= self.clock.now():
             self._at, _, callback = heapq.heappop(self._heap)
             callback()
             self.settle()

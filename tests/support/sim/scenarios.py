@@ -22,7 +22,7 @@ from pawl.core.model.facts.cluster import Certificate, ClusterState
 from pawl.core.model.facts.workloads import DisruptionBudget, Webhook
 from pawl.core.model.plan import Plan, Target, encode
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.core.planning import render
+from pawl.core.planning import overview, render
 from pawl.core.planning.planner import plan as make_plan
 from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.core.report import markdown
@@ -72,7 +72,8 @@ class KillBefore:
 
 
 def plan_files(plan: Plan, name: str = "plan") -> Files:
-    return {f"{name}.json": encode(plan).decode(), f"{name}.txt": render.text(plan) + "\n"}
+    files = {f"{name}.json": encode(plan).decode(), f"{name}.txt": render.text(plan) + "\n"}
+    return files if plan.is_rollback else {**files, "overview.txt": overview.text(plan) + "\n"}
 
 
 async def run_and_capture(cluster: SimCluster, plan: Plan, run: str = RUN, kill: str = "") -> str:

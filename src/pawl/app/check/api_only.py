@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from pawl.app import wiring
 from pawl.app.session.apis import LIST_TIMEOUT_SECONDS
@@ -12,6 +13,8 @@ from pawl.check.ports.inventory import InventorySource
 from pawl.check.ports.scan import AuditLogs, ScanSource
 from pawl.check.scan.api_verdicts import ApiVerdicts
 from pawl.core.adapters.clock import SystemClock
+from pawl.core.adapters.config.kube_context import default_kubeconfig, extract_context
+from pawl.core.adapters.files import write_atomic
 from pawl.core.adapters.kube import KubeClient
 from pawl.core.adapters.observer.by_api import state_of
 from pawl.core.model.errors import ConfigError
@@ -59,18 +62,25 @@ class KubeconfigCluster:
 
 @asynccontextmanager
 async def open_cluster(
-    config: Path | None, kubeconfig: Path | None
+    config: Path | None, kubeconfig: Path | None, context: str = ""
 ) -> AsyncIterator[wiring.Session | KubeconfigCluster]:
     """Connect to the cluster that pawl.yaml describes, or to the one in `kubeconfig`.
+
+    `context` selects a context of `kubeconfig`, or of kubectl's default kubeconfig.
 
     Raises:
         ConfigError: Both files are given, or neither exists.
     """
-    if config is not None and kubeconfig is not None:
-        raise ConfigError("--config and --kubeconfig", ["these options are mutually exclusive"])
+    if config is not None and (kubeconfig is not None or context):
+        other = "--kubeconfig" if kubeconfig else "--context"
+        raise ConfigError(f"--config and {other}", ["these options are mutually exclusive"])
     async with AsyncExitStack() as stack:
+        if context:
+            extracted = extract_context(kubeconfig or default_kubeconfig(), context)
+            kubeconfig = Path(stack.enter_context(TemporaryDirectory(prefix="pawl-")), "kubeconfig")
+            write_atomic(kubeconfig, extracted)
         if kubeconfig is not None:
-            yield await stack.enter_async_context(open_kubeconfig(kubeconfig))
+            yield await stack.enter_async_context(open_kubeconfig(kubeconfig, context))
             return
         try:
             session = await stack.enter_async_context(wiring.open_session(config))
@@ -83,11 +93,11 @@ async def open_cluster(
 
 
 @asynccontextmanager
-async def open_kubeconfig(kubeconfig: Path) -> AsyncIterator[KubeconfigCluster]:
-    """Connect to the cluster of a kubeconfig's current context."""
+async def open_kubeconfig(kubeconfig: Path, name: str = "") -> AsyncIterator[KubeconfigCluster]:
+    """Connect to the cluster of a kubeconfig's current context. `name` defaults to the path."""
     client = KubeClient(kubeconfig, "", LIST_TIMEOUT_SECONDS)
     config = Config(
-        cluster=str(kubeconfig),
+        cluster=name or str(kubeconfig),
         hosts=(),
         ssh=SshConfig(key="", known_hosts=""),
         etcd=EtcdConfig(ca="", cert="", key=""),

@@ -104,12 +104,13 @@ def changelog(
     )
     match output:
         case "json":
-            out = document(checklist, "json")
+            sys.stdout.write(document(checklist, "json"))
         case "html":
-            out = render.page(checklist)
+            sys.stdout.write(render.page(checklist))
         case _:
-            out = render.markdown(checklist)
-    sys.stdout.write(out)
+            from pawl.output.markdown import print_markdown
+
+            print_markdown(render.markdown(checklist))
     if checklist.open:
         return exit_codes.REFUSED
     return exit_codes.INCOMPLETE if notes.unread or facts.uses_unread else exit_codes.DONE

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 from cyclopts import Parameter
 
 from pawl.cli import exit_codes
-from pawl.cli.options import OUTPUT, ConfigFile, Kubeconfig, Waivers
+from pawl.cli.options import OUTPUT, ConfigFile, Context, Kubeconfig, Waivers
 from pawl.cli.tabular import document, emit, print_table
 from pawl.core.model.similar_findings import merge_similar, merge_unread
 
@@ -28,6 +28,7 @@ def inventory(
     ] = "",
     config: ConfigFile = None,
     kubeconfig: Kubeconfig = None,
+    context: Context = "",
     hosts: Annotated[
         bool, Parameter(help="Read audit logs and binaries on the hosts listed in pawl.yaml.")
     ] = True,
@@ -90,11 +91,11 @@ def inventory(
         require_known_minor(default_release_data(), to)
 
     async def run() -> Inventory:
-        async with open_cluster(config, kubeconfig) as cluster:
+        async with open_cluster(config, kubeconfig, context) as cluster:
             default_waivers = Path(cluster.config.findings.waivers)
             return await take_inventory(
                 cluster,
-                await cluster.observe() if hosts and not kubeconfig else None,
+                await cluster.observe() if hosts and not (kubeconfig or context) else None,
                 to,
                 owners=owner_rules,
                 waivers=load(waivers) if waivers else load_if_exists(default_waivers),

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 from cyclopts import Parameter
 
-from pawl.cli.options import OUTPUT, Corrections, Kubeconfig, Waivers
+from pawl.cli.options import OUTPUT, Context, Corrections, Kubeconfig, Waivers
 from pawl.cli.tabular import document
 
 if TYPE_CHECKING:
@@ -34,6 +34,7 @@ def scan(
         ),
     ] = None,
     kubeconfig: Kubeconfig = None,
+    context: Context = "",
     audit_log: Annotated[
         tuple[Path, ...],
         Parameter(help="Local audit log file to read, plain or .gz; repeatable.", negative=()),
@@ -57,6 +58,7 @@ def scan(
     For example:
 
         pawl scan --to 1.37
+        pawl scan --to 1.37 --context prod
         pawl scan --to 1.37 --kubeconfig ~/.kube/config -o markdown
         pawl scan --kubeconfig admin.conf --audit-log audit.log --audit-log old.log.gz
     """
@@ -74,7 +76,7 @@ def scan(
         require_known_minor(release_data, to)
 
     async def run() -> Report:
-        async with open_cluster(config, kubeconfig) as cluster:
+        async with open_cluster(config, kubeconfig, context) as cluster:
             return await scan_live(cluster, to, corrections=corrections, waivers=waivers, logs=logs)
 
     report = anyio.run(run)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -16,6 +15,7 @@ from pawl.cli.dash import MAY_BE_DASH
 from pawl.cli.identity import current_user
 from pawl.cli.options import SWITCH
 from pawl.core.adapters.config import draft, load_config, local_checks, login
+from pawl.core.adapters.config.kube_context import default_kubeconfig, extract_context
 from pawl.core.adapters.config.semantics import resolve_path
 from pawl.core.adapters.files import write_atomic
 from pawl.core.model.errors import ConfigError, Unreachable
@@ -24,12 +24,18 @@ from pawl.core.model.settings.openssh import KEYS
 from pawl.core.verify.prober.kubeconfig import current_context
 from pawl.output import suggested
 
+FOREIGN_FILE = (
+    "already exists and may belong to another cluster; write to a separate directory, or pass "
+    "--force"
+)
+
 
 def init(
     hosts: Annotated[Path | None, MAY_BE_DASH] = None,
     /,
     *,
     kubeconfig: Annotated[Path | None, Parameter(name=["--kubeconfig", "-k"])] = None,
+    context: str = "",
     inventory: Path | None = None,
     ssh_user: str = "",
     ssh_key: Path | None = None,
@@ -56,6 +62,7 @@ def init(
     For example:
 
         pawl init --kubeconfig admin.conf --ssh-user ubuntu
+        pawl init --context prod --ssh-user ubuntu
         pawl init -k admin.conf --ssh-user ubuntu --ssh-agent --jump 203.0.113.7
         pawl init -k admin.conf --load-balancer lb=198.18.0.10
         pawl init -k admin.conf --inventory inventory/mycluster/inventory.ini
@@ -67,6 +74,9 @@ def init(
         A file that lists the hosts, or "-" for standard input. By default, hosts are discovered.
     kubeconfig
         The cluster's kubeconfig. Defaults to $KUBECONFIG, then ~/.kube/config.
+    context
+        The kubeconfig context to use instead of the current one. It is copied to pki/kubeconfig, so
+        `kubectl config use-context` does not affect pawl.
     inventory
         An Ansible inventory, such as kubespray's, that supplies the default SSH user, port, key and
         jump host. If it sets no user, the current user is used, as in Ansible.
@@ -95,7 +105,7 @@ def init(
     force
         Overwrite an existing file.
     """
-    source = kubeconfig or _default_kubeconfig()
+    source = kubeconfig or default_kubeconfig()
     if not source.exists():
         raise ConfigError(str(source), ["kubeconfig not found; pass yours with --kubeconfig FILE"])
     to_stdout = str(output) == "-"
@@ -103,6 +113,8 @@ def init(
         raise ConfigError(str(output), ["already exists; pass --force to overwrite it"])
     if not output.parent.is_dir():
         raise ConfigError(str(output), [f"there is no directory {output.parent}; create it first"])
+    if context:
+        source = _save_context(source, context, output, force=force)
     if hosts is not None:
         return _write_draft(output, _draft_from_host_list(hosts, source, cluster))
     base = Path.cwd() if to_stdout else output.parent.resolve()
@@ -203,9 +215,7 @@ def certificate_files(
     files = {base / etcd[name]: text for name, text in zip(names, credentials, strict=True)}
     conflicts = [f for f, text in files.items() if f.exists() and f.read_text() != text]
     if conflicts and not force:
-        problem = "already exists and may belong to another cluster"
-        fix = "write to a separate directory, or pass --force"
-        raise ConfigError("pawl init", [f"{file}: {problem}; {fix}" for file in conflicts])
+        raise ConfigError("pawl init", [f"{file}: {FOREIGN_FILE}" for file in conflicts])
     return files
 
 
@@ -257,21 +267,16 @@ def _draft_from_host_list(hosts: Path, kubeconfig: Path, cluster: str) -> str:
     return draft.draft(kubeconfig.absolute(), listed, name, context.cluster.server)
 
 
-def _default_kubeconfig() -> Path:
-    """Return the kubeconfig that kubectl would use. Raises ConfigError if it would merge
-    several."""
-    named = [n for n in os.environ.get("KUBECONFIG", "").split(os.pathsep) if n]
-    files = list(dict.fromkeys(Path(name).expanduser() for name in named or ["~/.kube/config"]))
-    existing = [file for file in files if file.is_file()] or files[:1]
-    if len(existing) > 1:
-        raise ConfigError(
-            "$KUBECONFIG",
-            [
-                "lists several files, but pawl reads only one. Run `kubectl config view --flatten "
-                "--minify >admin.conf`, then `pawl init --kubeconfig admin.conf`"
-            ],
-        )
-    return existing[0]
+def _save_context(kubeconfig: Path, context: str, output: Path, *, force: bool) -> Path:
+    """Copy a context to its own kubeconfig in pki/ next to `output`, and return that file."""
+    if str(output) == "-":
+        raise ConfigError("--context", ["saves a kubeconfig next to pawl.yaml; pass -o FILE"])
+    content, path = extract_context(kubeconfig, context), output.parent / "pki" / "kubeconfig"
+    if path.exists() and path.read_bytes() != content and not force:
+        raise ConfigError("pawl init", [f"{path}: {FOREIGN_FILE}"])
+    path.parent.mkdir(mode=0o700, exist_ok=True)
+    write_atomic(path, content)
+    return path
 
 
 def _ssh_key_setting(given: Path | None, base: Path, optional: bool) -> str:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import re
 import sys
+import textwrap
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
@@ -13,13 +15,13 @@ import anyio
 from cyclopts import Parameter
 
 from pawl.cli import exit_codes
-from pawl.cli.options import OUTPUT, ConfigFile
+from pawl.cli.options import OUTPUT, SWITCH, ConfigFile
 from pawl.cli.tabular import document
 from pawl.core.adapters.files import write_atomic
 from pawl.core.model import similar_findings, waivers
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.plan import Plan, encode
-from pawl.core.planning import render
+from pawl.core.planning import overview, render
 from pawl.output import terminal
 
 if TYPE_CHECKING:
@@ -32,10 +34,15 @@ UNAVAILABLE_DATA_CODES = {
     f"PAWL-{c}" for c in ("H001", "H002", "U012", "W000", "S000", "A000", "K002", "K003")
 }
 """Codes of the findings that report a data source that could not be read."""
+MAX_TEXT_WIDTH = 110
+_CODE_SPAN = re.compile(r"`[^`]*`")
+_NO_BREAK = "\N{NO-BREAK SPACE}"
+_LABEL = re.compile(r" +(?:\S+(?: \S+)? {2,}|- )?")
+"""Matches the indentation and the label of a line, under which its continuation is not printed."""
 
 
-def format_plan(plan: Plan, output: Output) -> str:
-    """Return the plan in the requested format."""
+def format_plan(plan: Plan, output: Output, *, details: bool = False) -> str:
+    """Return the plan in the requested format. `details` adds the steps to the text format."""
     match output:
         case "json":
             return encode(plan).decode().rstrip()
@@ -44,7 +51,7 @@ def format_plan(plan: Plan, output: Output) -> str:
         case "table":
             return "\n".join([*render.summary(plan), "", render.table(plan), ""])
         case "text":
-            return render.text(plan)
+            return render.text(plan) if details else overview.text(plan)
 
 
 def refusal_code(refused: Refused) -> int:
@@ -61,24 +68,48 @@ def _style(line: str) -> str:
         return "red"
     if bare.startswith(("warning", "Point of no return")):
         return "yellow"
-    if line and not line.startswith(" ") and "(" in line and line.endswith(")"):
+    if bare.startswith("Digest"):
+        return "dim"
+    if line.startswith(("Plan ", "  PHASE ")) or (line[:1].strip() and not line.endswith(".")):
         return "bold"
     return "green" if bare.startswith("rollback ") else ""
 
 
-def _print(text: str, *, color: bool) -> None:
-    if not color:
+def wrap(line: str, width: int) -> str:
+    """Wrap a line with a hanging indent, without breaking names or commands in backticks."""
+    label = _LABEL.match(line)
+    protected = _CODE_SPAN.sub(lambda span: span[0].replace(" ", _NO_BREAK), line)
+    wrapped = textwrap.fill(
+        protected,
+        min(width, MAX_TEXT_WIDTH),
+        subsequent_indent=" " * (label.end() if label else 2),
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+    return wrapped.replace(_NO_BREAK, " ")
+
+
+def print_plan(plan: Plan, output: Output, *, details: bool = False) -> bool:
+    """Print a plan, wrapped and colored on a terminal. Returns whether it changes anything."""
+    has_changes, is_text = len(plan.steps) > 1, output in ("text", "table")
+    text = format_plan(plan, output, details=details)
+    if is_text and not has_changes:
+        target = render.describe_target(plan)
+        print(f"Nothing to do, the cluster is already at the target: {target}.")
+    elif is_text and sys.stdout.isatty():
+        console = terminal.console(soft_wrap=True)
+        for line in text.splitlines():
+            wrapped = wrap(line, console.width) if output == "text" else line
+            console.print(wrapped, style=_style(line))
+    else:
         print(text.rstrip("\n"))
-        return
-    console = terminal.console(soft_wrap=True)
-    for line in text.splitlines():
-        console.print(line, style=_style(line))
+    return has_changes
 
 
-async def _plan_live(
-    given: Path | None, goal: Goal, without: list[str], by: str
-) -> tuple[Plan, str]:
-    """Create a plan for the live cluster, and return it with a hint for the next command."""
+async def plan_live(
+    given: Path | None, goal: Goal, without: Sequence[str] = (), by: str = ""
+) -> Plan:
+    """Create a plan for the live cluster and save it in the journal."""
     from pawl.app.fleet.launch import active_run_notice
     from pawl.app.operator_commands import record_plan_author
     from pawl.app.plan import plan
@@ -97,7 +128,7 @@ async def _plan_live(
 
             new_plan = await plan(session, goal, without=without, report=report)
         record_plan_author(session, new_plan, by=by or current_operator())
-        return new_plan, f"Approve it with: pawl approve {new_plan.digest[:12]}"
+        return new_plan
 
 
 async def _plan_from_saved_state(given: Path | None, goal: Goal, saved: Path) -> tuple[Plan, str]:
@@ -162,10 +193,13 @@ def plan(
         str, Parameter(help="The author's user name in the web UI. Defaults to the current user.")
     ] = "",
     out: Annotated[Path | None, Parameter(help="Also write the plan to this file as JSON.")] = None,
+    details: Annotated[
+        bool, SWITCH, Parameter(help="Also show every step, release note and checksum.")
+    ] = False,
     output: Annotated[Output, OUTPUT] = "text",
     config: ConfigFile = None,
 ) -> int:
-    """Create an upgrade plan that lists each step with its reason, risk, time and rollback path.
+    """Create an upgrade plan, and show its duration, downtime, points of no return and findings.
 
     The cluster is not changed. The plan is saved, and you approve it by its digest with
     `pawl approve`. If the cluster cannot be upgraded safely, pawl lists every reason with its fix
@@ -177,13 +211,15 @@ def plan(
 
     For example:
 
-        pawl plan --to 1.37 --etcd 3.6
+        pawl plan --to 1.37
+        pawl plan --to 1.37 --etcd 3.6 --details        # every step and checksum
         pawl plan --to 1.37 --strategy nodes=replace --strategy etcd=in-place -o json
         pawl plan --etcd 3.5 --only etcd                # an online downgrade
         pawl plan --to 1.37 --only nodes --pool default
         pawl plan --to 1.37 --from-state status.json    # offline, for a review
         pawl plan --to 1.37 --no-scan                   # skips a check
     """
+    from pawl.app.wiring import run_in_loop
     from pawl.cli.goal import parse_goal
 
     checks = {
@@ -207,28 +243,25 @@ def plan(
 
     try:
         if from_state is None:
-            new_plan, next_hint = anyio.run(_plan_live, config, requested, without, by)
+            new_plan = run_in_loop(plan_live(config, requested, without, by), config)
+            next_hint = f"Approve it with: pawl approve {new_plan.digest[:12]}"
         else:
             new_plan, next_hint = anyio.run(_plan_from_saved_state, config, requested, from_state)
         if out is not None:
             write_atomic(out, encode(new_plan))
     except Refused as refused:
-        return _print_refusal(refused, output)
+        return print_refusal(refused, output)
     except OSError as error:
         raise PawlError(f"{out or from_state}: {error.strerror}") from error
-    if len(new_plan.steps) <= 1 and output in ("text", "table"):
-        print(
-            "Nothing to do, the cluster is already at the target: "
-            f"{render.describe_target(new_plan)}."
-        )
-        return 0
-    _print(format_plan(new_plan, output), color=output in ("text", "table") and sys.stdout.isatty())
-    if output in ("text", "table"):
+    if print_plan(new_plan, output, details=details) and output in ("text", "table"):
+        if output == "text" and not details:
+            print("Add --details to see every step.")
         print(next_hint)
     return 0
 
 
-def _print_refusal(refused: Refused, output: Output) -> int:
+def print_refusal(refused: Refused, output: Output) -> int:
+    """Print the reasons why no plan exists, and return the exit code."""
     if output in ("json", "yaml"):
         print(json.dumps({"refused": list(refused.reasons)}, indent=2))
     else:

@@ -10,11 +10,12 @@ import anyio
 from pawl.app import wiring
 from pawl.app.report import report_on
 from pawl.cli import exit_codes
-from pawl.cli.options import OUTPUT, ConfigFile
+from pawl.cli.options import OUTPUT, SWITCH, ConfigFile
 from pawl.cli.tabular import document
 from pawl.core.adapters.files import write_atomic
 from pawl.core.report import html, markdown
 from pawl.core.report.report import Report
+from pawl.output.markdown import print_markdown
 
 
 def report(
@@ -22,6 +23,7 @@ def report(
     /,
     *,
     output: Annotated[Literal["md", "json", "yaml", "html", "svg"], OUTPUT] = "md",
+    summary: Annotated[bool, SWITCH] = False,
     out: Path | None = None,
     config: ConfigFile = None,
 ) -> int:
@@ -33,6 +35,7 @@ def report(
     For example:
 
         pawl report                      # the latest run, as Markdown
+        pawl report --summary            # one screen
         pawl report 20261124-002530-4f2a91 -o json
         pawl report -o svg > run.svg     # only the timeline, for a pull request
         pawl report --out report/        # report.md, .json, .html and .svg
@@ -41,6 +44,8 @@ def report(
     ----------
     run
         The ID of the run (see `pawl runs`). Defaults to the latest run.
+    summary
+        In the Markdown output, show only the result, the incidents and the follow-up tasks.
     out
         Write report.md, .json, .html and .svg to this directory instead of printing the report.
     """
@@ -52,6 +57,8 @@ def report(
     run_report = anyio.run(load)
     if out is None and output == "yaml":
         print(document(run_report, "yaml"), end="")
+    elif out is None and output == "md":
+        print_markdown(markdown.render(run_report, summary=summary))
     elif out is None:
         print(_render_all(run_report)[output], end="")
     else:

@@ -86,6 +86,8 @@ async def rollback(
                 file=sys.stderr if output == "json" else sys.stdout,
             )
             return 0
+        if output != "json":
+            print()
         screen = RunScreen(output)
         result = await run_rollback(
             session,

@@ -13,7 +13,7 @@ from cyclopts import Parameter
 from pawl.app.watch_upgrade import new_id, watch
 from pawl.cli.commands.report import write_report
 from pawl.cli.identity import current_operator
-from pawl.cli.options import ConfigFile, Kubeconfig
+from pawl.cli.options import ConfigFile, Context, Kubeconfig
 from pawl.core.adapters.foreground import Foreground
 from pawl.core.model.errors import ConfigError
 from pawl.output.live import LinePrinter
@@ -22,6 +22,7 @@ from pawl.output.live import LinePrinter
 async def watch_upgrade(
     *command: Annotated[str, Parameter(allow_leading_hyphen=True)],
     kubeconfig: Kubeconfig = None,
+    context: Context = "",
     after: float = 10.0,
     out: Path | None = None,
     config: ConfigFile = None,
@@ -57,7 +58,7 @@ async def watch_upgrade(
     run = new_id(time.time())
     directory = out or Path(f"pawl-report-{run}")
     printer = LinePrinter(sys.stderr)
-    async with open_watched(config, kubeconfig, directory) as cluster:
+    async with open_watched(config, kubeconfig, directory, context) as cluster:
         code, report = await watch(
             cluster,
             process,

@@ -9,10 +9,10 @@ _pawl() {
   prev="${COMP_WORDS[COMP_CWORD-1]}"
 
   # Build list of options that take values (to skip their arguments)
-  local options_with_values='--accept --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --corrections --current --days --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --release --revision --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
+  local options_with_values='--accept --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --release --revision --sha256 --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
 
   # Build list of all valid command names (to distinguish from positionals)
-  local all_commands='abort apply approve artifact changelog check checks completion config configurations coverage data disagreements etcd fetch fields flags fleet gates gitops import in-tree init inventory knowledge lint list pack pause plan plugins probe promote prune reference releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle terraform update verify versions waive watch watch-upgrade work workloads'
+  local all_commands='abort apply approve artifact changelog check checks completion config configurations coverage data demo disagreements etcd fetch fields flags fleet gates gitops help import in-tree init inventory knowledge lint list pack pause plan plugins probe promote prune reference releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle terraform update upgrade verify version versions waive watch watch-upgrade work workloads'
 
   # Detect command path by collecting valid command words only
   local -a cmd_path=()
@@ -74,7 +74,7 @@ _pawl() {
           [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
         done
       else
-        local -a _c=("versions" "changelog" "lint" "scan" "inventory" "watch" "knowledge" "init" "config" "terraform" "artifact" "data" "completion" "status" "plan" "waive" "workloads" "approve" "run" "pause" "resume" "abort" "rollback" "etcd" "runs" "fleet" "serve" "report" "watch-upgrade" "support-bundle" "verify" "gitops" "probe")
+        local -a _c=("fleet" "gitops" "versions" "changelog" "lint" "scan" "inventory" "watch" "knowledge" "etcd" "config" "terraform" "artifact" "data" "support-bundle" "probe" "verify" "watch-upgrade" "completion" "version" "help" "demo" "init" "status" "upgrade" "plan" "workloads" "waive" "approve" "run" "pause" "resume" "abort" "rollback" "runs" "report" "serve")
         local _q
         COMPREPLY=()
         for _x in "${_c[@]}"; do
@@ -293,6 +293,37 @@ _pawl() {
             done
           fi
           ;;
+        "demo")
+          if [[ ${cur} == -* ]]; then
+            local -a _c=("--dir" "--speed" "--help" "-h" "--version")
+            local _q
+            COMPREPLY=()
+            for _x in "${_c[@]}"; do
+              [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+            done
+          else
+            local _value_prev="${prev}"
+            if [[ "$_value_prev" == "=" && $COMP_CWORD -ge 2 ]]; then
+              _value_prev="${COMP_WORDS[COMP_CWORD-2]}"
+            fi
+            case "$_value_prev" in
+              --dir)
+                COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              --speed)
+                COMPREPLY=()
+                ;;
+              *)
+                local -a _c=("upgrade" "crash" "bad-release" "blocked-drain" "sandbox")
+                local _q
+                COMPREPLY=()
+                for _x in "${_c[@]}"; do
+                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+                done
+                ;;
+            esac
+          fi
+          ;;
         "etcd")
           if [[ ${cur} == -* ]]; then
             local -a _c=("--help" "-h" "--version")
@@ -344,9 +375,21 @@ _pawl() {
             done
           fi
           ;;
+        "help")
+          if [[ ${cur} == -* ]]; then
+            local -a _c=("--help" "-h" "--version")
+            local _q
+            COMPREPLY=()
+            for _x in "${_c[@]}"; do
+              [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+            done
+          else
+            COMPREPLY=()
+          fi
+          ;;
         "init")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--kubeconfig" "-k" "--inventory" "--ssh-user" "--ssh-key" "--ssh-port" "--ssh-agent" "--ssh-config" "--known-hosts" "--jump" "--load-balancer" "--output" "-o" "--cluster" "--force" "--help" "-h" "--version")
+            local -a _c=("--kubeconfig" "-k" "--context" "--inventory" "--ssh-user" "--ssh-key" "--ssh-port" "--ssh-agent" "--ssh-config" "--known-hosts" "--jump" "--load-balancer" "--output" "-o" "--cluster" "--force" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -363,6 +406,9 @@ _pawl() {
                 ;;
               -k)
                 COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              --context)
+                COMPREPLY=()
                 ;;
               --inventory)
                 COMPREPLY=( $(compgen -f -- "${cur}") )
@@ -405,7 +451,7 @@ _pawl() {
           ;;
         "inventory")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--to" "--config" "-c" "--kubeconfig" "--hosts" "--no-hosts" "--audit" "--audit-days" "--owners" "--addons" "--waivers" "--binary" "--output" "-o" "--help" "-h" "--version")
+            local -a _c=("--to" "--config" "-c" "--kubeconfig" "--context" "--hosts" "--no-hosts" "--audit" "--audit-days" "--owners" "--addons" "--waivers" "--binary" "--output" "-o" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -428,6 +474,9 @@ _pawl() {
                 ;;
               --kubeconfig)
                 COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              --context)
+                COMPREPLY=()
                 ;;
               --audit)
                 COMPREPLY=( $(compgen -f -- "${cur}") )
@@ -576,7 +625,7 @@ _pawl() {
           ;;
         "plan")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--to" "--etcd" "--strategy" "--only" "--pool" "--single-step" "--allow-untested" "--release" "--scan" "--no-scan" "--hosts" "--no-hosts" "--binaries" "--no-binaries" "--changelog" "--no-changelog" "--inventory" "--no-inventory" "--from-state" "--by" "--out" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
+            local -a _c=("--to" "--etcd" "--strategy" "--only" "--pool" "--single-step" "--allow-untested" "--release" "--scan" "--no-scan" "--hosts" "--no-hosts" "--binaries" "--no-binaries" "--changelog" "--no-changelog" "--inventory" "--no-inventory" "--from-state" "--by" "--out" "--details" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -662,7 +711,7 @@ _pawl() {
           ;;
         "report")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--output" "-o" "--out" "--config" "-c" "--help" "-h" "--version")
+            local -a _c=("--output" "-o" "--summary" "--out" "--config" "-c" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -887,7 +936,7 @@ _pawl() {
           ;;
         "scan")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--to" "--kube-version" "--config" "-c" "--kubeconfig" "--audit-log" "--audit-days" "--output" "-o" "--waivers" "--corrections" "--help" "-h" "--version")
+            local -a _c=("--to" "--kube-version" "--config" "-c" "--kubeconfig" "--context" "--audit-log" "--audit-days" "--output" "-o" "--waivers" "--corrections" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -913,6 +962,9 @@ _pawl() {
                 ;;
               --kubeconfig)
                 COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              --context)
+                COMPREPLY=()
                 ;;
               --audit-log)
                 COMPREPLY=( $(compgen -f -- "${cur}") )
@@ -1059,6 +1111,38 @@ _pawl() {
             done
           fi
           ;;
+        "upgrade")
+          if [[ ${cur} == -* ]]; then
+            local -a _c=("--to" "--etcd" "--yes" "-y" "--probe" "--no-probe" "--config" "-c" "--help" "-h" "--version")
+            local _q
+            COMPREPLY=()
+            for _x in "${_c[@]}"; do
+              [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+            done
+          else
+            local _value_prev="${prev}"
+            if [[ "$_value_prev" == "=" && $COMP_CWORD -ge 2 ]]; then
+              _value_prev="${COMP_WORDS[COMP_CWORD-2]}"
+            fi
+            case "$_value_prev" in
+              --to)
+                COMPREPLY=()
+                ;;
+              --etcd)
+                COMPREPLY=()
+                ;;
+              --config)
+                COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              -c)
+                COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              *)
+                COMPREPLY=()
+                ;;
+            esac
+          fi
+          ;;
         "verify")
           if [[ ${cur} == -* ]]; then
             local -a _c=("--backtest" "--windows" "--days" "--new" "--minutes" "--check" "--all" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
@@ -1119,6 +1203,18 @@ _pawl() {
                 done
                 ;;
             esac
+          fi
+          ;;
+        "version")
+          if [[ ${cur} == -* ]]; then
+            local -a _c=("--help" "-h" "--version")
+            local _q
+            COMPREPLY=()
+            for _x in "${_c[@]}"; do
+              [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+            done
+          else
+            COMPREPLY=()
           fi
           ;;
         "versions")
@@ -1289,7 +1385,7 @@ _pawl() {
           ;;
         "watch-upgrade")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--kubeconfig" "--after" "--out" "--config" "-c" "--help" "-h" "--version")
+            local -a _c=("--kubeconfig" "--context" "--after" "--out" "--config" "-c" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -1303,6 +1399,9 @@ _pawl() {
             case "$_value_prev" in
               --kubeconfig)
                 COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              --context)
+                COMPREPLY=()
                 ;;
               --after)
                 COMPREPLY=()

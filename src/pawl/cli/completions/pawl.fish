@@ -5,8 +5,8 @@
 function __fish_pawl_using_command
     set -l cmd (commandline -opc)
     set -l subcommands
-    set -l options_with_values '--accept --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --corrections --current --days --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --release --revision --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
-    set -l all_commands 'abort apply approve artifact changelog check checks completion config configurations coverage data disagreements etcd fetch fields flags fleet gates gitops import in-tree init inventory knowledge lint list pack pause plan plugins probe promote prune reference releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle terraform update verify versions waive watch watch-upgrade work workloads'
+    set -l options_with_values '--accept --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --release --revision --sha256 --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
+    set -l all_commands 'abort apply approve artifact changelog check checks completion config configurations coverage data demo disagreements etcd fetch fields flags fleet gates gitops help import in-tree init inventory knowledge lint list pack pause plan plugins probe promote prune reference releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle terraform update upgrade verify version versions waive watch watch-upgrade work workloads'
     set -l skip_next 0
     # Extract command words (only real subcommand names) from command line
     set -e cmd[1]
@@ -45,7 +45,7 @@ end
 function __fish_pawl_positional_index
     set -l cmd (commandline -opc)
     set -l path_len $argv[1]
-    set -l options_with_values '--accept --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --corrections --current --days --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --release --revision --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
+    set -l options_with_values '--accept --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --release --revision --sha256 --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
     set -l skip_next 0
     set -l consumed_path 0
     set -l count 0
@@ -71,6 +71,8 @@ function __fish_pawl_positional_index
 end
 
 # Root-level commands
+complete -c pawl -n __fish_use_subcommand -a 'fleet' -d 'Upgrade many clusters in waves, and preview the schedule.'
+complete -c pawl -n __fish_use_subcommand -a 'gitops' -d 'Upgrade through pull requests: change a version, review the plan, and merge to …'
 complete -c pawl -n __fish_use_subcommand -a 'versions' -d 'Show the end-of-life date, each upgrade policy'\''s recommendation, and a one-year…'
 complete -c pawl -n __fish_use_subcommand -a 'changelog' -d 'List urgent release notes, breaking changes, removals and deprecations between …'
 complete -c pawl -n __fish_use_subcommand -a 'lint' -d 'Check manifests for incompatibilities with a Kubernetes minor version.'
@@ -78,32 +80,34 @@ complete -c pawl -n __fish_use_subcommand -a 'scan' -d 'Scan a live cluster for 
 complete -c pawl -n __fish_use_subcommand -a 'inventory' -d 'List Kubernetes API clients with their owner, chart, library and upgrade compat…'
 complete -c pawl -n __fish_use_subcommand -a 'watch' -d 'Scan the cluster periodically, serve metrics, and notify owners once per new fi…'
 complete -c pawl -n __fish_use_subcommand -a 'knowledge' -d 'Show the release data that the checks use, derived from upstream source code (d…'
-complete -c pawl -n __fish_use_subcommand -a 'init' -d 'Generate a pawl.yaml by inspecting the cluster over its API and SSH, and list a…'
+complete -c pawl -n __fish_use_subcommand -a 'etcd' -d 'Save an etcd snapshot, or restore one on every member.'
 complete -c pawl -n __fish_use_subcommand -a 'config' -d 'Validate pawl.yaml, or print its schema or settings reference.'
 complete -c pawl -n __fish_use_subcommand -a 'terraform' -d 'Work with machines that Terraform or OpenTofu manages.'
 complete -c pawl -n __fish_use_subcommand -a 'artifact' -d 'Download and cache Kubernetes and etcd binaries, verifying each by its SHA-256.'
 complete -c pawl -n __fish_use_subcommand -a 'data' -d 'Show and update the data about Kubernetes and etcd releases.'
+complete -c pawl -n __fish_use_subcommand -a 'support-bundle' -d 'Write the configuration, plan, events, report, status and logs to one archive.'
+complete -c pawl -n __fish_use_subcommand -a 'probe' -d 'Send small synthetic requests to the cluster, and record failures and latency.'
+complete -c pawl -n __fish_use_subcommand -a 'verify' -d 'Check from metrics whether upgraded nodes serve users as well as old nodes do.'
+complete -c pawl -n __fish_use_subcommand -a 'watch-upgrade' -d 'Run another tool'\''s upgrade command, measure the user impact, and write a report.'
 complete -c pawl -n __fish_use_subcommand -a 'completion' -d 'Print the completion script of SHELL.'
+complete -c pawl -n __fish_use_subcommand -a 'version' -d 'Print the version of pawl.'
+complete -c pawl -n __fish_use_subcommand -a 'help' -d 'List all commands, or show the options and examples of one command.'
+complete -c pawl -n __fish_use_subcommand -a 'demo' -d 'Upgrade a simulated cluster in a few seconds, without root or network access.'
+complete -c pawl -n __fish_use_subcommand -a 'init' -d 'Generate a pawl.yaml by inspecting the cluster over its API and SSH, and list a…'
 complete -c pawl -n __fish_use_subcommand -a 'status' -d 'Show the live version and health of every component, querying each one directly.'
-complete -c pawl -n __fish_use_subcommand -a 'plan' -d 'Create an upgrade plan that lists each step with its reason, risk, time and rol…'
-complete -c pawl -n __fish_use_subcommand -a 'waive' -d 'Accept a blocker, so that it no longer prevents a plan.'
+complete -c pawl -n __fish_use_subcommand -a 'upgrade' -d 'Plan an upgrade, ask for confirmation, run it, and print a summary of the repor…'
+complete -c pawl -n __fish_use_subcommand -a 'plan' -d 'Create an upgrade plan, and show its duration, downtime, points of no return an…'
 complete -c pawl -n __fish_use_subcommand -a 'workloads' -d 'Show how each pod will be moved off the old nodes, and what would block the mov…'
+complete -c pawl -n __fish_use_subcommand -a 'waive' -d 'Accept a blocker, so that it no longer prevents a plan.'
 complete -c pawl -n __fish_use_subcommand -a 'approve' -d 'Approve a plan, or a point of no return in it, by the plan'\''s digest.'
 complete -c pawl -n __fish_use_subcommand -a 'run' -d 'Run an approved plan, or continue a run that was stopped or killed.'
 complete -c pawl -n __fish_use_subcommand -a 'pause' -d 'Pause a run at its next safe point. The current step finishes and no new step s…'
 complete -c pawl -n __fish_use_subcommand -a 'resume' -d 'Resume a paused or failed run. A failed step is retried with its attempts reset.'
 complete -c pawl -n __fish_use_subcommand -a 'abort' -d 'Abort a run, and revert its cordons, taints and load balancer changes.'
 complete -c pawl -n __fish_use_subcommand -a 'rollback' -d 'Show the nearest available rollback path. With --yes, run it.'
-complete -c pawl -n __fish_use_subcommand -a 'etcd' -d 'Save an etcd snapshot, or restore one on every member.'
 complete -c pawl -n __fish_use_subcommand -a 'runs' -d 'List runs and their status, newest first.'
-complete -c pawl -n __fish_use_subcommand -a 'fleet' -d 'Upgrade many clusters in waves, and preview the schedule.'
-complete -c pawl -n __fish_use_subcommand -a 'serve' -d 'Serve a web UI with the live status of clusters, listing those that need attent…'
 complete -c pawl -n __fish_use_subcommand -a 'report' -d 'Report on a run: its steps, versions, user impact and reverted temporary change…'
-complete -c pawl -n __fish_use_subcommand -a 'watch-upgrade' -d 'Run another tool'\''s upgrade command, measure the user impact, and write a report.'
-complete -c pawl -n __fish_use_subcommand -a 'support-bundle' -d 'Write the configuration, plan, events, report, status and logs to one archive.'
-complete -c pawl -n __fish_use_subcommand -a 'verify' -d 'Check from metrics whether upgraded nodes serve users as well as old nodes do.'
-complete -c pawl -n __fish_use_subcommand -a 'gitops' -d 'Upgrade through pull requests: change a version, review the plan, and merge to …'
-complete -c pawl -n __fish_use_subcommand -a 'probe' -d 'Send small synthetic requests to the cluster, and record failures and latency.'
+complete -c pawl -n __fish_use_subcommand -a 'serve' -d 'Serve a web UI with the live status of clusters, listing those that need attent…'
 # Root-level options
 complete -c pawl -n __fish_use_subcommand -l help -d 'Display this message and exit.'
 complete -c pawl -n __fish_use_subcommand -s h -d 'Display this message and exit.'
@@ -252,6 +256,15 @@ complete -c pawl -n '__fish_pawl_using_command data update' -l sha256 -r -d 'The
 complete -c pawl -n '__fish_pawl_using_command data update' -l output -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command data update' -s o -x -a 'table json yaml' -d 'The output format.'
 
+# Options for: demo
+complete -c pawl -n '__fish_pawl_using_command demo' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command demo' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command demo' -l version -d 'Display application version.'
+complete -c pawl -n '__fish_pawl_using_command demo' -l dir -r -F -d 'The directory for the simulated cluster. An earlier demo in it is replaced.'
+complete -c pawl -n '__fish_pawl_using_command demo' -l speed -r -d 'Simulated seconds per real second.'
+# Positionals for: demo
+complete -c pawl -n '__fish_pawl_using_command demo; and test (__fish_pawl_positional_index 1) = 0' -f -a 'upgrade crash bad-release blocked-drain sandbox'
+
 # Subcommands for: etcd
 complete -c pawl -n '__fish_pawl_using_command etcd' -a 'snapshot' -d 'Save a snapshot of etcd on this machine, and verify its checksum.'
 complete -c pawl -n '__fish_pawl_using_command etcd' -a 'restore' -d 'Restore a snapshot on every etcd member. All writes since the snapshot are lost.'
@@ -314,7 +327,6 @@ complete -c pawl -n '__fish_pawl_using_command fleet approve' -l by -r -d 'The n
 complete -c pawl -n '__fish_pawl_using_command fleet approve' -l reason -r -d 'The reason to record in the journal, such as a change ticket number.'
 complete -c pawl -n '__fish_pawl_using_command fleet approve' -l fleet -r -F -d 'The file that defines the clusters and waves.'
 complete -c pawl -n '__fish_pawl_using_command fleet approve' -s f -r -F -d 'The file that defines the clusters and waves.'
-
 # Options for: fleet plan
 complete -c pawl -n '__fish_pawl_using_command fleet plan' -l help -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command fleet plan' -s h -d 'Display this message and exit.'
@@ -386,12 +398,18 @@ complete -c pawl -n '__fish_pawl_using_command gitops revert' -l help -d 'Displa
 complete -c pawl -n '__fish_pawl_using_command gitops revert' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command gitops revert' -l version -d 'Display application version.'
 
+# Options for: help
+complete -c pawl -n '__fish_pawl_using_command help' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command help' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command help' -l version -d 'Display application version.'
+
 # Options for: init
 complete -c pawl -n '__fish_pawl_using_command init' -l help -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command init' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command init' -l version -d 'Display application version.'
 complete -c pawl -n '__fish_pawl_using_command init' -l kubeconfig -r -F -d 'The cluster'\''s kubeconfig. Defaults to $KUBECONFIG, then ~/.kube/config.'
 complete -c pawl -n '__fish_pawl_using_command init' -s k -r -F -d 'The cluster'\''s kubeconfig. Defaults to $KUBECONFIG, then ~/.kube/config.'
+complete -c pawl -n '__fish_pawl_using_command init' -l context -r -d 'The kubeconfig context to use instead of the current one. It is copied to pki/k…'
 complete -c pawl -n '__fish_pawl_using_command init' -l inventory -r -F -d 'An Ansible inventory, such as kubespray'\''s, that supplies the default SSH user, …'
 complete -c pawl -n '__fish_pawl_using_command init' -l ssh-user -r -d 'The SSH user. Defaults to root; any other user needs passwordless sudo.'
 complete -c pawl -n '__fish_pawl_using_command init' -l ssh-key -r -F -d 'A private key without a passphrase. Defaults to the first of ~/.ssh/id_ed25519,…'
@@ -414,6 +432,7 @@ complete -c pawl -n '__fish_pawl_using_command inventory' -l to -r -d 'Target mi
 complete -c pawl -n '__fish_pawl_using_command inventory' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command inventory' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command inventory' -l kubeconfig -r -F -d 'Use only the Kubernetes API with this kubeconfig, not pawl.yaml.'
+complete -c pawl -n '__fish_pawl_using_command inventory' -l context -r -d 'Use this context of --kubeconfig, $KUBECONFIG or ~/.kube/config.'
 complete -c pawl -n '__fish_pawl_using_command inventory' -l hosts -d 'Read audit logs and binaries on the hosts listed in pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command inventory' -l no-hosts -d 'Read audit logs and binaries on the hosts listed in pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command inventory' -l audit -r -F -d 'Local audit log file to read; repeatable.'
@@ -525,6 +544,7 @@ complete -c pawl -n '__fish_pawl_using_command knowledge removals' -l subresourc
 complete -c pawl -n '__fish_pawl_using_command knowledge removals' -l output -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command knowledge removals' -s o -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command knowledge removals' -l corrections -r -F -d 'A file of release data overrides; repeatable.'
+
 # Options for: knowledge requirements
 complete -c pawl -n '__fish_pawl_using_command knowledge requirements' -l help -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command knowledge requirements' -s h -d 'Display this message and exit.'
@@ -589,6 +609,7 @@ complete -c pawl -n '__fish_pawl_using_command plan' -l no-inventory -d 'Check a
 complete -c pawl -n '__fish_pawl_using_command plan' -l from-state -r -F -d 'Plan offline from the saved output of pawl status -o json.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l by -r -d 'The author'\''s user name in the web UI. Defaults to the current user.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l out -r -F -d 'Also write the plan to this file as JSON.'
+complete -c pawl -n '__fish_pawl_using_command plan' -l details -d 'Also show every step, release note and checksum.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l output -x -a 'text table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command plan' -s o -x -a 'text table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
@@ -633,6 +654,7 @@ complete -c pawl -n '__fish_pawl_using_command report' -s h -d 'Display this mes
 complete -c pawl -n '__fish_pawl_using_command report' -l version -d 'Display application version.'
 complete -c pawl -n '__fish_pawl_using_command report' -l output -x -a 'md json yaml html svg' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command report' -s o -x -a 'md json yaml html svg' -d 'The output format.'
+complete -c pawl -n '__fish_pawl_using_command report' -l summary -d 'In the Markdown output, show only the result, the incidents and the follow-up t…'
 complete -c pawl -n '__fish_pawl_using_command report' -l out -r -F -d 'Write report.md, .json, .html and .svg to this directory instead of printing th…'
 complete -c pawl -n '__fish_pawl_using_command report' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command report' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
@@ -697,6 +719,7 @@ complete -c pawl -n '__fish_pawl_using_command scan' -l kube-version -r -d 'Targ
 complete -c pawl -n '__fish_pawl_using_command scan' -l config -r -F -d 'Path to pawl.yaml ($PAWL_CONFIG). Enables scanning hosts and their audit logs.'
 complete -c pawl -n '__fish_pawl_using_command scan' -s c -r -F -d 'Path to pawl.yaml ($PAWL_CONFIG). Enables scanning hosts and their audit logs.'
 complete -c pawl -n '__fish_pawl_using_command scan' -l kubeconfig -r -F -d 'Use only the Kubernetes API with this kubeconfig, not pawl.yaml.'
+complete -c pawl -n '__fish_pawl_using_command scan' -l context -r -d 'Use this context of --kubeconfig, $KUBECONFIG or ~/.kube/config.'
 complete -c pawl -n '__fish_pawl_using_command scan' -l audit-log -r -F -d 'Local audit log file to read, plain or .gz; repeatable.'
 complete -c pawl -n '__fish_pawl_using_command scan' -l audit-days -r -d 'Number of days of audit logs to read. Older calls are graded as stale.'
 complete -c pawl -n '__fish_pawl_using_command scan' -l output -x -a 'text json sarif junit markdown' -d 'The output format.'
@@ -746,6 +769,19 @@ complete -c pawl -n '__fish_pawl_using_command terraform check' -s o -x -a 'tabl
 complete -c pawl -n '__fish_pawl_using_command terraform check' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command terraform check' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 
+# Options for: upgrade
+complete -c pawl -n '__fish_pawl_using_command upgrade' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command upgrade' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command upgrade' -l version -d 'Display application version.'
+complete -c pawl -n '__fish_pawl_using_command upgrade' -l to -r -d 'The target Kubernetes minor or release: 1.37 or 1.37.0.'
+complete -c pawl -n '__fish_pawl_using_command upgrade' -l etcd -r -d 'The target etcd minor or release, or keep, as in pawl plan.'
+complete -c pawl -n '__fish_pawl_using_command upgrade' -l yes -d 'Approve the plan and all of its points of no return without asking.'
+complete -c pawl -n '__fish_pawl_using_command upgrade' -s y -d 'Approve the plan and all of its points of no return without asking.'
+complete -c pawl -n '__fish_pawl_using_command upgrade' -l probe -d 'Measure the user impact, as in pawl run.'
+complete -c pawl -n '__fish_pawl_using_command upgrade' -l no-probe -d 'Measure the user impact, as in pawl run.'
+complete -c pawl -n '__fish_pawl_using_command upgrade' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
+complete -c pawl -n '__fish_pawl_using_command upgrade' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
+
 # Subcommands for: verify
 complete -c pawl -n '__fish_pawl_using_command verify' -a 'checks' -d 'List the active metric checks, both built-in and custom, with this cluster'\''s th…'
 complete -c pawl -n '__fish_pawl_using_command verify' -a 'pack' -d 'Run the checks of a verification pack once.'
@@ -783,6 +819,11 @@ complete -c pawl -n '__fish_pawl_using_command verify pack' -l output -x -a 'tab
 complete -c pawl -n '__fish_pawl_using_command verify pack' -s o -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command verify pack' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command verify pack' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
+
+# Options for: version
+complete -c pawl -n '__fish_pawl_using_command version' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command version' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command version' -l version -d 'Display application version.'
 
 # Options for: versions
 complete -c pawl -n '__fish_pawl_using_command versions' -l help -d 'Display this message and exit.'
@@ -830,6 +871,7 @@ complete -c pawl -n '__fish_pawl_using_command watch-upgrade' -l help -d 'Displa
 complete -c pawl -n '__fish_pawl_using_command watch-upgrade' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command watch-upgrade' -l version -d 'Display application version.'
 complete -c pawl -n '__fish_pawl_using_command watch-upgrade' -l kubeconfig -r -F -d 'Use only the Kubernetes API with this kubeconfig, not pawl.yaml.'
+complete -c pawl -n '__fish_pawl_using_command watch-upgrade' -l context -r -d 'Use this context of --kubeconfig, $KUBECONFIG or ~/.kube/config.'
 complete -c pawl -n '__fish_pawl_using_command watch-upgrade' -l after -r -d 'Seconds to keep measuring after the command exits, while components may still r…'
 complete -c pawl -n '__fish_pawl_using_command watch-upgrade' -l out -r -F -d 'The directory for report.md, .json, .html and .svg. Defaults to pawl-report-RUN.'
 complete -c pawl -n '__fish_pawl_using_command watch-upgrade' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'

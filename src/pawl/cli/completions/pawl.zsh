@@ -14,6 +14,8 @@ _cyclopts_pawl() {
     cmds)
       local -a commands
       commands=(
+        'fleet:Upgrade many clusters in waves, and preview the schedule.'
+        'gitops:Upgrade through pull requests\: change a version, review the plan, and merge to …'
         'versions:Show the end-of-life date, each upgrade policy'\''s recommendation, and a one-year…'
         'changelog:List urgent release notes, breaking changes, removals and deprecations between …'
         'lint:Check manifests for incompatibilities with a Kubernetes minor version.'
@@ -21,37 +23,240 @@ _cyclopts_pawl() {
         'inventory:List Kubernetes API clients with their owner, chart, library and upgrade compat…'
         'watch:Scan the cluster periodically, serve metrics, and notify owners once per new fi…'
         'knowledge:Show the release data that the checks use, derived from upstream source code (d…'
-        'init:Generate a pawl.yaml by inspecting the cluster over its API and SSH, and list a…'
+        'etcd:Save an etcd snapshot, or restore one on every member.'
         'config:Validate pawl.yaml, or print its schema or settings reference.'
         'terraform:Work with machines that Terraform or OpenTofu manages.'
         'artifact:Download and cache Kubernetes and etcd binaries, verifying each by its SHA-256.'
         'data:Show and update the data about Kubernetes and etcd releases.'
+        'support-bundle:Write the configuration, plan, events, report, status and logs to one archive.'
+        'probe:Send small synthetic requests to the cluster, and record failures and latency.'
+        'verify:Check from metrics whether upgraded nodes serve users as well as old nodes do.'
+        'watch-upgrade:Run another tool'\''s upgrade command, measure the user impact, and write a report.'
         'completion:Print the completion script of SHELL.'
+        'version:Print the version of pawl.'
+        'help:List all commands, or show the options and examples of one command.'
+        'demo:Upgrade a simulated cluster in a few seconds, without root or network access.'
+        'init:Generate a pawl.yaml by inspecting the cluster over its API and SSH, and list a…'
         'status:Show the live version and health of every component, querying each one directly.'
-        'plan:Create an upgrade plan that lists each step with its reason, risk, time and rol…'
-        'waive:Accept a blocker, so that it no longer prevents a plan.'
+        'upgrade:Plan an upgrade, ask for confirmation, run it, and print a summary of the repor…'
+        'plan:Create an upgrade plan, and show its duration, downtime, points of no return an…'
         'workloads:Show how each pod will be moved off the old nodes, and what would block the mov…'
+        'waive:Accept a blocker, so that it no longer prevents a plan.'
         'approve:Approve a plan, or a point of no return in it, by the plan'\''s digest.'
         'run:Run an approved plan, or continue a run that was stopped or killed.'
         'pause:Pause a run at its next safe point. The current step finishes and no new step s…'
         'resume:Resume a paused or failed run. A failed step is retried with its attempts reset.'
         'abort:Abort a run, and revert its cordons, taints and load balancer changes.'
         'rollback:Show the nearest available rollback path. With --yes, run it.'
-        'etcd:Save an etcd snapshot, or restore one on every member.'
         'runs:List runs and their status, newest first.'
-        'fleet:Upgrade many clusters in waves, and preview the schedule.'
-        'serve:Serve a web UI with the live status of clusters, listing those that need attent…'
         'report:Report on a run\: its steps, versions, user impact and reverted temporary change…'
-        'watch-upgrade:Run another tool'\''s upgrade command, measure the user impact, and write a report.'
-        'support-bundle:Write the configuration, plan, events, report, status and logs to one archive.'
-        'verify:Check from metrics whether upgraded nodes serve users as well as old nodes do.'
-        'gitops:Upgrade through pull requests\: change a version, review the plan, and merge to …'
-        'probe:Send small synthetic requests to the cluster, and record failures and latency.'
+        'serve:Serve a web UI with the live status of clusters, listing those that need attent…'
       )
       _describe -t commands 'command' commands
       ;;
     args)
       case $words[1] in
+        fleet)
+          _arguments -C \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]' \
+            '1: :->cmds' \
+            '*::arg:->args'
+
+          case $state in
+            cmds)
+              local -a commands
+              commands=(
+                'approve:Review and approve all plans in a wave that are waiting for approval.'
+                'plan:Print when each cluster'\''s upgrade would start and finish. No approval is needed.'
+                'status:Show the upgrade status of each cluster, and why it is waiting.'
+                'run:Start each run that is due as a background process, and exit.'
+                'work:Run a worker that starts due runs and takes over the runs of stopped workers.'
+              )
+              _describe -t commands 'command' commands
+              ;;
+            args)
+              case $words[1] in
+                approve)
+                  case ${words[CURRENT]} in
+                    --fleet=*)
+                      compset -P '--fleet='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    '1:The name of the wave in fleet.yaml.' \
+                    '*:The points of no return to approve, or plan (the default) for the plan itself.' \
+                    '--yes[Show the plans and approve them without a prompt.]' \
+                    '-y[Show the plans and approve them without a prompt.]' \
+                    '*--by[The name of the approver. Defaults to the current user.]:by' \
+                    '*--reason[The reason to record in the journal, such as a change ticket number.]:reason' \
+                    '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
+                    '*-f[The file that defines the clusters and waves.]:f:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+                plan)
+                  case ${words[CURRENT]} in
+                    --output=*)
+                      compset -P '--output='
+                      compadd -- 'table' 'json' 'yaml'
+                      return
+                      ;;
+                    --fleet=*)
+                      compset -P '--fleet='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '--ics[Print the schedule in iCalendar format.]' \
+                    '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
+                    '*-f[The file that defines the clusters and waves.]:f:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+                status)
+                  case ${words[CURRENT]} in
+                    --output=*)
+                      compset -P '--output='
+                      compadd -- 'table' 'json' 'yaml'
+                      return
+                      ;;
+                    --fleet=*)
+                      compset -P '--fleet='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
+                    '*-f[The file that defines the clusters and waves.]:f:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+                run)
+                  case ${words[CURRENT]} in
+                    --fleet=*)
+                      compset -P '--fleet='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    '--dry-run[List the runs that would start, without starting them.]' \
+                    '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
+                    '*-f[The file that defines the clusters and waves.]:f:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+                work)
+                  case ${words[CURRENT]} in
+                    --fleet=*)
+                      compset -P '--fleet='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    '*:Names or patterns of the clusters that this machine can reach. Defaults to all …' \
+                    '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
+                    '*-f[The file that defines the clusters and waves.]:f:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+              esac
+              ;;
+          esac
+          ;;
+        gitops)
+          _arguments -C \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]' \
+            '1: :->cmds' \
+            '*::arg:->args'
+
+          case $state in
+            cmds)
+              local -a commands
+              commands=(
+                'plan:Print the upgrade plan for a pull request as Markdown, without changing anythin…'
+                'apply:Upgrade to the versions merged to the protected branch. The merge counts as the…'
+                'promote:Promote one environment'\''s versions to the next, with the run report as evidence.'
+                'revert:Show which parts of the last version change can be reverted, and commit that re…'
+              )
+              _describe -t commands 'command' commands
+              ;;
+            args)
+              case $words[1] in
+                plan)
+                  _arguments \
+                    '1:The environment'\''s directory, with its pawl.yaml.:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+                apply)
+                  case ${words[CURRENT]} in
+                    --output=*)
+                      compset -P '--output='
+                      compadd -- 'table' 'json'
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    '1:The environment'\''s directory, with its pawl.yaml.:_files' \
+                    '*--branch[The protected branch. Set it in the CI job; pawl.yaml cannot override it.]:branch' \
+                    '--reapply[Apply the merge even if its run was aborted or rolled back, or the cluster is n…]' \
+                    '--probe[Measure the user impact, as in pawl run.]' \
+                    '--no-probe[Measure the user impact, as in pawl run.]' \
+                    "*--output[The output format.]:output:(table json)" \
+                    "*-o[The output format.]:o:(table json)" \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+                promote)
+                  _arguments \
+                    '1:The environment in which the versions were tested.:_files' \
+                    '2:The environment to promote them to.:_files' \
+                    '*--accept[METRIC=REASON, repeatable. Accept a missed target that the new versions did not…]:accept' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+                revert)
+                  _arguments \
+                    '1:The environment'\''s directory, with its pawl.yaml.:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+              esac
+              ;;
+          esac
+          ;;
         versions)
           case ${words[CURRENT]} in
             --state=*)
@@ -218,6 +423,7 @@ _cyclopts_pawl() {
             '*--config[Path to pawl.yaml (\$PAWL_CONFIG). Enables scanning hosts and their audit logs.]:config:_files' \
             '*-c[Path to pawl.yaml (\$PAWL_CONFIG). Enables scanning hosts and their audit logs.]:c:_files' \
             '*--kubeconfig[Use only the Kubernetes API with this kubeconfig, not pawl.yaml.]:kubeconfig:_files' \
+            '*--context[Use this context of --kubeconfig, \$KUBECONFIG or ~/.kube/config.]:context' \
             '*--audit-log[Local audit log file to read, plain or .gz; repeatable.]:audit-log:_files' \
             '*--audit-days[Number of days of audit logs to read. Older calls are graded as stale.]:audit-days' \
             "*--output[The output format.]:output:(text json sarif junit markdown)" \
@@ -277,6 +483,7 @@ _cyclopts_pawl() {
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
             '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '*--kubeconfig[Use only the Kubernetes API with this kubeconfig, not pawl.yaml.]:kubeconfig:_files' \
+            '*--context[Use this context of --kubeconfig, \$KUBECONFIG or ~/.kube/config.]:context' \
             '--hosts[Read audit logs and binaries on the hosts listed in pawl.yaml.]' \
             '--no-hosts[Read audit logs and binaries on the hosts listed in pawl.yaml.]' \
             '*--audit[Local audit log file to read; repeatable.]:audit:_files' \
@@ -601,60 +808,109 @@ _cyclopts_pawl() {
               ;;
           esac
           ;;
-        init)
-          case ${words[CURRENT]} in
-            --kubeconfig=*)
-              compset -P '--kubeconfig='
-              _files
-              return
-              ;;
-            --inventory=*)
-              compset -P '--inventory='
-              _files
-              return
-              ;;
-            --ssh-key=*)
-              compset -P '--ssh-key='
-              _files
-              return
-              ;;
-            --ssh-config=*)
-              compset -P '--ssh-config='
-              _files
-              return
-              ;;
-            --known-hosts=*)
-              compset -P '--known-hosts='
-              _files
-              return
-              ;;
-            --output=*)
-              compset -P '--output='
-              _files
-              return
-              ;;
-          esac
-          _arguments \
-            '1:A file that lists the hosts, or \"-\" for standard input. By default, hosts are d…:_files' \
-            '*--kubeconfig[The cluster'\''s kubeconfig. Defaults to \$KUBECONFIG, then ~/.kube/config.]:kubeconfig:_files' \
-            '*-k[The cluster'\''s kubeconfig. Defaults to \$KUBECONFIG, then ~/.kube/config.]:k:_files' \
-            '*--inventory[An Ansible inventory, such as kubespray'\''s, that supplies the default SSH user, …]:inventory:_files' \
-            '*--ssh-user[The SSH user. Defaults to root; any other user needs passwordless sudo.]:ssh-user' \
-            '*--ssh-key[A private key without a passphrase. Defaults to the first of ~/.ssh/id_ed25519,…]:ssh-key:_files' \
-            '*--ssh-port[The SSH port of all hosts. Defaults to 22.]:ssh-port' \
-            '--ssh-agent[Use the keys in the SSH agent.]' \
-            '*--ssh-config[An OpenSSH configuration file, such as ~/.ssh/config.]:ssh-config:_files' \
-            '*--known-hosts[The file with the trusted SSH host keys. Unknown keys are rejected.]:known-hosts:_files' \
-            '*--jump[The SSH jump host, as user@host\:port.]:jump' \
-            '*--load-balancer[NAME=ADDRESS of the HAProxy host in front of the API servers, if its SSH addres…]:load-balancer' \
-            '*--output[The file to write, or \"-\" for standard output, in which case no certificate is …]:output:_files' \
-            '*-o[The file to write, or \"-\" for standard output, in which case no certificate is …]:o:_files' \
-            '*--cluster[The cluster'\''s name. Defaults to its name in the kubeconfig (kubernetes with kub…]:cluster' \
-            '--force[Overwrite an existing file.]' \
+        etcd)
+          _arguments -C \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
-            '--version[Display application version.]'
+            '--version[Display application version.]' \
+            '1: :->cmds' \
+            '*::arg:->args'
 
+          case $state in
+            cmds)
+              local -a commands
+              commands=(
+                'snapshot:Save a snapshot of etcd on this machine, and verify its checksum.'
+                'restore:Restore a snapshot on every etcd member. All writes since the snapshot are lost.'
+                'verify:Wait until every etcd member serves a restored revision.'
+              )
+              _describe -t commands 'command' commands
+              ;;
+            args)
+              case $words[1] in
+                snapshot)
+                  case ${words[CURRENT]} in
+                    --directory=*)
+                      compset -P '--directory='
+                      _files
+                      return
+                      ;;
+                    --output=*)
+                      compset -P '--output='
+                      compadd -- 'table' 'json' 'yaml'
+                      return
+                      ;;
+                    --config=*)
+                      compset -P '--config='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    '*--directory[Where to save it; by default backup.directory of pawl.yaml.]:directory:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+                restore)
+                  case ${words[CURRENT]} in
+                    --output=*)
+                      compset -P '--output='
+                      compadd -- 'table' 'json' 'yaml'
+                      return
+                      ;;
+                    --config=*)
+                      compset -P '--config='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    '1:A snapshot from pawl etcd snapshot, from a run, or from etcdctl snapshot save.:_files' \
+                    '--yes[Do not prompt for confirmation.]' \
+                    '-y[Do not prompt for confirmation.]' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+                verify)
+                  case ${words[CURRENT]} in
+                    --output=*)
+                      compset -P '--output='
+                      compadd -- 'table' 'json' 'yaml'
+                      return
+                      ;;
+                    --config=*)
+                      compset -P '--config='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    '*--revision[The lowest acceptable revision\: that of the snapshot plus any --bump-revision.]:revision' \
+                    '*--token[The --initial-cluster-token of the restore, to verify the member IDs as well.]:token' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+              esac
+              ;;
+          esac
           ;;
         config)
           _arguments -C \
@@ -942,9 +1198,331 @@ _cyclopts_pawl() {
               ;;
           esac
           ;;
+        support-bundle)
+          case ${words[CURRENT]} in
+            --out=*)
+              compset -P '--out='
+              _files
+              return
+              ;;
+            --config=*)
+              compset -P '--config='
+              _files
+              return
+              ;;
+          esac
+          _arguments \
+            '1:The ID of the run. Defaults to the newest run.' \
+            '*--out[The archive to write. Defaults to pawl-support-TIMESTAMP.tar.gz.]:out:_files' \
+            '--offline[Do not contact the cluster or its hosts.]' \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]'
+
+          ;;
+        probe)
+          _arguments -C \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]' \
+            '1: :->cmds' \
+            '*::arg:->args'
+
+          case $state in
+            cmds)
+              local -a commands
+              commands=(
+                'start:Start the prober in the background, unless it is already running.'
+                'stop:Stop the prober, after it has read back every etcd write that was acknowledged.'
+                'status:Show the prober'\''s status and measurements. The exit code is 1 if it is not runn…'
+              )
+              _describe -t commands 'command' commands
+              ;;
+            args)
+              case $words[1] in
+                start)
+                  case ${words[CURRENT]} in
+                    --config=*)
+                      compset -P '--config='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    '*--max-hours[Stop after this many hours. Defaults to probes.max_hours.]:max-hours' \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+                stop)
+                  case ${words[CURRENT]} in
+                    --config=*)
+                      compset -P '--config='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+                status)
+                  case ${words[CURRENT]} in
+                    --output=*)
+                      compset -P '--output='
+                      compadd -- 'table' 'json' 'yaml'
+                      return
+                      ;;
+                    --config=*)
+                      compset -P '--config='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+              esac
+              ;;
+          esac
+          ;;
+        verify)
+          case ${words[CURRENT]} in
+            --output=*)
+              compset -P '--output='
+              compadd -- 'table' 'json' 'yaml'
+              return
+              ;;
+            --config=*)
+              compset -P '--config='
+              _files
+              return
+              ;;
+          esac
+          _arguments -C \
+            '--backtest[Backtest the checks on past data instead.]' \
+            '*--windows[The number of past time windows to backtest.]:windows' \
+            '*--days[The number of past days to backtest.]:days' \
+            '*--new[Nodes to treat as new. Defaults to those at the plan'\''s or the newest version.]:new' \
+            '*--minutes[Minutes to evaluate. Default\: since the run'\''s first new node, or 30.]:minutes' \
+            '*--check[Run only these checks.]:check' \
+            '--all[Also list checks that have no data.]' \
+            "*--output[The output format.]:output:(table json yaml)" \
+            "*-o[The output format.]:o:(table json yaml)" \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]' \
+            '1: :->cmds' \
+            '*::arg:->args'
+
+          case $state in
+            cmds)
+              local -a commands
+              commands=(
+                'checks:List the active metric checks, both built-in and custom, with this cluster'\''s th…'
+                'pack:Run the checks of a verification pack once.'
+              )
+              _describe -t commands 'command' commands
+              ;;
+            args)
+              case $words[1] in
+                checks)
+                  case ${words[CURRENT]} in
+                    --output=*)
+                      compset -P '--output='
+                      compadd -- 'table' 'json' 'yaml'
+                      return
+                      ;;
+                    --config=*)
+                      compset -P '--config='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+                pack)
+                  case ${words[CURRENT]} in
+                    --phase=*)
+                      compset -P '--phase='
+                      compadd -- 'before' 'during' 'after'
+                      return
+                      ;;
+                    --output=*)
+                      compset -P '--output='
+                      compadd -- 'table' 'json' 'yaml'
+                      return
+                      ;;
+                    --config=*)
+                      compset -P '--config='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    '1:The verification pack file.:_files' \
+                    "*--phase[The phase whose checks to run.]:phase:(before during after)" \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+              esac
+              ;;
+          esac
+          ;;
+        watch-upgrade)
+          case ${words[CURRENT]} in
+            --kubeconfig=*)
+              compset -P '--kubeconfig='
+              _files
+              return
+              ;;
+            --out=*)
+              compset -P '--out='
+              _files
+              return
+              ;;
+            --config=*)
+              compset -P '--config='
+              _files
+              return
+              ;;
+          esac
+          _arguments \
+            '*:The command and its arguments, after --.' \
+            '*--kubeconfig[Use only the Kubernetes API with this kubeconfig, not pawl.yaml.]:kubeconfig:_files' \
+            '*--context[Use this context of --kubeconfig, \$KUBECONFIG or ~/.kube/config.]:context' \
+            '*--after[Seconds to keep measuring after the command exits, while components may still r…]:after' \
+            '*--out[The directory for report.md, .json, .html and .svg. Defaults to pawl-report-RUN.]:out:_files' \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]'
+
+          ;;
         completion)
           _arguments \
             "1:SHELL:(bash zsh fish)" \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]'
+
+          ;;
+        version)
+          _arguments \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]'
+
+          ;;
+        help)
+          _arguments \
+            '*:The name of the command.' \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]'
+
+          ;;
+        demo)
+          case ${words[CURRENT]} in
+            --dir=*)
+              compset -P '--dir='
+              _files
+              return
+              ;;
+          esac
+          _arguments \
+            "1:What happens during the upgrade.:(upgrade crash bad-release blocked-drain sandbox)" \
+            '*--dir[The directory for the simulated cluster. An earlier demo in it is replaced.]:dir:_files' \
+            '*--speed[Simulated seconds per real second.]:speed' \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]'
+
+          ;;
+        init)
+          case ${words[CURRENT]} in
+            --kubeconfig=*)
+              compset -P '--kubeconfig='
+              _files
+              return
+              ;;
+            --inventory=*)
+              compset -P '--inventory='
+              _files
+              return
+              ;;
+            --ssh-key=*)
+              compset -P '--ssh-key='
+              _files
+              return
+              ;;
+            --ssh-config=*)
+              compset -P '--ssh-config='
+              _files
+              return
+              ;;
+            --known-hosts=*)
+              compset -P '--known-hosts='
+              _files
+              return
+              ;;
+            --output=*)
+              compset -P '--output='
+              _files
+              return
+              ;;
+          esac
+          _arguments \
+            '1:A file that lists the hosts, or \"-\" for standard input. By default, hosts are d…:_files' \
+            '*--kubeconfig[The cluster'\''s kubeconfig. Defaults to \$KUBECONFIG, then ~/.kube/config.]:kubeconfig:_files' \
+            '*-k[The cluster'\''s kubeconfig. Defaults to \$KUBECONFIG, then ~/.kube/config.]:k:_files' \
+            '*--context[The kubeconfig context to use instead of the current one. It is copied to pki/k…]:context' \
+            '*--inventory[An Ansible inventory, such as kubespray'\''s, that supplies the default SSH user, …]:inventory:_files' \
+            '*--ssh-user[The SSH user. Defaults to root; any other user needs passwordless sudo.]:ssh-user' \
+            '*--ssh-key[A private key without a passphrase. Defaults to the first of ~/.ssh/id_ed25519,…]:ssh-key:_files' \
+            '*--ssh-port[The SSH port of all hosts. Defaults to 22.]:ssh-port' \
+            '--ssh-agent[Use the keys in the SSH agent.]' \
+            '*--ssh-config[An OpenSSH configuration file, such as ~/.ssh/config.]:ssh-config:_files' \
+            '*--known-hosts[The file with the trusted SSH host keys. Unknown keys are rejected.]:known-hosts:_files' \
+            '*--jump[The SSH jump host, as user@host\:port.]:jump' \
+            '*--load-balancer[NAME=ADDRESS of the HAProxy host in front of the API servers, if its SSH addres…]:load-balancer' \
+            '*--output[The file to write, or \"-\" for standard output, in which case no certificate is …]:output:_files' \
+            '*-o[The file to write, or \"-\" for standard output, in which case no certificate is …]:o:_files' \
+            '*--cluster[The cluster'\''s name. Defaults to its name in the kubeconfig (kubernetes with kub…]:cluster' \
+            '--force[Overwrite an existing file.]' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -967,6 +1545,28 @@ _cyclopts_pawl() {
             "*--output[The output format.]:output:(table json yaml)" \
             "*-o[The output format.]:o:(table json yaml)" \
             '--watch[Refresh every 2 seconds until you press Ctrl-C.]' \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]'
+
+          ;;
+        upgrade)
+          case ${words[CURRENT]} in
+            --config=*)
+              compset -P '--config='
+              _files
+              return
+              ;;
+          esac
+          _arguments \
+            '*--to[The target Kubernetes minor or release\: 1.37 or 1.37.0.]:to' \
+            '*--etcd[The target etcd minor or release, or keep, as in pawl plan.]:etcd' \
+            '--yes[Approve the plan and all of its points of no return without asking.]' \
+            '-y[Approve the plan and all of its points of no return without asking.]' \
+            '--probe[Measure the user impact, as in pawl run.]' \
+            '--no-probe[Measure the user impact, as in pawl run.]' \
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
             '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
@@ -1019,8 +1619,35 @@ _cyclopts_pawl() {
             '*--from-state[Plan offline from the saved output of pawl status -o json.]:from-state:_files' \
             '*--by[The author'\''s user name in the web UI. Defaults to the current user.]:by' \
             '*--out[Also write the plan to this file as JSON.]:out:_files' \
+            '--details[Also show every step, release note and checksum.]' \
             "*--output[The output format.]:output:(text table json yaml)" \
             "*-o[The output format.]:o:(text table json yaml)" \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]'
+
+          ;;
+        workloads)
+          case ${words[CURRENT]} in
+            --output=*)
+              compset -P '--output='
+              compadd -- 'table' 'json' 'yaml'
+              return
+              ;;
+            --config=*)
+              compset -P '--config='
+              _files
+              return
+              ;;
+          esac
+          _arguments \
+            '*--to[The Kubernetes minor or release for the new nodes. Nodes that already run it ar…]:to' \
+            '*--node[Replace only this node; repeatable. Default\: every worker.]:node' \
+            '*--surge[The number of new nodes to add at a time, or all. Default\: policy.limits.max_su…]:surge' \
+            "*--output[The output format.]:output:(table json yaml)" \
+            "*-o[The output format.]:o:(table json yaml)" \
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
             '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
@@ -1047,32 +1674,6 @@ _cyclopts_pawl() {
             '*--reason[Why the risk is acceptable; shown in the plan.]:reason' \
             '*--by[The owner of the waiver; default\: the current user.]:by' \
             '*--expires[The last valid day (UTC); default\: 30 days from now.]:expires' \
-            "*--output[The output format.]:output:(table json yaml)" \
-            "*-o[The output format.]:o:(table json yaml)" \
-            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
-            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
-            '--help[Display this message and exit.]' \
-            '-h[Display this message and exit.]' \
-            '--version[Display application version.]'
-
-          ;;
-        workloads)
-          case ${words[CURRENT]} in
-            --output=*)
-              compset -P '--output='
-              compadd -- 'table' 'json' 'yaml'
-              return
-              ;;
-            --config=*)
-              compset -P '--config='
-              _files
-              return
-              ;;
-          esac
-          _arguments \
-            '*--to[The Kubernetes minor or release for the new nodes. Nodes that already run it ar…]:to' \
-            '*--node[Replace only this node; repeatable. Default\: every worker.]:node' \
-            '*--surge[The number of new nodes to add at a time, or all. Default\: policy.limits.max_su…]:surge' \
             "*--output[The output format.]:output:(table json yaml)" \
             "*-o[The output format.]:o:(table json yaml)" \
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
@@ -1235,110 +1836,6 @@ _cyclopts_pawl() {
             '--version[Display application version.]'
 
           ;;
-        etcd)
-          _arguments -C \
-            '--help[Display this message and exit.]' \
-            '-h[Display this message and exit.]' \
-            '--version[Display application version.]' \
-            '1: :->cmds' \
-            '*::arg:->args'
-
-          case $state in
-            cmds)
-              local -a commands
-              commands=(
-                'snapshot:Save a snapshot of etcd on this machine, and verify its checksum.'
-                'restore:Restore a snapshot on every etcd member. All writes since the snapshot are lost.'
-                'verify:Wait until every etcd member serves a restored revision.'
-              )
-              _describe -t commands 'command' commands
-              ;;
-            args)
-              case $words[1] in
-                snapshot)
-                  case ${words[CURRENT]} in
-                    --directory=*)
-                      compset -P '--directory='
-                      _files
-                      return
-                      ;;
-                    --output=*)
-                      compset -P '--output='
-                      compadd -- 'table' 'json' 'yaml'
-                      return
-                      ;;
-                    --config=*)
-                      compset -P '--config='
-                      _files
-                      return
-                      ;;
-                  esac
-                  _arguments \
-                    '*--directory[Where to save it; by default backup.directory of pawl.yaml.]:directory:_files' \
-                    "*--output[The output format.]:output:(table json yaml)" \
-                    "*-o[The output format.]:o:(table json yaml)" \
-                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
-                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-                restore)
-                  case ${words[CURRENT]} in
-                    --output=*)
-                      compset -P '--output='
-                      compadd -- 'table' 'json' 'yaml'
-                      return
-                      ;;
-                    --config=*)
-                      compset -P '--config='
-                      _files
-                      return
-                      ;;
-                  esac
-                  _arguments \
-                    '1:A snapshot from pawl etcd snapshot, from a run, or from etcdctl snapshot save.:_files' \
-                    '--yes[Do not prompt for confirmation.]' \
-                    '-y[Do not prompt for confirmation.]' \
-                    "*--output[The output format.]:output:(table json yaml)" \
-                    "*-o[The output format.]:o:(table json yaml)" \
-                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
-                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-                verify)
-                  case ${words[CURRENT]} in
-                    --output=*)
-                      compset -P '--output='
-                      compadd -- 'table' 'json' 'yaml'
-                      return
-                      ;;
-                    --config=*)
-                      compset -P '--config='
-                      _files
-                      return
-                      ;;
-                  esac
-                  _arguments \
-                    '*--revision[The lowest acceptable revision\: that of the snapshot plus any --bump-revision.]:revision' \
-                    '*--token[The --initial-cluster-token of the restore, to verify the member IDs as well.]:token' \
-                    "*--output[The output format.]:output:(table json yaml)" \
-                    "*-o[The output format.]:o:(table json yaml)" \
-                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
-                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-              esac
-              ;;
-          esac
-          ;;
         runs)
           case ${words[CURRENT]} in
             --output=*)
@@ -1357,145 +1854,6 @@ _cyclopts_pawl() {
             "*-o[The output format.]:o:(table json yaml)" \
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
             '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
-            '--help[Display this message and exit.]' \
-            '-h[Display this message and exit.]' \
-            '--version[Display application version.]'
-
-          ;;
-        fleet)
-          _arguments -C \
-            '--help[Display this message and exit.]' \
-            '-h[Display this message and exit.]' \
-            '--version[Display application version.]' \
-            '1: :->cmds' \
-            '*::arg:->args'
-
-          case $state in
-            cmds)
-              local -a commands
-              commands=(
-                'approve:Review and approve all plans in a wave that are waiting for approval.'
-                'plan:Print when each cluster'\''s upgrade would start and finish. No approval is needed.'
-                'status:Show the upgrade status of each cluster, and why it is waiting.'
-                'run:Start each run that is due as a background process, and exit.'
-                'work:Run a worker that starts due runs and takes over the runs of stopped workers.'
-              )
-              _describe -t commands 'command' commands
-              ;;
-            args)
-              case $words[1] in
-                approve)
-                  case ${words[CURRENT]} in
-                    --fleet=*)
-                      compset -P '--fleet='
-                      _files
-                      return
-                      ;;
-                  esac
-                  _arguments \
-                    '1:The name of the wave in fleet.yaml.' \
-                    '*:The points of no return to approve, or plan (the default) for the plan itself.' \
-                    '--yes[Show the plans and approve them without a prompt.]' \
-                    '-y[Show the plans and approve them without a prompt.]' \
-                    '*--by[The name of the approver. Defaults to the current user.]:by' \
-                    '*--reason[The reason to record in the journal, such as a change ticket number.]:reason' \
-                    '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
-                    '*-f[The file that defines the clusters and waves.]:f:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-                plan)
-                  case ${words[CURRENT]} in
-                    --output=*)
-                      compset -P '--output='
-                      compadd -- 'table' 'json' 'yaml'
-                      return
-                      ;;
-                    --fleet=*)
-                      compset -P '--fleet='
-                      _files
-                      return
-                      ;;
-                  esac
-                  _arguments \
-                    "*--output[The output format.]:output:(table json yaml)" \
-                    "*-o[The output format.]:o:(table json yaml)" \
-                    '--ics[Print the schedule in iCalendar format.]' \
-                    '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
-                    '*-f[The file that defines the clusters and waves.]:f:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-                status)
-                  case ${words[CURRENT]} in
-                    --output=*)
-                      compset -P '--output='
-                      compadd -- 'table' 'json' 'yaml'
-                      return
-                      ;;
-                    --fleet=*)
-                      compset -P '--fleet='
-                      _files
-                      return
-                      ;;
-                  esac
-                  _arguments \
-                    "*--output[The output format.]:output:(table json yaml)" \
-                    "*-o[The output format.]:o:(table json yaml)" \
-                    '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
-                    '*-f[The file that defines the clusters and waves.]:f:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-                run)
-                  case ${words[CURRENT]} in
-                    --fleet=*)
-                      compset -P '--fleet='
-                      _files
-                      return
-                      ;;
-                  esac
-                  _arguments \
-                    '--dry-run[List the runs that would start, without starting them.]' \
-                    '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
-                    '*-f[The file that defines the clusters and waves.]:f:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-                work)
-                  case ${words[CURRENT]} in
-                    --fleet=*)
-                      compset -P '--fleet='
-                      _files
-                      return
-                      ;;
-                  esac
-                  _arguments \
-                    '*:Names or patterns of the clusters that this machine can reach. Defaults to all …' \
-                    '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
-                    '*-f[The file that defines the clusters and waves.]:f:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-              esac
-              ;;
-          esac
-          ;;
-        serve)
-          _arguments \
-            '*:A fleet.yaml, or the pawl.yaml of each cluster.:_files' \
-            '*--listen[The address and port to listen on. Overrides web_ui.listen.]:listen' \
-            '--run[Also start runs as their waves become due, like pawl fleet run. For clusters th…]' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1523,6 +1881,7 @@ _cyclopts_pawl() {
             '1:The ID of the run (see pawl runs). Defaults to the latest run.' \
             "*--output[The output format.]:output:(md json yaml html svg)" \
             "*-o[The output format.]:o:(md json yaml html svg)" \
+            '--summary[In the Markdown output, show only the result, the incidents and the follow-up t…]' \
             '*--out[Write report.md, .json, .html and .svg to this directory instead of printing th…]:out:_files' \
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
             '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
@@ -1531,310 +1890,15 @@ _cyclopts_pawl() {
             '--version[Display application version.]'
 
           ;;
-        watch-upgrade)
-          case ${words[CURRENT]} in
-            --kubeconfig=*)
-              compset -P '--kubeconfig='
-              _files
-              return
-              ;;
-            --out=*)
-              compset -P '--out='
-              _files
-              return
-              ;;
-            --config=*)
-              compset -P '--config='
-              _files
-              return
-              ;;
-          esac
+        serve)
           _arguments \
-            '*:The command and its arguments, after --.' \
-            '*--kubeconfig[Use only the Kubernetes API with this kubeconfig, not pawl.yaml.]:kubeconfig:_files' \
-            '*--after[Seconds to keep measuring after the command exits, while components may still r…]:after' \
-            '*--out[The directory for report.md, .json, .html and .svg. Defaults to pawl-report-RUN.]:out:_files' \
-            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
-            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+            '*:A fleet.yaml, or the pawl.yaml of each cluster.:_files' \
+            '*--listen[The address and port to listen on. Overrides web_ui.listen.]:listen' \
+            '--run[Also start runs as their waves become due, like pawl fleet run. For clusters th…]' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
 
-          ;;
-        support-bundle)
-          case ${words[CURRENT]} in
-            --out=*)
-              compset -P '--out='
-              _files
-              return
-              ;;
-            --config=*)
-              compset -P '--config='
-              _files
-              return
-              ;;
-          esac
-          _arguments \
-            '1:The ID of the run. Defaults to the newest run.' \
-            '*--out[The archive to write. Defaults to pawl-support-TIMESTAMP.tar.gz.]:out:_files' \
-            '--offline[Do not contact the cluster or its hosts.]' \
-            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
-            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
-            '--help[Display this message and exit.]' \
-            '-h[Display this message and exit.]' \
-            '--version[Display application version.]'
-
-          ;;
-        verify)
-          case ${words[CURRENT]} in
-            --output=*)
-              compset -P '--output='
-              compadd -- 'table' 'json' 'yaml'
-              return
-              ;;
-            --config=*)
-              compset -P '--config='
-              _files
-              return
-              ;;
-          esac
-          _arguments -C \
-            '--backtest[Backtest the checks on past data instead.]' \
-            '*--windows[The number of past time windows to backtest.]:windows' \
-            '*--days[The number of past days to backtest.]:days' \
-            '*--new[Nodes to treat as new. Defaults to those at the plan'\''s or the newest version.]:new' \
-            '*--minutes[Minutes to evaluate. Default\: since the run'\''s first new node, or 30.]:minutes' \
-            '*--check[Run only these checks.]:check' \
-            '--all[Also list checks that have no data.]' \
-            "*--output[The output format.]:output:(table json yaml)" \
-            "*-o[The output format.]:o:(table json yaml)" \
-            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
-            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
-            '--help[Display this message and exit.]' \
-            '-h[Display this message and exit.]' \
-            '--version[Display application version.]' \
-            '1: :->cmds' \
-            '*::arg:->args'
-
-          case $state in
-            cmds)
-              local -a commands
-              commands=(
-                'checks:List the active metric checks, both built-in and custom, with this cluster'\''s th…'
-                'pack:Run the checks of a verification pack once.'
-              )
-              _describe -t commands 'command' commands
-              ;;
-            args)
-              case $words[1] in
-                checks)
-                  case ${words[CURRENT]} in
-                    --output=*)
-                      compset -P '--output='
-                      compadd -- 'table' 'json' 'yaml'
-                      return
-                      ;;
-                    --config=*)
-                      compset -P '--config='
-                      _files
-                      return
-                      ;;
-                  esac
-                  _arguments \
-                    "*--output[The output format.]:output:(table json yaml)" \
-                    "*-o[The output format.]:o:(table json yaml)" \
-                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
-                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-                pack)
-                  case ${words[CURRENT]} in
-                    --phase=*)
-                      compset -P '--phase='
-                      compadd -- 'before' 'during' 'after'
-                      return
-                      ;;
-                    --output=*)
-                      compset -P '--output='
-                      compadd -- 'table' 'json' 'yaml'
-                      return
-                      ;;
-                    --config=*)
-                      compset -P '--config='
-                      _files
-                      return
-                      ;;
-                  esac
-                  _arguments \
-                    '1:The verification pack file.:_files' \
-                    "*--phase[The phase whose checks to run.]:phase:(before during after)" \
-                    "*--output[The output format.]:output:(table json yaml)" \
-                    "*-o[The output format.]:o:(table json yaml)" \
-                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
-                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-              esac
-              ;;
-          esac
-          ;;
-        gitops)
-          _arguments -C \
-            '--help[Display this message and exit.]' \
-            '-h[Display this message and exit.]' \
-            '--version[Display application version.]' \
-            '1: :->cmds' \
-            '*::arg:->args'
-
-          case $state in
-            cmds)
-              local -a commands
-              commands=(
-                'plan:Print the upgrade plan for a pull request as Markdown, without changing anythin…'
-                'apply:Upgrade to the versions merged to the protected branch. The merge counts as the…'
-                'promote:Promote one environment'\''s versions to the next, with the run report as evidence.'
-                'revert:Show which parts of the last version change can be reverted, and commit that re…'
-              )
-              _describe -t commands 'command' commands
-              ;;
-            args)
-              case $words[1] in
-                plan)
-                  _arguments \
-                    '1:The environment'\''s directory, with its pawl.yaml.:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-                apply)
-                  case ${words[CURRENT]} in
-                    --output=*)
-                      compset -P '--output='
-                      compadd -- 'table' 'json'
-                      return
-                      ;;
-                  esac
-                  _arguments \
-                    '1:The environment'\''s directory, with its pawl.yaml.:_files' \
-                    '*--branch[The protected branch. Set it in the CI job; pawl.yaml cannot override it.]:branch' \
-                    '--reapply[Apply the merge even if its run was aborted or rolled back, or the cluster is n…]' \
-                    '--probe[Measure the user impact, as in pawl run.]' \
-                    '--no-probe[Measure the user impact, as in pawl run.]' \
-                    "*--output[The output format.]:output:(table json)" \
-                    "*-o[The output format.]:o:(table json)" \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-                promote)
-                  _arguments \
-                    '1:The environment in which the versions were tested.:_files' \
-                    '2:The environment to promote them to.:_files' \
-                    '*--accept[METRIC=REASON, repeatable. Accept a missed target that the new versions did not…]:accept' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-                revert)
-                  _arguments \
-                    '1:The environment'\''s directory, with its pawl.yaml.:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-              esac
-              ;;
-          esac
-          ;;
-        probe)
-          _arguments -C \
-            '--help[Display this message and exit.]' \
-            '-h[Display this message and exit.]' \
-            '--version[Display application version.]' \
-            '1: :->cmds' \
-            '*::arg:->args'
-
-          case $state in
-            cmds)
-              local -a commands
-              commands=(
-                'start:Start the prober in the background, unless it is already running.'
-                'stop:Stop the prober, after it has read back every etcd write that was acknowledged.'
-                'status:Show the prober'\''s status and measurements. The exit code is 1 if it is not runn…'
-              )
-              _describe -t commands 'command' commands
-              ;;
-            args)
-              case $words[1] in
-                start)
-                  case ${words[CURRENT]} in
-                    --config=*)
-                      compset -P '--config='
-                      _files
-                      return
-                      ;;
-                  esac
-                  _arguments \
-                    '*--max-hours[Stop after this many hours. Defaults to probes.max_hours.]:max-hours' \
-                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
-                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-                stop)
-                  case ${words[CURRENT]} in
-                    --config=*)
-                      compset -P '--config='
-                      _files
-                      return
-                      ;;
-                  esac
-                  _arguments \
-                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
-                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-                status)
-                  case ${words[CURRENT]} in
-                    --output=*)
-                      compset -P '--output='
-                      compadd -- 'table' 'json' 'yaml'
-                      return
-                      ;;
-                    --config=*)
-                      compset -P '--config='
-                      _files
-                      return
-                      ;;
-                  esac
-                  _arguments \
-                    "*--output[The output format.]:output:(table json yaml)" \
-                    "*-o[The output format.]:o:(table json yaml)" \
-                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
-                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-              esac
-              ;;
-          esac
           ;;
       esac
       ;;

@@ -1,13 +1,13 @@
 """Renders a plan as plain text, which the CLI may then color.
 
 There are three levels of detail: `summary` (a few lines), `table` (one line per step), and `text`
-(everything to review before approval: description, risk, duration, user impact and rollback path).
+(each step's description, risk, duration, user impact and rollback path). See also `overview`.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import chain, groupby
 
 from msgspec.structs import asdict
@@ -72,15 +72,21 @@ def describe_target(plan: Plan) -> str:
     return ", ".join(parts) or "no changes requested"
 
 
+def title(plan: Plan) -> str:
+    return f"Plan {plan.digest[:12]} for {plan.cluster}: {describe_target(plan)}"
+
+
+def duration(plan: Plan) -> str:
+    """Return a plan's length: "37 steps, about 10 min, of which 2 min is soaking"."""
+    soaks = sum(s.action.fixed_seconds or 0.0 for s in plan.steps)
+    wall = format_duration(predict.wall_seconds(plan.steps))
+    soaking = f", of which {format_duration(soaks)} is soaking" if soaks else ""
+    return f"{counted(len(plan.steps), 'step')}, about {wall}{soaking}"
+
+
 def summary(plan: Plan) -> list[str]:
     """Return summary lines with a plan's target, duration, restarts and points of no return."""
-    soaks = sum(s.action.fixed_seconds or 0.0 for s in plan.steps)
-    wall = predict.wall_seconds(plan.steps)
-    lines = [
-        f"Plan {plan.digest[:12]} for {plan.cluster}: {describe_target(plan)}",
-        f"{counted(len(plan.steps), 'step')}, about {format_duration(wall)}"
-        + (f", of which {format_duration(soaks)} is soaking." if soaks else "."),
-    ]
+    lines = [title(plan), f"{duration(plan)}."]
     if plan.restarts:
         counts = ", ".join(f"{name} {n}×" for name, n in plan.restarts.items())
         lines.append(f"Maximum static pod restarts per control plane node: {counts}.")
@@ -172,12 +178,16 @@ def columns(plan: Plan) -> list[tuple[str, str, str, str, str]]:
 def table(plan: Plan) -> str:
     """Return the plan's steps as a plain-text table."""
     head = ("#", "STEP", "TIME", "ROLLBACK", "APPROVAL")
-    rows = [head, *columns(plan)]
-    widths = [max(len(r[i]) for r in rows) for i in range(len(head))]
-    return "\n".join(
-        "  ".join(cell.ljust(w) for cell, w in zip(row, widths, strict=True)).rstrip()
+    return "\n".join(aligned([head, *columns(plan)]))
+
+
+def aligned(rows: Sequence[Sequence[str]], indent: str = "") -> list[str]:
+    """Return one line per row, with the cells padded to form columns."""
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return [
+        indent + "  ".join(cell.ljust(w) for cell, w in zip(row, widths, strict=True)).rstrip()
         for row in rows
-    )
+    ]
 
 
 def installs(plan: Plan) -> list[str]:
@@ -242,11 +252,9 @@ def _shortened(rendered: Iterable[tuple[type, list[str]]]) -> list[str]:
     return lines
 
 
-def text(plan: Plan) -> str:
-    """Return the whole plan as text. Details that repeat between steps are shown once."""
-    lines = summary(plan)
-    if sources := prediction_sources(plan):
-        lines += [sources]
+def review_sections(plan: Plan) -> list[str]:
+    """Return the findings and workload changes that an approver accepts with the plan."""
+    lines = []
     if plan.findings:
         lines += ["", "Findings", *(f"  {line}" for line in findings(plan.findings))]
     if plan.temporary_changes:
@@ -254,14 +262,26 @@ def text(plan: Plan) -> str:
         lines += [f"  {x.workload}: {TEMPORARY_CHANGES[x.kind]}" for x in plan.temporary_changes]
     if overrides := pace_overrides(plan):
         lines += ["", f"Custom eviction pace: {', '.join(overrides)} (policy.pace)"]
+    return lines
+
+
+def skipped_checks(plan: Plan) -> list[str]:
+    return [line for s in plan.skipped_checks for line in ("", f"Not checked: {s.name} ({s.why})")]
+
+
+def text(plan: Plan) -> str:
+    """Return the whole plan as text. Details that repeat between steps are shown once."""
+    lines = summary(plan)
+    if sources := prediction_sources(plan):
+        lines += [sources]
+    lines += review_sections(plan)
     if plan.notes:
         lines += ["", "Urgent release notes", *(f"  {line}" for line in notes(plan))]
     if new := installs(plan):
         lines += ["", "Binaries to install (SHA-256)", *(f"  {line}" for line in new)]
     if plan.validated_by:
         lines += ["", f"Tested against the current configuration: {', '.join(plan.validated_by)}"]
-    for skipped in plan.skipped_checks:
-        lines += ["", f"Not checked: {skipped.name} ({skipped.why})"]
+    lines += skipped_checks(plan)
     shown: dict[str, list[str]] = {"rollback": []}
     number, when = 0, predict.schedule(plan.steps)
     for phase, row in groupby(plan.steps, key=lambda s: s.phase):

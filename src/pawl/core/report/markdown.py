@@ -39,7 +39,8 @@ def _incidents(report: Report) -> list[str]:
     ]
 
 
-def render(report: Report) -> str:
+def render(report: Report, *, summary: bool = False) -> str:
+    """Return the report. A `summary` has only the verdict, incidents and follow-up tasks."""
     lines = [
         f"# {markdown(f'{report.cluster}: {report.goal}')}",
         "",
@@ -57,9 +58,10 @@ def render(report: Report) -> str:
     by = f"by {markdown(report.operator)}; {format_run_time(report)}"
     lines += [f"Run `{report.run}`{plan}, {by}{effects}.", ""]
     lines += _incidents(report)
-    for t in tables(report):
-        lines += [f"## {t.title}", "", *table(t)]
-    lines += ["## Notes", "", *(f"- {markdown(n)}" for n in notes(report)), ""]
+    if not summary:
+        for t in tables(report):
+            lines += [f"## {t.title}", "", *table(t)]
+        lines += ["## Notes", "", *(f"- {markdown(n)}" for n in notes(report)), ""]
     if report.follow_ups:
         lines += ["## What you still have to do", ""]
         lines += [*(f"- [ ] {_with_commands(task)}" for task in report.follow_ups), ""]

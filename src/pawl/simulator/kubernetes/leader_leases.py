@@ -30,11 +30,11 @@ class Leases:
         self._world = world
         self.writable = True
         """Whether pawl may write Leases in kube-system."""
-        self._held: dict[str, LeaseHolder] = {}
+        self.held: dict[str, LeaseHolder] = {}
 
     def holder(self, component: str) -> str:
         """Return the current holder's identity. A free Lease is acquired immediately."""
-        world, held = self._world, self._held.setdefault(component, LeaseHolder())
+        world, held = self._world, self.held.setdefault(component, LeaseHolder())
         if held.identity and self._identity(held.host, component) == held.identity:
             held.seen = world.now
         elif not held.identity or world.now >= held.seen + LEASE_SECONDS:
@@ -46,10 +46,10 @@ class Leases:
     def leader(self, component: str) -> str:
         """Return the host of the current or most recent holder."""
         self.holder(component)
-        return self._held[component].host
+        return self.held[component].host
 
     def free(self, component: str, identity: str) -> bool:
-        held = self._held.get(component)
+        held = self.held.get(component)
         if not self.writable or held is None or not identity or held.identity != identity:
             return False
         held.identity = ""

@@ -159,7 +159,7 @@ class SimPods:
     """The sources to report as unavailable when the workloads are read."""
     unread_in: dict[str, str] = field(default_factory=dict)
     webhook_denials: dict[str, int] = field(default_factory=dict)
-    _numbers: itertools.count[int] = field(default_factory=lambda: itertools.count(1))
+    numbers: itertools.count[int] = field(default_factory=lambda: itertools.count(1))
 
     def register(self, host: SimHost, component: str) -> None:
         """Record the version of a kubelet or kube-proxy that has started."""
@@ -219,7 +219,7 @@ class SimPods:
             broken = bool(daemon.broken) and node.startswith(daemon.broken)
             self._add(
                 daemon.namespace,
-                f"{daemon.name}-{next(self._numbers)}",
+                f"{daemon.name}-{next(self.numbers)}",
                 node,
                 daemon.owner,
                 float("inf") if broken else daemon.starts,
@@ -267,7 +267,7 @@ class SimPods:
             if pod.node in load:
                 load[pod.node] += 1
         node = min(load, key=lambda n: (load[n], n))
-        name = f"{deployment.name}-{next(self._numbers)}"
+        name = f"{deployment.name}-{next(self.numbers)}"
         pod = self._add(deployment.namespace, name, node, deployment.owner, deployment.starts)
         pod.revision, pod.tolerant = deployment.revision, deployment.tolerant
 

@@ -39,7 +39,8 @@ def parse_config(data: Any, path: Path, *, offline: bool = False) -> Config:
     problems = structure.problems_of(data, Config)
     if isinstance(data, dict):
         problems += semantics.problems_of(data, base)
-        problems += [] if offline else local_checks.problems_of(data, base)
+        if not offline and data.get("simulator") is None:
+            problems += local_checks.problems_of(data, base)
     if problems:
         raise ConfigError(str(path), problems)
     try:

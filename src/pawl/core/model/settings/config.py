@@ -8,9 +8,9 @@ secrets, only the paths of files that do.
 from __future__ import annotations
 
 import re
-from typing import Literal
+from typing import Annotated, Literal
 
-from msgspec import field
+from msgspec import Meta, field
 
 from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
 from pawl.core.model.settings.add_ons import AddOnConfig
@@ -59,6 +59,14 @@ class FindingsConfig(Section, frozen=True, kw_only=True):
     """File with your corrections to pawl's built-in release data."""
 
 
+class SimulatorConfig(Section, frozen=True, kw_only=True):
+    """If this section is present, commands act on the simulated cluster that `pawl demo` has saved
+    in the `state` directory. They connect to no host and need no credentials."""
+
+    speed: Annotated[float, Meta(ge=1)] = 60.0
+    """Simulated seconds per real second during a run."""
+
+
 class Config(Section, frozen=True, kw_only=True):
     """The top level of pawl.yaml."""
 
@@ -85,6 +93,7 @@ class Config(Section, frozen=True, kw_only=True):
     web_ui: WebUiConfig = field(default_factory=WebUiConfig)
     metrics: MetricsConfig | None = None
     gitops: GitopsConfig = field(default_factory=GitopsConfig)
+    simulator: SimulatorConfig | None = None
     state: str = ".pawl/{cluster}"
     """Directory for the journal and evidence files (mode 0700). `{cluster}` expands to the cluster
     name, so that several clusters can share a parent directory."""

@@ -156,11 +156,11 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
         return self.read(name) if name else ""
 
 
-def current_context(path: Path) -> Context:
-    """Load the current context of a kubeconfig. Raise `ConfigError` if it is unusable."""
+def current_context(path: Path, override: str = "") -> Context:
+    """Load a kubeconfig's current context, or `override`. Raise `ConfigError` if unusable."""
     try:
         document = yaml.load(path.read_bytes(), getattr(yaml, "CSafeLoader", yaml.SafeLoader))
-        context_name = document["current-context"]
+        context_name = override or document["current-context"]
         context = _find_entry(document, "contexts", context_name, dict[str, Any])
         found = Context(
             path=path,

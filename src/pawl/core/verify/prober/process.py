@@ -221,16 +221,27 @@ def _reap(pid: int) -> None:
         return
 
 
-def start_time(pid: int) -> int | None:
+def start_time(pid: int, proc: Path = Path("/proc")) -> int | None:
     """Return a process's start time in clock ticks since boot (field 22 of /proc/PID/stat).
 
-    Returns None if the process has exited or is a zombie.
+    Returns None if the process has exited or is a zombie. On systems without /proc, such as macOS,
+    every running process has the start time 0.
     """
     try:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        fields = (proc / str(pid) / "stat").read_text().rpartition(")")[2].split()
     except OSError:
-        return None
+        return 0 if not proc.is_dir() and _exists(pid) else None
     return None if fields[0] in "ZX" else int(fields[19])
+
+
+def _exists(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except PermissionError:  # it belongs to another user
+        return True
+    except (OSError, OverflowError):
+        return False
+    return True
 
 
 def _measuring(path: Path) -> bool:

@@ -1,0 +1,110 @@
+"""Create the directory of `pawl demo`: a pawl.yaml and a simulated kubeadm cluster."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from pawl.core.adapters.files import write_atomic
+from pawl.core.adapters.store import FileLock
+from pawl.core.model.errors import ConfigError
+from pawl.simulator.cluster import SimCluster
+from pawl.simulator.kubernetes.pods import Deployment
+from pawl.simulator.storage import FILE_NAME, WorldFile
+from pawl.simulator.virtual import run_virtual
+
+CLUSTER = "demo"
+HEADER = "# Written by `pawl demo`. This cluster is simulated.\n"
+CONFIG = """\
+cluster: {cluster}
+simulator: {{speed: {speed:g}}}  # simulated seconds per real second
+hosts:
+{hosts}
+layout: {{kind: kubeadm}}
+load_balancer: {{host: lb-1}}
+backup: {{directory: backups}}
+policy:
+  soak: {{etcd: 30s, control_plane: 30s, node: 15s}}  # shorter than the defaults
+  timeouts: {{apiserver_ready: 30s}}
+# A real cluster needs these credentials. The simulator does not read them.
+ssh: {{key: id_ed25519, known_hosts: known_hosts}}
+etcd: {{ca: pki/etcd-ca.crt, cert: pki/etcd-client.crt, key: pki/etcd-client.key}}
+api: {{endpoint: "https://198.18.4.1:6443", kubeconfig: admin.conf}}
+"""
+GRACEFUL_SHUTDOWN = ("--shutdown-delay-duration=5s", "--shutdown-watch-termination-grace-period=2s")
+
+
+@dataclass(frozen=True, kw_only=True)
+class DemoCluster:
+    """The versions and faults of a simulated cluster.
+
+    Attributes:
+        never_ready: The (component or "component@host", version) pairs that never become ready.
+        kill_after_stop: A "host/component". The pawl process that stops it is killed.
+        strict_pdb: Whether to add a workload whose PodDisruptionBudget allows no eviction.
+    """
+
+    kubernetes: str
+    etcd: str
+    never_ready: tuple[tuple[str, str], ...] = ()
+    kill_after_stop: str = ""
+    strict_pdb: bool = False
+
+
+def create(directory: Path, cluster: DemoCluster, *, speed: float) -> None:
+    """Write a simulated cluster to `directory`, replacing that of an earlier demo.
+
+    Raises:
+        ConfigError: The directory is not empty and was not created by `pawl demo`.
+        Locked: A run is in progress in the directory.
+    """
+    config, state = directory / "pawl.yaml", directory / ".pawl" / CLUSTER
+    if (state / FILE_NAME).is_file() and _is_demo_config(config):
+        with FileLock(state / "lock"):
+            shutil.rmtree(state)
+    elif directory.exists() and any(directory.iterdir()):
+        raise ConfigError(str(directory), ["is not empty; choose another directory with --dir"])
+
+    async def save() -> str:
+        world = _build(cluster).world
+        file = WorldFile(state, world)
+        file.kill_after_stop = cluster.kill_after_stop
+        file.save()
+        return "\n".join(
+            f"  - {{name: {h.name}, address: {h.address}, roles: [{', '.join(h.roles)}]}}"
+            for h in world.hosts.values()
+        )
+
+    text = HEADER + CONFIG.format(cluster=CLUSTER, speed=speed, hosts=run_virtual(save()))
+    write_atomic(config, text.encode(), 0o644)
+
+
+def _is_demo_config(path: Path) -> bool:
+    return path.is_file() and path.read_bytes().startswith(HEADER.encode())
+
+
+def _build(spec: DemoCluster) -> SimCluster:
+    cluster = SimCluster(
+        kubeadm=True,
+        kubernetes=spec.kubernetes,
+        etcd_version=spec.etcd,
+        elections=None,
+        created_at=time.time(),
+    )
+    world = cluster.world
+    world.cluster, world.machines_provider = CLUSTER, False
+    world.kubeadm_flags = GRACEFUL_SHUTDOWN
+    for host in world.hosts.values():
+        if unit := host.units.get("kube-apiserver"):
+            unit.flags = host.flags["kube-apiserver"] = (*unit.flags, *GRACEFUL_SHUTDOWN)
+    world.never_ready.update(spec.never_ready)
+    if spec.strict_pdb:
+        world.pods.deployments.append(
+            Deployment(namespace="shop", name="checkout", replicas=2, minimum=2)
+        )
+        world.settle()
+        for pod in world.pods.pods.values():
+            pod.ready_at = world.now
+    return cluster

@@ -1,0 +1,114 @@
+"""The session for a pawl.yaml that has a `simulator` section.
+
+The journal, the lock and the debug logs are real files. All other ports are the simulator's, and
+the simulated cluster is stored in the state directory. Only the process that holds the lock writes
+it, before each journal event, so the journal never records a change that a crash can lose.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import NoReturn
+
+from pawl.app.wiring import Session
+from pawl.core.adapters.config.schedule_files import ScheduleFiles
+from pawl.core.adapters.store import FileLock, SqliteJournal
+from pawl.core.model.errors import PawlError
+from pawl.core.model.events import AnyEvent
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.settings.config import Config
+from pawl.core.ports.lock import LockRecord
+from pawl.simulator.cluster import SimLock, SimSession
+from pawl.simulator.journal import MemoryJournal
+from pawl.simulator.ports import SimObserver
+from pawl.simulator.process import PawlProcess
+from pawl.simulator.storage import WorldFile
+from pawl.simulator.world import World
+
+SIMULATED_ATTRIBUTES = (
+    "add_ons", "api_facts", "artifacts", "balancer", "clock", "etcd", "holders", "hosts",
+    "inventory_source", "kube", "kubeadm", "lease", "machines", "oracle", "prober",
+    "read_host_usage", "runtime", "scan_source", "temporary_changes", "workloads",
+)  # fmt: skip
+"""The ports and methods of `Session` that those of `SimSession` replace."""
+
+
+class SimulatedSession(Session):
+    """A session whose cluster is simulated and persists between processes."""
+
+    def __init__(
+        self, config: Config, path: Path, stack: AsyncExitStack, files: ScheduleFiles
+    ) -> None:
+        super().__init__(config, path, stack, files)
+        self._file = file = WorldFile(self.state_dir, World(created_at=0.0))
+        file.load()
+        simulated = SimSession(file.world, config, MemoryJournal(), SimLock(), "pawl")
+        simulated.process.clock = file.world.clock  # loading the file moves this clock
+        vars(self).update({name: getattr(simulated, name) for name in SIMULATED_ATTRIBUTES})
+        self.observer = _ReloadingObserver(simulated.process, file)
+        self.lock = lock = _SavingLock(self.state_dir / "lock", file)
+        self.journal = journal = _SavingJournal(self.state_dir / "journal.db", lock.save_if_held)
+        stack.callback(journal.close)
+        if file.kill_after_stop:
+            file.world.on("after", "stop", file.kill_after_stop, self._kill)
+
+    def _kill(self, _: World) -> None:
+        self._file.kill_after_stop = ""
+        self._file.save()
+        os.kill(os.getpid(), signal.SIGKILL)
+
+    def _require_real_cluster(self, *_: object) -> NoReturn:
+        raise PawlError(f"this command needs a real cluster, but {self.path} selects the simulator")
+
+    connections = gateway = property(_require_real_cluster)  # type: ignore[assignment]
+    _client = _require_real_cluster
+
+
+class _SavingLock(FileLock):
+    """Loads the simulated cluster when the lock is acquired, and saves it on release."""
+
+    def __init__(self, path: Path, file: WorldFile) -> None:
+        super().__init__(path)
+        self._file = file
+        self._is_held = False
+
+    def acquire(self) -> LockRecord:
+        previous = super().acquire()
+        self._file.load()
+        self._is_held = True
+        return previous
+
+    def release(self) -> None:
+        self.save_if_held()
+        self._is_held = False
+        super().release()
+
+    def save_if_held(self) -> None:
+        if self._is_held:
+            self._file.save()
+
+
+class _SavingJournal(SqliteJournal):
+    def __init__(self, path: Path, save: Callable[[], None]) -> None:
+        super().__init__(path)
+        self._save = save
+
+    def append(self, event: AnyEvent) -> None:
+        self._save()
+        super().append(event)
+
+
+class _ReloadingObserver(SimObserver):
+    """Observes the changes of other processes, for `pawl status --watch`."""
+
+    def __init__(self, process: PawlProcess, file: WorldFile) -> None:
+        super().__init__(process)
+        self._file = file
+
+    async def observe(self, known: ClusterState | None = None) -> ClusterState:
+        self._file.load()
+        return await super().observe(known)

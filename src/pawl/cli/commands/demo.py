@@ -1,0 +1,194 @@
+"""`pawl demo`: run real pawl commands, each as its own process, against a simulated cluster."""
+
+from __future__ import annotations
+
+import math
+import os
+import shlex
+import signal
+import subprocess
+import sys
+import textwrap
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Annotated, Literal
+
+from cyclopts import Parameter
+from rich.text import Text
+
+from pawl.app.demo import DemoCluster, create
+from pawl.cli import exit_codes
+from pawl.core.adapters.config.find import VARIABLE
+from pawl.core.model.errors import ConfigError, PawlError
+from pawl.output import terminal
+
+Scenario = Literal["upgrade", "crash", "bad-release", "blocked-drain", "sandbox"]
+OLD, NEW, ETCD = "1.36.8", "1.37.4", "3.7.5"
+TARGET = ("--to", "1.37")
+READING_SECONDS = 90.0
+"""The simulated time for which a terminal shows a command's output before the demo continues."""
+TEXT_WIDTH = 100
+
+
+class Presenter:
+    """Prints explanations, and runs pawl commands in the demo directory."""
+
+    def __init__(self, directory: Path, speed: float) -> None:
+        self._directory = directory
+        self._console = terminal.console(soft_wrap=True)
+        self._pause = READING_SECONDS / speed if sys.stdout.isatty() else 0.0
+
+    def explain(self, text: str) -> None:
+        width = min(self._console.width, TEXT_WIDTH)
+        comment = textwrap.fill(text, width, initial_indent="# ", subsequent_indent="# ")
+        self._console.print(Text(f"\n{comment}", "cyan"))
+
+    def pawl(self, *arguments: str, expect: int = exit_codes.DONE) -> None:
+        """Show and run a command. Raises PawlError if its exit code is not `expect`."""
+        command = shlex.join(["pawl", *arguments])
+        self._console.print(Text(f"$ {command}", "bold"))
+        code = subprocess.call(
+            [sys.executable, "-P", "-m", "pawl", *arguments],
+            cwd=self._directory,
+            env={name: value for name, value in os.environ.items() if name != VARIABLE},
+            stdin=subprocess.DEVNULL,
+        )
+        if code == -signal.SIGKILL:
+            self._console.show_cursor()  # the killed process had hidden it
+            self._console.print(Text("\nKilled", "bold red"))
+        if code != expect:
+            raise PawlError(f"the demo stopped, because `{command}` exited with code {code}")
+        time.sleep(self._pause)
+
+    def report(self) -> None:
+        self.pawl("report", "--summary", expect=exit_codes.INCOMPLETE)  # there are no probes
+
+    def suggest(self, *commands: tuple[str, str]) -> None:
+        """Print the commands to try next, each with a comment."""
+        self.explain("The simulated cluster is saved. To try it yourself:")
+        self._console.print(f"  cd {shlex.quote(str(self._directory))}")
+        for command, comment in commands:
+            self._console.print(Text.assemble(f"  {command:<26}", (f"  # {comment}", "dim")))
+
+
+def _upgrade(show: Presenter) -> None:
+    show.explain(
+        "Plan the upgrade, run it and report on it. Without --yes, pawl asks before it starts, and "
+        "again at the point of no return."
+    )
+    show.pawl("upgrade", *TARGET, "--yes")
+    show.suggest(
+        ("pawl status", "versions and health"),
+        ("pawl report", "the full report"),
+        ("pawl rollback", "preview a rollback"),
+        ("pawl serve", "the web UI"),
+    )
+
+
+def _crash(show: Presenter) -> None:
+    show.explain("This run is killed with SIGKILL, right after it stops the API server on cp-2.")
+    show.pawl("upgrade", *TARGET, "--yes", expect=-signal.SIGKILL)
+    show.explain("That API server is down, and the other two serve all requests.")
+    show.pawl("status", expect=exit_codes.INCOMPLETE)
+    show.explain("The next pawl process takes over, restarts the API server and resumes the run.")
+    show.pawl("run")
+    show.explain("The report records the interruption.")
+    show.report()
+    show.suggest(("pawl status", "every component is upgraded"), ("pawl report", "the full report"))
+
+
+def _bad_release(show: Presenter) -> None:
+    show.explain("The new API server works on cp-1, but never becomes ready on cp-2.")
+    show.pawl("upgrade", *TARGET, "--yes", expect=exit_codes.ERROR)
+    show.explain(
+        "pawl has restored cp-2 and stopped. The API server on cp-1 still emulates 1.36, so it "
+        "can be rolled back without restoring etcd."
+    )
+    show.pawl("rollback", "--yes")
+    show.explain("Every component is healthy and runs the previous version.")
+    show.pawl("status")
+    show.suggest(("pawl runs", "the upgrade and its rollback"), ("pawl report", "the full report"))
+
+
+def _blocked_drain(show: Presenter) -> None:
+    show.explain(
+        "The PodDisruptionBudget of shop/checkout allows no eviction, so `kubectl drain` would "
+        "hang. pawl finds this before it changes anything."
+    )
+    show.pawl("workloads", expect=exit_codes.FINDINGS)
+    show.explain("The upgrade starts each replacement pod first, and never violates the PDB.")
+    show.pawl("upgrade", *TARGET, "--yes")
+    show.suggest(("pawl report", "the full report"), ("pawl rollback", "preview a rollback"))
+
+
+def _sandbox(show: Presenter) -> None:
+    show.suggest(
+        ("pawl status", "versions and health"),
+        ("pawl plan --to 1.37", "changes nothing"),
+        ("pawl upgrade --to 1.37", "asks before it starts; try Ctrl-C during the run"),
+    )
+
+
+SCENARIOS: dict[Scenario, tuple[Callable[[Presenter], None], DemoCluster]] = {
+    "upgrade": (_upgrade, DemoCluster(kubernetes=OLD, etcd=ETCD)),
+    "crash": (
+        _crash,
+        DemoCluster(kubernetes=OLD, etcd=ETCD, kill_after_stop="cp-2/kube-apiserver"),
+    ),
+    "bad-release": (
+        _bad_release,
+        DemoCluster(kubernetes=OLD, etcd=ETCD, never_ready=(("kube-apiserver@cp-2", NEW),)),
+    ),
+    "blocked-drain": (_blocked_drain, DemoCluster(kubernetes=OLD, etcd=ETCD, strict_pdb=True)),
+    "sandbox": (_sandbox, DemoCluster(kubernetes=OLD, etcd=ETCD)),
+}
+
+
+def demo(
+    scenario: Scenario = "upgrade",
+    /,
+    *,
+    directory: Annotated[Path, Parameter(name="--dir")] = Path("pawl-demo"),
+    speed: float = 60.0,
+) -> int:
+    """Upgrade a simulated cluster in a few seconds, without root or network access.
+
+    The demo runs real pawl commands, and only the cluster is simulated. It leaves a directory in
+    which you can run status, plan, upgrade, rollback, report, serve and other commands yourself.
+
+    For example:
+
+        pawl demo                  # a normal upgrade
+        pawl demo crash            # pawl is killed during the upgrade, and resumes it
+        pawl demo bad-release      # an API server fails, and the upgrade is rolled back
+        pawl demo blocked-drain    # a PodDisruptionBudget allows no eviction
+        pawl demo sandbox          # only create the cluster
+
+    Parameters
+    ----------
+    scenario
+        What happens during the upgrade.
+    directory
+        The directory for the simulated cluster. An earlier demo in it is replaced.
+    speed
+        Simulated seconds per real second.
+    """
+    if not 1 <= speed < math.inf:
+        raise ConfigError("--speed", [f"{speed:g} is not a finite number of at least 1"])
+    present, cluster = SCENARIOS[scenario]
+    create(directory, cluster, speed=speed)
+    console, show = terminal.console(), Presenter(directory, speed)
+    console.print(
+        Text.assemble(
+            (" SIMULATED ", "reverse bold"),
+            f" kubeadm cluster, 3 control plane nodes, 3 workers, {speed:g}× speed\n",
+            "The commands and their output are real, and only the cluster is simulated.\n",
+            "The simulator sends no traffic, so reports cannot measure the user impact.",
+        )
+    )
+    present(show)
+    console.print(
+        f"\nOther scenarios: pawl demo {' | '.join(s for s in SCENARIOS if s != scenario)}"
+    )
+    return exit_codes.DONE

@@ -1,0 +1,82 @@
+"""Render the one-screen summary of a plan. `render.text` has every step and checksum."""
+
+from __future__ import annotations
+
+from itertools import groupby
+
+from pawl.core.model.actions import PointOfNoReturn
+from pawl.core.model.actions.api_server import RollApiServer
+from pawl.core.model.durations import format_duration
+from pawl.core.model.plan import Plan, Step
+from pawl.core.model.plural import counted
+from pawl.core.planning import render
+from pawl.core.scheduling import predict
+
+ROLLBACK_METHODS = {
+    "old-binary": "previous binaries",
+    "old-nodes": "previous nodes",
+    "old-add-on": "previous images",
+    "downgrade": "online downgrade",
+    "downgrade-cancel": "cancel the downgrade",
+    "upgrade": "upgrade again",
+    "best-effort": "best effort",
+    "snapshot": "etcd restore",
+}
+"""A short description of each `RollbackPath.name`."""
+
+
+def text(plan: Plan) -> str:
+    """Return the versions, duration, downtime, phases, points of no return and findings."""
+    lines = [render.title(plan), "", *render.aligned(_key_facts(plan), indent="  "), ""]
+    lines += render.aligned([("PHASE", "STEPS", "TIME", "ROLLBACK"), *_phases(plan)], indent="  ")
+    points = [
+        f"  {s.approval or s.action.approval}: {s.action.consequence}"
+        for s in plan.steps
+        if isinstance(s.action, PointOfNoReturn)
+    ]
+    if points:
+        lines += ["", "Points of no return", *points]
+    lines += render.review_sections(plan)
+    return "\n".join([*lines, *render.skipped_checks(plan), "", f"Digest {plan.digest}"])
+
+
+def _key_facts(plan: Plan) -> list[tuple[str, str]]:
+    downtime = f"{counted(plan.api_outages, 'outage')}, each as long as one restart"
+    facts = [
+        ("Duration", render.duration(plan)),
+        ("API downtime", downtime if plan.api_outages else "none expected"),
+    ]
+    restarts = [s for s in plan.steps if s.phase == "control-plane" and _has_impact(s)]
+    restarts.sort(key=lambda s: not isinstance(s.action, RollApiServer))
+    impact = restarts[0].disruption if restarts else ""
+    if impact and not impact.startswith("none") and not plan.api_outages:
+        facts.append(("Restart impact", impact))
+    if nodes := {s.action.node for s in plan.steps} - {""}:
+        facts.append(("Drains", f"{counted(len(nodes), 'node')}, respecting PodDisruptionBudgets"))
+    if plan.notes:
+        facts.append(("Release notes", f"{counted(len(plan.notes), 'urgent note')} checked"))
+    return facts
+
+
+def _has_impact(step: Step) -> bool:
+    return step.disruption not in ("", "none") or bool(step.risk)
+
+
+def _phases(plan: Plan) -> list[tuple[str, str, str, str]]:
+    when, rows = predict.schedule(plan.steps), []
+    for phase, group in groupby(plan.steps, key=lambda s: s.phase):
+        steps = list(group)
+        seconds = predict.busy_seconds(when[s.id] for s in steps)
+        rows.append((render.PHASES[phase], str(len(steps)), format_duration(seconds), _undo(steps)))
+    return rows
+
+
+def _undo(steps: list[Step]) -> str:
+    """Describe how the changes of one phase are rolled back, and until which point."""
+    methods: dict[str, None] = {}
+    for step in steps:
+        if isinstance(step.action, PointOfNoReturn) and methods:
+            return f"{' or '.join(methods)}, until {step.approval or step.action.approval}"
+        if _has_impact(step) and not isinstance(step.action, PointOfNoReturn):
+            methods[ROLLBACK_METHODS.get(step.rollback.name, step.rollback.name)] = None
+    return ", then ".join(methods) or "-"

@@ -1,0 +1,156 @@
+"""`pawl demo` and `pawl upgrade`, as separate processes that share a simulated cluster."""
+
+from __future__ import annotations
+
+import json
+import os
+import pty
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from pawl.app.demo import create
+from pawl.app.simulation import SIMULATED_ATTRIBUTES
+from pawl.app.wiring import Session
+from pawl.cli.commands.demo import NEW, OLD, SCENARIOS
+from pawl.core.model.errors import ConfigError
+from pawl.core.verify.prober.process import start_time
+from pawl.simulator.storage import FILE_NAME
+
+PAWL = (sys.executable, "-m", "pawl")
+SPEED = 10_000
+SANDBOX = SCENARIOS["sandbox"][1]
+
+
+def pawl(directory: Path, *argv: str, code: int = 0) -> str:
+    done = subprocess.run(
+        [*PAWL, *argv], cwd=directory, input="y\ny\n", capture_output=True, text=True, check=False
+    )
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+def demo(directory: Path, scenario: str) -> str:
+    return pawl(directory, "demo", scenario, "--dir", ".", "--speed", str(SPEED))
+
+
+def versions(directory: Path) -> tuple[set[str], set[str]]:
+    """Return the versions of the API servers and of the kubelets."""
+    state = json.loads(pawl(directory, "status", "-o", "json"))
+    return {a["version"] for a in state["api_servers"]}, {n["kubelet"] for n in state["nodes"]}
+
+
+def upgrade_on_a_terminal(directory: Path, *answers: str) -> tuple[int, str]:
+    """Run `pawl upgrade` and type one answer per question. Returns its exit code and output."""
+    master, slave = pty.openpty()
+    os.write(master, b"y\n")  # typed before any question, so it must be ignored
+    process = subprocess.Popen(
+        [*PAWL, "upgrade", "--to", "1.37"],
+        cwd=directory, stdin=slave, stdout=slave, stderr=slave, env={**os.environ, "TERM": "xterm"},
+    )  # fmt: skip
+    os.close(slave)
+    output, answered = b"", 0
+    with process, open(master, "r+b", buffering=0) as terminal:
+        try:
+            while chunk := terminal.read(65536):
+                output += chunk
+                if output.count(b"[y/N]") > answered:
+                    assert answered < len(answers), output.decode()
+                    terminal.write(f"{answers[answered]}\n".encode())
+                    answered += 1
+        except OSError:  # Linux reports the end of a terminal's output as an error
+            pass
+    assert answered == len(answers), output.decode()
+    return process.returncode, output.decode()
+
+
+@pytest.fixture
+def sandbox(tmp_path: Path) -> Path:
+    create(tmp_path, SANDBOX, speed=SPEED)
+    return tmp_path
+
+
+def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Path) -> None:
+    output = demo(tmp_path, "upgrade")
+    for text in ("SIMULATED", "Points of no return", "The upgrade completed without incidents"):
+        assert text in output
+    assert versions(tmp_path) == ({NEW}, {NEW})
+    pawl(tmp_path, "rollback", "--yes")
+    assert versions(tmp_path) == ({NEW}, {OLD, NEW})
+    assert "Nodes" in pawl(tmp_path, "plan", "--to", "1.37")
+
+
+def test_crash_scenario_resumes_the_killed_run(tmp_path: Path) -> None:
+    before, _, after = demo(tmp_path, "crash").partition("\nKilled\n")
+    assert "$ pawl run" not in before
+    assert "kube-apiserver on cp-2" in after
+    assert "resumed 1 time" in after
+    assert versions(tmp_path) == ({NEW}, {NEW})
+
+
+def test_bad_release_scenario_ends_on_the_previous_version(tmp_path: Path) -> None:
+    assert "failed: " in demo(tmp_path, "bad-release")
+    assert versions(tmp_path) == ({OLD}, {OLD})
+
+
+def test_blocked_drain_scenario_reports_the_pdb_before_the_run(tmp_path: Path) -> None:
+    plan, _, _ = demo(tmp_path, "blocked-drain").partition("> preflight")
+    assert "PodDisruptionBudget shop/checkout" in plan
+    assert versions(tmp_path) == ({NEW}, {NEW})
+
+
+def test_upgrade_without_a_terminal_approves_nothing(sandbox: Path) -> None:
+    assert "pass --yes" in pawl(sandbox, "upgrade", "--to", "1.37", code=1)
+    assert "nothing to run" in pawl(sandbox, "run", code=4)
+
+
+def test_upgrade_changes_nothing_if_the_plan_is_not_confirmed(sandbox: Path) -> None:
+    code, output = upgrade_on_a_terminal(sandbox, "")
+    assert (code, "Nothing was changed" in output) == (1, True)
+    assert "nothing to run" in pawl(sandbox, "run", code=4)
+
+
+def test_upgrade_asks_at_the_start_and_at_the_point_of_no_return(sandbox: Path) -> None:
+    code, output = upgrade_on_a_terminal(sandbox, "y", "yes")
+    assert (code, "without incidents" in output) == (0, True)
+    assert versions(sandbox) == ({NEW}, {NEW})
+
+
+def test_declining_the_point_of_no_return_pauses_while_rollback_is_possible(sandbox: Path) -> None:
+    code, output = upgrade_on_a_terminal(sandbox, "y", "n")
+    assert (code, "was declined" in output) == (1, True)
+    assert "is unfinished" in pawl(sandbox, "upgrade", "--to", "1.37", "--yes", code=2)
+    pawl(sandbox, "rollback", "--yes")
+    assert versions(sandbox) == ({OLD}, {OLD})
+
+
+def test_command_that_needs_a_real_cluster_is_rejected(sandbox: Path) -> None:
+    assert "selects the simulator" in pawl(sandbox, "config", "check", "--hosts", code=4)
+
+
+def test_damaged_simulator_file_is_a_configuration_error(sandbox: Path) -> None:
+    (sandbox / ".pawl/demo" / FILE_NAME).write_bytes(b"\x80\x04 not a cluster")
+    assert "is not a simulated cluster" in pawl(sandbox, "status", code=4)
+
+
+def test_demo_replaces_an_earlier_demo_but_no_other_directory(sandbox: Path) -> None:
+    (journal := sandbox / ".pawl/demo/journal.db").touch()
+    create(sandbox, SANDBOX, speed=SPEED)
+    assert not journal.exists()
+    (sandbox / "pawl.yaml").write_text("cluster: demo\n")
+    with pytest.raises(ConfigError, match="is not empty"):
+        create(sandbox, SANDBOX, speed=SPEED)
+    assert (sandbox / "pawl.yaml").read_text() == "cluster: demo\n"
+
+
+def test_simulated_attributes_exist_in_the_real_session() -> None:
+    assert [name for name in SIMULATED_ATTRIBUTES if not hasattr(Session, name)] == []
+
+
+def test_exited_process_is_detected_without_proc(tmp_path: Path) -> None:
+    with subprocess.Popen(["true"]) as exited:
+        pass
+    missing = tmp_path / "proc"
+    assert (start_time(os.getpid(), missing), start_time(exited.pid, missing)) == (0, None)

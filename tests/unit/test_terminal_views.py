@@ -1,0 +1,182 @@
+"""What a terminal shows: the live view, the plan overview, rendered Markdown and help."""
+
+from __future__ import annotations
+
+import io
+import re
+
+import pytest
+from msgspec.structs import replace
+from rich.console import Console
+
+from pawl import __version__
+from pawl.cli.commands.plan import format_plan, print_plan, wrap
+from pawl.cli.main import main
+from pawl.core.model.actions import StageBinaries
+from pawl.core.model.events import StepDone, StepFailed, StepStarted
+from pawl.core.model.plan import SkippedCheck, Target
+from pawl.core.model.text import markdown
+from pawl.core.planning import overview
+from pawl.output.live import LiveView
+from pawl.output.markdown import print_markdown
+from pawl.simulator.checksums import plan_with_checksums
+from support.cluster_states import cluster, config
+
+STATE = cluster()
+PLAN = plan_with_checksums(STATE, Target(kubernetes="1.37.0", etcd="3.6.14"), config(STATE))
+STAGING = [s.id for s in PLAN.steps if isinstance(s.action, StageBinaries)]
+COLOR = re.compile(r"\x1b\[(?:\d+;)*[39]\d[;m]")
+
+
+class Terminal(io.StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+def use_terminal(monkeypatch: pytest.MonkeyPatch, *, color: bool) -> Terminal:
+    terminal = Terminal()
+    monkeypatch.setattr("sys.stdout", terminal)
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setenv("COLUMNS", "60")
+    monkeypatch.delenv("NO_COLOR", raising=False)
+    if not color:
+        monkeypatch.setenv("NO_COLOR", "1")
+    return terminal
+
+
+def live_lines(view: LiveView) -> list[str]:
+    out = io.StringIO()
+    Console(file=out, width=80).print(view.render())
+    return out.getvalue().splitlines()
+
+
+def test_live_view_has_one_line_per_active_step_and_truncates_only_its_status() -> None:
+    view = LiveView(PLAN, set(), Console(file=io.StringIO()))
+    steps = sorted(STAGING, key=len)[-2:]
+    for step in steps:
+        view.event(StepStarted(at=5.0, run="r", step=step, attempt=1))
+        view.progress(step, "waiting " * 30)
+    *active, progress_bar = live_lines(view)
+    assert [line.split()[1] for line in active] == steps
+    assert all("waiting" in line for line in active)
+    assert f"0/{len(PLAN.steps)} steps" in progress_bar
+    view.event(StepDone(at=6.0, run="r", step=steps[0]))
+    assert [line.split()[1] for line in live_lines(view)[:-1]] == steps[1:]
+
+
+def test_live_view_leaves_a_line_for_each_ended_step_except_staging() -> None:
+    out = io.StringIO()
+    view = LiveView(PLAN, set(), Console(file=out, width=80))
+    first, last = PLAN.steps[0].id, PLAN.steps[-1].id
+    view.event(StepDone(at=4.0, run="r", step=first))  # an earlier process ran it
+    for step in (STAGING[0], STAGING[1], last):
+        view.event(StepStarted(at=5.0, run="r", step=step, attempt=1))
+    view.event(StepDone(at=6.0, run="r", step=STAGING[0]))
+    view.event(StepFailed(at=7.0, run="r", step=STAGING[1], why="The disk is full."))
+    view.event(StepDone(at=12.0, run="r", step=last))
+    assert [line.rstrip() for line in out.getvalue().splitlines()] == [
+        f"✓ {first}",
+        f"✗ {STAGING[1]}  2 s",
+        "  The disk is full.",
+        f"✓ {last}  7 s",
+    ]
+
+
+def test_plan_fits_one_screen_and_details_adds_steps_and_checksums() -> None:
+    short, detailed = format_plan(PLAN, "text"), format_plan(PLAN, "text", details=True)
+    assert len(short.splitlines()) <= 24
+    for text in (PLAN.digest, "etcd-last-member", *(f.code for f in PLAN.findings)):
+        assert text in short
+    for text in (STAGING[0], "SHA-256"):
+        assert (text in short, text in detailed) == (False, True)
+
+
+def test_overview_shows_downtime_and_skipped_checks() -> None:
+    assert re.search(r"API downtime +none expected", overview.text(PLAN))
+    skipped = (SkippedCheck(name="scan", why="--no-scan"),)
+    text = overview.text(replace(PLAN, api_outages=2, skipped_checks=skipped))
+    assert re.search(r"API downtime +2 outages", text)
+    assert "Not checked: scan (--no-scan)" in text
+
+
+def test_overview_shows_the_impact_of_restarts_without_a_load_balancer() -> None:
+    state, settings = replace(STATE, balancer=()), replace(config(STATE), load_balancer=None)
+    plan = plan_with_checksums(state, Target(kubernetes="1.37.0"), settings)
+    assert re.search(r"Restart impact +clients that connect directly", overview.text(plan))
+
+
+def test_wrapping_keeps_commands_on_one_line() -> None:
+    line = "  warning  Upgrade etcd first with `pawl plan --etcd 3.6`, then plan again."
+    assert wrap(line, 45).splitlines() == [
+        "  warning  Upgrade etcd first with",
+        "           `pawl plan --etcd 3.6`, then plan",
+        "           again.",
+    ]
+
+
+@pytest.mark.parametrize("color", [True, False])
+def test_no_color_disables_colors(monkeypatch: pytest.MonkeyPatch, color: bool) -> None:
+    terminal = use_terminal(monkeypatch, color=color)
+    print_plan(PLAN, "text", details=True)
+    print_markdown("## Heading\n\n`code`\n")
+    assert bool(COLOR.search(terminal.getvalue())) == color
+
+
+def test_markdown_is_unchanged_in_a_pipe(capsys: pytest.CaptureFixture[str]) -> None:
+    print_markdown(text := "# Title\n\n- [ ] **task**\n  <br>detail\n")
+    assert capsys.readouterr().out == text
+
+
+def test_markdown_is_rendered_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    terminal = use_terminal(monkeypatch, color=False)
+    name = "x" * 100
+    print_markdown(f"# Title\n\n- [ ] **task**\n  <br>detail\n\n| a |\n| --- |\n| {name} |\n")
+    shown = re.sub(r"\x1b\[[\d;]*m", "", terminal.getvalue())
+    assert [markup for markup in ("#", "**", "<br>", "[ ]", "|") if markup in shown] == []
+    assert re.search(r"task *\n +detail", shown)
+    assert shown.count("x") == len(name)
+
+
+def test_rendered_markdown_emits_no_escape_sequence_of_its_input(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    terminal = use_terminal(monkeypatch, color=False)
+    print_markdown(markdown("\x1b]0;title\x07") + " &#27;]52;c;x [link](https://example.test)")
+    assert "\x1b]" not in terminal.getvalue()
+
+
+def run(capsys: pytest.CaptureFixture[str], *argv: str) -> tuple[object, str]:
+    with pytest.raises(SystemExit) as ended:
+        main(argv)
+    return ended.value.code, "".join(capsys.readouterr())
+
+
+@pytest.mark.parametrize("command", [(), ("plan",), ("fleet", "run")])
+def test_help_command_equals_the_help_option(
+    capsys: pytest.CaptureFixture[str], command: tuple[str, ...]
+) -> None:
+    code, text = run(capsys, "help", *command)
+    assert (code, text) == run(capsys, *command, "--help")
+    assert f"Usage: {' '.join(('pawl', *command))}" in text
+
+
+def test_help_rejects_an_unknown_command(capsys: pytest.CaptureFixture[str]) -> None:
+    code, text = run(capsys, "help", "nonsense")
+    assert (code, "there is no command `nonsense`" in text) == (4, True)
+
+
+def test_help_lists_commands_in_order_of_use(capsys: pytest.CaptureFixture[str]) -> None:
+    listed = re.findall(r"(?m)^  ([a-z-]+)  ", run(capsys, "help")[1])
+    expected = ["demo", "init", "status", "upgrade", "plan", "approve", "run", "report"]
+    assert [name for name in listed if name in expected] == expected
+
+
+def test_version_command_prints_the_version(capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(capsys, "version") == (0, f"{__version__}\n")
+
+
+def test_context_option_of_a_cluster_command_points_to_init(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    code, text = run(capsys, "status", "--context", "prod")
+    assert (code, "pawl init --kubeconfig FILE --context NAME" in text) == (4, True)
