@@ -21,7 +21,7 @@ from status import certificate, kubeconfig_of
 from pawl.core.adapters.kube import ApiKube, KubeClient, KubeReader
 from pawl.core.adapters.kube.pods import CORDONED_BY
 from pawl.core.adapters.kube.workloads import ApiWorkloads
-from pawl.core.model.facts.markers import RELEASED, RELEASED_BY, RELEASED_FROM
+from pawl.core.model.facts.markers import DETACHED, DETACHED_BY, DETACHED_FROM
 from pawl.core.ports.kube import Pod, ReplicaStatus
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.kube import SimKube
@@ -164,8 +164,8 @@ class WorldTransport(httpx2.AsyncBaseTransport):
         marks: dict[str, str] = {}
         labels, owners = {"app": app, HASH: TEMPLATE}, [_owner(p.owner)]
         if p.released:
-            labels, owners = {"app": app, RELEASED: TEMPLATE}, []
-            marks = {RELEASED_BY: p.marked_by, RELEASED_FROM: p.owner}
+            labels, owners = {"app": app, DETACHED: TEMPLATE}, []
+            marks = {DETACHED_BY: p.marked_by, DETACHED_FROM: p.owner}
         ready = "True" if p.ready_at <= self._world.now else "False"
         meta = {
             "name": p.name,

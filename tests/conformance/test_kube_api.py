@@ -26,7 +26,7 @@ from pawl.core.engine.lease_watch import LeaseWatch
 from pawl.core.model.errors import ConfigError, Unreachable
 from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS
 from pawl.core.model.facts.cluster import Taint
-from pawl.core.model.facts.markers import TEMPORARY_CHANGE_WAS
+from pawl.core.model.facts.markers import TEMPORARY_CHANGE_PREVIOUS
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.ports.kube import Pod
 from pawl.core.ports.lease import LEASES, LeaseRecord
@@ -273,7 +273,7 @@ async def test_tampered_marker_is_still_removed(client: KubeClient) -> None:
     pdbs = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
     await client.send("POST", pdbs, {"metadata": {"name": "over"}}, IgnoredResponse)
     await temporary_changes.allow_unhealthy("default", "over", "pawl:r-1")
-    forged = {"metadata": {"labels": {TEMPORARY_CHANGE_WAS: "x"}}}
+    forged = {"metadata": {"labels": {TEMPORARY_CHANGE_PREVIOUS: "x"}}}
     await client.send("PATCH", f"{pdbs}/over", forged, IgnoredResponse, patch=True)
     (change,) = await temporary_changes.active()
     await temporary_changes.revert(change)

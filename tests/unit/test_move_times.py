@@ -113,7 +113,9 @@ def test_concurrent_start_limit_applies_to_each_wave() -> None:
     assert made.max_concurrent_starts == 4
     assert {w.moves for w in made.waves} == {20}
     assert {w.peak for w in made.waves} == {4}
-    assert all(w.seconds == BOOT_SECONDS + w.moving + MACHINE_REMOVAL_SECONDS for w in made.waves)
+    assert all(
+        w.seconds == BOOT_SECONDS + w.move_seconds + MACHINE_REMOVAL_SECONDS for w in made.waves
+    )
 
 
 def test_client_waits_only_for_dependencies_leaving_the_same_node() -> None:

@@ -125,7 +125,7 @@ async def run(session: Session, prepared: PreparedRestore, report: Report) -> Re
     async with _exclusive(session, state, report) as guard:
         _save_pending(session, restore)
         for order in restore_procedure.restore_steps(state, {}, [m.host for m in restore.members]):
-            if order.do == "verify":
+            if order.operation == "verify":
                 revisions = await verify(session, revision + restore.bump, restore.token, report)
                 continue
             try:
@@ -140,7 +140,7 @@ async def run(session: Session, prepared: PreparedRestore, report: Report) -> Re
                     ) from error
                 warnings.append(f"Restart {order.component} on {order.host} yourself: {error}")
                 continue
-            if order.do == "prepare":
+            if order.operation == "prepare":
                 status = _parse_status(order.host, output)
                 _require_compatible(status.version, _version(state, order.host))
                 revision = max(revision, status.revision)
@@ -217,7 +217,11 @@ async def _revisions(session: Session) -> dict[str, MemberRevision | str]:
 
 async def _perform(session: Session, prepared: PreparedRestore, order: RestoreStep) -> str:
     """Run the commands of one step, and return the output of the last one."""
-    tools = await _find_tools(session, prepared.state, order.host) if order.do == "prepare" else ""
+    tools = (
+        await _find_tools(session, prepared.state, order.host)
+        if order.operation == "prepare"
+        else ""
+    )
     output = ""
     for command in restore_procedure.commands(order, prepared.restore, session.config, tools):
         output = await _execute(session, order.host, command, prepared.file)

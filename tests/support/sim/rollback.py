@@ -103,7 +103,7 @@ def restore_snapshot(cluster: SimCluster, found: RollbackOptions, way: RollbackO
     versions = restore.versions_after_restore(found.plan, found.state, record)
     for step in restore.restore_steps(found.state, versions):
         host = world.host(step.host)
-        match step.do:
+        match step.operation:
             case "prepare":
                 assert step.version in host.staged["etcd"]
             case "stop":

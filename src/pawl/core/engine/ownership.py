@@ -33,7 +33,7 @@ async def temporary_changes(ctx: Context) -> tuple[TemporaryChange, ...]:
     """Return the temporary changes that a run has made and not reverted."""
 
     def is_confirmed(x: TemporaryChange) -> bool:
-        if x.kind == "victim":
+        if x.kind == "deletion-cost":
             return ctx.intended(
                 x.owner, "set-deletion-cost", f"{x.namespace}/{x.object.partition('/')[2]}"
             )

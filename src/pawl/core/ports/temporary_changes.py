@@ -12,7 +12,7 @@ import msgspec
 
 from pawl.core.ports.kube import Pod
 
-ChangeKind = Literal["scale", "always-allow", "restart", "victim"]
+ChangeKind = Literal["scale", "always-allow", "restart", "deletion-cost"]
 
 
 class TemporaryChange(msgspec.Struct, frozen=True, kw_only=True, order=True):

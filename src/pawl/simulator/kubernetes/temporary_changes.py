@@ -75,7 +75,7 @@ class SimTemporaryChanges(SimPort):
         ]
         found += [
             TemporaryChange(
-                kind="victim",
+                kind="deletion-cost",
                 namespace=p.namespace,
                 object=f"Pod/{p.name}",
                 previous="",
@@ -88,7 +88,7 @@ class SimTemporaryChanges(SimPort):
 
     async def revert(self, change: TemporaryChange) -> None:
         world = await self._call_api()
-        if change.kind == "victim":
+        if change.kind == "deletion-cost":
             for p in world.pods.pods.values():
                 p.victim = p.victim and f"Pod/{p.name}" != change.object
             return

@@ -26,7 +26,7 @@ else
 	trap 'ctr -n k8s.io images unmount --rm "$layers" >/dev/null 2>&1 || true; rmdir "$layers"' EXIT
 	ctr -n k8s.io images mount "$image" "$layers" >/dev/null
 fi
-another() { # REASON
+reject_image() { # REASON
 	echo "$image may run a binary other than /usr/local/bin/$component, which pawl verifies: $1." \
 		"Remove the image from the host (crictl rmi), and make sure that the registry serves the released image" >&2
 	exit 78
@@ -35,10 +35,10 @@ another() { # REASON
 for layer in $layers; do
 	other=$(cd -- "$layer" && find . -name "$component" \
 		\( -type l -o -type f -perm /111 ! -path "./usr/local/bin/$component" \) -print -quit)
-	[ -z "$other" ] || another "it contains ${other#.}, which is a link or a second binary of that name"
+	[ -z "$other" ] || reject_image "it contains ${other#.}, which is a link or a second binary of that name"
 	# A link in a parent directory would be resolved on the host here, but inside the container at run time.
 	for parent in usr usr/local usr/local/bin; do
-		[ ! -L "$layer/$parent" ] || another "its /$parent is a symbolic link"
+		[ ! -L "$layer/$parent" ] || reject_image "its /$parent is a symbolic link"
 	done
 done
 mkdir -p -- "$into"
@@ -50,7 +50,7 @@ for name; do
 	if [ -f "$file" ] && [ ! -L "$file" ]; then
 		write "$into/$name" <"$file"
 	else
-		[ "$name" != "$component" ] || another "it does not contain that file"
+		[ "$name" != "$component" ] || reject_image "it does not contain that file"
 		echo "$name"
 	fi
 done

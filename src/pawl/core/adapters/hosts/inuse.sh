@@ -9,15 +9,15 @@ LC_ALL=C
 export LC_ALL
 largest=262144
 emit() { printf '%s' "$1"; shift; for v in "$@"; do printf '\t%s' "$v"; done; printf '\n'; }
-why_not() { # PATH: prints the reason why the file cannot be read, or nothing if it is readable
+read_error() { # PATH: prints the reason why the file cannot be read, or nothing if it is readable
 	[ -e "$1" ] || { echo "it does not exist"; return; }
 	[ -f "$1" ] || { echo "it is not a regular file"; return; }
 	[ -r "$1" ] || { echo "permission denied"; return; }
 	[ "$(wc -c <"$1")" -le $largest ] || echo "it is larger than $largest bytes"
 }
-put() { # KIND NAME PATH: prints a file if it exists
+emit_file() { # KIND NAME PATH: prints a file if it exists
 	[ -e "$3" ] || return 0
-	why=$(why_not "$3")
+	why=$(read_error "$3")
 	if [ -n "$why" ]; then emit unread "$3" "$why"; else emit file "$1" "$2" "$3" "$(base64 <"$3" | tr -d '\n')"; fi
 }
 
@@ -28,7 +28,7 @@ manifests() { # DIRECTORY
 		[ ! -r "$manifest" ] || grep -Iq containers -- "$manifest" || continue
 		[ ! -r "$manifest" ] || [ "$(wc -c <"$manifest")" -le $largest ] ||
 			grep -Eq '(^|")kind"?: *"?Pod("| *$)' -- "$manifest" || continue
-		put manifest - "$manifest"
+		emit_file manifest - "$manifest"
 	done
 	[ ! -d "$1" ] || [ -r "$1" ] || emit unread "$1" "permission denied"
 }
@@ -69,17 +69,17 @@ first() {
 				LoadState=*) [ "$line" = LoadState=loaded ] || break ;;
 				MainPID=*) main=${line#*=} ;;
 				ControlGroup=*) group=${line#*=} ;;
-				FragmentPath=?*) put fragment "$component" "${line#*=}" ;;
-				DropInPaths=?*) for path in ${line#*=}; do put fragment "$component" "$path"; done ;;
+				FragmentPath=?*) emit_file fragment "$component" "${line#*=}" ;;
+				DropInPaths=?*) for path in ${line#*=}; do emit_file fragment "$component" "$path"; done ;;
 				EnvironmentFiles=?* | EnvironmentFile=?*) # older systemd uses the singular
 					path=${line#*=}
-					put environment "$component" "${path%% (*}"
+					emit_file environment "$component" "${path%% (*}"
 					;;
 				esac
 			done
 			[ "$main" = 0 ] || running "$component" "$main" "$group"
 		}
-		put flags "$component" "$flags"
+		emit_file flags "$component" "$flags"
 	done
 	emit end
 }
@@ -96,12 +96,12 @@ files() {
 				emit missing "$number" "it does not exist"
 			else
 				find "$path" -name '*.conf' ! -type d 2>/dev/null | sort | while IFS= read -r one; do
-					why=$(why_not "$one")
+					why=$(read_error "$one")
 					if [ -n "$why" ]; then emit unread "$one" "$why"; else emit member "$number" "$one" "$(base64 <"$one" | tr -d '\n')"; fi
 				done
 			fi
 		else
-			why=$(why_not "$path")
+			why=$(read_error "$path")
 			if [ -n "$why" ]; then
 				emit missing "$number" "$why"
 			elif [ "$mode" = secret ]; then

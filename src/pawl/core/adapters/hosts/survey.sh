@@ -4,7 +4,7 @@
 LC_ALL=C
 export LC_ALL
 emit() { printf '%s' "$1"; shift; for v in "$@"; do printf '\t%s' "$v"; done; printf '\n'; }
-packed() { base64 | tr -d '\n'; }
+encode() { base64 | tr -d '\n'; }
 flag() { # NAME: prints the value of a flag; standard input has one argument per line
 	sed -n "s/^--*$1=//p; /^--*$1\$/{n;p;}" | head -n 1
 }
@@ -68,11 +68,11 @@ services "$1" |
 		[ "$component" != etcd ] || words="$(printf '%s\n' "$words"; tr '\0' '\n' <"$process/environ" 2>/dev/null | sed -n 's/^ETCD_DATA_DIR=/--data-dir=/p; s/^ETCD_LISTEN_CLIENT_URLS=/--listen-client-urls=/p')"
 		if [ "$component" = haproxy ]; then
 			file=$(printf '%s\n' "$words" | sed -n '/^-f$/{n;p;}' | head -n 1)
-			emit haproxy "$file" "$(sed -n "$balancer" "$file" 2>/dev/null | packed)"
+			emit haproxy "$file" "$(sed -n "$balancer" "$file" 2>/dev/null | encode)"
 			continue
 		fi
-		emit program "$component" "$unit" "$(printf '%s\n' "$words" | packed)" \
-			"$(systemctl show -p ExecStart -p EnvironmentFiles -- "$unit" | packed)"
+		emit program "$component" "$unit" "$(printf '%s\n' "$words" | encode)" \
+			"$(systemctl show -p ExecStart -p EnvironmentFiles -- "$unit" | encode)"
 		[ -w "${program%/*}" ] || emit read-only "$component"
 		if [ "$component" = kubelet ]; then
 			dpkg-query -S "$program" >/dev/null 2>&1 || rpm -qf "$program" >/dev/null 2>&1 || emit loose yes
@@ -86,7 +86,7 @@ services "$1" |
 			done
 			for component in etcd kube-apiserver kube-controller-manager kube-scheduler; do
 				[ ! -r "${named:-$manifests}/$component.yaml" ] ||
-					emit pod "$component" "$(packed <"${named:-$manifests}/$component.yaml")"
+					emit pod "$component" "$(encode <"${named:-$manifests}/$component.yaml")"
 			done
 		fi
 	done

@@ -9,14 +9,14 @@ from pawl.core.drain.inventory.pod_spec import pod_requests
 from pawl.core.drain.inventory.quantity import MILLI, parse
 from pawl.core.model.facts.markers import (
     CORDON,
+    DELETION_COST_CHANGE,
+    DETACHED,
+    DETACHED_BY,
+    DETACHED_FROM,
     OWNER_PREFIX,
-    RELEASED,
-    RELEASED_BY,
-    RELEASED_FROM,
     TEMPORARY_CHANGE,
     TEMPORARY_CHANGE_BY,
     UPGRADE_TAINT,
-    VICTIM,
 )
 from pawl.core.ports.kube import Pod
 from pawl.core.ports.watch import WatchedNode
@@ -42,10 +42,10 @@ def pod_of(pod: MovingPod) -> Pod:
         finished=pod.status.finished,
         grace_seconds=30.0 if pod.spec.grace is None else pod.spec.grace,
         priority=pod.spec.priority or 0,
-        released=annotations.get(RELEASED_FROM, "") if RELEASED in labels else "",
-        template=labels.get(HASH) or labels.get(RELEASED, ""),
-        victim=labels.get(TEMPORARY_CHANGE) == VICTIM,
-        marked_by=annotations.get(RELEASED_BY)
+        released=annotations.get(DETACHED_FROM, "") if DETACHED in labels else "",
+        template=labels.get(HASH) or labels.get(DETACHED, ""),
+        victim=labels.get(TEMPORARY_CHANGE) == DELETION_COST_CHANGE,
+        marked_by=annotations.get(DETACHED_BY)
         or f"{OWNER_PREFIX}{labels.get(TEMPORARY_CHANGE_BY, '')}",
         finalizers=pod.metadata.finalizers or (),
         tolerates_cordon=any(t.tolerates(CORDON) for t in pod.spec.tolerations or ()),

@@ -19,7 +19,7 @@ from pawl.core.drain.inventory.owners import HASH, top_level_owner
 from pawl.core.drain.inventory.quantity import MILLI, parse
 from pawl.core.model.errors import Temporary, Unreachable
 from pawl.core.model.facts.cluster import Taint
-from pawl.core.model.facts.markers import RELEASED, RELEASED_BY, RELEASED_FROM
+from pawl.core.model.facts.markers import DETACHED, DETACHED_BY, DETACHED_FROM
 from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
 
 _SCALED = ("Deployment", "ReplicaSet", "StatefulSet")
@@ -166,12 +166,12 @@ class ApiKube:
 
     async def release(self, pod: Pod, owner: str) -> bool:
         """Detach a pod from its ReplicaSet by removing its template hash label in one patch."""
-        annotations = {RELEASED_BY: owner, RELEASED_FROM: pod.owner}
-        return await self._relabel(pod, {HASH: None, RELEASED: pod.template}, annotations)
+        annotations = {DETACHED_BY: owner, DETACHED_FROM: pod.owner}
+        return await self._relabel(pod, {HASH: None, DETACHED: pod.template}, annotations)
 
     async def reattach(self, pod: Pod) -> None:
-        cleared = {RELEASED_BY: None, RELEASED_FROM: None}
-        await self._relabel(pod, {HASH: pod.template, RELEASED: None}, cleared)
+        cleared = {DETACHED_BY: None, DETACHED_FROM: None}
+        await self._relabel(pod, {HASH: pod.template, DETACHED: None}, cleared)
 
     async def _relabel(
         self, pod: Pod, labels: dict[str, str | None], annotations: dict[str, Any]
@@ -187,7 +187,7 @@ class ApiKube:
         return True
 
     async def released(self) -> tuple[Pod, ...]:
-        found = await self._client.list_all(PATHS["Pod"], MovingPod, {"labelSelector": RELEASED})
+        found = await self._client.list_all(PATHS["Pod"], MovingPod, {"labelSelector": DETACHED})
         return tuple(pod_of(p) for p in found)
 
     async def replica_status(self, namespace: str, owner: str) -> ReplicaStatus:

@@ -19,11 +19,11 @@ from pawl.core.drain.inventory.api_pods import MovingPod
 from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.errors import Temporary
 from pawl.core.model.facts.markers import (
+    DELETION_COST_CHANGE,
     OWNER_PREFIX,
     TEMPORARY_CHANGE,
     TEMPORARY_CHANGE_BY,
-    TEMPORARY_CHANGE_WAS,
-    VICTIM,
+    TEMPORARY_CHANGE_PREVIOUS,
 )
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.kube import Pod
@@ -87,7 +87,7 @@ class ApiTemporaryChanges:
             "metadata": {
                 "uid": pod.uid,
                 "labels": {
-                    TEMPORARY_CHANGE: VICTIM,
+                    TEMPORARY_CHANGE: DELETION_COST_CHANGE,
                     TEMPORARY_CHANGE_BY: owner.removeprefix(OWNER_PREFIX),
                 },
                 "annotations": {DELETION_COST: MIN_DELETION_COST},
@@ -106,7 +106,7 @@ class ApiTemporaryChanges:
                         kind=labels[TEMPORARY_CHANGE],
                         namespace=o.metadata.namespace,
                         object=f"{kind}/{o.metadata.name}",
-                        previous=labels.get(TEMPORARY_CHANGE_WAS, ""),
+                        previous=labels.get(TEMPORARY_CHANGE_PREVIOUS, ""),
                         owner=f"{OWNER_PREFIX}{labels.get(TEMPORARY_CHANGE_BY, '')}",
                     )
                 )
@@ -121,10 +121,10 @@ class ApiTemporaryChanges:
             metadata: dict[str, Any] = {
                 "resourceVersion": current.metadata.resource_version,
                 "labels": dict.fromkeys(
-                    (TEMPORARY_CHANGE, TEMPORARY_CHANGE_BY, TEMPORARY_CHANGE_WAS)
+                    (TEMPORARY_CHANGE, TEMPORARY_CHANGE_BY, TEMPORARY_CHANGE_PREVIOUS)
                 ),
             }
-            if change.kind == "victim":
+            if change.kind == "deletion-cost":
                 metadata["annotations"] = {DELETION_COST: None}
             body = {"metadata": metadata, **_revert_patch(change, current)}
             if await self._patch(path, body):
@@ -148,7 +148,7 @@ class ApiTemporaryChanges:
                     "labels": {
                         TEMPORARY_CHANGE: what,
                         TEMPORARY_CHANGE_BY: run,
-                        TEMPORARY_CHANGE_WAS: previous,
+                        TEMPORARY_CHANGE_PREVIOUS: previous,
                     },
                 },
                 "spec": spec,

@@ -86,7 +86,7 @@ class Wave(FrozenStruct, frozen=True, kw_only=True):
     """A group of nodes that are drained together.
 
     Attributes:
-        moving: The predicted seconds for moving the pods.
+        move_seconds: The predicted seconds for moving the pods.
         seconds: The predicted total, which adds creating the new nodes and removing the old ones.
         peak: The highest number of concurrent pod starts.
     """
@@ -94,7 +94,7 @@ class Wave(FrozenStruct, frozen=True, kw_only=True):
     old: tuple[str, ...]
     new: tuple[str, ...]
     moves: int
-    moving: float
+    move_seconds: float
     seconds: float
     peak: int
 

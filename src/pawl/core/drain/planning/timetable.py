@@ -81,7 +81,7 @@ class Timetable:
                 old=old,
                 new=tuple(n.name for n in new),
                 moves=sum(j.moves for j in jobs),
-                moving=moving,
+                move_seconds=moving,
                 seconds=boot + MACHINE_REMOVAL_SECONDS + moving,
                 peak=simulated.peak,
             )

@@ -25,21 +25,21 @@ DELETION_TAINT = Taint(key="ToBeDeletedByClusterAutoscaler", value="pawl", effec
 node with this taint key (KEP-3836), so load balancers stop sending traffic to it. The value
 distinguishes it from the Cluster Autoscaler's taint, whose value is a timestamp."""
 
-RELEASED = "pawl.dev/released"
+DETACHED = "pawl.dev/detached"
 """The label on a pod that pawl detached from its ReplicaSet, so that its replacement is Ready
 before it is evicted. The value is the pod template hash, which is needed to reattach it."""
-RELEASED_BY = "pawl.dev/released-by"
-RELEASED_FROM = "pawl.dev/released-from"
+DETACHED_BY = "pawl.dev/detached-by"
+DETACHED_FROM = "pawl.dev/detached-from"
 """The annotations on a detached pod: the responsible run, and the ReplicaSet's "Kind/name"."""
 
 TEMPORARY_CHANGE = "pawl.dev/temporary-change"
 """The label on an object that pawl changes temporarily while it moves pods. Its values are "scale"
 (one extra replica), "restart" (a rolling restart), "always-allow" (a PDB that allows evicting
-unhealthy pods) and "victim" (the pod to delete when the extra replica is removed)."""
+unhealthy pods) and "deletion-cost" (the pod to delete with the extra replica)."""
 TEMPORARY_CHANGE_BY = "pawl.dev/temporary-change-by"
-TEMPORARY_CHANGE_WAS = "pawl.dev/temporary-change-was"
+TEMPORARY_CHANGE_PREVIOUS = "pawl.dev/temporary-change-previous"
 """The labels that record the responsible run and the previous value."""
-VICTIM = "victim"
+DELETION_COST_CHANGE = "deletion-cost"
 
 _GENERATION = re.compile(r"-v1\d{3,}$")
 """The suffix for a Kubernetes 1.x release. It does not match names such as gpu-v100."""

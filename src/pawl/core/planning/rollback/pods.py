@@ -48,12 +48,15 @@ START = LIST + (
 
 
 def command(
-    do: Literal["stop", "select", "start"], component: str, version: str, layout: LayoutConfig
+    operation: Literal["stop", "select", "start"],
+    component: str,
+    version: str,
+    layout: LayoutConfig,
 ) -> list[str]:
     """Return the command line that stops a static pod, changes its image, or starts it."""
     manifest = layout.flags_file(component)
     arguments = ["sh", manifest, ASIDE, component]
-    match do:
+    match operation:
         case "stop":
             return ["sh", "-ec", STOP, *arguments, f"{layout.epoch_file}.stopped/{component}"]
         case "start":

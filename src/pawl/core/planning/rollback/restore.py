@@ -58,7 +58,7 @@ class RestoreStep(msgspec.Struct, frozen=True, kw_only=True):
     """One step of the etcd snapshot restore procedure on one host."""
 
     host: str
-    do: Literal["prepare", "stop", "activate", "select", "start", "verify"]
+    operation: Literal["prepare", "stop", "activate", "select", "start", "verify"]
     component: str = "etcd"
     version: str = ""
 
@@ -216,26 +216,27 @@ def restore_steps(
     members = members or sorted(m.host for m in state.members)
     servers = sorted(a.host for a in state.api_servers)
     etcd = versions.get(("etcd", members[0]), "")
-    steps = [RestoreStep(host=h, do="prepare", version=etcd) for h in members]
-    steps += [RestoreStep(host=h, do="stop", component=API_SERVER) for h in servers]
-    steps += [RestoreStep(host=h, do="stop") for h in members]
-    steps += [RestoreStep(host=h, do="activate", version=etcd) for h in members]
+    steps = [RestoreStep(host=h, operation="prepare", version=etcd) for h in members]
+    steps += [RestoreStep(host=h, operation="stop", component=API_SERVER) for h in servers]
+    steps += [RestoreStep(host=h, operation="stop") for h in members]
+    steps += [RestoreStep(host=h, operation="activate", version=etcd) for h in members]
     steps += [
-        RestoreStep(host=host, do="select", component=component, version=version)
+        RestoreStep(host=host, operation="select", component=component, version=version)
         for (component, host), version in versions.items()
     ]
-    steps += [RestoreStep(host=h, do="start") for h in members]
-    steps += [RestoreStep(host=members[0], do="verify")]
-    steps += [RestoreStep(host=h, do="start", component=API_SERVER) for h in servers]
+    steps += [RestoreStep(host=h, operation="start") for h in members]
+    steps += [RestoreStep(host=members[0], operation="verify")]
+    steps += [RestoreStep(host=h, operation="start", component=API_SERVER) for h in servers]
     steps += [
-        RestoreStep(host=c.host, do="start", component=c.component) for c in state.controllers
+        RestoreStep(host=c.host, operation="start", component=c.component)
+        for c in state.controllers
     ]
     nodes = {n.host or n.name: bool(n.kube_proxy) for n in state.nodes} or {
         h.name: h.component("kube-proxy").up for h in state.hosts if h.component("kubelet").up
     }
     for host, has_proxy in nodes.items():
         parts = ("kubelet", "kube-proxy") if has_proxy else ("kubelet",)
-        steps += [RestoreStep(host=host, do="start", component=c) for c in parts]
+        steps += [RestoreStep(host=host, operation="start", component=c) for c in parts]
     return tuple(steps)
 
 
@@ -248,7 +249,7 @@ def describe(order: RestoreStep) -> str:
         "select": f"Selecting {order.component} {order.version} on {order.host}",
         "start": f"Starting {order.component} on {order.host}",
         "verify": "Verifying the restored revision on every member",
-    }[order.do]
+    }[order.operation]
 
 
 def commands(
@@ -260,9 +261,11 @@ def commands(
     """
     layout = config.layout
     root = f"{layout.root}/{order.component}"
-    match order.do:
+    match order.operation:
         case "stop" | "select" | "start" if layout.is_pod(order.component):
-            yield Command(argv=pods.command(order.do, order.component, order.version, layout))
+            yield Command(
+                argv=pods.command(order.operation, order.component, order.version, layout)
+            )
         case "stop":
             yield Command(argv=["systemctl", "stop", layout.unit_of(order.component)])
         case "start":
@@ -278,7 +281,7 @@ def commands(
         case "prepare" | "activate":
             member = next(m for m in restore.members if m.host == order.host)
             place = [restore.stamp, member.member_dir, member.wal_dir]
-            if order.do == "activate":
+            if order.operation == "activate":
                 yield Command(argv=["sh", "-s", "--", "activate", *place], stdin="script")
                 return
             upload = f"{member.member_dir.rpartition('/')[0]}/pawl-{restore.stamp}.db"
@@ -336,7 +339,7 @@ def script(
         if host is None:
             raise Refused([f"PAWL-P009 Host {order.host} is not in pawl.yaml. {_ADD_HOST}"])
         lines += ["", shlex.join(["echo", describe(order)])]
-        if order.do == "verify":
+        if order.operation == "verify":
             expected = [f"--revision={backup.revision + restore.bump}", f"--token={restore.token}"]
             lines.append(shlex.join([*verifier, *expected]))
         for command in commands(order, restore, config):

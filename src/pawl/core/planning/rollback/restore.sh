@@ -57,7 +57,7 @@ restore() {
 	snapshot_tool status "$snapshot" --write-out=json
 }
 
-swap() { # CURRENT RESTORED KEPT
+replace_directory() { # CURRENT RESTORED KEPT
 	[ -e "$2" ] || [ -e "$3" ] || fail "$2 does not exist"
 	[ -e "$2" ] || return 0
 	if [ ! -e "$1" ]; then # the member has lost its data, or an earlier attempt has moved it
@@ -71,8 +71,8 @@ swap() { # CURRENT RESTORED KEPT
 }
 
 activate() {
-	swap "$member" "$staged/member" "$kept"
-	[ -z "$wal" ] || swap "$wal" "$staged_wal" "$kept_wal"
+	replace_directory "$member" "$staged/member" "$kept"
+	[ -z "$wal" ] || replace_directory "$wal" "$staged_wal" "$kept_wal"
 	rm -rf -- "$staged" "$snapshot"
 	sync
 }

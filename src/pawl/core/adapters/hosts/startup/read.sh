@@ -20,15 +20,15 @@ newline='
 '
 
 encode() { base64 | tr -d '\n'; }
-answer() { printf '%s\t%s\t%s\t%s\t%s\n' "$1" "$2" "$3" "${4-}" "${5-}"; }
+emit() { printf '%s\t%s\t%s\t%s\t%s\n' "$1" "$2" "$3" "${4-}" "${5-}"; }
 
 readable() { # MODE PATH: prints the status and fails if the file cannot be read
 	if [ ! -e "$2" ]; then
-		answer "$1" "$2" missing
+		emit "$1" "$2" missing
 	elif [ -d "$2" ]; then
-		answer "$1" "$2" directory
+		emit "$1" "$2" directory
 	elif [ ! -f "$2" ] || [ ! -r "$2" ] || [ "$(wc -c <"$2")" -gt $largest ]; then
-		answer "$1" "$2" unknown
+		emit "$1" "$2" unknown
 	else
 		return 0
 	fi
@@ -36,7 +36,7 @@ readable() { # MODE PATH: prints the status and fails if the file cannot be read
 }
 
 text() { # PATH
-	! readable text "$1" || answer text "$1" ok "$(encode <"$1")"
+	! readable text "$1" || emit text "$1" ok "$(encode <"$1")"
 }
 
 pem() { # NAME CONTENT. printf is a builtin, so the content appears in no process list.
@@ -54,7 +54,7 @@ pem() { # NAME CONTENT. printf is a builtin, so the content appears in no proces
 			-e '/-----BEGIN CERTIFICATE-----/,/-----END CERTIFICATE-----/p' | encode)
 		;;
 	esac
-	answer pem "$1" ok "$certificates" "$key"
+	emit pem "$1" ok "$certificates" "$key"
 }
 
 # Replaces every word with x unless it is on an allow-list, and preserves the YAML or JSON syntax.
@@ -124,7 +124,7 @@ yaml() { # PATH
 			*) status=unknown ;;
 			esac
 		done
-		answer yaml "$1" $status "$(printf '%s' "$redacted" | encode)"
+		emit yaml "$1" $status "$(printf '%s' "$redacted" | encode)"
 	}
 }
 
@@ -134,7 +134,7 @@ listing() { # MODE NAME: reads paths from standard input
 		text "$path"
 		paths=$paths$path$newline
 	done
-	answer "$1" "$2" ok "$(printf '%s' "$paths" | encode)"
+	emit "$1" "$2" ok "$(printf '%s' "$paths" | encode)"
 }
 
 unit() { # UNIT
@@ -143,7 +143,7 @@ unit() { # UNIT
 	for path in "/etc/systemd/system/$1.d"/*.conf; do
 		[ ! -e "$path" ] || properties="$properties${newline}DropInPaths=$path"
 	done
-	answer unit "$1" ok "$(printf '%s' "$properties" | encode)"
+	emit unit "$1" ok "$(printf '%s' "$properties" | encode)"
 	printf '%s\n' "$properties" | while IFS= read -r line; do
 		case $line in
 		FragmentPath=?* | DropInPaths=?*) for path in ${line#*=}; do text "$path"; done ;;
@@ -165,9 +165,9 @@ while [ $# -ge 2 ]; do
 	unit) unit "$name" ;;
 	path | drop-ins | manifests)
 		if [ ! -e "$name" ]; then
-			answer "$mode" "$name" missing
+			emit "$mode" "$name" missing
 		elif [ "$mode" = path ]; then
-			answer path "$name" ok "$(readlink -f -- "$name" | encode)"
+			emit path "$name" ok "$(readlink -f -- "$name" | encode)"
 		elif [ "$mode" = drop-ins ]; then
 			find "$name/" -name '*.conf' ! -type d 2>/dev/null | listing "$mode" "$name"
 		else
