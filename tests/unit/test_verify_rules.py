@@ -199,7 +199,7 @@ def test_only_checks_with_a_clean_backtest_may_block(
     found: replay.BacktestResult | None, now: float, why: str
 ) -> None:
     blocker = replay.backtest_blocker(found, "d", 0.02, now)
-    assert why in blocker
+    assert why in (blocker or "")
     assert bool(blocker) == bool(why)
 
 
