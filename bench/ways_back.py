@@ -158,7 +158,7 @@ def go_back(path: Path, name: str, found: RollbackSelection, wanted: Runs) -> bo
     ]
     worked = f"no: {'; '.join(wrong)}" if wrong else "yes"
     seconds = round(back.end - back.start)
-    row(name, found.selected.way.path.name, worked, seconds, *noticed(there, back))
+    row(name, found.selected.option.path.name, worked, seconds, *noticed(there, back))
     return not wrong
 
 
@@ -189,7 +189,7 @@ def there_and_back(path: Path, after: re.Pattern[str]) -> bool:
             subprocess.run(argv, check=True, stdout=sys.stderr)
             return True
         found = nearest(path)
-        way, ids = found.selected.way, ["", *(s.id for s in plan.steps)]
+        way, ids = found.selected.option, ["", *(s.id for s in plan.steps)]
         kept = [names[i] for i in ids[: ids.index(way.to_step) + 1] if i in names]
         wanted = stood[kept[-1] if kept else ""]
         if "API servers keep their version" in way.path.description:

@@ -59,7 +59,7 @@ def test_worker_releases_its_clusters_when_it_disconnects(postgres: Postgres) ->
     assert first.claim("eu-1"), "the holder can claim it again"
     assert not other.claim("eu-1")
     first.release("eu-1")
-    assert other.taken("eu-1")
+    assert other.is_claimed("eu-1")
     first.close()
     while not other.claim("eu-1"):
         time.sleep(0.05)

@@ -52,8 +52,8 @@ def test_unsafe_module_is_reported_with_a_suggested_fix(
         found = run_check(rig)
     finally:
         main.write_text(original)
-    matching = [a for a in found if what in a.what]
+    matching = [a for a in found if what in a.description]
     assert matching, found
-    assert any(line in text for text in matching[0].lines)
-    assert matching[0].refuses is refuses
+    assert any(line in text for text in matching[0].snippet)
+    assert matching[0].is_blocking is refuses
     assert rig.done() == []

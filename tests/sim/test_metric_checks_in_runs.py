@@ -356,7 +356,7 @@ async def test_only_nodes_are_rolled_back_after_a_failed_check() -> None:
     assert [e.blocking for e in started_checks] == [False], "checks must not block a rollback"
     assert upgrade.swapped == 0
     no_options = RollbackOptions(
-        plan=found.plan, view=found.view, state=found.state, paths=(), made={}
+        plan=found.plan, view=found.view, state=found.state, paths=(), snapshots={}
     )
     with pytest.raises(Refused, match="PAWL-P008 No node has been changed"):
         await plan_node_rollback(no_options, upgrade.cluster.session())

@@ -260,7 +260,7 @@ def test_restore_script_is_not_printed_as_json_output(
     )
     found = RollbackSelection(
         run="run-1",
-        taken=RollbackProcedure(way=option, commands="#!/bin/sh\nreboot"),
+        selected=RollbackProcedure(option=option, commands="#!/bin/sh\nreboot"),
         alternatives=(),
     )
     assert _print_restore_script(found, "table", yes=False) == 0
@@ -519,7 +519,7 @@ def test_json_dry_run_prints_one_effect_per_line(capsys: pytest.CaptureFixture[s
     etcd = plan_with_checksums(state, Target(etcd="3.6.14", only=("etcd",)), config(state))
 
     exited, changes, broken = dry_run.simulate_run(etcd, state, config(state))
-    result = DryRunResult(ended=exited, changes=changes, broken=broken)
+    result = DryRunResult(ended=exited, changes=changes, violations=broken)
     assert print_dry_run(result, "json") == 0
     *effects, end = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     assert {"seconds", "effect", "target"} == set(effects[0])

@@ -40,7 +40,7 @@ class SoleWorkerClaims(Counter[str]):
     def release(self, name: str) -> None:
         self[name] -= 1
 
-    def taken(self, name: str) -> bool:
+    def is_claimed(self, name: str) -> bool:
         return self[name] > 0
 
     def refresh(self) -> None:
@@ -83,9 +83,9 @@ class CountingClaims(SoleWorkerClaims):
 
     times = 0
 
-    def taken(self, name: str) -> bool:
+    def is_claimed(self, name: str) -> bool:
         self.times += 1
-        return super().taken(name)
+        return super().is_claimed(name)
 
 
 @pytest.mark.parametrize("why", ["mistake", "end"])

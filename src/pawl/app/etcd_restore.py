@@ -248,8 +248,8 @@ async def _find_tools(session: Session, state: ClusterState, host: str) -> str:
             if str(version) in output.split():
                 return directory
     name, release = "etcdutl", version if version >= CHECKSUMS_SINCE else FALLBACK_RELEASE
-    processor = next(h.architecture for h in state.hosts if h.name == host)
-    artifact = await session.artifacts.fetch("etcd", release, architecture=processor)
+    architecture = next(h.architecture for h in state.hosts if h.name == host)
+    artifact = await session.artifacts.fetch("etcd", release, architecture=architecture)
     directory = f"{layout.root}/etcd/.pawl-restore"
     await session.hosts.send(host, artifact.file(name).path, f"{directory}/{name}")
     await session.hosts.run(host, ["chmod", "0700", f"{directory}/{name}"])

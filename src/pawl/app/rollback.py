@@ -70,7 +70,7 @@ async def find_rollback(cluster: Cluster, run: str = "", to_step: str = "") -> R
         ) from None
     if selected.plan is not None:
         journal.save_plan(selected.plan)
-    alternatives = tuple(w for w in found.paths if w.to_step != selected.way.to_step)
+    alternatives = tuple(w for w in found.paths if w.to_step != selected.option.to_step)
     return RollbackSelection(run=run_id, selected=selected, alternatives=alternatives)
 
 

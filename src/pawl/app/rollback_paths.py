@@ -28,8 +28,8 @@ from pawl.core.preflight import interrupted
 class RollbackOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The available rollback paths of a run, nearest first.
 
-    `made` holds the run's etcd snapshots whose files still exist, keyed by the step that took them.
-    `missing_snapshots` holds a message for each snapshot that a path needs but whose file is
+    `snapshots` holds the run's etcd snapshots whose files still exist, keyed by the step that took
+    them. `missing_snapshots` holds a message for each snapshot that a path needs but whose file is
     missing.
     """
 
@@ -37,7 +37,7 @@ class RollbackOptions(msgspec.Struct, frozen=True, kw_only=True):
     view: RunState
     state: ClusterState
     paths: tuple[RollbackOption, ...]
-    made: dict[str, BackupRecord]
+    snapshots: dict[str, BackupRecord]
     missing_snapshots: tuple[str, ...] = ()
 
 
@@ -48,7 +48,7 @@ class RollbackProcedure(msgspec.Struct, frozen=True, kw_only=True):
     the plan has run returns the script.
     """
 
-    way: RollbackOption
+    option: RollbackOption
     plan: Plan | None = None
     restore_follows: bool = False
     commands: str = ""
@@ -97,7 +97,12 @@ async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOpti
     )
     paths = tuple(w for w in candidates if not w.restores or w.to_step in snapshots)
     return RollbackOptions(
-        plan=plan, view=view, state=state, paths=paths, made=snapshots, missing_snapshots=missing
+        plan=plan,
+        view=view,
+        state=state,
+        paths=paths,
+        snapshots=snapshots,
+        missing_snapshots=missing,
     )
 
 
@@ -119,9 +124,10 @@ async def prepare_rollback(
         plan = plan_rollback(options.plan, options.view, state, config, target_step)
         plan = await with_rollback_checksums(plan, state, session.artifacts, session.runtime)
         return RollbackProcedure(
-            way=selected or RollbackOption(path=plan.steps[0].rollback, to_step=to_step), plan=plan
+            option=selected or RollbackOption(path=plan.steps[0].rollback, to_step=to_step),
+            plan=plan,
         )
-    snapshot = options.made[selected.to_step]
+    snapshot = options.snapshots[selected.to_step]
     versions = restore.versions_after_restore(options.plan, state, snapshot)
     preparation = plan_before_restore(
         options.plan, options.view, state, config, selected.to_step, versions
@@ -130,7 +136,7 @@ async def prepare_rollback(
         preparation = await with_rollback_checksums(
             preparation, state, session.artifacts, session.runtime
         )
-        return RollbackProcedure(way=selected, plan=preparation, restore_follows=True)
+        return RollbackProcedure(option=selected, plan=preparation, restore_follows=True)
     verifier = (
         sys.executable,
         "-m",
@@ -140,7 +146,7 @@ async def prepare_rollback(
         f"--config={session.path.absolute()}",
     )
     return RollbackProcedure(
-        way=selected, commands=restore.script(state, config, snapshot, versions, verifier)
+        option=selected, commands=restore.script(state, config, snapshot, versions, verifier)
     )
 
 

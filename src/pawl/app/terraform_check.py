@@ -34,7 +34,7 @@ async def _check(terraform: Terraform) -> tuple[Advice, ...]:
     try:
         machines = parse_machines(await terraform.output(OUTPUT))
     except ValueError as error:
-        return (Advice(what=str(error)),)
+        return (Advice(description=str(error)),)
     found: list[Advice] = []
     if not machines:
         found.append(advice.missing_output(baseline))

@@ -17,7 +17,7 @@ class WorkClaims(Protocol):
 
     def release(self, name: str) -> None: ...
 
-    def taken(self, name: str) -> bool:
+    def is_claimed(self, name: str) -> bool:
         """Return whether any process held this claim at the last refresh."""
         ...
 

@@ -41,7 +41,7 @@ class Git:
         lines = self._output("status", *args, "--", _absolute_path(path))
         return tuple(line[3:] for line in lines.split("\0") if line)
 
-    def on(self, branch: str) -> bool | None:
+    def is_merged_into(self, branch: str) -> bool | None:
         ref = self._ref(branch)
         if ref is None:
             return None

@@ -335,8 +335,8 @@ class World:
         for unit in host.units.values():
             unit.state, unit.ready_at = "down", NEVER
 
-    def release(self, component: str, version: str, processor: str = "") -> FileChecksums:
-        found = (self.releases.get((component, version, kind)) for kind in (processor, ""))
+    def release(self, component: str, version: str, architecture: str = "") -> FileChecksums:
+        found = (self.releases.get((component, version, kind)) for kind in (architecture, ""))
         return next(filter(None, found), None) or release_checksums(component, version)
 
     def boot(self, name: str) -> None:

@@ -207,7 +207,7 @@ class Dashboard:
         if self._forecasts is None:
             entries = predict_calendar(self.fleet.waves, self._members, time.time())
             self._forecasts = {
-                e.cluster: Forecast(begins=e.starts_at, ends=e.ends_at)
+                e.cluster: Forecast(starts_at=e.starts_at, ends_at=e.ends_at)
                 for e in entries
                 if e.starts_at and e.ends_at
             }

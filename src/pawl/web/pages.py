@@ -236,7 +236,7 @@ def cluster_page(
                 "run_log.html",
                 lines=tracked.log_lines(),
                 zone=tracked.zone,
-                given=values["options"],
+                options=values["options"],
             ),
         },
     )
@@ -330,4 +330,4 @@ def _completion_estimate(dashboard: Dashboard, tracked: DashboardCluster, now: f
     ):
         return ""
     condition = "If approved now, done by" if tracked.status.kind == "approval" else "Done by"
-    return f"{condition} about {format_time_short(timing.ends, now, tracked.zone)}."
+    return f"{condition} about {format_time_short(timing.ends_at, now, tracked.zone)}."

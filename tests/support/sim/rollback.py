@@ -99,7 +99,7 @@ async def follow_rollback_path(
 
 def restore_snapshot(cluster: SimCluster, found: RollbackOptions, way: RollbackOption) -> None:
     """Apply the steps of a snapshot restore to the simulated cluster."""
-    record, world = found.made[way.to_step], cluster.world
+    record, world = found.snapshots[way.to_step], cluster.world
     versions = restore.versions_after_restore(found.plan, found.state, record)
     for step in restore.restore_steps(found.state, versions):
         host = world.host(step.host)

@@ -78,12 +78,12 @@ def detect_load_balancer(
         api["port"] = port
     endpoint_names = {name, *survey.endpoint_addresses}
     address = given[1] if given else next(iter(survey.endpoint_addresses), name)
-    seen = survey.hosts.get(address)
+    surveyed = survey.hosts.get(address)
     for plane in planes:
-        host_addresses = plane.seen.addresses if plane.seen else ()
+        host_addresses = plane.surveyed.addresses if plane.surveyed else ()
         # reached by its public address
         is_same_host = (
-            bool(host_addresses) and seen is not None and seen.addresses == host_addresses
+            bool(host_addresses) and surveyed is not None and surveyed.addresses == host_addresses
         )
         if plane.address in endpoint_names or plane.name == name or is_same_host:
             if len(planes) == 1:
@@ -107,16 +107,18 @@ def detect_load_balancer(
                     "downtime while it is upgraded"
                 ],
             )
-        if plane.seen and (virtual_ips := endpoint_names & set(plane.seen.addresses)):
-            vip_managers = {p.seen.mover for p in planes if p.seen}
+        if plane.surveyed and (virtual_ips := endpoint_names & set(plane.surveyed.addresses)):
+            vip_managers = {p.surveyed.mover for p in planes if p.surveyed}
             vip_settings = (
                 {"address": min(virtual_ips), "vip_service": vip_managers.pop()}
                 if len(vip_managers) == 1
                 else {}
             )
             vip_settings = vip_settings if all(vip_settings.values()) else {}
-            if (endpoint_port or 443) != port or _socket_and_backend(plane.seen, planes, port)[1]:
-                check, notes = _health_check(plane.seen, planes, port)
+            if (endpoint_port or 443) != port or _socket_and_backend(plane.surveyed, planes, port)[
+                1
+            ]:
+                check, notes = _health_check(plane.surveyed, planes, port)
                 return (
                     api,
                     {"load_balancer": {"kind": "health", **vip_settings, **check}},
@@ -146,8 +148,8 @@ def detect_load_balancer(
                     f"nodes (currently on {plane.name}); {READYZ_HINT}"
                 ],
             )
-    section, blocker = _haproxy_settings(seen, planes, port) if seen else ({}, "")
-    if seen is None or blocker:
+    section, blocker = _haproxy_settings(surveyed, planes, port) if surveyed else ({}, "")
+    if surveyed is None or blocker:
         blocker = blocker or survey.silent.get(address, "the host could not be inspected")
         if AWS_HOSTNAME.search(name):
             blocker = (
@@ -156,9 +158,9 @@ def detect_load_balancer(
         advice = ""
         if address in survey.silent and not AWS_HOSTNAME.search(name):
             advice = ". If it is HAProxy, give pawl SSH access to it and run `pawl init --force`"
-        if seen and seen.balancer_file:
+        if surveyed and surveyed.balancer_file:
             advice = ". Fix that and run `pawl init --force`, so that pawl can drain them"
-        check, notes = _health_check(seen, planes, port)
+        check, notes = _health_check(surveyed, planes, port)
         return (
             api,
             {"load_balancer": {"kind": "health", **check}},
@@ -168,29 +170,29 @@ def detect_load_balancer(
                 *notes,
             ],
         )
-    name = given[0] if given else sanitize_cluster_name(seen.name)
+    name = given[0] if given else sanitize_cluster_name(surveyed.name)
     if name in {p.name for p in planes}:
         name = f"{name}-lb"
     host = {"name": name, "address": address, "roles": ["load-balancer"]}
     notes = [
-        f"{seen.mover} may move {address} to another host. pawl drains API servers only from the "
-        f"HAProxy on {name}, which currently holds the address"
+        f"{surveyed.mover} may move {address} to another host. pawl drains API servers only "
+        f"from the HAProxy on {name}, which currently holds the address"
     ]
     sections = {"hosts": [host], "load_balancer": {"host": name, **section}}
-    return api, sections, notes if seen.mover else []
+    return api, sections, notes if surveyed.mover else []
 
 
 def _health_check(
-    seen: SurveyedHost | None, planes: Sequence[DiscoveredHost], port: int
+    surveyed: SurveyedHost | None, planes: Sequence[DiscoveredHost], port: int
 ) -> tuple[dict[str, Any], list[str]]:
     """Return the settings and notes for the health check of an HAProxy that pawl cannot drain."""
-    backend = _socket_and_backend(seen, planes, port)[1] if seen else ""
-    if seen is None or not backend:
+    backend = _socket_and_backend(surveyed, planes, port)[1] if surveyed else ""
+    if surveyed is None or not backend:
         return {}, [UNKNOWN_CHECK]
-    check = configfile.health_check(seen.balancer, backend)
+    check = configfile.health_check(surveyed.balancer, backend)
     seconds = math.ceil(check.seconds)
     settings = {"health_check": check.target, "detection_time": format_duration_setting(seconds)}
-    note = f"backend {backend} in {seen.balancer_file} "
+    note = f"backend {backend} in {surveyed.balancer_file} "
     if check.target == "none":
         note += "has no health check"
     else:
@@ -217,28 +219,31 @@ def _uses_local_proxies(survey: Survey, planes: Sequence[DiscoveredHost]) -> boo
 
 
 def _haproxy_settings(
-    seen: SurveyedHost, planes: Sequence[DiscoveredHost], port: int
+    surveyed: SurveyedHost, planes: Sequence[DiscoveredHost], port: int
 ) -> tuple[dict[str, str], str]:
     """Return the non-default `load_balancer` settings for a host's HAProxy, and a blocker.
 
     The blocker explains why pawl cannot control this HAProxy. It is empty if pawl can.
     """
-    if not seen.balancer_file:
+    if not surveyed.balancer_file:
         return {}, "HAProxy does not run as a systemd unit on that host"
-    socket, backend = _socket_and_backend(seen, planes, port)
+    socket, backend = _socket_and_backend(surveyed, planes, port)
     if not socket:
-        return {}, f"{seen.balancer_file} has no `stats socket PATH level admin`"
+        return {}, f"{surveyed.balancer_file} has no `stats socket PATH level admin`"
     if not backend:
-        return {}, f"no backend in {seen.balancer_file} lists a control plane node on port {port}"
-    if not seen.socat:
+        return (
+            {},
+            f"no backend in {surveyed.balancer_file} lists a control plane node on port {port}",
+        )
+    if not surveyed.socat:
         return {}, "`socat` is not installed on that host"
-    found = {"backend": backend, "socket": socket, "config": seen.balancer_file}
+    found = {"backend": backend, "socket": socket, "config": surveyed.balancer_file}
     defaults = msgspec.to_builtins(LoadBalancerConfig(host=""))
     return {key: value for key, value in found.items() if value != defaults[key]}, ""
 
 
 def _socket_and_backend(
-    seen: SurveyedHost, planes: Sequence[DiscoveredHost], port: int
+    surveyed: SurveyedHost, planes: Sequence[DiscoveredHost], port: int
 ) -> tuple[str, str]:
     """Return the path of HAProxy's admin socket and the name of its API server backend.
 
@@ -246,7 +251,7 @@ def _socket_and_backend(
     """
     socket, backend, section = "", "", ""
     names = {name for plane in planes for name in (plane.address, plane.name)}
-    for line in seen.balancer.splitlines():
+    for line in surveyed.balancer.splitlines():
         match line.split():
             case ["stats", "socket", path, *_] if "level admin" in line and path.startswith("/"):
                 socket = socket or path

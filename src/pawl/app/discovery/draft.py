@@ -44,7 +44,7 @@ def draft_config(survey: Survey, balancer: tuple[str, str] | None = None) -> Dra
     """
     hosts, etcd_errors, etcd_notes = select_main_etcd(discover_hosts(survey))
     control_planes = [m for m in hosts if "control-plane" in m.roles]
-    servers = [(m, p) for m in control_planes if (p := m.runs("kube-apiserver"))]
+    servers = [(m, p) for m in control_planes if (p := m.find_component("kube-apiserver"))]
     if not servers:
         reason = (
             "no host runs kube-apiserver as a static pod or a systemd unit, so the control plane "
@@ -69,7 +69,7 @@ def draft_config(survey: Survey, balancer: tuple[str, str] | None = None) -> Dra
             f"the API server on {host.name} connects to etcd without a client certificate, but "
             "pawl requires TLS for etcd"
         )
-    members = [p for m in hosts if "etcd" in m.roles and (p := m.runs("etcd"))]
+    members = [p for m in hosts if "etcd" in m.roles and (p := m.find_component("etcd"))]
     directories = {p.settings.data_dir if p.settings else p.flag("--data-dir") for p in members}
     data_dir = directories.pop() if len(directories) == 1 else ""
     if reasons:
@@ -78,7 +78,9 @@ def draft_config(survey: Survey, balancer: tuple[str, str] | None = None) -> Dra
     notes += etcd_notes
     port = host_and_port(server.flag("--etcd-servers").split(",")[0])[1] or 2379
     etcd = {"ca": "pki/etcd-ca.crt", "cert": "pki/etcd-client.crt", "key": "pki/etcd-client.key"}
-    uses_rpm = [m.seen.rpm for m in hosts if m.seen and m.runs("kubelet")]  # control planes first
+    uses_rpm = [
+        m.surveyed.rpm for m in hosts if m.surveyed and m.find_component("kubelet")
+    ]  # control planes first
     if len(set(uses_rpm)) > 1:
         notes.append(
             "some hosts use Debian packages and others RPM; pawl supports one format per cluster"
@@ -86,7 +88,7 @@ def draft_config(survey: Survey, balancer: tuple[str, str] | None = None) -> Dra
     if mismatched:
         pairs = abbreviate([f"{m.name} is {m.mismatched_hostname}" for m in mismatched])
         notes.append(f"these nodes were matched to hosts by their reported address only: {pairs}")
-    unreachable = [m.name for m in hosts if m.seen is None]
+    unreachable = [m.name for m in hosts if m.surveyed is None]
     if unreachable:
         notes.append(
             f"could not be inspected and are assumed to be workers: {', '.join(unreachable)}"

@@ -29,16 +29,16 @@ def select_main_etcd(
     api_etcd_ports = {
         port
         for m in hosts
-        if (server := m.runs("kube-apiserver"))
+        if (server := m.find_component("kube-apiserver"))
         for port in _ports(server, "--etcd-servers")
     }
     filtered: list[DiscoveredHost] = []
     reasons: list[str] = []
     hosts_by_unit: dict[str, list[str]] = {}
     for machine in hosts:
-        seen = machine.seen
-        instances = [p for p in seen.programs if p.component == "etcd"] if seen else []
-        if seen and "etcd" in machine.roles and len(instances) > 1:
+        surveyed = machine.surveyed
+        instances = [p for p in surveyed.programs if p.component == "etcd"] if surveyed else []
+        if surveyed and "etcd" in machine.roles and len(instances) > 1:
             matching = [p for p in instances if _ports(p, CLIENT_URLS_FLAG) & api_etcd_ports]
             if len(matching) != 1:
                 units = " and ".join(p.unit for p in instances)
@@ -50,8 +50,8 @@ def select_main_etcd(
             secondary = [p for p in instances if p is not (matching or instances)[0]]
             for program in secondary:
                 hosts_by_unit.setdefault(program.unit, []).append(machine.name)
-            programs = tuple(p for p in seen.programs if p not in secondary)
-            machine = replace(machine, seen=replace(seen, programs=programs))
+            programs = tuple(p for p in surveyed.programs if p not in secondary)
+            machine = replace(machine, surveyed=replace(surveyed, programs=programs))
         filtered.append(machine)
     notes = [
         f"{unit} on {', '.join(names)} is a separate etcd instance, which pawl does not manage. If "

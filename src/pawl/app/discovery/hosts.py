@@ -28,12 +28,12 @@ class DiscoveredHost(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     address: str
     roles: tuple[Role, ...]
-    seen: SurveyedHost | None
+    surveyed: SurveyedHost | None
     mismatched_hostname: str = ""
 
-    def runs(self, component: str) -> SurveyedComponent | None:
+    def find_component(self, component: str) -> SurveyedComponent | None:
         """Return a component's details, or None if it is absent or the host was not inspected."""
-        return self.seen.component(component) if self.seen else None
+        return self.surveyed.component(component) if self.surveyed else None
 
 
 def discover_hosts(survey: Survey) -> list[DiscoveredHost]:
@@ -50,16 +50,18 @@ def discover_hosts(survey: Survey) -> list[DiscoveredHost]:
     non_node_hosts = {a: survey.hosts.get(a) for a in non_node_addresses(survey)}
     for node in survey.api.nodes:
         aliases = {
-            a for a, seen in non_node_hosts.items() if seen and node.address in seen.addresses
+            a
+            for a, surveyed in non_node_hosts.items()
+            if surveyed and node.address in surveyed.addresses
         }
         node_names = {node.address, node.name, *aliases}
         is_control_plane = node.control_plane or bool(node_names & advertised)
         roles = _roles(is_control_plane, bool(node_names & etcd_addresses)) or ("worker",)
-        seen = survey.hosts.get(node.address)
+        surveyed = survey.hosts.get(node.address)
         address = min(aliases & advertised, default=node.address)
         hostname = (
-            seen.name
-            if seen and not (node.control_plane or _matches_node_name(seen, node.name))
+            surveyed.name
+            if surveyed and not (node.control_plane or _matches_node_name(surveyed, node.name))
             else ""
         )
         found.append(
@@ -67,20 +69,20 @@ def discover_hosts(survey: Survey) -> list[DiscoveredHost]:
                 name=node.name,
                 address=address,
                 roles=roles,
-                seen=seen,
+                surveyed=surveyed,
                 mismatched_hostname=hostname,
             )
         )
-        non_node_hosts = {a: seen for a, seen in non_node_hosts.items() if a not in aliases}
+        non_node_hosts = {a: surveyed for a, surveyed in non_node_hosts.items() if a not in aliases}
     names = {m.name for m in found}
-    for address, seen in non_node_hosts.items():
-        name = seen.name if seen and CLUSTER_NAME.fullmatch(seen.name) else address
+    for address, surveyed in non_node_hosts.items():
+        name = surveyed.name if surveyed and CLUSTER_NAME.fullmatch(surveyed.name) else address
         name = address if name in names else name
         names.add(name)
         roles = _roles(address in advertised, address in etcd_addresses)
-        found.append(DiscoveredHost(name=name, address=address, roles=roles, seen=seen))
+        found.append(DiscoveredHost(name=name, address=address, roles=roles, surveyed=surveyed))
     for machine in found:
-        if machine.seen is None and machine.roles != ("worker",):
+        if machine.surveyed is None and machine.roles != ("worker",):
             external_etcd_hint = (
                 ". If another team manages etcd and you have no SSH access, upgrade with kubeadm. "
                 "`pawl watch-upgrade -- kubeadm upgrade apply VERSION` reports the user impact"
@@ -99,13 +101,13 @@ def non_node_addresses(survey: Survey) -> tuple[str, ...]:
     return tuple(sorted((_advertised_addresses(survey) | _etcd_addresses(survey)) - known))
 
 
-def _matches_node_name(seen: SurveyedHost, node: str) -> bool:
+def _matches_node_name(surveyed: SurveyedHost, node: str) -> bool:
     """Return whether the hostname or the kubelet's override matches a node name.
 
     Either name may have a domain suffix, which cloud providers often add.
     """
-    kubelet = seen.component("kubelet")
-    names = (seen.name, kubelet.flag("--hostname-override") if kubelet else "")
+    kubelet = surveyed.component("kubelet")
+    names = (surveyed.name, kubelet.flag("--hostname-override") if kubelet else "")
     return any(
         name.lower() in (node, node.partition(".")[0]) or name.lower().partition(".")[0] == node
         for name in names

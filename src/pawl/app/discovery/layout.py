@@ -24,8 +24,8 @@ def detect_layout(hosts: Sequence[DiscoveredHost]) -> tuple[dict[str, Any], list
     components = [
         (m, p)
         for m in hosts
-        if m.seen
-        for p in m.seen.programs
+        if m.surveyed
+        for p in m.surveyed.programs
         if p.component in components_of(m.roles)
     ]
     pods = [(m, p) for m, p in components if not p.unit and m.roles != ("worker",)]
@@ -33,12 +33,12 @@ def detect_layout(hosts: Sequence[DiscoveredHost]) -> tuple[dict[str, Any], list
         f"{component} on {m.name} runs neither as a systemd unit nor as a static pod of that name"
         for m in hosts
         for role, component in (("control-plane", "kube-apiserver"), ("etcd", "etcd"))
-        if role in m.roles and m.seen and not m.runs(component)
+        if role in m.roles and m.surveyed and not m.find_component(component)
     ]
     if not pods:
         layout, reasons = _systemd_layout(components)
         return layout, [*missing, *reasons]
-    manifests = sorted({m.seen.manifests for m, _ in pods if m.seen})
+    manifests = sorted({m.surveyed.manifests for m, _ in pods if m.surveyed})
     programs, reasons = _program_overrides(components)
     if len(manifests) > 1:
         reasons.append(f"the hosts use different static pod directories: {', '.join(manifests)}")
@@ -50,7 +50,7 @@ def detect_layout(hosts: Sequence[DiscoveredHost]) -> tuple[dict[str, Any], list
 
 
 def _program_overrides(
-    seen: Sequence[tuple[DiscoveredHost, SurveyedComponent]],
+    surveyed: Sequence[tuple[DiscoveredHost, SurveyedComponent]],
 ) -> tuple[dict[str, dict[str, str]], list[str]]:
     """Return `layout.binaries` entries for the components that differ from a kubeadm install.
 
@@ -60,11 +60,11 @@ def _program_overrides(
     reasons: list[str] = []
     for component in (*STATIC_PODS, "kubelet"):
         variants: dict[str, tuple[str, dict[str, str]]] = {}
-        for machine, installation in seen:
+        for machine, installation in surveyed:
             if installation.component != component:
                 continue
             try:
-                unpackaged = machine.seen is not None and machine.seen.unpackaged
+                unpackaged = machine.surveyed is not None and machine.surveyed.unpackaged
                 entry = (
                     _standalone_binary_entry(installation)
                     if _needs_override(installation, unpackaged)
@@ -173,11 +173,11 @@ def _environment_file_instructions(installation: SurveyedComponent) -> str:
 
 
 def _systemd_layout(
-    seen: Sequence[tuple[DiscoveredHost, SurveyedComponent]],
+    surveyed: Sequence[tuple[DiscoveredHost, SurveyedComponent]],
 ) -> tuple[dict[str, str], list[str]]:
     found: dict[str, str] = {}
     reasons: list[str] = []
-    for machine, installation in seen:
+    for machine, installation in surveyed:
         try:
             parts = dict(_unit_settings(installation))
         except ValueError as error:

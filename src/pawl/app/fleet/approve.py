@@ -50,12 +50,12 @@ class WaveApprovals(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         plans: The plans that can be approved together.
-        skipped_checks: One message for each cluster of the wave that has no such plan, and for each
+        exclusions: One message for each cluster of the wave that has no such plan, and for each
             cluster of the fleet whose journal cannot be read.
     """
 
     plans: tuple[PendingApproval, ...]
-    skipped_checks: tuple[str, ...]
+    exclusions: tuple[str, ...]
 
 
 async def pending_approvals(fleet: Fleet, wave: Wave, names: Sequence[str]) -> WaveApprovals:
@@ -67,7 +67,7 @@ async def pending_approvals(fleet: Fleet, wave: Wave, names: Sequence[str]) -> W
     plans, required, unreadable = [], set[str](), dict[str, str]()
     async with open_tracked_clusters(fleet) as clusters:
         all_members = await rollout_members(fleet, clusters, unreadable=unreadable)
-        left_out = [
+        exclusions = [
             f"{name}: {excluded} {FLEET_BLOCKED_ADVICE}" for name, excluded in unreadable.items()
         ]
         entries = {
@@ -77,12 +77,12 @@ async def pending_approvals(fleet: Fleet, wave: Wave, names: Sequence[str]) -> W
         for member in (m for m in all_members if m.wave == wave.name and m.name not in unreadable):
             cluster = by_name[member.name]
             try:
-                pending = None if cluster.unread else _plan_to_approve(cluster, names)
+                pending = None if cluster.is_unreadable else _plan_to_approve(cluster, names)
                 excluded = _exclusion_reason(cluster, member, pending)
             except PawlError as error:  # Another version of pawl created the plan.
                 pending, excluded = None, str(error)
             if excluded:
-                left_out.append(f"{member.name}: {excluded}")
+                exclusions.append(f"{member.name}: {excluded}")
             elif pending:
                 plan, view = pending
                 required.update(approval_names(plan))
@@ -100,7 +100,7 @@ async def pending_approvals(fleet: Fleet, wave: Wave, names: Sequence[str]) -> W
         raise PawlError(
             f"no plan in {wave.name} has an approval {unknown[0]!r}; available: {choices}"
         )
-    return WaveApprovals(plans=tuple(plans), skipped_checks=tuple(left_out))
+    return WaveApprovals(plans=tuple(plans), exclusions=tuple(exclusions))
 
 
 def _plan_to_approve(cluster: TrackedCluster, names: Sequence[str]) -> tuple[Plan, RunState] | None:
@@ -118,7 +118,7 @@ def _exclusion_reason(
     """Return the reason why a cluster is excluded from the bulk approval of its wave, or None."""
     if member.skipped and member.started_at is None:
         return member.skipped
-    if cluster.unread:
+    if cluster.is_unreadable:
         return cluster.status.why
     if pending is None:
         return None if member.completed_at else member.required_action or None

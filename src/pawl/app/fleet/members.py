@@ -211,7 +211,9 @@ def resume_orphaned_runs(
     now, resumed = time.time(), []
     for cluster in clusters:
         pending = (
-            None if cluster.unread or cluster.session.config.store else cluster.pending_plan(now)
+            None
+            if cluster.is_unreadable or cluster.session.config.store
+            else cluster.pending_plan(now)
         )
         if pending is None or not pending[1].run:
             continue
@@ -283,7 +285,7 @@ def _build_member(
             plan, view = pending
         elif view.run:
             plan = journal_summary.plan(view.plan)
-        elif cluster.unread and not cluster.config_error:  # The database is unavailable.
+        elif cluster.is_unreadable and not cluster.config_error:  # The database is unavailable.
             raise JournalLost(cluster.status.why)
         else:
             return replace(
@@ -364,7 +366,7 @@ def _with_run_status(
     if view.outcome == WAITING:
         held = scheduling.run_delay(plan, view, now, cluster.policy.schedule)
         times = forecast(plan, view, now, cluster.policy)
-        ends, failed = (times.ends, failed) if times else (0.0, held.why if held else "")
+        ends, failed = (times.ends_at, failed) if times else (0.0, held.why if held else "")
     if view.outcome == "done" and plan.is_rollback:
         failed = "The upgrade was rolled back. To upgrade again, create a new plan."
     done = view.ended_at if view.outcome == "done" and not failed else None

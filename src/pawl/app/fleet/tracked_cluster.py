@@ -110,7 +110,7 @@ class TrackedCluster:
         return self.policy.schedule.zone if self._session else "UTC"
 
     @property
-    def unread(self) -> bool:
+    def is_unreadable(self) -> bool:
         """Return whether the cluster's pawl.yaml, journal or plan is unusable. The cluster's status
         contains the reason."""
         return not self._evaluated or bool(self.config_error)

@@ -96,7 +96,7 @@ class Worker:
         polling."""
         while True:
             with suppress(PawlError):
-                self._locks.taken(SCHEDULER_LOCK)
+                self._locks.is_claimed(SCHEDULER_LOCK)
             await anyio.sleep(self._poll_interval)
 
     async def _work(self, shutdown: StopRequest) -> None:
@@ -182,7 +182,7 @@ class Worker:
             await cluster.poll(now)
         decisions = await self._schedule(fleet, clusters) if start_new else {}
         for cluster in clusters:
-            if cluster.unread:
+            if cluster.is_unreadable:
                 continue
             self._adopt_orphaned_prober(cluster)
             if claimed < MAX_CLAIMS_PER_POLL and (
@@ -204,13 +204,13 @@ class Worker:
         """
         name, now = cluster.name, time.time()
         due = self._due_work(cluster, decisions.get(name), now)
-        if not due or self._locks.taken(name) or not self._locks.claim(name):
+        if not due or self._locks.is_claimed(name) or not self._locks.claim(name):
             return ""
         claimed = ""
         try:
             self._locks.refresh()
             await cluster.poll(now)
-            stale = cluster.unread or self._locks.lost_count() != reconnects
+            stale = cluster.is_unreadable or self._locks.lost_count() != reconnects
             if not stale and self._due_work(cluster, decisions.get(name), now) == due:
                 claimed = due
         finally:

@@ -122,7 +122,7 @@ def require_merged(repository: Repository, folder: Path, branch: str) -> Commit:
             f"{folder} differs from commit {commit.id[:12]} in {names}, and pawl applies only "
             "merged changes. Add unrelated files, such as snapshots and keys, to .gitignore"
         )
-    is_on_branch = repository.on(branch)
+    is_on_branch = repository.is_merged_into(branch)
     if is_on_branch is None:
         reasons.append(
             f"the branch {branch} is not in this checkout, so pawl cannot verify that commit "

@@ -71,7 +71,7 @@ def approve_wave(
             str(fleet), [f"waves: none is named `{wave}`; {spelling_hint(wave, waves)}"]
         )
     pending = anyio.run(pending_approvals, settings, waves[wave], names or ("plan",))
-    for skipped in pending.skipped_checks:
+    for skipped in pending.exclusions:
         print(f"pawl: skipped {skipped}", file=sys.stderr)
     if not pending.plans:
         print(f"no plan in {wave} is waiting for this approval")

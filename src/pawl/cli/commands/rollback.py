@@ -75,7 +75,7 @@ async def rollback(
         elif not yes:
             print(encode(rollback_plan).decode().rstrip())
         if procedure.restore_follows:
-            command = f"pawl rollback {selection.run} --to-step {procedure.way.to_step}"
+            command = f"pawl rollback {selection.run} --to-step {procedure.option.to_step}"
             _print_stderr(f"afterward, restore the snapshot. To print the commands: {command}")
         if not yes:
             for line in describe_rollback_paths(selection.alternatives, selection.run):
@@ -108,7 +108,7 @@ def _print_restore_script(
 
     Raises `Refused` with --yes or JSON output, because an operator must review the script first.
     """
-    path = selection.selected.way
+    path = selection.selected.option
     if yes or output == "json":
         raise Refused(
             [

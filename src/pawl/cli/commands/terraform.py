@@ -32,10 +32,10 @@ async def check(*, output: Output = "table", config: ConfigFile = None) -> int:
         print("Each machine can be replaced without changing any other resource.")
     else:
         for advice in found:
-            print(f"{'refused' if advice.refuses else 'recommended'}: {advice.what}")
-            if advice.lines:
-                print(f"  in {advice.place}:")
-                print("\n".join(f"    {line}" for line in advice.lines))
+            print(f"{'refused' if advice.is_blocking else 'recommended'}: {advice.description}")
+            if advice.snippet:
+                print(f"  in {advice.location}:")
+                print("\n".join(f"    {line}" for line in advice.snippet))
     if not found:
         return exit_codes.DONE
-    return exit_codes.REFUSED if any(a.refuses for a in found) else exit_codes.FINDINGS
+    return exit_codes.REFUSED if any(a.is_blocking for a in found) else exit_codes.FINDINGS

@@ -39,4 +39,4 @@ class FleetLock(FileLock):
         super().release()
 
     def is_held_in_fleet(self) -> bool:
-        return self._database.taken(self._cluster)
+        return self._database.is_claimed(self._cluster)

@@ -356,7 +356,7 @@ class Database:
             f"journal database {self}. Set up time synchronization on both hosts"
         )
 
-    def taken(self, name: str) -> bool:
+    def is_claimed(self, name: str) -> bool:
         """Return whether any process held the named advisory lock at the last refresh."""
         self.refresh(self._cache_seconds)
         return (

@@ -31,7 +31,7 @@ class Repository(Protocol):
         """Return the files in this directory that differ from HEAD."""
         ...
 
-    def on(self, branch: str) -> bool | None:
+    def is_merged_into(self, branch: str) -> bool | None:
         """Return whether HEAD is merged into the branch, or None if the branch is unknown."""
         ...
 

@@ -31,25 +31,25 @@ IMAGE_VARIABLE_SNIPPET = (
 
 
 class Advice(msgspec.Struct, frozen=True, kw_only=True):
-    """A problem in a Terraform module, with the HCL `lines` that fix it and their `place`.
+    """A problem in a Terraform module, with the HCL `snippet` that fix it and their `location`.
 
-    If `refuses` is true, pawl does not replace any machine until the problem is fixed.
+    If `is_blocking` is true, pawl does not replace any machine until the problem is fixed.
     """
 
-    what: str
-    place: str = ""
-    lines: tuple[str, ...] = ()
-    refuses: bool = True
+    description: str
+    location: str = ""
+    snippet: tuple[str, ...] = ()
+    is_blocking: bool = True
 
 
 def missing_image_variable() -> Advice:
     """Return the advice for a module that does not declare the `image` variable."""
     return Advice(
-        what=f"the module has no variable `{IMAGE}`, which pawl uses to pass the versions of a "
-        "new machine",
-        place="the root module; read each machine's version from it, with a fallback: "
+        description=f"the module has no variable `{IMAGE}`, which pawl uses to pass the "
+        "versions of a new machine",
+        location="the root module; read each machine's version from it, with a fallback: "
         "try(var.image[each.key].etcd, var.etcd)",
-        lines=IMAGE_VARIABLE_SNIPPET,
+        snippet=IMAGE_VARIABLE_SNIPPET,
     )
 
 
@@ -58,9 +58,9 @@ def missing_output(plan: TerraformPlan) -> Advice:
     found = next((r for r in plan.resource_changes if r.type in MACHINES), None)
     kind, name = (found.type, found.name) if found else ("aws_instance", "member")
     return Advice(
-        what=f"the module has no output `{OUTPUT}`, so pawl cannot find its machines",
-        place="the root module; then apply it once",
-        lines=(
+        description=f"the module has no output `{OUTPUT}`, so pawl cannot find its machines",
+        location="the root module; then apply it once",
+        snippet=(
             f'output "{OUTPUT}" {{',
             f"  value = {{ for name, m in {kind}.{name} : name => {{",
             f'    resource = "{kind}.{name}[\\"${{name}}\\"]"',
@@ -87,9 +87,9 @@ def missing_ignore_changes(
         if r.address in addresses:
             names = ", ".join(_changed(r.change))
             yield Advice(
-                what=f"a version change would modify every instance of {_block(r)} at once",
-                place=_block(r),
-                lines=("lifecycle {", f"  ignore_changes = [{names}]", "}"),
+                description=f"a version change would modify every instance of {_block(r)} at once",
+                location=_block(r),
+                snippet=("lifecycle {", f"  ignore_changes = [{names}]", "}"),
             )
 
 
@@ -98,7 +98,7 @@ def policy_violations(
 ) -> Iterator[Advice]:
     """Yield advice for each reason why the policy rejects the plan to replace a machine."""
     for problem in replacement_blockers(plan, name, versions):
-        yield Advice(what=f"cannot replace {name}: {problem}")
+        yield Advice(description=f"cannot replace {name}: {problem}")
 
 
 def unused_epoch(
@@ -111,12 +111,12 @@ def unused_epoch(
     ]
     if planned[0] == planned[1]:
         yield Advice(
-            what="the module does not pass pawl's epoch to a new machine, so a stale pawl process "
-            "could change the machine before pawl claims it",
-            place="the user data, which must write the epoch to `layout.epoch_file` before sshd "
+            description="the module does not pass pawl's epoch to a new machine, so a "
+            "stale pawl process could change the machine before pawl claims it",
+            location="the user data, which must write the epoch to `layout.epoch_file` before sshd "
             "starts",
-            lines=('try(var.image[each.key].epoch, "0")',),
-            refuses=False,
+            snippet=('try(var.image[each.key].epoch, "0")',),
+            is_blocking=False,
         )
 
 
@@ -135,16 +135,16 @@ def disk_of(plan: TerraformPlan, machine: DeclaredMachine) -> Resource | None:
 def unprotected_disk(disk: Resource) -> Advice:
     """Return the advice for a data disk that is not protected by `prevent_destroy`."""
     return Advice(
-        what=f"{_block(disk)} is not protected from being destroyed by Terraform",
-        place=_block(disk),
-        lines=("lifecycle { prevent_destroy = true }",),
-        refuses=False,
+        description=f"{_block(disk)} is not protected from being destroyed by Terraform",
+        location=_block(disk),
+        snippet=("lifecycle { prevent_destroy = true }",),
+        is_blocking=False,
     )
 
 
 def deduplicate(found: Iterable[Advice]) -> tuple[Advice, ...]:
     """Remove duplicate advice and sort blocking problems first."""
-    return tuple(sorted(dict.fromkeys(found), key=lambda a: not a.refuses))
+    return tuple(sorted(dict.fromkeys(found), key=lambda a: not a.is_blocking))
 
 
 def _block(resource: Resource) -> str:

@@ -64,7 +64,7 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
     replace_paths: tuple[tuple[Any, ...], ...] = ()
 
     @property
-    def nothing(self) -> bool:
+    def is_noop(self) -> bool:
         """Return whether the change leaves the resource or output unmodified."""
         return self.actions in (("no-op",), ("read",))
 
@@ -121,7 +121,7 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def changes(self) -> tuple[Resource, ...]:
         """Return the resources that the plan changes."""
-        return tuple(r for r in self.resource_changes if not r.change.nothing or r.deposed)
+        return tuple(r for r in self.resource_changes if not r.change.is_noop or r.deposed)
 
     def machines(self) -> dict[str, DeclaredMachine]:
         """Return the machines in the output `pawl` before the apply. Raise `ValueError` if

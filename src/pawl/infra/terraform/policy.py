@@ -201,7 +201,7 @@ def _violations(
 def _output_violations(plan: TerraformPlan, ignored: set[str | None]) -> Iterator[str]:
     """Yield changes of the output `pawl`, which pawl would read as changes of machines."""
     for name, machine in plan.machines().items():
-        if name in ignored or plan.output_changes[OUTPUT].nothing:
+        if name in ignored or plan.output_changes[OUTPUT].is_noop:
             continue
         planned = plan.planned_output(name)
         fields = {"address": machine.address, "disk": machine.disk, "versions": machine.versions}

@@ -42,7 +42,7 @@ class _ApiUseCollector(ManifestReader):
     """Collects the apiVersion and kind of every object and of the objects that it references."""
 
     stdin_command = "pawl changelog … --manifests -"
-    live = "pawl changelog … --config pawl.yaml"
+    cluster_command = "pawl changelog … --config pawl.yaml"
 
     def __init__(self, versions: Versions) -> None:
         super().__init__(versions)

@@ -37,9 +37,9 @@ class ManifestFinder(ABC):
 
     stdin_command: str
     """The pawl command to suggest for reading manifests from standard input."""
-    live: str
+    cluster_command: str
     """The pawl command to suggest for reading objects from the cluster instead of from files."""
-    nothing = f"contains no file that ends in {', '.join(SUFFIXES)}"
+    empty_message = f"contains no file that ends in {', '.join(SUFFIXES)}"
 
     def __init__(
         self, versions: Versions, *, exclude: Sequence[str] = (), helm: str = "helm"
@@ -73,7 +73,7 @@ class ManifestFinder(ABC):
             else:
                 self.path(os.path.normpath(path))
             if before == self._input_count() and not charts.is_chart(path):
-                self._report_unreadable(path, self.nothing)
+                self._report_unreadable(path, self.empty_message)
 
     def _input_count(self) -> int:
         """Return the number of inputs that have been read, excluded or reported as unreadable."""
@@ -227,7 +227,7 @@ class ManifestFinder(ABC):
         first = display_path(next(iter(self._installers)))
         return (
             f"charts that {files} ({first}): their objects exist only in the cluster; run "
-            f"`{self.live}` to check them",
+            f"`{self.cluster_command}` to check them",
         )
 
     @property

@@ -33,7 +33,7 @@ boot=$line
 first_line hostname /proc/sys/kernel/hostname ''
 first_line kernel /proc/sys/kernel/osrelease ''
 [ ! -e /run/reboot-required ] || emit awaits-reboot yes # Debian and Ubuntu: a new kernel or library
-[ "$full" = no ] || emit processor "$(uname -m)"
+[ "$full" = no ] || emit architecture "$(uname -m)"
 if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
 	emit cgroup 2
 elif [ -d /sys/fs/cgroup/memory ]; then

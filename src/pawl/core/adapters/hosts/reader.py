@@ -291,7 +291,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         cgroup_version=_parse_int(single.get("cgroup", "")),
         kernel=single.get("kernel", ""),
         awaits_reboot="awaits-reboot" in single,
-        architecture=to_goarch(single_line(single.get("processor", ""))),
+        architecture=to_goarch(single_line(single.get("architecture", ""))),
     )
 
 
