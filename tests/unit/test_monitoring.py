@@ -73,7 +73,7 @@ def test_failures_from_before_a_web_ui_restart_are_not_counted(tmp_path: Path) -
     folder = Site(tmp_path, "works").with_probe_results(failed=2).state / "probes"
     seen = UserImpact(ProberProcess(tmp_path, folder))
     assert seen.read()
-    new = Request(at=time.time(), lane="api new", op="GET", ms=9.0, status=0, error="refused")
+    new = Request(at=time.time(), probe="api new", op="GET", ms=9.0, status=0, error="refused")
     for name in ("probe-20270101T000000Z.ndjson", "probe-20270102T000000Z.ndjson"):
         with (folder / name).open("ab") as file:
             file.write(msgspec.json.encode(new) + b"\n")

@@ -431,7 +431,7 @@ def runs(image: str, server: str = "1.36.1", **more: Any) -> InventoryFacts:
 
 ROWS = """\
 - name: thing
-  what: a thing
+  description: a thing
   images: [example/thing]
   rows:
   - {line: "1", oldest: "1.30", newest: "1.36", basis: required, breaks: true, source: its notes,

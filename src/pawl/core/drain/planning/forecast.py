@@ -152,7 +152,7 @@ def forecast_drains(
         down=frozenset(
             w.key for w in moving if w.lost_pod_seconds > 0 or w.method in ("wait", "manual")
         ),
-        drain_seconds={node: round(w.moving, 1) for w in move_plan.waves for node in w.old},
+        drain_seconds={node: round(w.move_seconds, 1) for w in move_plan.waves for node in w.old},
         unhealthy=unhealthy,
         node_bound={
             o.workload: NodeBound(o.nodes, restarts[o.workload]) for o in others if o.nodes
