@@ -79,7 +79,7 @@ def test_new_plan_replaces_a_plan_with_an_old_schema(tmp_path: Path) -> None:
 
     anyio.run(check_status)
     found = anyio.run(pending_approvals, fleet, fleet.waves[0], ["plan"])
-    assert ([each.plan for each in found.plans], found.skipped_checks) == ([plan], ())
+    assert ([each.plan for each in found.plans], found.exclusions) == ([plan], ())
 
 
 def test_newer_plan_with_an_old_schema_excludes_only_its_cluster(tmp_path: Path) -> None:
@@ -88,7 +88,7 @@ def test_newer_plan_with_an_old_schema_excludes_only_its_cluster(tmp_path: Path)
     fleet = load_fleet(fleet_yaml(tmp_path, ["dev"]))
     found = anyio.run(pending_approvals, fleet, fleet.waves[0], ["plan"])
     assert [each.plan for each in found.plans] == [other.plan]
-    [left] = found.skipped_checks
+    [left] = found.exclusions
     assert left.startswith("dev-1: ")
 
 
