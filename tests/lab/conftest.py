@@ -152,7 +152,7 @@ def kubeadm_lab(lab_maker: LabMaker) -> Lab:
     """Return a kubeadm cluster with three control plane nodes (the last uses CRI-O) and two
     workers.
 
-    The last test of the last module that uses this cluster (test_kubeadm.py) upgrades it.
+    The last test of the last module that uses this cluster (test_kubeadm_cluster.py) upgrades it.
     """
     return lab_maker(
         "kubeadm", layout="kubeadm", etcd="3.6.8", control_planes=3, workers=2, cri_o=1

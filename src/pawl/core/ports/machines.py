@@ -2,8 +2,8 @@
 
 Operations are idempotent: `add` returns a machine that already exists with that image, and `remove`
 ignores a missing machine. `replace` keeps the machine's data disk and address.
-docs/project/extending.md lists all requirements, and tests/conformance/test_machines.py checks
-them.
+docs/project/extending.md lists all requirements, and
+tests/conformance/infra/test_machine_providers.py checks them.
 """
 
 from __future__ import annotations

@@ -3,7 +3,8 @@
 `kubeadm upgrade` regenerates the manifests, and a joining control plane node gets new ones. Both
 contain only the flags that follow from the ConfigMap. Sources: kubeadm 1.24 to 1.37,
 `phases/controlplane/manifests.go` and `phases/etcd/local.go`.
-tests/conformance/test_real_kubeadm.py compares this module with the real kubeadm.
+tests/conformance/core/adapters/kubeadm/test_kubeadm_manual_flags.py compares this module with the
+real kubeadm.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """The interface that every artifact source implements.
 
-tests/conformance/test_artifact_sources.py checks this contract for `provide`:
+tests/conformance/core/adapters/artifacts/test_artifact_sources.py checks this contract for
+`provide`:
 - It never runs a fetched file, and returns only files that it built or verified against a signature
   or a checksum from pawl or the user.
 - It writes complete binaries to the given directory. Partial files are never used.

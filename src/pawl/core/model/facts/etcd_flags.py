@@ -2,8 +2,8 @@
 
 etcd 3.6 replaces each `--experimental-` flag with a new name or a feature gate, and 3.7 removes the
 old flags. kubeadm before 1.34 sets two of them. The tables come from the deprecation notes in `etcd
---help` of 3.6, and tests/conformance/test_etcd_takes_flags.py checks them against the real
-binaries.
+--help` of 3.6, and tests/conformance/core/model/test_etcd_flags_against_binaries.py checks them
+against the real binaries.
 """
 
 from __future__ import annotations
