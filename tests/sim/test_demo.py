@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import pty
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -21,6 +22,7 @@ from pawl.simulator.storage import FILE_NAME
 
 PAWL = (sys.executable, "-m", "pawl")
 SPEED = 10_000
+CTRL_C = "^C"
 SANDBOX = SCENARIOS["sandbox"][1]
 
 
@@ -58,7 +60,10 @@ def upgrade_on_a_terminal(directory: Path, *answers: str) -> tuple[int, str]:
                 output += chunk
                 if output.count(b"[y/N]") > answered:
                     assert answered < len(answers), output.decode()
-                    terminal.write(f"{answers[answered]}\n".encode())
+                    if answers[answered] == CTRL_C:
+                        process.send_signal(signal.SIGINT)
+                    else:
+                        terminal.write(f"{answers[answered]}\n".encode())
                     answered += 1
         except OSError:  # Linux reports the end of a terminal's output as an error
             pass
@@ -124,6 +129,12 @@ def test_declining_the_point_of_no_return_pauses_while_rollback_is_possible(sand
     assert "is unfinished" in pawl(sandbox, "upgrade", "--to", "1.37", "--yes", code=2)
     pawl(sandbox, "rollback", "--yes")
     assert versions(sandbox) == ({OLD}, {OLD})
+
+
+def test_ctrl_c_at_the_point_of_no_return_stops_the_run_without_approving(sandbox: Path) -> None:
+    code, output = upgrade_on_a_terminal(sandbox, "y", CTRL_C)
+    assert (code, "continue with: pawl run" in output) == (130, True)
+    assert "needs the approval" in pawl(sandbox, "run", "--no-wait", code=1)
 
 
 def test_command_that_needs_a_real_cluster_is_rejected(sandbox: Path) -> None:

@@ -56,8 +56,7 @@ GROUPS = {
 
 INTRO = (
     "Upgrade self-hosted Kubernetes clusters, one verified step at a time.",
-    "New to pawl? Run `pawl demo`. For your own cluster, run `pawl init`, then "
-    "`pawl upgrade --to 1.37`.",
+    "Try `pawl demo`. On your cluster: `pawl init`, then `pawl upgrade --to 1.37`.",
 )
 NOTES = (
     "Run `pawl help COMMAND` for options and examples. Every command accepts -v, which logs "

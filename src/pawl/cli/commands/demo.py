@@ -160,8 +160,8 @@ def demo(
     For example:
 
         pawl demo                  # a normal upgrade
-        pawl demo crash            # pawl is killed during the upgrade, and resumes it
-        pawl demo bad-release      # an API server fails, and the upgrade is rolled back
+        pawl demo crash            # pawl is killed, and resumes the upgrade
+        pawl demo bad-release      # an API server fails, and pawl rolls back
         pawl demo blocked-drain    # a PodDisruptionBudget allows no eviction
         pawl demo sandbox          # only create the cluster
 

@@ -51,8 +51,8 @@ async def approve(
 
         pawl approve 4f2a91c0                         # the plan itself
         pawl approve 4f2a91c0 etcd-last-member        # a point of no return in it
-        pawl approve plan.json plan control-plane-finalize --by ana --reason "change 1234"
-        pawl approve 20261124-002530-4f2a91 --reason "the smoke test's own host was down"
+        pawl approve plan.json plan etcd-last-member --by ana --reason CHG-1234
+        pawl approve 20261124-002530-4f2a91 --reason "the smoke test host was down"
 
     Parameters
     ----------
