@@ -29,6 +29,7 @@ from pawl.core.model.events import AnyEvent, Waiting
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import ENDED, RunState, resume_command
 from pawl.core.report import markdown
+from pawl.output import terminal
 from pawl.output.markdown import print_markdown
 
 
@@ -110,7 +111,7 @@ async def _confirm_plan(plan: Plan) -> bool:
     """Return whether the operator confirms the plan. If not, print how to run it later."""
     if not is_interactive():
         print("Cannot ask for confirmation without a terminal; pass --yes.", file=sys.stderr)
-    elif await confirm(f"Upgrade {plan.cluster}?"):
+    elif await confirm(f"Upgrade the cluster {plan.cluster}?"):
         return True
     digest = plan.digest[:12]
     print(f"Nothing was changed. To run this plan: pawl approve {digest} && pawl run {digest}")
@@ -158,9 +159,9 @@ class PromptingScreen(RunScreen):
     async def _prompt(self, step: Step, run: str) -> None:
         assert isinstance(step.action, PointOfNoReturn)
         with self.suspended():
-            print(
-                f"\nPoint of no return {step.approval}: {step.action.consequence}", file=sys.stderr
-            )
+            console = terminal.console(stderr=True)
+            console.print(f"\nPoint of no return: {step.approval}", style="bold yellow")
+            console.print(step.action.consequence)
             is_confirmed = await confirm("Continue? If not, pawl pauses the run.")
         if is_confirmed:
             await _approve(self._config, self._plan, step.approval)
