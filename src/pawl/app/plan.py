@@ -301,7 +301,7 @@ def resolve_target(goal: Goal, release_by_minor: Mapping[str, str]) -> Target:
 
 def skipped_checks(options: Sequence[str], config: Config) -> dict[str, str]:
     """Return the reason for each compatibility check that an option or a setting disables."""
-    disabled = {
+    disabled: dict[str, str] = {
         check: "findings.skip in pawl.yaml"
         for check in PREFLIGHT_CHECKS
         if check in config.findings.skip

@@ -64,8 +64,8 @@ class SimulatedSession(Session):
     def _require_real_cluster(self, *_: object) -> NoReturn:
         raise PawlError(f"this command needs a real cluster, but {self.path} selects the simulator")
 
-    connections = gateway = property(_require_real_cluster)  # type: ignore[assignment]
-    _client = _require_real_cluster
+    connections = gateway = property(_require_real_cluster)
+    _client = _require_real_cluster  # type: ignore[assignment]
 
 
 class _SavingLock(FileLock):

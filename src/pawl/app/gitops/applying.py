@@ -157,7 +157,7 @@ async def apply_terraform(
     if violations and not resuming:
         raise Refused([f"Terraform's plan is not allowed: {h}" for h in violations])
     if not violations and (
-        terraform_plan.changes or any(not o.nothing for o in terraform_plan.output_changes.values())
+        terraform_plan.changes or any(not o.is_noop for o in terraform_plan.output_changes.values())
     ):
         await infrastructure.apply()
     else:
