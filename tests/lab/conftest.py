@@ -129,6 +129,7 @@ def lab_maker(raised: dict[str, Lab]) -> Iterator[LabMaker]:
     try:
         yield make
     finally:
+        kill_all_runs()  # after an interrupt during the setup of a fixture
         for lab in raised.values():
             lab.down()
 

@@ -33,7 +33,7 @@ def collect_problems() -> list[str]:
     """
     named, found = _EXPECTED_FAILURES.copy(), []
     _EXPECTED_FAILURES.clear()
-    for path in {_journal_of(config) for config in CONFIGS if config.is_file()}:
+    for path in {state_directory(config) / "journal.db" for config in CONFIGS if config.is_file()}:
         if not path.is_file():
             continue
         with closing(SqliteJournal(path)) as journal:
@@ -53,6 +53,7 @@ def collect_problems() -> list[str]:
     return found
 
 
-def _journal_of(config: Path) -> Path:
+def state_directory(config: Path) -> Path:
+    """Return the state directory that a pawl.yaml names."""
     state = yaml.safe_load(config.read_text()).get("state", ".pawl")
-    return config.parent / str(state) / "journal.db"
+    return config.parent / str(state)

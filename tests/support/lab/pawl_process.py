@@ -18,7 +18,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import redirect_stderr, redirect_stdout
+from contextlib import redirect_stderr, redirect_stdout, suppress
 from pathlib import Path
 from typing import Any
 
@@ -30,6 +30,7 @@ from pawl import open_session, status
 from pawl.cli.main import main
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.report.measured import ProbeResults
+from pawl.core.verify.prober import process as prober
 from support.lab import journal_checks
 from support.versions import NEWEST, OLD_MINOR
 
@@ -54,6 +55,18 @@ def kill_all_runs() -> None:
         if process.poll() is None:
             process.kill()
             process.wait()
+    _stop_probers()
+
+
+def _stop_probers() -> None:
+    """Stop the probers, which outlive a killed or interrupted run so that it can be resumed."""
+    for config in journal_checks.CONFIGS:
+        if not config.is_file():
+            continue
+        handle = prober.running(prober.directory(journal_checks.state_directory(config)))
+        if handle and not prober.stop(handle, timeout=5.0):  # it may wait for a broken cluster
+            with suppress(ProcessLookupError):
+                os.kill(handle.pid, signal.SIGKILL)
 
 
 class Pawl:
