@@ -15,7 +15,7 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 
-from pawl.core.adapters.hosts import SshHosts
+from pawl.core.adapters.hosts import SshHosts, scripts
 from pawl.core.model.endpoints import with_port
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.cluster import BalancerMember
@@ -29,15 +29,7 @@ keepalived needs about a second. kube-vip needs several seconds, until its pod h
 another pod has acquired the Lease.
 """
 POLL_SECONDS = 0.2
-STATUS_SCRIPT = """\
-case $3 in
-/*) [ ! -e "$3" ] || echo part ;;
-*) ! systemctl is-active --quiet -- "$3" || echo part ;;
-esac
-[ -z "$(ip -o address show to "$1")" ] || echo holds
-case $1 in *:*) set -- "[$1]" "$2" ;; esac # without brackets, `ss` reads the last group as a port
-ss -Htn state established src "$1" sport = ":$2" | sed 's/^.*$/session/'
-"""
+STATUS_SCRIPT = scripts.load("virtual_ip_status")
 
 
 class VirtualIpBalancer:

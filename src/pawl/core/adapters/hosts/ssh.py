@@ -19,7 +19,7 @@ from pathlib import Path
 
 import anyio
 
-from pawl.core.adapters.hosts import hashing
+from pawl.core.adapters.hosts import hashing, scripts
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.remote_output import RemoteResult
 from pawl.core.model.errors import CheckExpired, Fenced, StepFailed, Temporary, Unreachable
@@ -31,67 +31,17 @@ from pawl.core.ports.hosts import OutOfServiceRecord, PlanStatus
 GUARD = resources.files("pawl.core.adapters.hosts").joinpath("guard.sh").read_text()
 COMPONENT_LOG = resources.files("pawl.core.adapters.hosts").joinpath("component_log.sh").read_text()
 RESTORES = "/var/tmp/pawl-restore-"
-INSTALL = """\
-set -eu
-umask 077
-[ ! -e "$1" ] || [ "$(sha256sum <"$1" | cut -d' ' -f1)" != "$2" ] || exit 0
-mkdir -p -- "$(dirname -- "$1")"
-cat >"$1.$$"
-if [ "$(sha256sum <"$1.$$" | cut -d' ' -f1)" != "$2" ]; then
-	rm -f -- "$1.$$"
-	echo "the upload was incomplete" >&2
-	exit 75
-fi
-sync -- "$1.$$" 2>/dev/null || sync
-mv -f -- "$1.$$" "$1"
-sync -- "$(dirname -- "$1")" 2>/dev/null || sync
-"""
+INSTALL = scripts.load("install_guard")
 """A script that installs the guard script atomically and verifies its checksum.
 
 A truncated guard would exit with status 0 and appear to succeed. The upload is therefore verified
 and synced to disk before it is renamed. An existing copy is verified too.
 """
-_FIND_ETCDUTL = """\
-for file in "$1"/current/etcdutl "$1"/*/etcdutl "$1"/current/etcdctl "$1"/*/etcdctl; do
-	[ -x "$file" ] || continue
-	case " $2 " in *" $(sha256sum <"$file" | cut -d' ' -f1) "*) echo "$file"; exit ;; esac
-done
-"""
-RECEIVE = f"""\
-{hashing.WRITE}set -eu
-(umask 022 && mkdir -p -- "${{1%/*}}")
-umask 077
-write "$1"
-"""
+_FIND_ETCDUTL = scripts.load("find_etcdutl")
+RECEIVE = scripts.load("write", "receive")
 """A script that saves an upload as readable only by root, because snapshots contain Secrets."""
-CONNECTED = """\
-command -v ss >/dev/null || { echo "ss is not installed on the host" >&2; exit 78; }
-i=0
-while [ "$i" -lt "$2" ]; do
-	ss -Htn state connected "( sport = :$1 )"
-	sleep 0.1
-	i=$((i + 1))
-done | awk -v asks="$3" -v through="${SSH_CONNECTION%% *}" '{
-	here = $(NF - 1)
-	peer = $NF
-	gsub(/[][]|::ffff:/, "", here)
-	gsub(/[][]|::ffff:/, "", peer)
-	from = peer
-	sub(/:[0-9]+$/, "", here)
-	sub(/:[0-9]+$/, "", from)
-	if (from == here || from == asks || from == through || peer in seen) next
-	seen[peer] = 1
-	print peer
-}'
-"""
-INSTALLING = """\
-me=$(id -u)
-for pid in $(sed -n 's/^[0-9]*: POSIX .* WRITE \\([0-9]*\\) .*/\\1/p' /proc/locks); do
-	[ "/proc/$pid/root" -ef / ] && grep -q "^Uid:.$me[^0-9]" "/proc/$pid/status" || continue
-	! ls -l "/proc/$pid/fd" | grep -Eq '/(dpkg/lock(-frontend)?|\\.rpm\\.lock)$' ||
-		cat "/proc/$pid/comm" || : # the process has exited
-done 2>/dev/null
-"""
+CONNECTED = scripts.load("connected_clients")
+INSTALLING = scripts.load("package_lock_holders")
 """A script that prints the names of the processes that hold the dpkg or rpm lock.
 
 dpkg, rpm, apt and dnf hold these locks while they install packages. Processes in containers are
@@ -101,10 +51,7 @@ any user can lock their own file with the same name.
 SOCKET_SAMPLES = 20
 """The number of times to list a host's TCP connections, at intervals of 0.1 s."""
 _PEER = re.compile(r"^[0-9a-fA-F.:%\w]{3,64}:\d{1,5}$", re.MULTILINE)
-_QUERY_SOCKET = """\
-command -v socat >/dev/null || { echo "socat is not installed on the host" >&2; exit 78; }
-socat -t 5 - "UNIX-CONNECT:$1" 2>/dev/null || { echo "nothing is listening" >&2; exit 69; }
-"""
+_QUERY_SOCKET = scripts.load("query_socket")
 _READ = '[ ! -e "$1" ] || cat -- "$1"'
 _PENDING_CHANGE = re.compile(
     r"^(stopped|drained) ([\w.:@-]+) (\d{1,10}) ?([\w.+-]*)$", re.MULTILINE

@@ -6,45 +6,32 @@ pod that is still running is restarted by stopping its container. All commands a
 
 from __future__ import annotations
 
+from importlib import resources
 from typing import Literal
 
 from pawl.core.model.settings.layout import RESTORE_MANIFESTS, LayoutConfig
 
+
+def _one_line(name: str) -> str:
+    """Return a script of this package on one line, because operators read and copy the commands."""
+    text = resources.files("pawl.core.planning.rollback").joinpath(name).read_text()
+    lines = [line.strip() for line in text.splitlines() if not line.lstrip().startswith("#")]
+    continued = ("{", "then", "else", "do", "&&", "||")
+    return " ".join(line if line.endswith(continued) else f"{line};" for line in lines)[:-1]
+
+
 ASIDE = RESTORE_MANIFESTS
-LIST = (
-    "PATH=$PATH:/usr/local/bin:/opt/bin; "
-    "list() { if command -v crictl >/dev/null; then "
-    "crictl ps -q --label io.kubernetes.pod.namespace=kube-system "
-    '--label "io.kubernetes.container.name=$1"; else '
-    "tasks=$(ctr -n k8s.io tasks ls) && all=$(ctr -n k8s.io containers ls -q "
-    """'labels."io.kubernetes.pod.namespace"==kube-system,"""
-    """labels."io.kubernetes.container.name"=='"$1") || return; """
-    'for id in $all; do case $tasks in *"$id "*) echo "$id" ;; esac; done; fi; }; '
-    'stop() { if command -v crictl >/dev/null; then crictl stop "$@"; '
-    'else for id; do ctr -n k8s.io tasks kill "$id"; done; fi; }; '
-)
+LIST = _one_line("containers.sh") + "; "
 """Shell functions that list and stop containers. They filter by namespace because any pod may have
 a container of the same name, and extend PATH because `sudo` may not find crictl (adapters/hosts).
 """
-STOP = LIST + (
-    'ids=$(list "$3"); mkdir -p "$2"; test ! -e "$1" || mv -- "$1" "$2/"; '
-    'test -e "$2/$3.yaml" || mv -- "$4/pod.yaml" "$2/$3.yaml"; rm -rf -- "$4"; '
-    'while test -n "$ids"; do sleep 1; ids=$(list "$3"); done'
-)
+STOP = LIST + _one_line("stop_pod.sh")
 """Stops a static pod. Fails if the container runtime does not respond, because etcd might still be
 writing. $4 is the directory where an interrupted upgrade keeps a stopped pod's manifest."""
-CHOOSE = (
-    'file="$2/$3.yaml"; test -e "$file" || file=$1; new="${file%/*}/.$3.pawl"; '
-    'cp -p -- "$file" "$new"; '
-    'sed -E -e "s#^( *image: .*/$3:)[0-9.]+-[0-9]+(@[a-z0-9:]+)?#\\1$4-0#;t" '
-    '-e "s#^( *image: .*/$3:v?)[A-Za-z0-9_.@:-]+#\\1$4#" "$file" >"$new"; mv -f -- "$new" "$file"'
-)
+CHOOSE = _one_line("set_pod_image.sh")
 """Changes a manifest's image tag, keeping its format as `facts.images.image_of` does. The temporary
 file starts with a dot, because the kubelet reads every other file in its directory."""
-START = LIST + (
-    'if test -e "$2/$3.yaml"; then mv -- "$2/$3.yaml" "$1"; '
-    'else ids=$(list "$3"); test -z "$ids" || stop $ids; fi'
-)
+START = LIST + _one_line("start_pod.sh")
 
 
 def command(

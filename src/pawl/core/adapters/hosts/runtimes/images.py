@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from importlib import resources
 
-from pawl.core.adapters.hosts import hashing
+from pawl.core.adapters.hosts import hashing, scripts
 from pawl.core.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.model.errors import StepFailed
@@ -27,25 +27,14 @@ from pawl.core.model.facts.images import (
 )
 
 LIST_SECONDS = 60.0
-IDENTITY = f"""\
-{CRICTL_PRELUDE}identity() {{ # IMAGE: print its ID; fails if the host does not have the image
-	crictl inspecti --output go-template --template '{{{{.status.id}}}}' "$1" 2>/dev/null
-}}
-"""
-IMAGE_ID_FILE = ".image"
-"""The file that stores an image's ID next to the binaries that were extracted from it."""
+IDENTITY = CRICTL_PRELUDE + scripts.load("image_id")
 EXTRACT = (
     IDENTITY
     + hashing.WRITE
     + resources.files("pawl.core.adapters.hosts").joinpath("extract.sh").read_text()
 )
 PULL = IDENTITY + resources.files("pawl.core.adapters.hosts").joinpath("pull.sh").read_text()
-COMPARE = f"""\
-{IDENTITY}set -e
-[ -s "$2/{IMAGE_ID_FILE}" ] || exit 0
-identity "$1" >/dev/null || [ -z "$3" ] || crictl pull "$1" >/dev/null
-[ "$(identity "$1")" = "$(cat -- "$2/{IMAGE_ID_FILE}")" ] && echo same || echo other
-"""
+COMPARE = IDENTITY + scripts.load("compare_image")
 
 
 async def extract(

@@ -10,27 +10,9 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-DRY_RUN = """\
-cd -- "$1"
-LC_ALL=C
-export LC_ALL
-says_no() { echo "error: the host has no $1: set artifacts.package_format"; exit; }
-case $2 in
-*.rpm)
-	command -v rpm >/dev/null || says_no rpm
-	rpm -U --test --oldpackage --replacepkgs ./*.rpm </dev/null 2>&1 || true
-	;;
-*)
-	command -v dpkg >/dev/null || says_no dpkg
-	command -v apt-get >/dev/null || exit 0
-	apt-get -q --simulate --no-remove --no-install-recommends --allow-downgrades \\
-		--allow-change-held-packages -o Dir::State::Lists=/nonexistent \\
-		-o Dir::Etc::SourceList=/dev/null -o Dir::Etc::SourceParts=/dev/null \\
-		-o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache= \\
-		install ./*.deb </dev/null 2>&1 || true
-	;;
-esac
-"""
+from pawl.core.adapters.hosts import scripts
+
+DRY_RUN = scripts.load("simulate_install")
 """A script that simulates installing all packages in a directory.
 
 Its arguments are the directory and the file name of one package. Repositories are ignored, so any

@@ -18,7 +18,7 @@ import time
 from collections.abc import Sequence
 
 from pawl.core.adapters.artifacts.catalog import COMPONENTS, PACKAGE_SUFFIXES
-from pawl.core.adapters.hosts import flagcheck, hashing
+from pawl.core.adapters.hosts import flagcheck, hashing, scripts
 from pawl.core.adapters.hosts.runtimes import images, installable
 from pawl.core.adapters.hosts.runtimes.manifest import Manifest
 from pawl.core.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
@@ -44,58 +44,22 @@ START_SECONDS = 90.0
 
 This took 1 to 3 s in a test cluster, and 37 s while the kubelet's API server was unresponsive.
 """
-_CRICTL = f"""\
-{CRICTL_PRELUDE}component=$1 pod=$2
-shift 2
-running() {{ # print the IDs of the running containers of the pod
-	crictl ps -q --state Running --label io.kubernetes.pod.namespace=kube-system \\
-		--label "io.kubernetes.pod.name=$pod" --label "io.kubernetes.container.name=$component"
-}}
-pid() {{ # print the host PID of the main process of the container
-	id=$(running | head -n 1)
-	[ -z "$id" ] || crictl inspect --output go-template --template '{{{{.info.pid}}}}' "$id"
-}}
-"""
+_CRICTL = CRICTL_PRELUDE + scripts.load("pod")
 """The prelude of scripts that inspect a static pod. It takes a component and a pod name.
 
 The pod name distinguishes the container from others with the same name in kube-system, such as a
 second scheduler.
 """
 RUNNING = f"{_CRICTL}running\n"
-WAIT_FOR_EXIT = f"""\
-{_CRICTL}pid=$(pid) tenths=0
-while [ -n "$pid" ] && [ -e "/proc/$pid" ] && [ "$tenths" -lt 50 ]; do
-	sleep 0.1
-	tenths=$((tenths + 1))
-done
-running
-"""
+WAIT_FOR_EXIT = _CRICTL + scripts.load("wait_for_pod_exit")
 """A script that waits up to 5 s for a pod's process to exit, then lists running containers.
 
 It polls /proc, because each `crictl` call takes CPU time from the component that is shutting down.
 """
-HASH_RUNNING_BINARY = f"""\
-{hashing.DIGEST}{_CRICTL}pid=$(pid)
-[ -z "$pid" ] || digest <"/proc/$pid/exe"
-"""
+HASH_RUNNING_BINARY = hashing.DIGEST + _CRICTL + scripts.load("hash_pod_binary")
 """A script that hashes a pod's running binary through /proc, regardless of the image tag."""
-IN_CONTAINER = f"""\
-{hashing.DIGEST}{_CRICTL}pid=$(pid)
-[ -n "$pid" ] || exit 0
-for name; do
-	file=/proc/$pid/root/usr/local/bin/$name
-	[ ! -f "$file" ] || printf '%s  %s\\n' "$(digest <"$file")" "$name"
-done
-"""
-UNPACK = f"""\
-{hashing.WRITE}cd -- "$1"
-shift
-for name; do
-	dpkg-deb --fsys-tarfile "$name.deb" | tar -xO "./usr/bin/$name" | write "$name"
-	[ -s "$name" ] || rm -f -- "$name"
-done 2>/dev/null
-ls
-"""
+IN_CONTAINER = hashing.DIGEST + _CRICTL + scripts.load("hash_pod_files")
+UNPACK = scripts.load("write", "unpack_debs")
 """A script that extracts binaries from .deb packages and lists the directory.
 
 A binary is skipped if it has no package, or if its package has another format.

@@ -14,7 +14,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 
 from pawl.core.adapters.artifacts.catalog import RELEASED_WITH
-from pawl.core.adapters.hosts import flagcheck, hashing
+from pawl.core.adapters.hosts import flagcheck, hashing, scripts
 from pawl.core.adapters.hosts.runtimes import flagsfile
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.model.binaries import contains_files
@@ -32,32 +32,9 @@ PROBE_SECONDS = 60.0
 """The timeout for validating flags with a binary. It takes 0.2 s on an idle core when cached."""
 START_SECONDS = 60.0
 """Seconds to wait for systemd to run a queued start job when systemd or the disk is busy."""
-COPY = """\
-set -eu
-place=$1 into=$2
-shift 2
-mkdir -p -- "$into"
-for name; do cp -- "$place/$name" "$into/$name"; done
-"""
-INSPECT_INSTALLED = f"""\
-{hashing.DIGEST}[ -x "$1" ] || exit 0
-said=$(timeout 10 "$1" --version 2>&1 </dev/null | head -n 1)
-echo "${{said:-nothing}}"
-cd -- "$(dirname -- "$1")"
-shift
-for name; do
-	[ ! -f "$name" ] || printf '%s  %s\\n' "$(digest <"$name")" "$name"
-done
-"""
-WAIT_FOR_EXIT = """\
-pid=$(systemctl show -p MainPID -- "$1") turns=0
-pid=${pid#*=}
-[ "${pid:-0}" -gt 0 ] || exit 0
-while [ -e "/proc/$pid" ] && [ "$turns" -lt 20 ]; do
-	sleep 0.05
-	turns=$((turns + 1))
-done
-"""
+COPY = scripts.load("copy_binaries")
+INSPECT_INSTALLED = scripts.load("digest", "inspect_binary")
+WAIT_FOR_EXIT = scripts.load("wait_for_unit_exit")
 """A script that waits up to one second for a unit's main process to exit.
 
 It polls /proc, because each `systemctl` call takes 15 ms of CPU time from the component that is

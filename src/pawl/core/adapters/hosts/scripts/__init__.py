@@ -1,0 +1,10 @@
+"""Short shell scripts that run on hosts, and the shell functions that they share."""
+
+from __future__ import annotations
+
+from importlib import resources
+
+
+def load(*names: str) -> str:
+    """Return these files of this package, named without `.sh`, as one script."""
+    return "".join(resources.files(__name__).joinpath(f"{name}.sh").read_text() for name in names)

@@ -1,0 +1,6 @@
+# usage: sh -c SCRIPT sh FROM_DIRECTORY TO_DIRECTORY NAME...
+set -eu
+place=$1 into=$2
+shift 2
+mkdir -p -- "$into"
+for name; do cp -- "$place/$name" "$into/$name"; done

@@ -1,0 +1,11 @@
+# Prints a binary's version, and the checksums of the named files in its directory.
+# usage: sh -c SCRIPT sh BINARY NAME... (after digest.sh)
+# shellcheck disable=SC2164
+[ -x "$1" ] || exit 0
+said=$(timeout 10 "$1" --version 2>&1 </dev/null | head -n 1)
+echo "${said:-nothing}"
+cd -- "$(dirname -- "$1")"
+shift
+for name; do
+	[ ! -f "$name" ] || printf '%s  %s\n' "$(digest <"$name")" "$name"
+done
