@@ -17,7 +17,7 @@ from typing import TypeVar
 
 import msgspec
 
-from lab import archive, config, monitoring, workloads
+from lab import archive, config, monitoring, roles, workloads
 from lab.kubeadm import image as node_image
 from lab.kubeadm import kubespray, mirror, node
 from lab.kubeadm.releases import plan_options
@@ -244,7 +244,7 @@ class Lab:
                 pki=self.pki,
                 ssh=self.dir.ssh,
             )
-            machine.write(cloudinit.render(seed))
+            machine.write(roles.render(seed))
             write(written, spec.identity)
         machine.boot(layer)
 

@@ -105,18 +105,8 @@ LINK = -1
 """Mode of a `File` whose content is the target of a symbolic link."""
 
 
-def render(seed: Seed) -> Files:
-    """Return all first-boot files of a machine."""
-    from lab.roles import parts  # avoids a circular import
-
-    files = Files()
-    _host(seed, files)
-    for part in parts(seed.machine):
-        part(seed, files)
-    return files
-
-
-def _host(seed: Seed, files: Files) -> None:
+def render_host(seed: Seed, files: Files) -> None:
+    """Add the first-boot files that every machine has, regardless of its role."""
     name = seed.machine.name
     files.text("/etc/hostname", f"{name}\n")
     files.text("/etc/machine-id", f"{seed.machine.identity}\n", 0o444)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from lab.kubeadm import kubespray, node
-from lab.machines.cloudinit import Files, Seed
+from lab.machines.cloudinit import Files, Seed, render_host
 from lab.roles import control_plane, etcd, load_balancer, mirror, monitoring, worker
 from lab.spec import MachineSpec
 
@@ -19,7 +19,15 @@ ROLES: dict[str, Callable[[Seed, Files], None]] = {
 }
 
 
-def parts(machine: MachineSpec) -> list[Callable[[Seed, Files], None]]:
+def render(seed: Seed) -> Files:
+    """Return all first-boot files of a machine."""
+    files = Files()
+    for part in (render_host, *_parts(seed.machine)):
+        part(seed, files)
+    return files
+
+
+def _parts(machine: MachineSpec) -> list[Callable[[Seed, Files], None]]:
     """Return the functions that turn the image into `machine`, in the order of writing."""
     if machine.layout == "kubeadm":
         return [node.render]

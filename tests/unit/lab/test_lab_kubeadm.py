@@ -14,8 +14,9 @@ from msgspec.structs import replace
 from lab import config
 from lab.kubeadm import mirror, registry
 from lab.kubeadm.releases import by_kubeadm, default_etcd, plan_options
-from lab.machines.cloudinit import Files, Seed, render
+from lab.machines.cloudinit import Files, Seed
 from lab.pki import Pki
+from lab.roles import render
 from lab.spec import LabSpec
 from lab.store import LabDir
 from lab.workloads import is_rolled_out
