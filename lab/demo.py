@@ -29,10 +29,12 @@ from lab.kubeadm.releases import CRICTL_OPTIONAL_SINCE, default_etcd
 from lab.labs import LAB_COMMAND
 from lab.store import LabDir, default_root
 from lab.versions import ETCD, intermediate_releases, resolve
+from pawl.cli import exit_codes
 from pawl.cli.options import SWITCH
 from pawl.core.model.errors import PawlError
 from pawl.core.model.version import Minor
 
+PLAN_ATTEMPTS, PLAN_RETRY_SECONDS = 5, 10
 COMMANDS = {"pawl": (sys.executable, "-m", "pawl"), "tools/lab": LAB_COMMAND}
 """How to start the commands of this checkout, by the name that the demo prints."""
 
@@ -199,21 +201,29 @@ def _lab_options(layout: str, releases: Choice, etcd: tuple[str, str]) -> list[s
 
 
 def _plan(narrator: DemoRunner, config: str, releases: Choice, *options: str) -> None:
-    """Run `pawl plan`, and acknowledge the release notes that block the plan."""
+    """Run `pawl plan`, and acknowledge the release notes that block the plan.
+
+    Other refusals are retried, because a new cluster on a busy host can be briefly unhealthy.
+    """
     command = ("plan", "--config", config, "--to", releases.target, *options)
-    code, errors = narrator.run(*command, may_fail=True, capture_errors=True)
-    if not code:
-        return
-    notes = dict.fromkeys(re.findall(r"--ack ([\w.-]+)", errors))
-    if not notes:
-        raise DemoStopped(code)
-    narrator.title("Acknowledge the release notes (the demo does this for you)")
-    narrator.run(
-        *("changelog", str(Minor.parse(releases.source)), str(Minor.parse(releases.target))),
-        *(f"--ack={note}" for note in notes),
-        *("--by", "demo", "--note", "does not apply to the lab", "--config", config),
-        may_fail=True,
-    )
+    for _ in range(PLAN_ATTEMPTS - 1):
+        code, errors = narrator.run(*command, may_fail=True, capture_errors=True)
+        if not code:
+            return
+        if code not in (exit_codes.REFUSED, exit_codes.INCOMPLETE):
+            raise DemoStopped(code)
+        notes = dict.fromkeys(re.findall(r"--ack\s+([\w.-]+)\s+--by", errors))
+        if not notes:
+            print(f"Retrying in {PLAN_RETRY_SECONDS} s.", flush=True)
+            time.sleep(PLAN_RETRY_SECONDS)
+            continue
+        narrator.title("Acknowledge the release notes (the demo does this for you)")
+        narrator.run(
+            *("changelog", releases.source, releases.target),
+            *(f"--ack={note}" for note in notes),
+            *("--by", "demo", "--note", "does not apply to the lab", "--config", config),
+            may_fail=True,  # exit code 3 without internet access, but the notes are acknowledged
+        )
     narrator.run(*command)
 
 
@@ -233,7 +243,7 @@ def _upgrade(
     )
     config = str(LabDir(default_root(), name).config)
     narrator.title("Show the cluster's status")
-    narrator.run("status", "--config", config)
+    narrator.run("status", "--config", config, may_fail=True)  # the plan checks the health
     narrator.title(f"Plan the upgrade to Kubernetes {releases.target} and etcd {etcd[1]}")
     plan = Path(config).parent / "plan.json"
     _plan(
