@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from pawl.app.demo import create
+from pawl.app.session.complete import Session
 from pawl.app.simulation import SIMULATED_ATTRIBUTES
-from pawl.app.wiring import Session
 from pawl.cli.commands.demo import NEW, OLD, SCENARIOS
 from pawl.core.model.errors import ConfigError
 from pawl.core.verify.prober.process import start_time

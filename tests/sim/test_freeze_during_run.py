@@ -15,7 +15,8 @@ from pawl.app.operator_commands import approve, run_now
 from pawl.app.plan import Goal, plan
 from pawl.app.progress import Progress
 from pawl.app.run import run
-from pawl.app.wiring import Session, open_session
+from pawl.app.session.complete import Session
+from pawl.app.wiring import open_session
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import ConfigError

@@ -1,6 +1,6 @@
 """The interface through which use cases access a cluster. It exposes ports, never adapters.
 
-`pawl.app.wiring.Session` implements it for a real cluster that a pawl.yaml describes, and
+`pawl.app.session.complete.Session` implements it for a real cluster that a pawl.yaml describes, and
 `pawl.simulator.cluster.SimSession` implements it for the simulator.
 """
 

@@ -26,7 +26,7 @@ from pawl.core.ports.lock import LockRecord
 from pawl.core.preflight.etcd import snapshot_tools
 
 if TYPE_CHECKING:
-    from pawl.app.wiring import Session
+    from pawl.app.session.complete import Session
 
 Report = Callable[[str], None]
 CHECKSUMS_SINCE = Version.parse("3.5.6")

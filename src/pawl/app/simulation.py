@@ -14,7 +14,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import NoReturn
 
-from pawl.app.wiring import Session
+from pawl.app.session.complete import Session
 from pawl.core.adapters.config.schedule_files import ScheduleFiles
 from pawl.core.adapters.store import FileLock, SqliteJournal
 from pawl.core.model.errors import PawlError

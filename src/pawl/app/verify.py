@@ -27,7 +27,7 @@ from pawl.core.verify.checks.monitor import (
 )
 
 if TYPE_CHECKING:
-    from pawl.app.wiring import Session
+    from pawl.app.session.complete import Session
 
 DEFAULT_LOOKBACK_MINUTES = 30.0
 """Length of the evaluated period when no run has recorded when the first node was upgraded."""

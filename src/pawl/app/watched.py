@@ -9,8 +9,8 @@ from pathlib import Path
 import msgspec
 
 from pawl.app.check.api_only import KubeconfigCluster, open_cluster
+from pawl.app.session.complete import Session
 from pawl.app.watch_upgrade import WatchedCluster
-from pawl.app.wiring import Session
 from pawl.core.adapters.observer.by_api import ApiObserver
 from pawl.core.model.settings.access import ApiConfig
 from pawl.core.model.settings.config import Config

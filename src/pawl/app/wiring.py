@@ -10,85 +10,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import AsyncExitStack, asynccontextmanager
-from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
-from pawl.app.session.apis import ApiSession
+from pawl.app.session.complete import Session
 from pawl.core.model.errors import ConfigError
 
-if TYPE_CHECKING:
-    from pawl.app.factories.measuring import MetricsWiring
-    from pawl.check.ports.inventory import InventorySource
-    from pawl.check.ports.scan import AuditLogs, ScanSource
-    from pawl.check.scan.api_verdicts import ApiVerdicts
-    from pawl.core.model.facts.cluster import ClusterState
-    from pawl.core.ports.balancer import Balancer
-    from pawl.core.ports.observer import Observer
-    from pawl.core.verify.checks.monitor import MetricCheckSetup
-    from pawl.core.verify.checks.silencing import SilenceSetup
-
 T = TypeVar("T")
-
-
-class Session(ApiSession):
-    """All ports of one cluster, including those that combine hosts and APIs."""
-
-    @cached_property
-    def balancer(self) -> Balancer | None:
-        """Return the load balancer adapter, or None if pawl does not control a load balancer."""
-        from pawl.app.factories.balancer import create_load_balancer
-
-        return create_load_balancer(self)
-
-    @cached_property
-    def measuring(self) -> MetricsWiring:
-        from pawl.app.factories.measuring import MetricsWiring
-
-        return MetricsWiring(self.config, self.journal, self.clock, self._stack)
-
-    @property
-    def health_checks(self) -> MetricCheckSetup | None:
-        return self.measuring.gating
-
-    @property
-    def silencing(self) -> SilenceSetup | None:
-        return self.measuring.silencing
-
-    @cached_property
-    def observer(self) -> Observer:
-        from pawl.core.adapters.etcd import EtcdReader
-        from pawl.core.adapters.hosts import HostReader
-        from pawl.core.adapters.observer import LiveObserver
-
-        config, seconds = self.config, self.config.policy.timeouts.read
-        data, now = config.etcd.data_dir, self.clock.now
-        return LiveObserver(
-            config,
-            inventory=self.inventory,
-            hosts=HostReader(self.connections, config.layout, data, seconds, clock=now),
-            etcd=EtcdReader(self.gateway, config.etcd.client_port),
-            kube=self.kube_client,
-            balancer=self.balancer,
-            clock=self.clock,
-        )
-
-    async def observe(self) -> ClusterState:
-        return await self.observer.observe()
-
-    def scan_source(
-        self, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
-    ) -> ScanSource:
-        from pawl.app.factories import sources
-
-        return sources.scan_source(self, verdicts, state, logs)
-
-    def inventory_source(
-        self, state: ClusterState | None, logs: AuditLogs, *, clients: bool = True
-    ) -> InventorySource:
-        from pawl.app.factories import sources
-
-        return sources.inventory_source(self, state, logs, clients=clients)
 
 
 @asynccontextmanager

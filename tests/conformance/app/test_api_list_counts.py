@@ -12,8 +12,8 @@ import pytest
 
 from pawl.app.check.watch import make_scanner
 from pawl.app.plan import Goal, plan
+from pawl.app.session.complete import Session
 from pawl.app.status import status
-from pawl.app.wiring import Session
 from pawl.core.adapters.kube.objects import METADATA_LIST, IgnoredResponse
 from pawl.core.drain.inventory.kinds import OPTIONAL, PATHS
 from pawl.core.model.errors import Refused

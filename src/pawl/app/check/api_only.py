@@ -8,6 +8,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from pawl.app import wiring
+from pawl.app.session import complete
 from pawl.app.session.apis import LIST_TIMEOUT_SECONDS
 from pawl.check.ports.inventory import InventorySource
 from pawl.check.ports.scan import AuditLogs, ScanSource
@@ -63,7 +64,7 @@ class KubeconfigCluster:
 @asynccontextmanager
 async def open_cluster(
     config: Path | None, kubeconfig: Path | None, context: str = ""
-) -> AsyncIterator[wiring.Session | KubeconfigCluster]:
+) -> AsyncIterator[complete.Session | KubeconfigCluster]:
     """Connect to the cluster that pawl.yaml describes, or to the one in `kubeconfig`.
 
     `context` selects a context of `kubeconfig`, or of kubectl's default kubeconfig.

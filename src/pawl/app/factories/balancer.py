@@ -9,7 +9,7 @@ from pawl.core.model.settings.machines import HostConfig
 from pawl.core.ports.balancer import Balancer
 
 if TYPE_CHECKING:
-    from pawl.app.wiring import Session
+    from pawl.app.session.complete import Session
 
 
 def create_load_balancer(session: Session) -> Balancer | None:

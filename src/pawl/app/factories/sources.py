@@ -19,7 +19,7 @@ from pawl.core.adapters.kube.apiserver import api_server_url
 from pawl.core.model.facts.cluster import ClusterState
 
 if TYPE_CHECKING:
-    from pawl.app.wiring import Session
+    from pawl.app.session.complete import Session
 
 
 def scan_source(

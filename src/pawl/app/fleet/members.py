@@ -14,7 +14,6 @@ from anyio import to_thread
 from anyio.lowlevel import checkpoint
 from msgspec.structs import replace
 
-from pawl.app import wiring
 from pawl.app.fleet.launch import (
     Launcher,
     backoff_until,
@@ -25,6 +24,7 @@ from pawl.app.fleet.launch import (
 )
 from pawl.app.fleet.tracked_cluster import TrackedCluster
 from pawl.app.report import PromotionBlocker, installing_runs, promotion_blocker
+from pawl.app.session import complete
 from pawl.core.adapters.config.fleet import clusters_of
 from pawl.core.adapters.config.lenient import load_config_leniently
 from pawl.core.decision import approvals
@@ -238,7 +238,7 @@ def _promotion_blockers(path: Path, run: str) -> dict[str, PromotionBlocker | No
 
     async def read() -> dict[str, PromotionBlocker | None]:
         async with AsyncExitStack() as stack:
-            session = wiring.Session(load_config_leniently(path)[0], path, stack)
+            session = complete.Session(load_config_leniently(path)[0], path, stack)
             runs = {**installing_runs(session.journal), "": run}
             by_run = {run_id: promotion_blocker(session, run_id) for run_id in set(runs.values())}
             return {product: by_run[run_id] for product, run_id in runs.items()}

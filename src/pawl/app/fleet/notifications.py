@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from pawl import __version__
 from pawl.app.fleet.journal_summary import NOTIFIED_EVIDENCE, JournalSummary
-from pawl.app.wiring import Session
+from pawl.app.session.complete import Session
 from pawl.check.ports.notifier import Undeliverable
 from pawl.core.decision.cluster_status import ClusterStatus, status_after_run, status_of_plan
 from pawl.core.decision.run_notifications import alert_for, notification

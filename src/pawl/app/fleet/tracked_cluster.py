@@ -10,7 +10,6 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from pawl.app import wiring
 from pawl.app.fleet.journal_summary import JournalSummary
 from pawl.app.fleet.launch import (
     exited_process_output,
@@ -19,6 +18,7 @@ from pawl.app.fleet.launch import (
     was_launched,
 )
 from pawl.app.report import PromotionBlocker
+from pawl.app.session import complete
 from pawl.core.adapters.config.lenient import load_config_leniently
 from pawl.core.decision.cluster_status import (
     NO_PLAN,
@@ -76,7 +76,7 @@ class TrackedCluster:
         self._promotion_blockers: tuple[PromotionBlocker, ...] = ()
         self._evaluated = False
         self._stack = AsyncExitStack()
-        self._session: wiring.Session | None = None
+        self._session: complete.Session | None = None
         self._summary: JournalSummary | None = None
         self._config_fingerprint: tuple[int, ...] = ()
         self._journal_revision = -1
@@ -87,7 +87,7 @@ class TrackedCluster:
         """Unix time since which the run has been ready without any process executing it."""
 
     @property
-    def session(self) -> wiring.Session:
+    def session(self) -> complete.Session:
         """The session that provides access to the cluster's journal. Raises PawlError if the
         cluster could not be loaded."""
         if self._session is None:
@@ -148,7 +148,7 @@ class TrackedCluster:
         self.renamed = config.cluster != self.name
         if self.renamed:
             raise PawlError(f"{self.path} now describes a different cluster, {config.cluster}.")
-        new_session = wiring.Session(config, self.path, self._stack)
+        new_session = complete.Session(config, self.path, self._stack)
         self._session, self._summary, self._journal_revision = (
             new_session,
             JournalSummary(new_session.journal),

@@ -18,6 +18,7 @@ import msgspec
 from pawl.app import operator_commands, wiring
 from pawl.app.fleet.launch import has_live_runner
 from pawl.app.selection import require_unfinished, run_reference, select_run
+from pawl.app.session import complete
 from pawl.cli import exit_codes
 from pawl.cli.identity import current_operator
 from pawl.cli.options import OUTPUT, SWITCH, ConfigFile, Output, ProgressFormat
@@ -87,7 +88,7 @@ async def approve(
     return 0
 
 
-def _next_step_hint(session: wiring.Session, digest: str) -> str:
+def _next_step_hint(session: complete.Session, digest: str) -> str:
     """Return the next command to run after an approval, and any approvals still missing."""
     plan, run_id = select_run(session.journal, digest, session.clock.now())
     view = read_run_state(session.journal, run_id)
@@ -213,7 +214,7 @@ async def run_in_windows(
 @asynccontextmanager
 async def _open_session_with_retry(
     config: Path | None, fleet: Path | None, screen: RunScreen, retry_seconds: float | None
-) -> AsyncIterator[wiring.Session]:
+) -> AsyncIterator[complete.Session]:
     """Open a session, retrying every `retry_seconds` seconds while pawl.yaml or the journal is
     unreadable.
 

@@ -1,6 +1,6 @@
 """The ports of one cluster that the engine needs.
 
-`pawl.app.wiring.Session` provides them for a real cluster, and the simulator provides its own.
+`pawl.app.session.complete.Session` provides them for a real cluster. The simulator has its own.
 """
 
 from __future__ import annotations

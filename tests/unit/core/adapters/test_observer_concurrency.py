@@ -7,7 +7,7 @@ import resource
 from contextlib import AsyncExitStack
 from typing import Any
 
-from pawl.app.wiring import Session
+from pawl.app.session.complete import Session
 from pawl.core.adapters.hosts import Inventory
 from pawl.core.adapters.observer import live
 from pawl.core.adapters.observer.live import LiveObserver
