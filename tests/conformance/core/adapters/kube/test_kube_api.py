@@ -204,7 +204,7 @@ async def test_watch_reports_pod_creation_and_deletion(client: KubeClient, node:
     watch = asyncio.create_task(kube.watch(seen.append))
     try:
         async with asyncio.timeout(10):
-            while {c.kind for c in seen} < {"pods", "nodes", "budgets", "volumes"}:
+            while {c.what for c in seen} < {"pods", "nodes", "budgets", "volumes"}:
                 await asyncio.sleep(0.02)
         await pod(client, "seen-1")
         created = await until(Upserted, "seen-1")
@@ -214,7 +214,7 @@ async def test_watch_reports_pod_creation_and_deletion(client: KubeClient, node:
         await kube.delete(created)  # gone already
         await kube.cordon(node, "pawl:r1")
         async with asyncio.timeout(10):
-            while not any(isinstance(c, Upserted) and c.kind == "nodes" for c in seen):
+            while not any(isinstance(c, Upserted) and c.what == "nodes" for c in seen):
                 await asyncio.sleep(0.02)
         assert not [c for c in seen if isinstance(c, WatchLost)]
     finally:
@@ -295,7 +295,7 @@ async def test_daemonset_rollout_is_reported_until_it_completes(
     rolled_out = partial(
         ApiTemporaryChanges(client, FixedClock()).rollout_blocker, "default", "DaemonSet/proxy"
     )
-    assert await rolled_out() == "", "the DaemonSet does not exist"
+    assert await rolled_out() is None, "the DaemonSet does not exist"
     await client.send("POST", sets, {"metadata": {"name": "proxy"}, "spec": spec}, IgnoredResponse)
     assert "has not observed the change yet" in await rolled_out()
     counts = {"currentNumberScheduled": 3, "numberMisscheduled": 0, "desiredNumberScheduled": 3}
