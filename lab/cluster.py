@@ -62,12 +62,12 @@ class Lab:
         fetch: Fetch,
         cache: Path,
         root: Path | None = None,
-        say: LogLine = lambda _: None,
+        log: LogLine = lambda _: None,
     ) -> None:
         self.name = check_name("lab", name)
         self.dir = LabDir(root or default_root(), name)
         self.pki = Pki(self.dir.pki)
-        self._fetch, self._cache, self._say = fetch, cache, say
+        self._fetch, self._cache, self._log = fetch, cache, log
         self._layers: dict[tuple[object, ...], Path] = {}
         self._layers_lock = threading.RLock()
 
@@ -121,7 +121,7 @@ class Lab:
         with self.dir.locked(exclusive=True):
             lab = self._load_or_create_spec(requested)
             self.dir.make_disks()
-            progress = Progress(self._say)
+            progress = Progress(self._log)
             progress.enter("image", f"lab {lab.name}, Kubernetes {lab.versions['kubernetes']}")
             self._create_credentials(lab)
             for m in lab.initial_machines():
@@ -222,8 +222,8 @@ class Lab:
                     ]
                 )
             source = self._image("mirror", {})
-            programs = self._fetch("cri-o", other).files if other else ()
-            return node_image.build(self._cache, source, release, images, programs)
+            binaries = self._fetch("cri-o", other).files if other else ()
+            return node_image.build(self._cache, source, release, images, binaries)
         artifacts = {name: self._fetch(name, version) for name, version in versions.items()}
         return image.build(self._cache, versions, artifacts, images)
 

@@ -61,7 +61,7 @@ class DemoRunner:
     def run(
         self,
         *args: str,
-        program: str = "pawl",
+        command_name: str = "pawl",
         may_fail: bool = False,
         high_priority: bool = False,
         capture_errors: bool = False,
@@ -70,8 +70,8 @@ class DemoRunner:
 
         `high_priority` raises the command's CPU priority, to approximate a dedicated workstation.
         """
-        print(f"$ {program} {shlex.join(args)}", flush=True)
-        command = COMMANDS.get(program, (program,))
+        print(f"$ {command_name} {shlex.join(args)}", flush=True)
+        command = COMMANDS.get(command_name, (command_name,))
         self.child = subprocess.Popen(
             [*command, *args],
             start_new_session=True,
@@ -183,7 +183,7 @@ def demo(
     config = LabDir(default_root(), name).config
     if config.exists():  # an interrupted run leaves its prober running, so it can be resumed
         narrator.run("probe", "stop", "--config", str(config), may_fail=True)
-    narrator.run("down", "--name", name, program="tools/lab", may_fail=True)
+    narrator.run("down", "--name", name, command_name="tools/lab", may_fail=True)
     return code
 
 
@@ -239,7 +239,7 @@ def _upgrade(
     narrator.run(
         *("up", "--name", name, "--kubernetes", releases.source, "--etcd", etcd[0]),
         *lab_options,
-        program="tools/lab",
+        command_name="tools/lab",
     )
     config = str(LabDir(default_root(), name).config)
     narrator.title("Show the cluster's status")

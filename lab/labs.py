@@ -75,7 +75,7 @@ def open_lab(name: str) -> Lab:
 
         return anyio.run(get)
 
-    def say(line: str) -> None:
+    def log(line: str) -> None:
         print(line, file=sys.stderr, flush=True)
 
-    return Lab(name, fetch=fetch, cache=cache_home() / "lab", say=say)
+    return Lab(name, fetch=fetch, cache=cache_home() / "lab", log=log)

@@ -54,7 +54,7 @@ async def _send_to_workload(
 ) -> None:
     times: list[float] = []
 
-    async def ask() -> None:
+    async def send_request() -> None:
         began = time.monotonic()
         try:
             answer = await client.get(traffic.url)
@@ -71,7 +71,7 @@ async def _send_to_workload(
         for number in range(int(rate * seconds)):
             await anyio.sleep(max(0.0, began + number / rate - time.monotonic()))
             traffic.requests += 1
-            group.start_soon(ask)
+            group.start_soon(send_request)
     times.sort()
     if times:
         traffic.median_ms = round(times[len(times) // 2], 1)

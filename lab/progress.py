@@ -21,8 +21,8 @@ EXPECTED = {
 class Progress:
     """Lines like "[ 14 s] etcd: three members healthy; about 30 s left"."""
 
-    def __init__(self, say: LogLine) -> None:
-        self._say = say
+    def __init__(self, log: LogLine) -> None:
+        self._log = log
         self._start = time.monotonic()
         self._left = dict(EXPECTED)
 
@@ -36,4 +36,4 @@ class Progress:
         self.note(f"{stage}: {text}; about {left:.0f} s left")
 
     def note(self, text: str) -> None:
-        self._say(f"[{time.monotonic() - self._start:4.0f} s] {text}")
+        self._log(f"[{time.monotonic() - self._start:4.0f} s] {text}")

@@ -129,7 +129,7 @@ class LabDir:
         to pawl and is never removed.
         """
         self._remove_memory_dir()
-        lock = self.path / ".lock"  # deleted last, so that no other command starts meanwhile
+        lock = self.path / ".lock"  # deleted last, so that no other command starts earlier
         if self.exists():
             for path in self.path.iterdir():
                 if path.is_dir() and not path.is_symlink():

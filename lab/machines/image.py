@@ -192,9 +192,9 @@ def hide(directory: Path) -> None:
     os.setxattr(directory, "trusted.overlay.opaque", b"y")
 
 
-def _install(draft: Path, programs: Mapping[str, Path]) -> None:
+def _install(draft: Path, binaries: Mapping[str, Path]) -> None:
     """Install binaries into an image in the `units` layout."""
-    for path, source in programs.items():
+    for path, source in binaries.items():
         target = draft / path
         target.parent.mkdir(parents=True, exist_ok=True)
         link(source, target)
