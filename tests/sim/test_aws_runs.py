@@ -143,14 +143,14 @@ async def test_api_servers_are_replaced_one_by_one() -> None:
 async def test_group_does_not_terminate_an_api_server_drained_from_the_load_balancer() -> None:
     cluster = AwsCluster(workers=1)
     api = cluster.aws.groups["api"]
-    api.checked = "ELB"
+    api.health_check_type = "ELB"
     result = await run_plan(cluster, build_plan(cluster, API))
     assert (result.outcome, cluster.world.violations) == ("failed", []), result.why
     assert "set its health_check_type to" in result.why
     assert all(cluster.world.api_ready(name) for name in api.lifecycles)
 
     cluster = AwsCluster(workers=1)
-    cluster.aws.groups["api"].checked = "ELB"
+    cluster.aws.groups["api"].health_check_type = "ELB"
     result = await run_plan(cluster, build_plan(cluster, REPLACED))
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert (await settled_group(cluster, "api")).suspended == set()

@@ -71,7 +71,7 @@ class SimGroup:
     suspended: set[str] = field(default_factory=set)
     targets: tuple[str, ...] = ()
     """The target groups with which the group registers new instances."""
-    checked: str = "EC2"
+    health_check_type: str = "EC2"
     """The health check type. With "ELB", the group terminates instances that receive no traffic."""
     hook: float = 0.0
     """Seconds for which a lifecycle hook delays each new instance."""
@@ -223,7 +223,7 @@ class SimAws:
                     "DesiredCapacity": g.desired,
                     "MaxSize": g.most,
                     "LaunchTemplate": {"Version": "7"},
-                    "HealthCheckType": g.checked,
+                    "HealthCheckType": g.health_check_type,
                     "SuspendedProcesses": [{"ProcessName": p} for p in sorted(g.suspended)],
                     "TargetGroupARNs": [*g.targets],
                     "Tags": _listed(g.tags),
