@@ -29,6 +29,7 @@ from pawl.cli.options import SWITCH, Output
 from pawl.cli.screen import stop_on_signals
 from pawl.cli.tabular import emit, print_table
 from pawl.core.adapters.config.fleet import stores_of
+from pawl.core.decision.cluster_status import ClusterStatus
 from pawl.core.engine.runner import StopRequest
 from pawl.core.model.errors import ConfigError
 from pawl.core.scheduling.windows import format_local_time
@@ -85,7 +86,7 @@ async def plan(
     if calendar_file:
         sys.stdout.write(to_icalendar(entries, now))
     elif output == "table":
-        print_table([_row(e) for e in entries], ("cluster", "wave", "start", "end"))
+        print_table([_row(e) for e in entries], ("cluster", "wave", "start", "end", "reason"))
     else:
         emit(entries, (), output)
     for error in errors:
@@ -96,19 +97,13 @@ async def plan(
 
 def _row(entry: CalendarEntry) -> tuple[str, ...]:
     if entry.skipped and entry.ends_at is None:
-        return entry.cluster, entry.wave, "skipped", entry.skipped
-    if entry.starts_at is None:
-        return entry.cluster, entry.wave, "never", entry.reason
+        return entry.cluster, entry.wave, "skipped", "-", entry.skipped
     about = "about " if entry.estimated else ""
-    done = (
-        f"{about}{format_local_time(entry.ends_at, entry.zone)}" if entry.ends_at else entry.reason
+    start, end = (
+        f"{about}{format_local_time(at, entry.zone)}" if at else unknown
+        for at, unknown in ((entry.starts_at, "never"), (entry.ends_at, "-"))
     )
-    return (
-        entry.cluster,
-        entry.wave,
-        f"{about}{format_local_time(entry.starts_at, entry.zone)}",
-        done,
-    )
+    return entry.cluster, entry.wave, start, end, entry.reason or "-"
 
 
 @app.command
@@ -126,16 +121,21 @@ async def status(*, output: Output = "table", fleet: FleetFile = DEFAULT_FLEET_F
     async with open_tracked_clusters(settings) as clusters:
         fleet_members = await rollout_members(settings, clusters)
         decisions = start_decisions(settings, clusters, fleet_members, time.time())
-    rows = [_status_row(m, decisions.get(m.name)) for m in fleet_members]
+    statuses = {c.name: c.status for c in clusters}
+    rows = [_status_row(m, statuses[m.name], decisions.get(m.name)) for m in fleet_members]
     emit(rows, ("cluster", "wave", "status", "reason"), output)
     has_problems = any(m.failed or m.promotion_blocker for m in fleet_members if not m.skipped)
     return exit_codes.FINDINGS if has_problems else exit_codes.DONE
 
 
-def _status_row(member: RolloutMember, decision: StartNow | Wait | None) -> ClusterStatusRow:
+def _status_row(
+    member: RolloutMember, current: ClusterStatus, decision: StartNow | Wait | None
+) -> ClusterStatusRow:
     until = None
     if member.skipped and member.started_at is None:
         state, why = "skipped", member.skipped
+    elif current.kind in ("paused", "failed"):  # The same words as in the web UI and `pawl runs`.
+        state, why = current.kind, f"{member.failed or current.why} {member.skipped}".rstrip()
     elif member.failed:
         state, why = "stopped", f"{member.failed} {member.skipped}".rstrip()
     elif member.completed_at:
