@@ -44,9 +44,9 @@ TARGET = Target(kubernetes="1.37.0", etcd="3.6.14")
 
 
 @cache
-def healthy_cluster_plan() -> Plan:
+def healthy_cluster_plan(workers: int = 3) -> Plan:
     """Return the upgrade plan for a healthy simulated cluster."""
-    state = cluster()
+    state = cluster(workers=workers)
     return make_plan(state, TARGET, replace(config(state), policy=PolicyConfig()))
 
 
@@ -83,6 +83,17 @@ class Site:
         plan = replace(self.plan, schema=SCHEMA - 1)
         self.plan = replace(plan, digest=digest_of(plan))
         return self
+
+    def with_workers(self, workers: int) -> Site:
+        """Replace the plan with one for a cluster that has this many worker nodes."""
+        plan = healthy_cluster_plan(workers)
+        source = replace(plan.source, taken_at=self.plan.source.taken_at)
+        self.plan = replace(plan, cluster=self.name, source=source).with_digest()
+        return self
+
+    def steps_before(self, suffix: str) -> int:
+        """Return the number of steps before the first step whose ID ends with `suffix`."""
+        return next(n for n, step in enumerate(self.plan.steps) if step.id.endswith(suffix))
 
     def planned(self) -> Site:
         self.journal.save_plan(self.plan)

@@ -24,6 +24,7 @@ if not HAS_CHROMEDRIVER and not os.environ.get("CI"):
     pytest.skip("needs chromedriver: tools/setup installs it", allow_module_level=True)
 
 PHONE = {"width": 390, "height": 800}
+POINTS_OF_NO_RETURN = ("etcd-last-member", "control-plane-finalize")
 
 
 class Fleet:
@@ -36,12 +37,12 @@ class Fleet:
 def _sites(at: Path) -> dict[str, Site]:
     june = {"window": [{"rule": "FREQ=MONTHLY;BYMONTHDAY=1;BYHOUR=22", "duration": 28800}]}
     pays = Site(at, "prod-pay-1").planned()
-    geo = Site(at, "prod-geo-3").planned().approved().with_started_run(6)
-    geo.ended("paused", "pod shop/web-1: budget web needs 3 healthy pods and has 3, for 31 min.")
-    crm = Site(at, "prod-crm-2").planned().approved("plan", "etcd-last-member").with_started_run(9)
-    crm.with_wait_reason(
-        "node worker-17: 12 of 31 pods moved; shop/web-1 stays until its successor is Ready."
-    )
+    geo = Site(at, "prod-geo-3").planned().approved("plan", *POINTS_OF_NO_RETURN)
+    geo.with_started_run(geo.steps_before("upgrade/worker-2"), alive=False)
+    geo.ended("paused", "PodDisruptionBudget shop/web has blocked the drain of worker-2 for 31 min.")
+    crm = Site(at, "prod-crm-2").with_workers(60).planned().approved("plan", *POINTS_OF_NO_RETURN)
+    crm.with_started_run(crm.steps_before("upgrade/worker-38"), ago=4200.0)
+    crm.with_wait_reason("Draining worker-38: 12 of 31 pods moved.")
     waits = Site(at, "prod-bi-1", june).planned().approved()
     others = [Site(at, "dev-1").with_completed_run(), Site(at, "dev-2").with_completed_run()]
     return {s.name: s for s in (pays, geo, crm, waits, *others)}
@@ -120,7 +121,7 @@ def test_plan_can_be_approved_without_javascript(fleet: Fleet) -> None:
         try:
             browser.headers(**{"X-Forwarded-User": "lea", "X-Forwarded-Groups": "leads"})
             browser.open(fleet.url)
-            browser.click(".needs .button")
+            browser.click(".approval .button")
             browser.type("#approval [name=reason]", "CHG-4711")
             browser.click("#approval button")
             browser.until("Ready to start")

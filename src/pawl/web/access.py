@@ -55,8 +55,7 @@ def authenticate(client: str, headers: Headers, web_ui: WebUiConfig) -> WebUser:
         )
     if _is_loopback(client) and not is_local and "sec-fetch-site" not in headers:
         # A DNS rebinding attack through an SSH tunnel (see `_is_local_host_header`) can forge any
-        # header except
-        # this one, which browsers send only over HTTPS.
+        # header except this one, which browsers send only over HTTPS.
         raise Forbidden("Open this page over HTTPS, through the authenticating proxy.")
     for header in (web_ui.user_header, web_ui.groups_header):
         if len(headers.getlist(header)) > 1:

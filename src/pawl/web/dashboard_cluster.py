@@ -3,13 +3,16 @@ demand."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 from pawl.app.fleet.tracked_cluster import TrackedCluster
 from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.errors import PawlError
 from pawl.core.model.run_state import ENDED, RunState
 from pawl.core.model.settings.fleet import Fleet
 from pawl.core.scheduling.forecast import Forecast, forecast
+from pawl.web.progress import kubernetes_versions
 from pawl.web.run_log import RunLog
 from pawl.web.user_impact import UserImpact
 
@@ -35,6 +38,7 @@ class DashboardCluster(TrackedCluster):
         self._full_run_state = RunState()
         self._forecast: Forecast | None = None
         self._forecast_is_current = False
+        self._versions: dict[str, tuple[str, str]] = {}
 
     async def open(self) -> None:
         self._log = None
@@ -56,6 +60,17 @@ class DashboardCluster(TrackedCluster):
     def authors(self, plan: str = "") -> frozenset[str]:
         """Return the recorded authors of a plan, by default of the cluster's current plan."""
         return frozenset(self.summary.authors.get(plan or self.status.plan, ()))
+
+    def kubernetes_version(self) -> str:
+        """Return "1.36.0 → 1.37.0" until the upgrade completes, "1.37.0" afterward, or "" if the
+        cluster has no readable plan. The plan is loaded only once."""
+        digest = self.status.plan
+        if digest and digest not in self._versions:
+            with suppress(PawlError):
+                self._versions = {digest: kubernetes_versions(self.summary.plan(digest))}
+        source, target = self._versions.get(digest, ("", ""))
+        is_complete = self.view.plan == digest and self.view.outcome == "done"
+        return target if is_complete or source in ("", target) else f"{source} → {target}"
 
     def forecast(self, now: float) -> Forecast | None:
         """Return the predicted start or resume time and the end time of the cluster's run, or

@@ -24,8 +24,10 @@ from pawl.core.decision import approvals
 from pawl.core.decision.cluster_status import KINDS, NEEDS_OPERATOR, ClusterStatus, Kind
 from pawl.core.decision.run_notifications import alert_for
 from pawl.core.model.actions import PointOfNoReturn
+from pawl.core.model.actions.action import Swap
 from pawl.core.model.durations import format_duration
 from pawl.core.model.findings import Finding
+from pawl.core.model.page import SHARED_TEMPLATES
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import counted
 from pawl.core.model.similar_findings import merge_similar
@@ -36,6 +38,7 @@ from pawl.core.scheduling.predict import wall_seconds
 from pawl.core.scheduling.windows import format_time_short
 from pawl.fleet.scheduler import Wait
 from pawl.output.suggested import with_user_options
+from pawl.web import progress
 from pawl.web.access import Permissions
 from pawl.web.available_actions import (
     ActionContext,
@@ -52,15 +55,26 @@ UPCOMING_STEPS = 4
 STATUS_LABELS: dict[Kind, tuple[str, str]] = {
     "failed": ("✗", "failed"),
     "stopped": ("!", "stopped"),
-    "paused": ("‖", "paused"),
+    "paused": ("II", "paused"),
     "approval": ("?", "needs approval"),
     "running": ("▶", "running"),
-    "waiting": ("◦", "waiting"),
-    "idle": ("·", "nothing planned"),
+    "waiting": ("○", "waiting"),
+    "idle": ("\N{EN DASH}", "nothing planned"),
     "done": ("✓", "done"),
 }
 """A symbol and a label for each cluster status, so that the status is not conveyed by color
 alone."""
+NODE_LABELS: dict[progress.NodeState, str] = {
+    "failed": "failed",
+    "stopped": "stopped",
+    "running": "in progress",
+    "partial": "partly done",
+    "pending": "pending",
+    "done": "done",
+}
+MAX_NODE_TILES = 12
+"""A group with more nodes is drawn as one small square per node, with tiles only for the nodes that
+are in progress or need attention."""
 
 
 class Page(msgspec.Struct, frozen=True, kw_only=True):
@@ -98,7 +112,7 @@ def _finalize_value(context: Context, value: object) -> object:
 
 
 _TEMPLATES = Environment(
-    loader=FileSystemLoader(Path(__file__).parent / "templates"),
+    loader=FileSystemLoader([Path(__file__).parent / "templates", SHARED_TEMPLATES]),
     autoescape=True,
     undefined=StrictUndefined,
     finalize=_finalize_value,
@@ -107,7 +121,7 @@ _TEMPLATES = Environment(
 )
 _TEMPLATES.filters["duration"] = format_duration
 _TEMPLATES.filters["path"] = lambda text: quote(text, safe="")
-_TEMPLATES.globals.update(status_labels=STATUS_LABELS, needs_operator=NEEDS_OPERATOR)
+_TEMPLATES.globals.update(status_labels=STATUS_LABELS)
 
 
 def render(template: str, /, **values: object) -> str:
@@ -127,6 +141,7 @@ def fleet_page(dashboard: Dashboard, filters: ClusterFilter) -> Page:
         _row(
             c.name,
             c.status,
+            c.kubernetes_version(),
             dashboard.status_message(c.name),
             _completion_estimate(dashboard, c, now),
         )
@@ -139,7 +154,7 @@ def fleet_page(dashboard: Dashboard, filters: ClusterFilter) -> Page:
             "totals": render(
                 "totals.html",
                 title=title,
-                totals=[(STATUS_LABELS[k], counts[k]) for k in KINDS if counts[k]],
+                totals=[(k, counts[k]) for k in KINDS if counts[k]],
                 waves=dashboard.progress(),
                 filters=filters,
                 config_error=dashboard.config_error,
@@ -157,8 +172,10 @@ def fleet_page(dashboard: Dashboard, filters: ClusterFilter) -> Page:
 
 
 @lru_cache(maxsize=4096)
-def _row(name: str, status: ClusterStatus, message: str, estimate: str) -> str:
-    return render("row.html", name=name, status=status, message=message, estimate=estimate)
+def _row(name: str, status: ClusterStatus, version: str, message: str, estimate: str) -> str:
+    return render(
+        "row.html", name=name, status=status, version=version, message=message, estimate=estimate
+    )
 
 
 def action_context(
@@ -189,19 +206,21 @@ def action_context(
 def cluster_page(
     dashboard: Dashboard, tracked: DashboardCluster, permissions: Permissions, *, launched: bool
 ) -> Page:
-    """Render a cluster's page: the current and upcoming steps, the user impact and the rollback
-    path."""
+    """Render a cluster's page: the progress of each phase and node, the user impact and the
+    available actions."""
     view = tracked.full_run_state()
     plan = tracked.summary.plan(view.plan) if view.plan else None
     steps: tuple[Step, ...] = plan.steps if plan else ()
     done = [s for s in steps if view.step(s.id).done]
     running = [s for s in steps if view.step(s.id).running]
+    upcoming = [s for s in steps if not (view.step(s.id).done or view.step(s.id).running)]
     context, probes = (
         action_context(dashboard, tracked, launched=launched),
         tracked.user_impact.probes,
     )
     update, is_finished = alert_for(tracked.status, view), not tracked.status.steps
-    planned = context.plan if context else plan
+    planned, state = (context.plan, context.view) if context else (plan, view)
+    groups = progress.node_groups(planned, state, alive=tracked.alive) if planned else ()
     values = {
         "options": {"--config": str(tracked.path)},
         "name": tracked.name,
@@ -210,8 +229,10 @@ def cluster_page(
         "message": dashboard.status_message(tracked.name),
         "estimate": _completion_estimate(dashboard, tracked, time.time()),
         "target": describe_target(planned) if planned else "",
+        "version": tracked.kubernetes_version(),
+        "phases": progress.phases(planned, state) if planned else (),
         "running": running,
-        "upcoming": [s for s in steps if s not in done and s not in running][:UPCOMING_STEPS],
+        "upcoming": upcoming[:UPCOMING_STEPS],
         "rollback": done[-1].rollback if done and not is_finished else None,
         "is_finished": is_finished,
         "newer_plan": tracked.newer_plan if context else "",
@@ -231,6 +252,7 @@ def cluster_page(
             "status": render("status.html", **values),
             "actions": render("actions.html", **values),
             "steps": render("steps.html", **values),
+            "nodes": _nodes(groups),
             "user-impact": render("user_impact.html", **values),
             "run-log": render(
                 "run_log.html",
@@ -240,6 +262,11 @@ def cluster_page(
             ),
         },
     )
+
+
+@lru_cache(maxsize=16)
+def _nodes(groups: tuple[progress.NodeGroup, ...]) -> str:
+    return render("nodes.html", groups=groups, labels=NODE_LABELS, max_tiles=MAX_NODE_TILES)
 
 
 def plan_page(
@@ -254,7 +281,6 @@ def plan_page(
     context = action_context(dashboard, tracked, launched=launched)
     if context is not None and context.plan.digest != shown_plan.digest:
         context = None
-    impacts = Counter(s.disruption for s in shown_plan.steps if s.disruption not in ("", "none"))
     comparison, blocker = (
         compare(shown_plan, dashboard.comparable_runs(shown_plan)),
         tracked.acceptable_blocker(),
@@ -291,7 +317,7 @@ def plan_page(
         "blocker": blocker
         if blocker and blocker.plan == shown_plan.digest and not context
         else None,
-        "disruptions": sorted(impacts.items(), key=lambda d: d[0].startswith("none")),
+        "impacts": _impacts(shown_plan),
         "irreversible": irreversible,
         "later_approvals": approvals.approval_names(shown_plan)[1:],
         "consequences": {action.approval: action.consequence for _, action in irreversible},
@@ -306,10 +332,22 @@ def plan_page(
         title=f"Plan {shown_plan.digest[:8]} for {tracked.name} - pawl",
         template="plan.html",
         parts={
+            "summary": render("plan_summary.html", **values),
             "plan": render("plan_details.html", **values),
             "approval": render("approval.html", **values),
         },
     )
+
+
+def _impacts(plan: Plan) -> list[tuple[list[str], str, int]]:
+    """Return each expected user impact as (components or step kinds, description, number of steps)."""
+    components: dict[str, list[str]] = {}
+    for step in plan.steps:
+        if step.disruption not in ("", "none"):
+            name = step.action.component if isinstance(step.action, Swap) else step.action.kind
+            components.setdefault(step.disruption, []).append(name)
+    rows = [(sorted(set(c)), text, len(c)) for text, c in components.items()]
+    return sorted(rows, key=lambda row: row[1].startswith("none"))
 
 
 def _merge_findings(findings: Sequence[Finding]) -> list[tuple[str, str]]:

@@ -17,6 +17,7 @@ from starlette.exceptions import HTTPException
 from starlette.middleware import Middleware
 from starlette.requests import Request
 from starlette.responses import (
+    FileResponse,
     HTMLResponse,
     JSONResponse,
     RedirectResponse,
@@ -29,6 +30,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from pawl.app.fleet.launch import Launcher
 from pawl.core.model.errors import PawlError
+from pawl.core.model.page import SHARED_TEMPLATES
 from pawl.core.model.settings.fleet import Fleet
 from pawl.web import actions, metrics, pages
 from pawl.web.access import (
@@ -288,12 +290,22 @@ def application(
             Route("/cluster/{name}/latency", chart_data),
             Route("/cluster/{name}/{action}", submit_action, methods=["POST"]),
             Route(metrics.PATH, serve_metrics),
+            Route("/static/page.css", _stylesheet),
+            Route("/static/logo.svg", _logo),
             Mount("/static", StaticFiles(directory=Path(__file__).parent / "static")),
         ],
         middleware=[Middleware(SecurityMiddleware, dashboard=dashboard)],
         exception_handlers=dict.fromkeys((HTTPException, Forbidden, PawlError), handle_error),
         lifespan=background_tasks,
     )
+
+
+async def _stylesheet(_: Request) -> Response:
+    return FileResponse(SHARED_TEMPLATES / "page.css")
+
+
+async def _logo(_: Request) -> Response:
+    return Response(pages.render("logo.svg", standalone=True), media_type="image/svg+xml")
 
 
 def _parse_filter(query: Mapping[str, str]) -> ClusterFilter:

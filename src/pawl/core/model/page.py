@@ -1,7 +1,7 @@
 """Render self-contained HTML and SVG documents from Jinja templates.
 
-Documents contain no scripts and load no external resources. The shared layout, macros and
-stylesheet are in the `templates` directory next to this module.
+Documents contain no scripts and load no external resources. The shared layout, macros, logo and
+stylesheet are in the `templates` directory next to this module. The web UI uses them too.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pawl.core.model.text import escape_controls
 if TYPE_CHECKING:
     from jinja2 import Environment
 
-_SHARED_TEMPLATES = Path(__file__).parent / "templates"
+SHARED_TEMPLATES = Path(__file__).parent / "templates"
 
 
 def render_template(template: Path, /, **values: object) -> str:
@@ -31,7 +31,7 @@ def _environment(directory: Path) -> Environment:
     import jinja2  # Imported lazily, because most commands render no HTML.
 
     return jinja2.Environment(
-        loader=jinja2.FileSystemLoader([directory, _SHARED_TEMPLATES]),
+        loader=jinja2.FileSystemLoader([directory, SHARED_TEMPLATES]),
         autoescape=True,
         undefined=jinja2.StrictUndefined,
         finalize=_escape_control_characters,

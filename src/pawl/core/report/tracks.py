@@ -49,7 +49,7 @@ def tracks_from_actions(
     """
     running = [(start, entry) for entry in _running_versions(before)] if before is not None else []
     return _build_tracks(
-        [*running, *((at, entry) for at, action in completed for entry in _versions_after(action))]
+        [*running, *((at, entry) for at, action in completed for entry in versions_after(action))]
     )
 
 
@@ -108,12 +108,13 @@ def _running_versions(state: ClusterState) -> Iterator[ComponentVersion]:
         yield "kube-proxy", n.host or n.name, n.kube_proxy
 
 
-def _versions_after(action: Action) -> Iterator[ComponentVersion]:
+def versions_after(action: Action) -> Iterator[ComponentVersion]:
+    """Yield the version of each component that an action changes, or `GONE` if it is removed."""
     match action:
         case UpgradeControlPlaneNode():
             yield action.component, action.place, action.target
             for change in action.changes:
-                yield from _versions_after(change)
+                yield from versions_after(change)
         case Swap():
             yield action.component, action.place, _version_label(action.target, action.emulate)
         case AddControlPlane() as a:
