@@ -40,7 +40,13 @@ class Browser:
     def __init__(self, driver: str, *, scripts: bool = True) -> None:
         self._http = httpx2.Client(base_url=driver, timeout=180.0)
         options = {
-            "args": ["--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"],
+            "args": [
+                "--headless=new",
+                "--no-sandbox",
+                "--disable-gpu",
+                "--disable-dev-shm-usage",
+                "--hide-scrollbars",
+            ],
             "prefs": {} if scripts else {"profile.managed_default_content_settings.javascript": 2},
         }
         capabilities = {"browserName": "chrome", "goog:chromeOptions": options}

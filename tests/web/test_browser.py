@@ -16,6 +16,7 @@ import httpx2
 import pytest
 
 from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.events import StepDone
 from support.browser import HAS_CHROMEDRIVER, Browser, driver, wait_for_url
 from support.fleet import ROLES, Site, fleet_yaml
 from support.ports import free_port
@@ -24,6 +25,7 @@ if not HAS_CHROMEDRIVER and not os.environ.get("CI"):
     pytest.skip("needs chromedriver: tools/setup installs it", allow_module_level=True)
 
 PHONE = {"width": 390, "height": 800}
+PICTURE_HEIGHTS = {"fleet": 660, "run": 1020, "plan": 920}
 POINTS_OF_NO_RETURN = ("etcd-last-member", "control-plane-finalize")
 
 
@@ -39,7 +41,9 @@ def _sites(at: Path) -> dict[str, Site]:
     pays = Site(at, "prod-pay-1").planned()
     geo = Site(at, "prod-geo-3").planned().approved("plan", *POINTS_OF_NO_RETURN)
     geo.with_started_run(geo.steps_before("upgrade/worker-2"), alive=False)
-    geo.ended("paused", "PodDisruptionBudget shop/web has blocked the drain of worker-2 for 31 min.")
+    geo.ended(
+        "paused", "PodDisruptionBudget shop/web has blocked the drain of worker-2 for 31 min."
+    )
     crm = Site(at, "prod-crm-2").with_workers(60).planned().approved("plan", *POINTS_OF_NO_RETURN)
     crm.with_started_run(crm.steps_before("upgrade/worker-38"), ago=4200.0)
     crm.with_wait_reason("Draining worker-38: 12 of 31 pods moved.")
@@ -82,8 +86,8 @@ def test_views_are_accessible_in_light_dark_and_phone_layouts(fleet: Fleet) -> N
         "plan": f"/cluster/prod-pay-1/plan/{pays.plan.digest}",
     }
     for name, path in views.items():
-        for dark in (False, True):
-            browser.looks(dark=dark)
+        for dark in (True, False):
+            browser.looks(dark=dark, width=1200, height=PICTURE_HEIGHTS[name])
             browser.open(fleet.url + path)
             assert browser.barriers() == [], f"{name}, dark: {dark}"
         if name == "run":
@@ -91,19 +95,22 @@ def test_views_are_accessible_in_light_dark_and_phone_layouts(fleet: Fleet) -> N
         browser.picture(pictures / f"serve-{name}.png")
         browser.looks(**PHONE)
         browser.open(fleet.url + path)
-        wider = "return document.documentElement.scrollWidth - innerWidth"
-        assert browser.run(wider) <= 0, f"{name} is wider than a phone"
-        if name == "fleet":
-            browser.picture(pictures / "serve-phone.png")
+        width = browser.run("return document.documentElement.scrollWidth")
+        assert width <= PHONE["width"], f"{name} is wider than a phone"
         browser.looks()
     assert browser.complaints() == []
 
 
-def test_live_updates_preserve_typed_input(fleet: Fleet) -> None:
+def test_live_updates_preserve_typed_input_and_expanded_lists(fleet: Fleet) -> None:
     browser, crm = fleet.browser, fleet.sites["prod-crm-2"]
     browser.open(f"{fleet.url}/cluster/prod-crm-2")
     browser.type("[action$=pause] [name=reason]", "half a sen")
+    browser.click("#nodes summary")
+    step = crm.plan.steps[crm.steps_before("upgrade/worker-38")].id
+    crm.journal.append(StepDone(at=time.time(), run=crm.run, step=step))
     crm.with_wait_reason("node worker-18 is next.")
+    browser.until("32 of 60 done", "#nodes")
+    assert browser.run("return document.querySelector('#nodes details').open")
     browser.until("node worker-18 is next.", "#status")
     assert browser.run("return document.querySelector('[action$=pause] [name=reason]').value") == (
         "half a sen"

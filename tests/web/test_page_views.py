@@ -376,7 +376,7 @@ def test_cluster_with_an_invalid_config_is_shown_but_accepts_no_commands(tmp_pat
                 response = await client.get(path)
                 assert response.status_code == 200
                 assert "/cluster/shop/run" not in response.text
-            assert "did you mean `hosts`?" in (await client.get("/cluster/shop")).text
+            assert "did you mean <code>hosts</code>?" in (await client.get("/cluster/shop")).text
             refused = await client.post("/cluster/shop/run", data={"plan": site.plan.digest})
             assert (refused.status_code, launcher.runs) == (409, [])
 
@@ -527,7 +527,7 @@ def test_fleet_config_is_reloaded_and_its_errors_are_shown(tmp_path: Path) -> No
             fleet_yaml(tmp_path, ["dev", "prod"], aprove=["leads"])
             await until(lambda: board.config_error)
             shown = pages.fleet_page(board, pages.ClusterFilter()).parts["totals"]
-            assert "did you mean `approve`?" in shown
+            assert "did you mean <code>approve</code>?" in shown
             assert set(board.clusters) == {"dev", "prod"}
             shutil.rmtree(tmp_path / "prod")
             fleet_yaml(tmp_path, ["prod"], view=["staff"], trusted_proxies=["10.0.0.5"])

@@ -66,7 +66,7 @@ STATUS_LABELS: dict[Kind, tuple[str, str]] = {
 alone."""
 NODE_LABELS: dict[progress.NodeState, str] = {
     "failed": "failed",
-    "stopped": "stopped",
+    "stopped": "interrupted",
     "running": "in progress",
     "partial": "partly done",
     "pending": "pending",
@@ -340,7 +340,7 @@ def plan_page(
 
 
 def _impacts(plan: Plan) -> list[tuple[list[str], str, int]]:
-    """Return each expected user impact as (components or step kinds, description, number of steps)."""
+    """Return each expected user impact as (components or step kinds, text, step count)."""
     components: dict[str, list[str]] = {}
     for step in plan.steps:
         if step.disruption not in ("", "none"):
