@@ -136,7 +136,7 @@ async def test_one_plan_upgrades_several_minors() -> None:
 
 @virtual
 async def test_workers_can_be_upgraded_in_a_later_run() -> None:
-    """Use the two plans shown in docs/explanation/planning.md."""
+    """One plan covers the control plane, and a second plan covers the workers."""
     cluster = SimCluster(kubeadm=True, elections=None)
     first = Target(kubernetes="1.37.0", only=("control-plane", "nodes"), pool=CONTROL_PLANE_POOL)
     for run, goal in (("run-1", first), ("run-2", Target(kubernetes="1.37.0"))):

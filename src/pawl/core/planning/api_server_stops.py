@@ -44,7 +44,7 @@ def disruption(host: str, state: ClusterState, config: Config) -> str:
         return f"clients that connect directly to {host} wait until the restart is complete"
     if balancer.kind == "local":
         return "existing connections are closed, and new ones go to another API server"
-    failover = (  # measured with kube-vip: docs/explanation/kubeadm.md
+    failover = (  # measured with kube-vip: docs/project/benchmarks.md
         f"if this host holds the virtual IP {balancer.address}, the address fails over first: "
         "requests are delayed by a few seconds, and in-flight writes fail"
     )

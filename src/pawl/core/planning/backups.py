@@ -2,7 +2,7 @@
 
 After a point of no return, restoring that snapshot may be the only rollback path, so the snapshot
 must exist, be verified, and lack at most the last few minutes of writes.
-`ways_back.ways.with_rollback_paths` refers to a snapshot only if an earlier step of the same plan
+`rollback.paths.with_rollback_paths` refers to a snapshot only if an earlier step of the same plan
 takes it. If the approval is delayed, `steps.backup.refresh_snapshot` takes a new snapshot.
 """
 

@@ -91,7 +91,7 @@ def summary(plan: Plan) -> list[str]:
         counts = ", ".join(f"{name} {n}×" for name, n in plan.restarts.items())
         lines.append(f"Maximum static pod restarts per control plane node: {counts}.")
         if plan.restarts.get(API_SERVER):
-            lines.append(  # measured: docs/explanation/kubeadm.md
+            lines.append(  # measured: docs/project/benchmarks.md
                 "The leading controller restarts whenever its local API server does, which leaves "
                 "no leader for about 20 s."
             )

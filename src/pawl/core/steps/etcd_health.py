@@ -1,6 +1,6 @@
 """The checks before an etcd member stops and after it restarts.
 
-docs/explanation/safety.md gives the sources of the limits: quorum must have held for 2 seconds, a
+The limits are based on measurements with etcd 3.4 to 3.6: quorum must have held for 2 seconds, a
 new leader may lag by 100 entries, and a leadership transfer has failed if it takes over 5 seconds.
 """
 

@@ -82,7 +82,7 @@ async def _stop_api_server(ctx: Context, host: str) -> None:
 
     The kubelet calls the local API server before it starts a changed pod, and that call hangs while
     etcd is down. The member's downtime was 41 to 46 s with the API server running, and 12 s with it
-    stopped (docs/project/benchmarks.md).
+    stopped (measured in the lab).
     """
     await api_server.leave_balancer(ctx, host)
     server = ctx.state.installed(host, api_server.COMPONENT)

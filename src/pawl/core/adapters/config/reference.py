@@ -78,7 +78,7 @@ pawl: pawl.yaml:
   `level admin`, and `socat` on its host. [Other load balancers](#load_balancer) are also supported.
 - **Replacing machines** requires a machine provider: Terraform, OpenTofu, or
   [AWS](../how-to/aws.md) Auto
-  Scaling groups. You can also [add a provider](../project/extending.md#a-cloud).
+  Scaling groups. You can also [add a provider](../project/extending.md#add-a-machine-provider).
 
 ```
 # /etc/sudoers.d/pawl. sudo logs each change as a separate command. Frequent reads go through

@@ -25,7 +25,7 @@ class UpgradeControlPlaneNode(
     """
 
     # Measured with three control planes on two cores: 69, 69 and 85 s, the last one with two pods
-    # to move (docs/explanation/kubeadm.md).
+    # to move.
     SECONDS = 80.0
     SECONDS_WITHOUT_DRAIN = 68.0
     API_SERVER_RESTART_SECONDS = 0.0  # Already included in the times above.

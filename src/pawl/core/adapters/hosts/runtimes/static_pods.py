@@ -36,8 +36,7 @@ POLL_SECONDS = 0.2
 POD_CLEANUP_SECONDS = 2.0
 """Seconds that the kubelet needs to clean up a static pod after its container exits.
 
-If the manifest is restored sooner, the kubelet picks it up only 10 to 15 s later (measured,
-docs/project/benchmarks.md).
+If the manifest is restored sooner, the kubelet picks it up only 10 to 15 s later (measured).
 """
 START_SECONDS = 90.0
 """Seconds to wait for the kubelet to create a static pod's sandbox and container.

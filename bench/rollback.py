@@ -1,9 +1,9 @@
 """Test a rollback after each step that changes a kubeadm cluster.
 
-    python bench/ways_back.py                          # 3 control planes, 2 workers: over an hour
-    python bench/ways_back.py --control-planes 1
-    python bench/ways_back.py --after 'upgrade-node'      # only after steps whose name matches
-    python bench/ways_back.py --config pawl.yaml       # use an existing lab in its current state
+    python bench/rollback.py                          # 3 control planes, 2 workers: over an hour
+    python bench/rollback.py --control-planes 1
+    python bench/rollback.py --after 'upgrade-node'      # only after steps whose name matches
+    python bench/rollback.py --config pawl.yaml       # use an existing lab in its current state
 
 Requires root. A lab is upgraded from Kubernetes 1.36.0 and etcd 3.6.8 to 1.37.0 and 3.7.0 with the
 prober running. After a step changes a running version, the script interrupts the run, runs `pawl

@@ -9,7 +9,7 @@ minutes after the pods start, and a failure counts when it occurs twice in a row
 The baselines are a Mann-Whitney test on the raw samples, with the same 2% significance level and
 effect size bounds, and standard alerts (`for: 15m`), which cannot fire within the window.
 
-    python bench/judge.py [--runs 20] [--nodes 8] [--workloads 6] [--seed 1]
+    python bench/metric_checks.py [--runs 20] [--nodes 8] [--workloads 6] [--seed 1]
 """
 
 from __future__ import annotations
