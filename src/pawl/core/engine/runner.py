@@ -7,6 +7,9 @@
 `decide` is a pure function of the current cluster state, and the runner only carries out its
 decisions. If the process dies, the next one acquires the lock, raises the epoch, observes the
 cluster and resumes. A step that was in progress starts again and skips the work that is complete.
+
+The runner performs steps through a `StepExecutor`. `pawl.core.steps` implements that interface by
+calling the function that is registered with `@performs` for the step's action.
 """
 
 from __future__ import annotations

@@ -11,8 +11,9 @@ The point of no return comes before the second API server.
 kube-controller-manager, kube-scheduler and cloud-controller-manager are upgraded after *every* API
 server is finalized. The skew policy forbids them to be newer than the version that the oldest API
 server emulates (KEP-4330), and always allows them to be one minor older, so an earlier upgrade has
-no benefit. Controllers that connect only to their local API server may share its restart
-(`control_plane_nodes`).
+no benefit. The exception is a kubeadm node whose kubelet and controllers connect only to their
+local API server. One `UpgradeControlPlaneNode` step can then upgrade them and finalize that server,
+instead of a `FinalizeApiServer` step (see `control_plane_nodes.combined_restart_node`).
 
 Replacing a control plane machine upgrades all of its components at once. In that case the
 controllers also emulate the old minor and are finalized after the API servers. Replacement without

@@ -9,6 +9,9 @@ An executor calls the methods of `Upgrade` in order, and adds its own operations
     await upgrade.start()
     await upgrade.wait_until(healthy)
 
+`needs_stop` observes the host on every call. The loop therefore confirms the stop, and repeats it
+if something else has restarted the component.
+
 Each method acts on the observed state of the host and skips work that is already done. The whole
 sequence can therefore be repeated after a crash, a reboot, a lost response or a manual change. If
 the new version does not become healthy, `Upgrade.rollback` restores the old one on the same data

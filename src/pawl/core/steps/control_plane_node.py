@@ -1,5 +1,8 @@
 """Upgrade a kubeadm control plane node: its kubelet and all static pods in one restart.
 
+This step follows the point of no return, and ends the emulation of the node's API server. kubeadm
+only runs its configuration phases; pawl edits the static pod manifests itself.
+
 The static pods stop under the old kubelet and start under the new one, so each restarts only once.
 After a crash, the next attempt observes which components are running and which versions are
 selected, and continues from there. If the new kubelet or any pod fails to start, the whole node is
@@ -34,7 +37,7 @@ class PodConfiguration:
 
 @performs(UpgradeControlPlaneNode)
 async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Context) -> str:
-    """Drain, configure, leave the load balancer, stop, install, start, verify and rejoin."""
+    """Drain, run kubeadm, leave the load balancer, stop, install, start, verify and rejoin."""
     host, pods = action.host, action.restarts
     before = await wait_for_host(ctx, host)
     new, old = _pod_configurations(ctx, action, before)
