@@ -13,7 +13,7 @@ help:
 	@echo "make dist    build the wheel and the sdist in dist/"
 	@echo "make pages   regenerate docs/reference/commands.md, the completion scripts and other generated files"
 	@echo "make golden  regenerate the expected output of simulated upgrades (tests/golden)"
-	@echo "make pictures  regenerate the web UI screenshots in docs/images"
+	@echo "make pictures  regenerate the terminal recording and the web UI screenshots in docs/images"
 	@echo "make bench   run every benchmark in bench/"
 	@echo "make clean   remove caches and build output from this checkout"
 
@@ -51,6 +51,7 @@ golden:
 	tools/setup python sh -ec 'PAWL_DATA=/nonexistent PYTHONPATH=src:tests python -m support.sim.scenarios'
 
 pictures:
+	tools/setup python python tools/record_demo.py docs/images/demo.svg
 	tools/setup test env PICTURES=docs/images python -m pytest -q tests/web/test_browser.py
 
 bench:
