@@ -73,36 +73,29 @@ def test_readme_names_the_two_make_commands(target: str) -> None:
     assert re.search(rf"(?m)^{target}:", (ROOT / "Makefile").read_text())
 
 
-def test_every_page_can_be_reached_from_the_readme() -> None:
-    linked = set(re.findall(r"\]\((docs/[^)#]+)", (ROOT / "README.md").read_text()))
-    assert {f"docs/{p.name}" for p in (ROOT / "docs").rglob("*.md")} - linked == set()
+def test_readme_or_home_page_links_to_every_page() -> None:
+    linked = {
+        page.parent / target
+        for page in (ROOT / "README.md", ROOT / "docs/index.md")
+        for target in re.findall(r"\]\(([^)#]+)", page.read_text())
+    }
+    assert set((ROOT / "docs").rglob("*.md")) - linked == set()
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/tutorials/local-cluster.md"])
-def test_sample_run_output_matches_the_current_format(page: str) -> None:
-    """The sample is from a real run, so its times, counts and versions differ from the golden
-    run."""
-    lines = re.findall(r"(?m)^ *\d[\w. ]*?  +(?:run|done).*", (ROOT / page).read_text())
+def test_real_demo_output_matches_the_current_format() -> None:
+    """The sample is from a real run, so its times, counts and versions differ from the golden run.
+
+    tests/slow/test_docs_examples.py checks the samples that come from the simulator.
+    """
+    page = (ROOT / "docs/tutorials/local-cluster.md").read_text()
+    lines = re.findall(r"(?m)^ *\d[\w. ]*?  +(?:run|done).*", page)
     printed = _normalized((ROOT / "tests/golden/made_by_kubeadm/run.txt").read_text())
     assert len(lines) > 5
     assert [line for line in lines if _normalized(line.removesuffix(" …")) not in printed] == []
 
 
-@pytest.mark.parametrize("page", ["docs/explanation/kubeadm.md", "docs/tutorials/local-cluster.md"])
-def test_sample_plan_output_matches_the_current_format(page: str) -> None:
-    shown = re.search(
-        r"(?ms)^Plan \w+ for .*?(?=^(?:Approve|```|\$|===))", (ROOT / page).read_text()
-    )
-    assert shown
-    printed = _normalized((ROOT / "tests/golden/made_by_kubeadm/plan.txt").read_text()).splitlines()
-    lines = [line for line in _normalized(shown[0]).splitlines() if line not in ("", "...")]
-    assert len(lines) > 2
-    assert [line for line in lines if line not in printed] == []
-
-
 def _normalized(text: str) -> str:
     """Return the text without the parts that vary between runs."""
-    text = re.sub(r"Plan \w+ for \w+", "Plan", text)
     text = re.sub(r"run \S+ (started|resumed)", r"run \1", text)
     text = re.sub(r"\d[\d.,]*(?: (?:h|min|s|ms)\b(?: \d+ (?:min|s)\b)?)?", "#", text)
     return re.sub(r"(?m)^ +", "", text)
