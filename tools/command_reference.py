@@ -22,84 +22,84 @@ Every command has `--help` with examples; this page is generated from the same t
 commands read `--config FILE` (`-c`), which defaults to `$PAWL_CONFIG`, then `./pawl.yaml`. With
 `-o json` or `-o yaml`, standard output is machine-readable and messages go to standard error.
 Every command accepts `-v` and `-vv` for
-[verbose output](../how-to/troubleshooting.md#verbose-output).
+[verbose output](../how-to/troubleshooting.md).
 
 ## Exit codes
 
-| code | meaning |
+| Code | Meaning |
 | --- | --- |
-| 0 | success, no warnings |
-| 1 | warnings, a failed health check, a missing approval, or a paused run |
-| 2 | blockers or a refused command (nothing was changed), or an aborted run |
-| 3 | some data could not be read, so the result is incomplete |
-| 4 | a usage or configuration error, or a failed run |
-| 75 | another pawl process is using this cluster; retry later, for example after 15 s |
-| 130 | stopped safely by a signal |
-| 141 | the output pipe was closed |
+| 0 | The command succeeded without warnings. |
+| 1 | There are warnings, a health check failed, an approval is missing, or the run is paused. |
+| 2 | There are blockers or the command was refused, so nothing was changed. Also: an aborted run. |
+| 3 | Some data could not be read, so the result is incomplete. |
+| 4 | The command line or the configuration is invalid, or the run failed. |
+| 75 | Another pawl process is using this cluster. Retry later, for example after 15 seconds. |
+| 130 | The command was stopped safely by a signal. |
+| 141 | The output pipe was closed. |
 
 If several codes apply, 2 takes precedence over 3, and 3 over 1. Command-specific meanings are
 described with each command below.
 
 ## Environment
 
-| variable | meaning |
+| Variable | Meaning |
 | --- | --- |
-| `NO_COLOR` | if set, disables colors |
-| `KUBECONFIG` | the default kubeconfig of `pawl init` and of `--context` |
-| `PAWL_CONFIG` | path to pawl.yaml, if `--config` is not given |
-| `PAWL_CACHE` | the cache; else `$XDG_CACHE_HOME/pawl`, else `~/.cache/pawl` |
-| `PAWL_DATA` | installed release data; else `$XDG_DATA_HOME/pawl`, else `~/.local/share/pawl` |
-| `PAWL_DATA_URL` | default of `pawl data update --from` |
-| `PAWL_KUBERNETES_RELEASES` | a mirror with the layout of `https://dl.k8s.io`; HTTPS only |
-| `PAWL_ETCD_RELEASES` | a mirror with the layout of etcd's release pages; HTTPS only |
+| `NO_COLOR` | Disables colored output. |
+| `KUBECONFIG` | The default kubeconfig for `pawl init` and for `--context`. |
+| `PAWL_CONFIG` | The path to pawl.yaml, if you do not pass `--config`. |
+| `PAWL_CACHE` | The cache directory. Defaults to `$XDG_CACHE_HOME/pawl` or `~/.cache/pawl`. |
+| `PAWL_DATA` | The data directory. Defaults to `$XDG_DATA_HOME/pawl` or `~/.local/share/pawl`. |
+| `PAWL_DATA_URL` | The default source for `pawl data update`. |
+| `PAWL_KUBERNETES_RELEASES` | An HTTPS mirror with the layout of `https://dl.k8s.io`. |
+| `PAWL_ETCD_RELEASES` | An HTTPS mirror with the layout of etcd's release downloads. |
 
 ## Shell completion
 
-```
+```shell
 pawl completion bash > /etc/bash_completion.d/pawl
-pawl completion zsh > ~/.zfunc/_pawl                          # a directory of $fpath
+pawl completion zsh > ~/.zfunc/_pawl                          # a directory in $fpath
 pawl completion fish > ~/.config/fish/completions/pawl.fish
 ```
 """
 
 PAGES = {
-    "upgrade": "run.md",
+    "demo": "../tutorials/simulated-upgrade.md",
+    "init": "../how-to/connect.md",
+    "status": "../how-to/status.md",
+    "upgrade": "../tutorials/first-upgrade.md",
+    "plan": "../explanation/planning.md",
+    "workloads": "../how-to/blocked-drains.md",
+    "waive": "findings.md",
+    "approve": "../how-to/run.md",
+    "run": "../how-to/run.md",
+    "pause": "../how-to/run.md",
+    "resume": "../how-to/run.md",
+    "abort": "../how-to/run.md",
+    "rollback": "../how-to/rollback.md",
+    "runs": "../how-to/run.md",
+    "report": "report.md",
+    "serve": "../how-to/web-ui.md",
+    "versions": "../how-to/choose-version.md",
+    "changelog": "../how-to/release-notes.md",
+    "lint": "../how-to/lint.md",
+    "scan": "../how-to/scan.md",
+    "inventory": "../how-to/inventory.md",
+    "watch": "../how-to/watch.md",
+    "knowledge": "../project/release-tables.md",
+    "fleet": "../how-to/fleet.md",
+    "gitops": "../how-to/gitops.md",
+    "probe": "report.md",
+    "verify": "../how-to/metric-checks.md",
+    "watch-upgrade": "report.md",
+    "etcd": "../how-to/restore-etcd.md",
+    "config": "configuration.md",
+    "terraform": "../how-to/terraform.md",
+    "artifact": "artifacts.md",
+    "data": "../how-to/release-data.md",
+    "support-bundle": "../how-to/troubleshooting.md",
+    "completion": "#shell-completion",
     "version": "#pawl-version",
     "help": "#pawl-help-command",
-    "status": "status.md",
-    "plan": "plan.md",
-    "waive": "findings.md#waivers",
-    "workloads": "workloads.md",
-    "approve": "run.md#approvals",
-    "run": "run.md",
-    "pause": "run.md#stopping-and-going-on",
-    "resume": "run.md#stopping-and-going-on",
-    "abort": "run.md#stopping-and-going-on",
-    "rollback": "safety.md#ways-back",
-    "etcd": "etcd.md",
-    "runs": "run.md#looking-back",
-    "fleet": "fleet.md",
-    "serve": "serve.md",
-    "report": "report.md",
-    "watch-upgrade": "report.md#the-upgrade-of-another-tool",
-    "support-bundle": "troubleshooting.md#support-bundle",
-    "verify": "verify.md",
-    "gitops": "gitops.md",
-    "probe": "report.md#the-prober",
-    "versions": "versions.md",
-    "changelog": "changelog.md",
-    "lint": "lint.md",
-    "scan": "scan.md",
-    "inventory": "inventory.md",
-    "watch": "watch.md",
-    "knowledge": "knowledge.md",
-    "init": "configuration.md",
-    "config": "configuration.md",
-    "terraform": "terraform.md",
-    "artifact": "artifacts.md",
-    "data": "release-data.md",
-    "completion": "#shell-completion",
-    "demo": "demo.md",
 }
 """The documentation page that explains each command."""
 
@@ -108,7 +108,7 @@ def reference() -> str:
     """Return the text of docs/reference/commands.md."""
     parts = [INTRO]
     for group in dict.fromkeys(g for g, *_ in COMMANDS):
-        parts.append(f"## {group}\n\n| command | what it is for |\n| --- | --- |")
+        parts.append(f"## {group}\n\n| Command | Purpose |\n| --- | --- |")
         mine = [(name, line) for g, name, _, line in COMMANDS if g == group]
         parts[-1] += "".join(f"\n| [`{name}`]({PAGES[name]}) | {line} |" for name, line in mine)
         parts[-1] += "\n"
@@ -135,7 +135,8 @@ def _section(path: str, command: App) -> str:
     rows = [_row(a) for a in (*words, *options) if a.parameter.help != CONFIG]
     text = f"### {' '.join(usage)}\n\n{_prose(command.help)}\n"
     if rows:
-        text += "\n| | meaning | default |\n| --- | --- | --- |\n" + "\n".join(rows) + "\n"
+        text += "\n| Argument | Description | Default |\n| --- | --- | --- |\n"
+        text += "\n".join(rows) + "\n"
     return text
 
 
@@ -150,7 +151,7 @@ def _prose(help_text: str) -> str:
     if not examples:
         return description.strip()
     shown = "\n".join(line.removeprefix("    ") for line in examples.strip("\n").splitlines())
-    return f"{description.strip()}\n\n```\n{shown.strip()}\n```"
+    return f"{description.strip()}\n\n```shell\n{shown.strip()}\n```"
 
 
 def _word(argument: Argument) -> str:
@@ -160,11 +161,11 @@ def _word(argument: Argument) -> str:
 
 def _row(argument: Argument) -> str:
     names = ", ".join(f"`{n}`" for n in argument.names)
-    said = " ".join((argument.parameter.help or "").split())
+    description = " ".join((argument.parameter.help or "").split())
     if choices := argument.get_choices():
-        said = f"{said} One of {', '.join(choices)}.".strip()
+        description = f"{description} One of {', '.join(choices)}.".strip()
     default = "required" if argument.required else _default(argument)
-    return f"| {names} | {said.replace('|', '&#124;')} | {default} |"
+    return f"| {names} | {description.replace('|', '&#124;')} | {default} |"
 
 
 def _default(argument: Argument) -> str:

@@ -144,13 +144,12 @@ _PAGE = """\
 
 | Status | Meaning |
 | --- | --- |
-| **tested on a real cluster** | A [lab](../project/lab.md) cluster \
-completed the upgrade under load, with no \
-lost etcd writes and no failed API requests ([results](#results-on-real-clusters)). |
+| **tested on a real cluster** | A [test cluster](../project/lab.md) completed the upgrade under \
+load, with no lost etcd writes and no failed API requests ([results](#results-on-real-clusters)). |
 | simulated | A test plans and runs the upgrade in pawl's simulator. This checks the order of \
 steps, quorum and version skew. It runs no real binaries and no host scripts. |
 | unsupported | The upgrade is neither tested nor simulated. For a newer version, see \
-[untested minor versions](../how-to/release-data.md#untested-minor-versions). |
+[untested minor versions](../how-to/release-data.md#plan-an-untested-minor-version). |
 
 pawl also plans the patch upgrades and multi-minor upgrades that the tables do not list, if both \
 versions are within the supported range.
@@ -159,8 +158,7 @@ versions are within the supported range.
 
 For targets from {first_emulating} on, the API servers emulate the old minor version first and can \
 be rolled back safely. Earlier targets use a \
-[canary API server](../explanation/planning.md#upgrades-without-emulation),
-whose rollback is best effort.
+[canary API server](../explanation/planning.md), whose rollback is best effort.
 
 {kubernetes}
 
@@ -173,8 +171,8 @@ unit otherwise.
 
 ## Results on real clusters
 
-All machines of a lab cluster share one host, and the tests shorten the soaks to a few seconds. To \
-record a result, run `make test-full` with `PAWL_RECORD_RESULTS=1`, and then `make pages`.
+All machines of a test cluster share one host, and the tests shorten the soaks to a few seconds. \
+To record a result, run `make test-full` with `PAWL_RECORD_RESULTS=1`, and then `make pages`.
 
 {results}
 """

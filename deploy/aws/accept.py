@@ -1,10 +1,10 @@
-"""Measure in an account of yours what pawl assumes of AWS. Nothing is upgraded.
+"""Measure the delays of AWS in your account. This script upgrades nothing.
 
-    python deploy/aws/accept.py pawl.yaml cp-1              # an API server leaves and comes back
-    python deploy/aws/accept.py pawl.yaml cp-1 --grow web   # and a group grows and shrinks by one
+    python deploy/aws/accept.py pawl.yaml cp-1              # deregister and register an API server
+    python deploy/aws/accept.py pawl.yaml cp-1 --grow web   # also create and terminate one worker
 
-Take a cluster for tests, with requests coming through the balancer meanwhile, and no other pawl at
-work. It prints what to set in pawl.yaml. docs/how-to/aws.md says what it costs.
+Use a test cluster that receives requests through its load balancer, and do not run pawl at the same
+time. The script prints the values to set in pawl.yaml. See docs/how-to/aws.md for the cost.
 """
 
 from __future__ import annotations

@@ -22,12 +22,14 @@ print(any(name.startswith("pawl.") for name in held), callable(status))
 """
 
 
-def test_documented_example_runs(capsys: pytest.CaptureFixture[str]) -> None:
-    example, simulated = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
-    namespace = {"__name__": "example"}
-    exec(compile(example + simulated, "docs/reference/python.md", "exec"), namespace)
-    first, *_, last = capsys.readouterr().out.splitlines()
-    assert (first, last) == ("['1.36.0']", "done")
+def test_examples_run_together_and_print_the_documented_output(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    script = "".join(re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL))
+    exec(compile(script, "docs/reference/python.md", "exec"), {"__name__": "__main__"})
+    output = capsys.readouterr().out
+    assert "Outcome: done\n" in output
+    assert f"```text\n{output}```" in PAGE
 
 
 def test_public_names_are_documented_and_differ_from_submodule_names() -> None:

@@ -72,4 +72,4 @@ def decode(data: object, where: str) -> Ownership:
     try:
         return msgspec.convert(data if data is not None else {}, type=Ownership)
     except msgspec.ValidationError as error:
-        raise ConfigError(where, [f"{error}; see docs/how-to/inventory.md, Owners"]) from error
+        raise ConfigError(where, [f"{error}; see docs/how-to/inventory.md"]) from error

@@ -138,7 +138,7 @@ def test_every_benchmark_is_documented() -> None:
 
 def test_every_built_in_metric_check_is_documented() -> None:
     page = (ROOT / "docs/how-to/metric-checks.md").read_text()
-    assert [g.name for g in CATALOG if not re.search(rf"[ ,|]{g.name}[ ,(]", page)] == []
+    assert [g.name for g in CATALOG if f"`{g.name}`" not in page] == []
 
 
 def _documented_commands() -> dict[str, list[str]]:

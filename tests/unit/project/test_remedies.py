@@ -118,11 +118,8 @@ def test_remedy_offers_a_waiver_only_for_findings_that_can_be_waived() -> None:
 
 
 def test_findings_reference_states_the_harm_of_every_blocker() -> None:
-    docs = SOURCE.parents[1] / "docs"
-    text = "".join(
-        (docs / f"{page}.md").read_text() for page in ("findings", "inventory", "workloads")
-    )
+    text = (SOURCE.parents[1] / "docs/reference/findings.md").read_text()
     entries = [entry for entry in re.split(r"(?m)^(?=##+ )", text) if entry.startswith("### PAWL-")]
-    blockers = [entry for entry in entries if re.search(r"\*[^*]*[Rr]efuses[^*]*\*", entry)]
+    blockers = [entry for entry in entries if re.search(r"\*[^*]*[Bb]locker[^*]*\*", entry)]
     assert len(blockers) > 90
     assert [entry.split()[1] for entry in blockers if "\nHarm: " not in entry] == []

@@ -152,7 +152,7 @@ def merged(data: object, where: str, base: Sequence[Addon] = ()) -> tuple[Addon,
                 _ = (row.parts, Minor.parse(row.oldest), row.newest and Minor.parse(row.newest))
     except (msgspec.ValidationError, ValueError) as error:
         raise ConfigError(
-            where, [f"{error}; see docs/how-to/inventory.md, Your own rows"]
+            where, [f"{error}; see docs/how-to/inventory.md, Add compatibility data"]
         ) from error
     found = {a.name: a for a in (base or shipped())}
     for addon in user_addons:

@@ -136,7 +136,7 @@ def _hop_finding(client: Client, hop: compat.Hop, until: str) -> Finding | None:
     elif hop.verdict == "unknown":
         remedy = (
             "Confirm compatibility with the add-on's owner, and add a row to the matrix "
-            "(docs/how-to/inventory.md, Your own rows)."
+            "(docs/how-to/inventory.md, Add compatibility data)."
         )
     else:
         remedy = "Contact the vendor for a compatible release, or replace the add-on."

@@ -158,5 +158,4 @@ RULES = {
     "flag-removed": "A component uses a flag or flag value that was removed.",
     "plugin-removed": "The API server is configured with an admission plugin that was removed.",
 }
-"""The stable lint rule names and their descriptions. A test checks that docs/how-to/lint.md lists
-all."""
+"""The stable lint rule names and their descriptions. See docs/reference/findings.md."""

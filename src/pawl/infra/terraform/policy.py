@@ -1,4 +1,4 @@
-"""Decide whether a Terraform plan may be applied (docs/how-to/terraform.md, "The policy").
+"""Decide whether a Terraform plan may be applied (docs/how-to/terraform.md).
 
 One allow-list covers the apply after a merge (`apply_blockers`) and the replacement of a machine
 (`replacement_blockers`), which additionally allows that machine and its attachments. Every other

@@ -397,7 +397,7 @@ def test_json_round_trips() -> None:
 
 
 def test_every_code_is_documented_and_shown_by_an_example() -> None:
-    page = (ROOT / "docs/how-to/inventory.md").read_text()
+    page = (ROOT / "docs/reference/findings.md").read_text()
     for code in inventory_checks.CODES:
         assert f"### {code}:" in page, code
     shown = {f.code for f in build().findings}

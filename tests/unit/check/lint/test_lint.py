@@ -850,6 +850,6 @@ def test_waiver_can_cover_unreadable_files(
 
 
 def test_every_rule_is_documented() -> None:
-    page = (ROOT / "docs/how-to/lint.md").read_text()
+    page = (ROOT / "docs/reference/findings.md").read_text()
     for rule in RULES:
         assert f"`{rule}`" in page

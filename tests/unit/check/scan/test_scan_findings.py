@@ -462,10 +462,9 @@ def test_every_rule_has_a_code() -> None:
 
 
 def test_every_rule_and_code_is_documented() -> None:
-    docs = ROOT / "docs"
-    page, findings_page = (docs / "scan.md").read_text(), (docs / "findings.md").read_text()
+    page = (ROOT / "docs/reference/findings.md").read_text()
     assert [r for r in SCAN_ONLY_RULES if f"`{r}`" not in page] == []
-    assert [c for c in CODES.values() if f"### {c}:" not in findings_page] == []
+    assert [c for c in CODES.values() if f"### {c}:" not in page] == []
 
 
 # -- properties for arbitrary metadata --

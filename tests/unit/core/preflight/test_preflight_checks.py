@@ -10,8 +10,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from pawl.check.inventory.inventory_checks import CODES as INVENTORY_CODES
 from pawl.check.scan.rules import CODES as SCAN_CODES
 from pawl.core.drain.planning.forecast import DrainForecast
+from pawl.core.drain.planning.obstacles import CODES as DRAIN_CODES
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts import edits
@@ -768,7 +770,8 @@ def test_every_code_has_a_test_case() -> None:
 def test_every_code_is_documented_with_its_meaning() -> None:
     page = (ROOT / "docs/reference/findings.md").read_text()
     sections = set(re.findall(r"^### (PAWL-\w+)", page, re.MULTILINE))
-    assert sections == set(CODES) | set(SCAN_CODES.values())
+    other_codes = {*SCAN_CODES.values(), *INVENTORY_CODES, *(f"PAWL-{c}" for c in DRAIN_CODES)}
+    assert sections == set(CODES) | other_codes
     for code, meaning in CODES.items():
         assert f"### {code}: {meaning}" in page
 

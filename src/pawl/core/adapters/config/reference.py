@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ast
 import inspect
+import re
 import textwrap
 from typing import Any, get_args, get_type_hints
 
@@ -21,10 +22,9 @@ INTRO = """\
 # Configuration
 
 `pawl.yaml` describes how to reach a cluster and how to upgrade it. `pawl init` generates the file
-[from the live cluster](../explanation/kubeadm.md), and
-`pawl config check` reports all
-errors in it at once. For validation in your editor, run `pawl config schema > pawl.schema.json` and
-add this comment to pawl.yaml: `# yaml-language-server: $schema=pawl.schema.json`.
+[from the live cluster](../how-to/connect.md), and `pawl config check` reports all errors in it at
+once. For validation in your editor, run `pawl config schema > pawl.schema.json` and add this
+comment to pawl.yaml: `# yaml-language-server: $schema=pawl.schema.json`.
 
 pawl uses the file given with `--config`, then `$PAWL_CONFIG`, then `./pawl.yaml`. Local paths are
 relative to the file, and `~` is your home directory. The file never contains secrets. It contains
@@ -52,7 +52,7 @@ a key that has a passphrase or does not match its certificate.
 
 Each error names the setting, the problem and the fix:
 
-```
+```text
 $ pawl config check
 pawl: pawl.yaml:
   - ssh.prot: unknown key; did you mean `port`?
@@ -66,21 +66,19 @@ pawl: pawl.yaml:
   dash, zsh or another `sh`-compatible shell, and its startup files print nothing in non-interactive
   sessions. `pawl config check --hosts` verifies these requirements.
 - **etcd, API servers, controllers and kubelets** are installed in one of three ways: as static pods
-  with a packaged kubelet ([kubeadm](../explanation/kubeadm.md));
-  as systemd units that run a regular file
-  ([kubespray](../how-to/kubespray.md));
-  or as systemd units that run the binary through a symlink and read
-  their flags from a file, as shown below.
+  with a packaged kubelet ([kubeadm](../explanation/kubeadm.md)), as systemd units that run a
+  regular file ([kubespray](../how-to/kubespray.md)), or as systemd units that run the binary
+  through a symlink and read their flags from a file, as shown below.
 - **kube-proxy** has the same requirements if it runs directly on the hosts. kubeadm upgrades its
   own kube-proxy DaemonSet. pawl does not upgrade any other kube-proxy DaemonSet.
 - **etcd members** serve clients over TLS, and you have a client certificate.
 - **Multiple API servers** are behind a load balancer. HAProxy needs a runtime socket with
   `level admin`, and `socat` on its host. [Other load balancers](#load_balancer) are also supported.
 - **Replacing machines** requires a machine provider: Terraform, OpenTofu, or
-  [AWS](../how-to/aws.md) Auto
-  Scaling groups. You can also [add a provider](../project/extending.md#add-a-machine-provider).
+  [AWS Auto Scaling groups](../how-to/aws.md). You can also
+  [add a provider](../project/extending.md).
 
-```
+```text
 # /etc/sudoers.d/pawl. sudo logs each change as a separate command. Frequent reads go through
 # one long-running `/bin/sh`, so only the start of that shell is logged.
 # sudo-rs (Ubuntu since 25.10) supports only the first line and does not need the second.
@@ -101,6 +99,8 @@ You can change the names of these files, the variable and the units in [`layout`
 
 The rest of this page is generated from the source code by `pawl config reference`.
 """
+_PAGE_PATH = re.compile(r"docs/([\w/-]+\.md)")
+"""Matches the path of a documentation page, which the reference turns into a link."""
 
 
 def json_schema() -> dict[str, Any]:
@@ -127,9 +127,9 @@ def _allow_duration_strings(schema: object) -> None:
 
 def reference() -> str:
     """Return the text of docs/reference/configuration.md."""
-    parts = [INTRO]
+    parts: list[str] = []
     _section(Config, "", parts, set())
-    return "\n".join(parts).rstrip() + "\n"
+    return "\n".join([INTRO, _PAGE_PATH.sub(r"[\g<0>](../\1)", "\n".join(parts))]).rstrip() + "\n"
 
 
 def _section(
@@ -138,11 +138,11 @@ def _section(
     if struct in seen:
         return
     seen.add(struct)
-    parts.append(f"## `{path}`\n" if path else "## The file\n")
+    parts.append(f"## `{path}`\n" if path else "## Top-level settings\n")
     parts.append(textwrap.dedent(inspect.getdoc(struct) or "").strip() + "\n")
     hints = get_type_hints(struct, include_extras=True)
     meanings = _field_docstrings(struct)
-    parts.append("| setting | value | default | meaning |\n| --- | --- | --- | --- |")
+    parts.append("| Setting | Type | Default | Description |\n| --- | --- | --- | --- |")
     inner: list[tuple[str, type[msgspec.Struct]]] = []
     for info in msgspec.structs.fields(struct):
         hint = hints[info.name]

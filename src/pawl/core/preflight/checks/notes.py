@@ -46,7 +46,7 @@ def _unreadable_source(code: str, command: str, unread: Unread) -> Finding:
         code,
         f"{command} of {unread.source}",
         f"could not be read: {unread.why}",
-        f"Grant pawl read access (docs/{command}.md), waive this finding, or plan with "
+        f"Grant pawl read access (docs/how-to/{command}.md), waive this finding, or plan with "
         f"--no-{command}, "
         "which is recorded in the plan.",
         where=unread.source,

@@ -1,0 +1,69 @@
+"""The YAML examples in the documentation use only settings that exist, with valid values."""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from pawl.check import ownership
+from pawl.check.inventory import compat
+from pawl.check.lint import waive
+from pawl.check.scan.rules import RULES
+from pawl.core.adapters.config import structure
+from pawl.core.adapters.yaml_file import read
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.fleet import Fleet
+from pawl.core.verify.analysis.pack import Pack
+from support.paths import ROOT
+
+EXAMPLES = {
+    f"{page.relative_to(ROOT)}:{number}": textwrap.dedent(block)
+    for page in sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
+    for number, block in enumerate(re.findall(r"(?s)```yaml\n(.*?)```", page.read_text()), 1)
+}
+OTHER_FORMATS = {"apiVersion", "scrape_configs", "apis", "releases"}
+"""Top-level keys of Kubernetes objects, Prometheus configuration and release data corrections."""
+
+
+def example_problems(text: str, directory: Path) -> list[str]:
+    """Validate an example, which may be an excerpt. The default format is pawl.yaml."""
+    path = directory / "example.yaml"
+    path.write_text(text)
+    data = read(path)
+    if isinstance(data, list):
+        compat.merged(data, "example")
+    elif "waivers" in data:
+        waive.decode(data, "example", RULES)
+    elif data.keys() & OTHER_FORMATS:
+        pass
+    elif "rules" in data:
+        ownership.decode(data, "example")
+    else:
+        struct: type[msgspec.Struct] = Config
+        if "pack" in data:
+            struct = Pack
+        elif data.keys() & {"clusters", "waves"}:
+            struct = Fleet
+        return [p for p in structure.problems_of(data, struct) if ": is missing;" not in p]
+    return []
+
+
+def test_examples_are_found() -> None:
+    assert len(EXAMPLES) > 20
+
+
+@pytest.mark.parametrize("name", EXAMPLES)
+def test_yaml_example_is_valid(name: str, tmp_path: Path) -> None:
+    assert example_problems(EXAMPLES[name], tmp_path) == []
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["polcy: {}", "policy: {gates: {}}", "policy: {soak: {node: soon}}", "waves: [{cap: 1}]"],
+)
+def test_unknown_setting_or_invalid_value_is_reported(text: str, tmp_path: Path) -> None:
+    assert len(example_problems(text, tmp_path)) == 1
