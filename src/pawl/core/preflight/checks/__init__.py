@@ -72,7 +72,7 @@ def run(facts: Facts) -> tuple[Finding, ...]:
     """Run all checks and return their findings, deduplicated and with blockers first.
 
     The result includes the findings about workload moves (PAWL-W103 and above,
-    docs/explanation/drains.md).
+    docs/reference/findings.md).
     """
     found = {f for check in REGISTRY.checks for f in check(facts)}
     found.update(facts.moves.findings() if facts.moves else ())
