@@ -20,12 +20,13 @@ MAX_BODY_BYTES = 512 << 20
 MAX_LINE_BYTES = 64 << 20
 """Maximum size of a line. Objects have up to about 3 MB; audit records with a list are larger."""
 MIN_BYTES_PER_SECOND = 16 << 10
-"""Minimum rate, after decompression, at which a response may continue past its timeout.
+"""The minimum transfer rate in bytes per second, after decompression. An HTTP response may continue
+past its timeout as long as it keeps up this rate.
 
 This is an eighth of a 1 Mbit/s link, because several lists are read concurrently.
 """
 SETUP_SECONDS = 60.0
-"""Time allowed for the setup before a request is sent.
+"""The time in seconds that an HTTP request may spend on setup before it is sent.
 
 The setup has its own timeouts: a credential plugin (30 s), SSH port forwarding, and connecting.
 """
@@ -89,7 +90,8 @@ async def stream_request(
 
 
 def _log_level(method: str, url: str) -> int:
-    """Return the log level of a request. A run renews its Lease every few seconds."""
+    """Return the log level of an HTTP request. Lease renewals are logged as reads rather than
+    changes, because a run sends one every few seconds."""
     if method == "GET" or url.endswith(READ_ONLY_POSTS):
         return POLL
     return READ if method == "PUT" and "/leases/" in url else CHANGE

@@ -22,11 +22,13 @@ from pawl.core.model.redaction import redact, redact_arguments
 from pawl.core.model.text import single_line
 
 CHANGE = logging.INFO
-"""Level of a call that may change something. Shown with `-v`."""
+"""The log level of a call that may change something. Shown with `-v`."""
 READ = logging.DEBUG
-"""Level of a read-only command, and of an API read that failed. Written to the debug log."""
+"""The log level of a read-only command, and of an API read that failed. Written to the debug
+log."""
 POLL = 5
-"""Level of a successful API read. A run makes dozens per second, so only `-vv` shows them."""
+"""The log level of a successful API read. A run makes dozens per second, so only `-vv` shows
+them."""
 MAX_READ_LENGTH = 240
 """Maximum logged length of a read-only command, which a run repeats several times per second."""
 MAX_STDERR_LENGTH = 500

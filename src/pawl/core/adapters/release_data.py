@@ -18,7 +18,7 @@ TIMEOUT_SECONDS = 20.0
 
 
 def fetch_verified(source: str, *, sha256: str = "", public_key: bytes | None = None) -> bytes:
-    """Return the content of `source` if it passes every check that is given.
+    """Return the content of a URL or file after verifying its checksum, its signature, or both.
 
     Args:
         source: An HTTPS URL or a file.

@@ -26,8 +26,8 @@ _NUMBERS = {
         r"|[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN))$"
     ),
 }
-"""From the YAML 1.2 core schema (section 10.3.2). An exponent needs a decimal point, because
-`12e45` may be an abbreviated digest."""
+"""The patterns of integers and floats, from the YAML 1.2 core schema (section 10.3.2). A number
+with an exponent needs a decimal point, because `12e45` may be an abbreviated digest."""
 VAULTED = "<encrypted with Ansible Vault>"
 """The placeholder for a `!vault` value."""
 MAX_DEPTH = 200
@@ -47,7 +47,7 @@ def invalid_values_as_errors(path: Path) -> Iterator[None]:
 
 
 def read(path: Path, *, ansible: bool = False) -> Any:
-    """Return the document in a file.
+    """Parse a YAML or JSON file and return its document.
 
     Args:
         path: The file.
@@ -105,7 +105,7 @@ def _describe_error(error: yaml.YAMLError | RecursionError) -> str:
 
 
 class _BaseLoader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
-    """Raises only `yaml.YAMLError` for invalid input."""
+    """A YAML loader that raises only `yaml.YAMLError` for invalid input."""
 
     def construct_object(self, node: Any, deep: bool = False) -> Any:
         try:

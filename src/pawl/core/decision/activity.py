@@ -6,7 +6,8 @@ from pawl.core.model.durations import format_duration
 from pawl.core.model.run_state import RunState
 
 MAX_STEPS = 3
-"""Concurrent steps that are described; the others are only counted."""
+"""The maximum number of concurrent steps that a run's status line describes. Additional steps are
+only counted."""
 
 
 def current_activity(view: RunState, now: float) -> str | None:

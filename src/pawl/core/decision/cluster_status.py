@@ -70,7 +70,8 @@ def status_after_run(view: RunState) -> ClusterStatus:
 
 
 def accept_command(run: str) -> str:
-    """Return the command that accepts the promotion blockers of a completed run."""
+    """Return the command with which an operator accepts the problems of a completed run, so that
+    they no longer block other clusters."""
     return f"pawl approve {run} --reason REASON"
 
 

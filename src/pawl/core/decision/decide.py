@@ -40,7 +40,8 @@ from pawl.core.preflight import drift, interrupted, invariants, quorum
 from pawl.core.scheduling import scheduling
 
 SNAPSHOT_MAX_AGE_SECONDS = 600.0
-"""Seconds after which a resumed run repeats a point of no return, if no later step has started."""
+"""The maximum age in seconds of the etcd snapshot at a point of no return. If the snapshot is older
+and no later step has started, a resumed run repeats the point of no return."""
 POLL_SECONDS = 1.0
 """Seconds between polls while a run waits for the cluster."""
 

@@ -187,7 +187,8 @@ async def _with_etcdutl(
 
 
 def _is_staged_downgrade(place: HostComponent, host: Host) -> bool:
-    """Return whether the version is older than the selected one and is still on the host."""
+    """Return whether the release is older than the one selected on the host, and is still staged
+    there."""
     installed = host.component(place.component)
     is_staged = place.version in installed.staged
     return (

@@ -26,17 +26,17 @@ from pawl.core.planning.rollback import paths
 from pawl.core.ports.observer import ALL_PARTS, StatePart
 
 Condition = Callable[[ClusterState], str | None]
-"""A check of the cluster state that returns "" if it holds, and otherwise the reason for waiting.
-"""
+"""A check of the cluster state that returns None if it holds, and otherwise the reason for
+waiting."""
 
 POLL_SECONDS = 0.2
 """The default pause between polls. A poll itself takes 50-500 ms, depending on the parts that it
 reads, which limits the load on the cluster."""
 READ_ATTEMPTS, READ_RETRY_SECONDS = 3, 2.0
-"""How often an incomplete read of the workloads is attempted, and the pause between attempts."""
+"""The maximum number of attempts to read all workloads, and the seconds between attempts."""
 CHECK_THEN_ACT_ATTEMPTS = 3
-"""How often a command is attempted when its safety check expires. Each attempt is allowed more time
-than the previous one."""
+"""The maximum number of attempts for a command whose safety check expires before it reaches the
+host. Each attempt is allowed more time than the previous one."""
 HOSTS_ONLY: frozenset[StatePart] = frozenset()
 """The `parts` argument for an observation that reads only the named hosts."""
 
@@ -69,8 +69,8 @@ class Context:
         self._readings, self._outages = run.cluster.readings, run.cluster.outages
         self._stopping = stopping
         self.gates = gates
-        """Returns why the health checks block progress for the period since a given `now` time, or
-        None if they do not."""
+        """A function that takes a start time from `now`, and returns why the health checks since
+        that time block the run, or None if they do not."""
 
     @property
     def policy(self) -> PolicyConfig:

@@ -26,8 +26,9 @@ from pawl.core.model.errors import Fenced
 from pawl.core.model.events import EffectDone, EffectIntended
 
 RECHECK_AFTER_SECONDS = 0.5
-"""The fence is checked again if journaling the intent took longer than this. A journal write can
-block for a minute, during which another process may take over the cluster."""
+"""If journaling the intent of a side effect takes longer than this many seconds, pawl checks again
+that it still controls the cluster. A journal write can block for a minute, during which another
+process may take over the cluster."""
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):

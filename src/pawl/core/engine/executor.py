@@ -31,7 +31,8 @@ class OutOfService(NamedTuple):
 
 
 class StepExecutor(Protocol):
-    """Everything that the engine does to a cluster. Each list holds messages for the operator."""
+    """The interface through which the engine changes a cluster. Methods that return a list return
+    messages for the operator."""
 
     def clock_blockers(
         self, plan: Plan, view: RunState, state: ClusterState, config: Config, /

@@ -29,16 +29,16 @@ from pawl.core.ports.lock import LockRecord
 
 RENEW_INTERVAL_SECONDS = 3.0
 MAX_RENEWAL_AGE_SECONDS = 0.5
-"""How long a renewal is valid for changes that no host checks, so that concurrent evictions can
-share one renewal."""
+"""The seconds for which a Lease renewal authorizes changes that no host fences, such as evictions.
+This lets concurrent evictions share one renewal."""
 HOST_RENEWAL_TIMEOUT_SECONDS = 2.0
-"""How long a change on a host waits for a renewal. Without etcd quorum every API request hangs, and
-the change may be the member start that restores quorum."""
+"""The maximum seconds that a change on a host waits for the Lease to be renewed. Without etcd
+quorum every API request hangs, and the change may be the member start that restores quorum."""
 MAX_CONCURRENT_CLAIMS = 64
 """The number of hosts that are claimed concurrently."""
 MAX_EPOCH_INCREASES = 3
-"""How often the epoch is raised above a host's epoch before pawl concludes that another process is
-active."""
+"""The maximum number of times that pawl raises its fencing epoch above a host's epoch. If a host
+still rejects it, pawl concludes that another process is active."""
 
 TRANSIENT_ERRORS = (Unreachable, Refused, StepFailed)
 """Renewal errors that do not mean that another process holds the cluster, and are retried."""
@@ -84,7 +84,8 @@ class Fence:
         return anyio.current_time(), self._clock.now()
 
     def _age(self) -> float:
-        """Return the seconds since the last renewal, according to the clock that advanced more."""
+        """Return the seconds since the last Lease renewal, on the monotonic or the wall clock,
+        whichever has advanced more."""
         return max(now - then for now, then in zip(self._times(), self._renewed, strict=True))
 
     async def acquire(

@@ -16,8 +16,8 @@ from pawl.core.ports.lease import Lease, LeaseRecord
 LEASE_POLL_SECONDS = 1.0
 """The interval between reads of the Lease."""
 MAX_POLL_GAP_SECONDS = 5.0
-"""After a longer gap between reads, pawl cannot assume that the API was available during the gap.
-"""
+"""The maximum seconds between two reads of the Lease. After a longer gap, pawl cannot assume that
+the API was available during the gap."""
 
 
 class LeaseWatch:
@@ -52,7 +52,7 @@ class LeaseWatch:
         return lease
 
     async def write(self, wanted: LeaseRecord, over: LeaseRecord | None) -> LeaseRecord | None:
-        """Replace `over` with `wanted`. See `Lease.write`."""
+        """Replace the Lease record `over` with `wanted`. See `Lease.write`."""
         written = await self._lease.write(wanted, over)
         self._written = self._written or written is not None
         return written

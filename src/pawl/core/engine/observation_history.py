@@ -1,4 +1,4 @@
-"""Keep the most recent observations of all steps.
+"""Keep the most recent observations of the cluster, which all steps of a run share.
 
 A condition that must have held for some time, such as "all other voting members were healthy in two
 polls 2 seconds apart", can then use the previous step's observations instead of waiting again.

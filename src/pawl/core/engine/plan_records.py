@@ -1,4 +1,4 @@
-"""Records on the etcd and control plane hosts of the plans that pawl has verified and started.
+"""Record on the etcd and control plane hosts which plans pawl has verified and started.
 
 A half-finished plan cannot be verified by planning again, and the journal may be a database that
 others can write to. Only root can write these records, so they let another machine resume or roll
@@ -23,7 +23,8 @@ TRUSTED_ROLES = frozenset({"etcd", "control-plane"})
 
 
 def trusted_hosts(state: ClusterState) -> list[str]:
-    """Return the reachable hosts that keep records."""
+    """Return the reachable etcd and control plane hosts, which store the status of verified
+    plans."""
     return [h.name for h in state.hosts if h.reachable and TRUSTED_ROLES.intersection(h.roles)]
 
 

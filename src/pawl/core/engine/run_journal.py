@@ -110,7 +110,8 @@ class RunJournal:
 
 
 def expired_approvals(digest: str, at: float) -> Evidence:
-    """Return the event that ends all approvals of a plan; write it when the plan's run ends."""
+    """Return the journal event that invalidates all approvals of a plan. Write it when the plan's
+    run ends."""
     return Evidence(at=at, run=APPROVALS, name=run_state.USED_UP, data=digest)
 
 

@@ -48,12 +48,13 @@ from pawl.core.ports.lock import LocalLock, LockRecord
 
 T = TypeVar("T")
 TICK_SECONDS = 1.0
-"""The interval between observations while the run is waiting."""
+"""The seconds between observations of the cluster while the run is waiting."""
 BUSY_TICK_SECONDS = 5.0
-"""The interval while a step is running. The step makes its own observations, and the loop wakes up
-as soon as it ends."""
+"""The seconds between the control loop's observations of the cluster while a step is running. The
+step makes its own observations, and the loop wakes up as soon as it ends."""
 MAX_STATE_AGE_SECONDS = 1.0
-"""How long one observation can be used to start several steps. Each step then observes again."""
+"""The maximum age in seconds of the cluster state from which the control loop starts further steps.
+Each step then observes the cluster again."""
 
 
 @dataclass

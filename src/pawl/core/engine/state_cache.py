@@ -16,13 +16,16 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.observer import ALL_PARTS, Observer
 
 FULL_INTERVAL_SECONDS = 30.0
-"""The interval between full observations while a step is running."""
+"""The seconds between observations of the whole cluster while a step is running."""
 FULL_INTERVAL_WAITING_SECONDS = 5.0
-"""The interval while the run waits for the cluster, where the awaited change may be on any host."""
+"""The seconds between observations of the whole cluster while the run waits for the cluster. The
+interval is short, because the awaited change may be on any host."""
 FULL_INTERVAL_IDLE_SECONDS = 120.0
-"""The interval between steps. It is long, because a full observation here delays the next step."""
+"""The seconds between observations of the whole cluster while no step is running. The interval is
+long, because such an observation delays the next step."""
 MACHINE_REMOVALS = (ReplaceEtcdMachine, RetireControlPlane, RetireNode)
-"""Steps that postpone full observations, which would wait for the removed machine to time out."""
+"""The actions that remove a machine. Observations of the whole cluster are postponed while one
+runs, because they would wait for the removed machine to time out."""
 
 
 class StateCache:

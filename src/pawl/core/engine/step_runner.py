@@ -48,7 +48,8 @@ from pawl.core.verify.checks.monitor import with_addresses
 
 T = TypeVar("T")
 TRANSIENT_ATTEMPTS = 6
-"""How often a step is attempted after transient errors before the attempt counts as failed."""
+"""The maximum number of tries for a step that keeps raising transient errors. After that, the
+step's attempt counts as failed."""
 UNREACHABLE_DELAY = 2.0
 CANCELABLE_ACTIONS = (StageBinaries, StageImages, BackupEtcd)
 """Steps that are canceled immediately when the run stops. Their transfers can take minutes, and
@@ -224,7 +225,8 @@ class StepRunner:
         raise AssertionError("unreachable")
 
     def _assert_invariants(self, step: Step, state: ClusterState) -> None:
-        """Raise unless the invariants hold during the step and after it.
+        """Raise `UnexpectedState` if the step would violate a safety invariant while or after it
+        runs.
 
         The planner has already checked this. The check is repeated here against the live state.
         """

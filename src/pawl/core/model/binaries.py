@@ -30,7 +30,8 @@ class Binaries(msgspec.Struct, frozen=True, kw_only=True):
     """The CPU architecture, set only if the hosts have several. The plan then installs these files
     on `hosts`."""
     verified_by: str = ""
-    """How the planning machine verified a release that is installed. It is only displayed."""
+    """How the machine that created the plan verified a release that the plan installs. This text is
+    only displayed."""
 
     @property
     def released(self) -> bool:

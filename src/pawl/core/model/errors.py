@@ -68,8 +68,8 @@ class Busy(Refused):
     """Another pawl process is working on this cluster. The command can be retried later."""
 
     RETRY_AFTER = 15.0
-    """The suggested delay in seconds. It exceeds the Lease duration, so a dead holder's Lease has
-    expired by then."""
+    """The seconds to wait before retrying a command on a locked cluster. This exceeds the Lease
+    duration, so a dead holder's Lease has expired by then."""
 
     def __init__(self, why: str) -> None:
         super().__init__([f"{why} Retry after {self.RETRY_AFTER:.0f} s."])

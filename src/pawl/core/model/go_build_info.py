@@ -219,7 +219,8 @@ def _text(data: bytes, at: int) -> Generator[Range, bytes, tuple[bytes, int]]:
 
 
 def _read_by_pointers(elf: _Elf, start: bytes) -> Generator[Range, bytes, tuple[str, bytes]]:
-    """Read the format before Go 1.18: two virtual addresses of (pointer, length) string headers."""
+    """Read Go build information in the format used before Go 1.18, which consists of two virtual
+    addresses of (pointer, length) string headers."""
     width = start[14]
     if width not in (4, 8):
         raise NotGo("its build information is damaged")

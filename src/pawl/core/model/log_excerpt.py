@@ -21,7 +21,8 @@ _NOISE = re.compile(
 )
 _VARYING = re.compile(r"\d+")
 _STOP = re.compile(r"^Stopping .*\.\.\.\n(?:.*\n)*?Stopped .*", re.MULTILINE)
-"""A requested stop in a unit's journal. systemd logs no "Stopping" for an automatic restart."""
+"""Matches the log lines of a requested stop of a systemd unit. systemd logs no "Stopping" for an
+automatic restart."""
 
 
 def relevant_lines(log: str) -> list[str]:

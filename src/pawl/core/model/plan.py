@@ -82,9 +82,10 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     only: tuple[Literal["etcd", "control-plane", "nodes"], ...] = ()
     pool: OptionalName = ""
     allow_untested: bool = False
-    """Whether the target may be a minor that the release data does not cover."""
+    """Whether the target may be a minor version that the release data does not cover."""
     etcd_choice: Literal["kubeadm", "keep"] | msgspec.UnsetType = msgspec.UNSET
-    """"kubeadm" if pawl chose `etcd` by default, and "keep" if the operator opted out of that."""
+    """How the etcd target was chosen: "kubeadm" if pawl defaulted to kubeadm's etcd version, and
+    "keep" if the operator opted out of that default."""
 
     @property
     def requested(self) -> dict[str, str]:
@@ -125,7 +126,8 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     members: dict[str, str] = {}
     """The etcd member IDs by host. They must not change, unless a member is rebuilt."""
     disks: dict[str, str] = {}
-    """`Host.etcd_data` by host. A recreated machine must have the same data disk."""
+    """The identity of each host's etcd data disk (`Host.etcd_data`). A recreated machine must have
+    the same data disk."""
     leaders: dict[str, str] = {}
     """The host of each component's leader (see `pawl.core.planning.as_planned`)."""
     cordoned: dict[str, bool] = {}

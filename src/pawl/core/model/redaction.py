@@ -61,7 +61,8 @@ def redact(text: str) -> str:
 
 
 def _redact_encoded(match: re.Match[str]) -> str:
-    """Replace base64 data. Checksums and paths have no mixed case, and are kept."""
+    """Redact a match that looks like base64 data. A match without mixed case is kept, because it is
+    probably a checksum or a path."""
     return match[0] if match[0] in (match[0].lower(), match[0].upper()) else REDACTED
 
 

@@ -12,7 +12,8 @@ Category = Literal["urgent", "action required", "security", "breaking", "removal
 Verdict = Literal["applies", "does not apply", "needs review"]
 
 URGENT: tuple[Category, ...] = ("urgent", "action required")
-"""Categories that block a plan until they are ruled out or acknowledged."""
+"""The categories of release notes that block a plan until the notes are ruled out or
+acknowledged."""
 TITLE_LENGTH = 160
 _MARKER = re.compile(r"^[\s*\[-]*action[ -]required[\]*:.!]*|^- ", re.I)
 
@@ -35,12 +36,13 @@ class ReleaseNote(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def subject(self) -> str:
-        """Return the name under which findings refer to this note."""
+        """Return the name under which findings refer to this release note."""
         return f"release note {self.id} ({self.version})"
 
     @property
     def title(self) -> str:
-        """Return the start of the note on one line, without its "ACTION REQUIRED" marker."""
+        """Return the start of the release note on one line, without its "ACTION REQUIRED"
+        marker."""
         text = " ".join(_MARKER.sub("", self.text).split())
         return text if len(text) <= TITLE_LENGTH else f"{text[: TITLE_LENGTH - 1]}…"
 
@@ -66,13 +68,13 @@ class EvaluatedNote(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def warns(self) -> bool:
-        """Return whether the note is an urgent advisory that could concern this cluster."""
+        """Return whether the release note is an urgent advisory that could concern this cluster."""
         relevant = self.item.category in URGENT and self.verdict != "does not apply"
         return relevant and bool(self.advisory) and not self.acknowledged
 
     @property
     def blocks(self) -> bool:
-        """Return whether the operator must acknowledge the note before the upgrade.
+        """Return whether the operator must acknowledge the release note before the upgrade.
 
         This applies to urgent notes that may affect the cluster, and to breaking changes in
         features that the cluster uses.
@@ -114,7 +116,7 @@ class Checklist(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def note_id(prs: tuple[int, ...], text: str) -> str:
-    """Return an ID from the first pull request number and a hash of the note's words.
+    """Return a release note's ID, made of its first pull request number and a hash of its words.
 
     The ID does not change when the note is repeated with different whitespace.
     """

@@ -39,11 +39,12 @@ ENDED = ("done", "aborted")
 WAITING = "waiting"
 """The outcome of a run that resumes in its next maintenance window."""
 MOVES = ("evict", "delete")
-"""The effects that remove a pod from its node."""
+"""The names of the journaled side effects that remove a pod from its node."""
 GATES = "metric-checks"
 """The value of `paused_by` when a metric check paused the run."""
 USED_UP = "approval-used-up"
-"""The name of the evidence that invalidates a plan's earlier approvals. Its data is the digest."""
+"""The name of the journal evidence that invalidates a plan's earlier approvals. Its data is the
+plan's digest."""
 UNHEALTHY = "unhealthy-workloads"
 """Name of the evidence that lists the workloads that were unhealthy at preflight."""
 
@@ -137,13 +138,15 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     resumes: int = 0
     """The number of times that an operator has resumed the run."""
     resumed: int = 0
-    """The value of `ends` when the current or most recent runner process started."""
+    """The number of step completions (`ends`) at the time the current or most recent runner process
+    started."""
     resumed_at: float | None = None
-    """The Unix time at which that runner process started, by its own clock."""
+    """The Unix time at which the most recent runner process started, by its own clock."""
     waits: bool = True
-    """Whether that runner process waits for the next maintenance window instead of exiting."""
+    """Whether the most recent runner process waits for the next maintenance window instead of
+    exiting."""
     approvals: tuple[tuple[str, str], ...] = ()
-    """(digest, name) of every approval."""
+    """The approvals that have been given, as (plan digest, approval name) pairs."""
     paused: str = ""
     """The reason for the pause, or "" if the run is not paused."""
     paused_by: str = ""

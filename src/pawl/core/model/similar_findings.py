@@ -11,7 +11,8 @@ if TYPE_CHECKING:
     from pawl.core.model.facts.cluster import Unread
 
 MAX_NAMES = 3
-"""The number of additional objects that are listed by name. The rest are only counted."""
+"""The maximum number of additional objects that a merged finding lists by name. The rest are only
+counted."""
 _FIGURE = re.compile(
     r"[+-]?(?<![\d.,])[.,]*+\d[\d.,]*(?= ?(?:(?:ms|s|min|h|days?|[kMG]i?B|pods?|entries)\b|%))"
     r"|(?<=:)\d+(?=\)?$)",
@@ -22,7 +23,8 @@ _SUBJECT = re.compile(r"(?:(.*?) )?(\S+)( \([^()]*\))?")
 """Splits a subject into kind, name and location: "kubelet on", "worker-1", "
 (worker-1:/x.env:2)"."""
 _SOURCE = re.compile(r"(?:(PAWL-\S+(?: \w+ of)?) )?(.+?)( \([^()]*\))?")
-"""Splits the subject of an unavailable source. Its kind is the code and the check ("scan of")."""
+"""Splits the subject of a finding about an unavailable source into kind, name and location. The
+kind is the finding code and the name of the check, such as "scan of"."""
 
 
 def merge_unread(unread: Iterable[Unread]) -> list[tuple[str, str]]:

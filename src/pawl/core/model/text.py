@@ -16,8 +16,8 @@ _CONTROL_CHARACTERS = re.compile(
     "\u200b\u2060-\u2065\ufeff\ufff9-\ufffb\ud800-\udfff\U000e0000-\U000e007f]"
 )
 _BREAKS = re.compile(r"(?<!\s)\s*[\n\t]\s*")
-"""The lookbehind keeps matching linear, because untrusted text may have a megabyte of
-whitespace."""
+"""Matches a newline or tab with its surrounding whitespace. The lookbehind keeps matching linear,
+because untrusted text may have a megabyte of whitespace."""
 _MARKDOWN = re.compile(
     r"([\\`*\[\]<>|~]|(?<![0-9A-Za-z])_|_(?![0-9A-Za-z])|^[#+=-]|&(?=[#0-9A-Za-z]))"
 )

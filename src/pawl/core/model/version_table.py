@@ -20,44 +20,49 @@ packages on pkgs.k8s.io (https://kubernetes.io/blog/2023/08/15/pkgs-k8s-io-intro
 # The API server
 
 WATCH_TERMINATION_SINCE = Minor(1, 27)
-"""--shutdown-watch-termination-grace-period exists (core/release_data/data/flags.json)."""
+"""The first minor version whose API server has --shutdown-watch-termination-grace-period
+(core/release_data/data/flags.json)."""
 UNHEALTHY_EVICTION_SINCE = Minor(1, 27)
-"""A PodDisruptionBudget accepts `unhealthyPodEvictionPolicy` by default (KEP-3017). Earlier API
-servers drop the field."""
+"""The first minor version in which a PodDisruptionBudget accepts `unhealthyPodEvictionPolicy` by
+default (KEP-3017). Earlier API servers drop the field."""
 EMULATION_FLOOR = Minor(1, 31)
 """The oldest minor version that a binary can emulate, so --emulated-version is useful from the
 next one (staging/src/k8s.io/apiserver/pkg/util/compatibility/version.go)."""
 EMULATION_RANGE = 3
-"""A binary emulates at most this many earlier minor versions (same source)."""
+"""The maximum number of earlier minor versions that a Kubernetes binary can emulate (same source as
+`EMULATION_FLOOR`)."""
 
 # The kubelet
 
 DOCKERSHIM_REMOVED = Minor(1, 24)
-"""The kubelet cannot use Docker Engine directly (KEP-2221)."""
+"""The first minor version whose kubelet cannot use Docker Engine directly (KEP-2221)."""
 WIDE_NODE_SKEW_SINCE = Minor(1, 25)
-"""A kubelet or kube-proxy may be three minor versions behind the API server instead of two
-(https://kubernetes.io/releases/version-skew-policy/)."""
+"""The first minor version whose kubelet or kube-proxy may be three minor versions behind the API
+server instead of two (https://kubernetes.io/releases/version-skew-policy/)."""
 CRI_V1_REQUIRED_SINCE = Minor(1, 26)
-"""The kubelet requires CRI v1, which containerd provides from 1.6 (CHANGELOG-1.26.md)."""
+"""The first minor version whose kubelet requires CRI v1, which containerd provides from 1.6
+(CHANGELOG-1.26.md)."""
 CGROUP_V1_REJECTED_SINCE = Minor(1, 35)
-"""The kubelet rejects cgroup v1 unless `failCgroupV1` is false (kubernetes/kubernetes#134298)."""
+"""The first minor version whose kubelet rejects cgroup v1 unless `failCgroupV1` is false
+(kubernetes/kubernetes#134298)."""
 
 # kubeadm
 
 KUBEADM_NEW_REGISTRY_SINCE = Version.parse("1.24.9")
-"""The default registry is registry.k8s.io, and CoreDNS has its nested path only there. Only
-kubeadm 1.25 and late 1.24 releases migrate kubeadm-config (`MutateImageRepository` in
-kubeadm/phases/uploadconfig)."""
+"""The first kubeadm release whose default registry is registry.k8s.io. It uses the nested CoreDNS
+image path only with that registry. Only kubeadm 1.25 and late 1.24 releases migrate kubeadm-config
+(`MutateImageRepository` in kubeadm/phases/uploadconfig)."""
 KUBEADM_MASTER_TAINT_REMOVED = Minor(1, 25)
-"""Control plane nodes lose the node-role.kubernetes.io/master taint. Only kubeadm 1.25 removes it
-(`RemoveOldControlPlaneTaint` in kubeadm/phases/upgrade/postupgrade.go)."""
+"""The minor version in which control plane nodes lose the node-role.kubernetes.io/master taint.
+Only kubeadm 1.25 removes it (`RemoveOldControlPlaneTaint` in
+kubeadm/phases/upgrade/postupgrade.go)."""
 KUBEADM_CLUSTER_ADMINS_MIGRATION = Minor(1, 29)
 """The only kubeadm whose certificate renewal moves the API server's kubelet client certificate from
 system:masters to kubeadm:cluster-admins, a group that needs a ClusterRoleBinding
 (`loadCertConfigMutators` in kubeadm/phases/certs/renewal/manager.go)."""
 KUBEADM_UPGRADE_PHASES_SINCE = Minor(1, 32)
-"""`upgrade apply` has phases, and `upgrade node` has an addon phase
-(kubernetes/kubernetes#126032)."""
+"""The first kubeadm minor version in which `upgrade apply` has phases, and `upgrade node` has an
+addon phase (kubernetes/kubernetes#126032)."""
 KUBEADM_PATCH_TARGETS = {
     "kubeletconfiguration": Minor(1, 25),
     "corednsdeployment": Minor(1, 31),

@@ -33,11 +33,13 @@ WAIVABLE_EXCEPTIONS = (
     "PAWL-W110",
     "PAWL-W111",
 )
-"""Codes that can be waived despite their prefix. The operator may know more about a host or binary
-than pawl can observe, and a workload's owner decides which pods and data may be lost."""
+"""Finding codes that can be waived although they start with one of `UNWAIVABLE_PREFIXES`. The
+operator may know more about a host or binary than pawl can observe, and a workload's owner decides
+which pods and data may be lost."""
 UNUSED, EXPIRED = "PAWL-K004", "PAWL-K005"
 RELEASE_NOTE, UNKNOWN_TARGET = "PAWL-K001", "PAWL-K003"
-"""These are accepted by an acknowledgement and by `--allow-untested`, not by waivers."""
+"""Finding codes that cannot be waived. An operator accepts a release note by acknowledging it, and
+an unknown target version with `--allow-untested`."""
 UNSUPPORTED_VERSION = "PAWL-H032"
 
 

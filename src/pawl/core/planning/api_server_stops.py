@@ -57,7 +57,7 @@ def disruption(host: str, state: ClusterState, config: Config) -> str:
 
 
 def with_api_server_impact(impact: str, host: str, state: ClusterState, config: Config) -> str:
-    """Extend the impact description `impact` with the impact of an API server restart.
+    """Append the user impact of an API server restart to the description `impact`.
 
     This applies to steps that restart the API server on `host` together with another component.
     """

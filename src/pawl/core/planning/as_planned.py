@@ -1,4 +1,5 @@
-"""The facts that change on their own and affect only the order of a plan's steps.
+"""Cluster facts that can change without an operator, such as leaders, and that affect only the
+order of a plan's steps.
 
 A plan records them in its `Source`. The verification of a stored plan applies these values to
 the live state, so that an election or a new node does not make the plan look forged. The values
@@ -27,7 +28,8 @@ def leaders(state: ClusterState) -> dict[str, str]:
 
 
 def as_planned(state: ClusterState, source: Source | None) -> ClusterState:
-    """Return the state with the leaders and cordons of `source`, and without newer workers."""
+    """Return the cluster state with the leaders and cordons that the plan recorded in `source`, and
+    without the workers that have joined since then."""
     if source is None:
         return state
     planned_leaders = source.leaders

@@ -1,23 +1,25 @@
 """Plans the control plane upgrade: API servers, finalization, and then the controllers.
 
 If the new binary can emulate the previous minor version (1.32 and later), the upgrade has two
-steps. Every API server first runs the new binary with `--emulated-version` set to the old minor.
-After a soak and an approval, pawl finalizes the upgrade by ending the emulation. Until then, a
-rollback to the old binary is safe, because nothing unknown to it has been served or stored.
+steps. Every API server first runs the new binary with `--emulated-version` set to the old minor
+version. After a soak and an approval, pawl finalizes the upgrade by ending the emulation. Until
+then, a rollback to the old binary is safe, because nothing unknown to it has been served or stored.
 
 Without emulation, one canary API server is upgraded first and soaks (`pawl.core.preflight.canary`).
 The point of no return comes before the second API server.
 
 kube-controller-manager, kube-scheduler and cloud-controller-manager are upgraded after *every* API
 server is finalized. The skew policy forbids them to be newer than the version that the oldest API
-server emulates (KEP-4330), and always allows them to be one minor older, so an earlier upgrade has
-no benefit. The exception is a kubeadm node whose kubelet and controllers connect only to their
-local API server. One `UpgradeControlPlaneNode` step can then upgrade them and finalize that server,
-instead of a `FinalizeApiServer` step (see `control_plane_nodes.combined_restart_node`).
+server emulates (KEP-4330), and always allows them to be one minor version older, so an earlier
+upgrade has no benefit. The exception is a kubeadm node whose kubelet and controllers connect only
+to their local API server. One `UpgradeControlPlaneNode` step can then upgrade them and finalize
+that server, instead of a `FinalizeApiServer` step (see
+`control_plane_nodes.combined_restart_node`).
 
 Replacing a control plane machine upgrades all of its components at once. In that case the
-controllers also emulate the old minor and are finalized after the API servers. Replacement without
-emulation is refused, because the new controller manager would be newer than the oldest API server.
+controllers also emulate the old minor version and are finalized after the API servers. Replacement
+without emulation is refused, because the new controller manager would be newer than the oldest API
+server.
 """
 
 from __future__ import annotations
@@ -55,7 +57,8 @@ FINALIZE_APPROVAL = "control-plane-finalize"
 
 
 def plan_control_plane(draft: Draft, target: Version) -> None:
-    """Add the steps that move API servers and controllers to `target`, at most one minor up."""
+    """Add the steps that move API servers and controllers to `target`, which is at most one minor
+    version newer."""
     versions = [v for a in draft.state.api_servers if (v := version_of(API_SERVER, a, draft.state))]
     if not versions:
         draft.refuse(
@@ -153,7 +156,8 @@ def _controllers_on(state: ClusterState, host: str) -> list[str]:
 
 
 def _needs_canary(draft: Draft, target: Version, versions: list[Version]) -> bool:
-    """Return whether this is a minor upgrade without emulation that is not past its canary."""
+    """Return whether a canary API server is needed, which is the case in a minor version upgrade
+    without emulation until the canary stage is complete."""
     new = target.minor_line
     if emulates(draft.target, target):
         return False
@@ -285,7 +289,7 @@ def _replace(draft: Draft, target: Version, emulate: str) -> None:
 
 
 def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: set[str]) -> None:
-    """Add the steps that end the emulation of the old minor, in reverse upgrade order.
+    """Add the steps that end the emulation of the old minor version, in reverse upgrade order.
 
     Clients keep a connection until the server closes it, so the most recently restarted server has
     almost no connections. With three servers, reversing the order interrupts a long-lived

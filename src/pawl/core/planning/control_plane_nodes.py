@@ -7,7 +7,7 @@ balancer only once.
 
 This requires the kubelet and the controllers to connect only to their local API server, as kubeadm
 configures them, so that they are never newer than the server they use. Components that connect
-through the load balancer must wait until every API server serves the new minor.
+through the load balancer must wait until every API server serves the new minor version.
 """
 
 from __future__ import annotations
@@ -35,7 +35,8 @@ from pawl.core.preflight.versions import version_of
 
 
 def emulates(goal: Target, hop: Version) -> bool:
-    """Return whether the API servers emulate their predecessor first in the upgrade to `hop`."""
+    """Return whether the API servers first emulate the previous minor version when they are
+    upgraded to `hop`."""
     return goal.two_step and skew.can_emulate(hop, Minor(hop.major, hop.minor - 1))
 
 

@@ -28,9 +28,10 @@ def roll_back_control_plane(draft: Draft, to: Versions, *, best_effort: bool = F
     A replacement machine whose predecessor still exists is retired instead.
 
     Args:
-        draft: The plan to extend. It is refused if an API server already serves a newer minor.
+        draft: The plan to extend. It is refused if an API server already serves a newer minor
+            version.
         to: The old version for each (component, host).
-        best_effort: Roll back a canary API server although it serves a newer minor.
+        best_effort: Roll back a canary API server although it serves a newer minor version.
     """
     state = draft.state
     too_new = [

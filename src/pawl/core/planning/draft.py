@@ -59,7 +59,8 @@ class Draft:
     etcd_with_kubelets: Version | None = None
     """The etcd version that members are upgraded to during their host's kubelet upgrade."""
     before_soak: tuple[str, ...] | None = None
-    """The frontier before the etcd soak. Steps that may run during the soak depend only on it."""
+    """The IDs of the last steps before the etcd soak. Steps that may run during the soak depend
+    only on these steps."""
     problems: list[str] = field(default_factory=list)
     _parallel_group: list[str] | None = None
     """The IDs of the steps in the parallel group that is being built, if any."""

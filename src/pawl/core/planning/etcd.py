@@ -42,7 +42,8 @@ from pawl.core.preflight import etcd, quorum
 from pawl.core.preflight.versions import mixed_direction_blocker, version_of
 
 ABORTS_REQUESTS_ON_STOP = Minor(3, 4)
-"""The minor version that fails in-flight requests on SIGTERM (observed with 3.4.16 and TLS)."""
+"""The etcd minor version that fails in-flight requests on SIGTERM (observed with 3.4.16 and
+TLS)."""
 LAST_MEMBER = "etcd-last-member"
 _REDUCED_TOLERANCE_RISK = "etcd tolerates one fewer member failure until this member has caught up."
 
@@ -75,7 +76,7 @@ def pending_cluster_minor(state: ClusterState) -> Minor | None:
 def needs_downgrade(state: ClusterState, target: Version) -> bool:
     """Return whether reaching `target` requires etcd's online downgrade procedure.
 
-    It does once the cluster version is past the target's minor. A downgrade never replaces
+    It does once the cluster version is past the target's minor version. A downgrade never replaces
     machines.
     """
     lowest = min((v for m in state.members if (v := version_of("etcd", m, state))), default=target)

@@ -308,9 +308,9 @@ def kubeadm_subcommand(draft: Draft, node: Node, target: Version) -> Literal["",
 
 
 def _add_ons(draft: Draft, target: Version) -> tuple[str, ...]:
-    """Add the kubeadm add-on step, and return the frontier from before that step.
+    """Add the kubeadm add-on step, and return the IDs of the last steps before it.
 
-    Steps that only upload binaries can depend on that frontier, so they do not have to wait for the
+    Steps that only upload binaries can depend on those steps, so they do not have to wait for the
     kube-proxy rollout.
     """
     before = draft.frontier

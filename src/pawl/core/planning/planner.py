@@ -7,8 +7,8 @@ place produce no step, so replanning after a crash yields exactly the remaining 
 IDs.
 
 An upgrade across several minor versions first takes etcd through all of its hops, and then the
-control plane through each minor. Nodes are upgraded at the end, and in between only if the skew
-policy requires it.
+control plane through each minor version. Nodes are upgraded at the end, and in between only if the
+skew policy requires it.
 """
 
 from __future__ import annotations
@@ -73,8 +73,8 @@ def plan(
         state: The observed cluster state.
         target: The requested versions and strategies.
         config: The cluster's pawl.yaml.
-        releases: The release to use for each intermediate minor, such as {"1.37": "1.37.3"} or
-            {"3.5": "3.5.33"}. etcd defaults to the newest release in the release data.
+        releases: The release to use for each intermediate minor version, such as {"1.37": "1.37.3"}
+            or {"3.5": "3.5.33"}. etcd defaults to the newest release in the release data.
         complaints: The flags in use that the target binaries rejected.
         evidence: The results of the other lookups made before planning.
         waivers: The waivers to apply to findings.
@@ -245,7 +245,8 @@ def _kubernetes(draft: Draft, target: Version) -> None:
 def _upgrade_path(draft: Draft, target: Version) -> list[Version]:
     """Return the releases that the control plane is upgraded through, ending with `target`.
 
-    If the release of an intermediate minor is unknown, refuse the plan and return an empty list.
+    If the release of an intermediate minor version is unknown, refuse the plan and return an empty
+    list.
     """
     span = skew.api_range(draft.state)
     known = [

@@ -33,7 +33,7 @@ class Lease(Protocol):
         ...
 
     async def write(self, wanted: LeaseRecord, over: LeaseRecord | None) -> LeaseRecord | None:
-        """Replace `over` with `wanted`, or create the Lease if `over` is None.
+        """Replace the Lease record `over` with `wanted`, or create the Lease if `over` is None.
 
         Returns the written record, or None if the Lease was changed or deleted since `over` was
         read.

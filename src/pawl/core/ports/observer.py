@@ -7,8 +7,9 @@ from typing import Literal, Protocol
 from pawl.core.model.facts.cluster import ClusterState
 
 StatePart = Literal["machines", "etcd", "api", "nodes", "balancer", "startup"]
-"""What a refresh may read in addition to the named hosts. `startup`: the free disk space,
-certificates and other startup inputs of those hosts, which are otherwise reused."""
+"""The parts of the cluster state that a refresh can read in addition to the named hosts. `startup`
+rereads the free disk space, certificates and other startup inputs of those hosts, which are
+otherwise reused."""
 ALL_PARTS: frozenset[StatePart] = frozenset({"machines", "etcd", "api", "nodes", "balancer"})
 
 

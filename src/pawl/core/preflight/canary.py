@@ -1,8 +1,8 @@
 """The canary API server of a minor upgrade that cannot use `--emulated-version`.
 
-One API server runs the new minor during a soak, while the others and all controllers stay old. The
-canary can write fields and storage versions that the old release does not know, and Kubernetes does
-not support downgrades. A rollback to the old binary is therefore only best effort.
+One API server runs the new minor version during a soak, while the others and all controllers stay
+old. The canary can write fields and storage versions that the old release does not know, and
+Kubernetes does not support downgrades. A rollback to the old binary is therefore only best effort.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ BACKUP = "backup-before-canary"
 
 
 def canary_host(state: ClusterState, minor: Minor) -> str | None:
-    """Return the host of the canary for `minor`, or None if the cluster has no such canary.
+    """Return the host of the canary API server for this minor version, or None if there is none.
 
     An API server is the canary if no other API server and no controller has a binary of `minor` or
     later. A stopped component counts with the binary that it would start.

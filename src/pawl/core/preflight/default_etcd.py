@@ -23,8 +23,8 @@ DEFAULT = "kubeadm default"
 
 
 def required(knowledge: ReleaseData, requirement: str, minor: Minor) -> Version | None:
-    """Return the etcd version that the release data row `requirement` gives for a Kubernetes
-    minor."""
+    """Return the etcd version that the release data row `requirement` gives for a Kubernetes minor
+    version."""
     for row in knowledge.requirements:
         if (row.on, row.requirement, minor_of(row.minor)) == ("etcd", requirement, minor):
             return Version.parse(row.value)

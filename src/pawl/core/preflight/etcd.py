@@ -77,13 +77,13 @@ def hops(
 ) -> tuple[tuple[Version, ...], tuple[str, ...]]:
     """Return the releases to upgrade etcd through, from `lowest` to `target`.
 
-    Each hop crosses one minor version. A patch release of the current minor is added only if the
-    next minor requires it.
+    Each hop crosses one minor version. A patch release of the current minor version is added only
+    if the next minor version requires it.
 
     Args:
         lowest: The version of the oldest member.
         target: The final version.
-        releases: The release to use for each intermediate minor.
+        releases: The release to use for each intermediate minor version.
 
     Returns:
         The releases in order, and error messages that are empty unless the upgrade is impossible.

@@ -1,4 +1,4 @@
-"""Reduce the blockers of a refusal to one per cause.
+"""Merge the preflight blockers that share a root cause, so that each cause is reported once.
 
 Preflight checks are independent, so one fault often triggers several of them: a powered-off worker
 is unreachable, unreadable and not Ready. The operator has one thing to fix and gets one finding.
@@ -19,12 +19,15 @@ from pawl.core.model.release_notes import EvaluatedNote
 
 UNREACHABLE, UNREAD, UNREAD_CONFIGURATION = "PAWL-H002", "PAWL-H001", "PAWL-U012"
 OUTAGES = (UNREACHABLE, *(f"PAWL-{c}" for c in ("H009", "E001", "C001", "C007", "N001")))
-"""Findings that report an outage on one machine. An earlier one can cause any later one."""
+"""The codes of findings that report an outage on one machine. A finding earlier in this list can be
+the cause of any later one."""
 REJECTED_SETTINGS = {f"PAWL-{c}" for c in ("U001", "U002", "U003", "U004", "U005", "U011", "E012")}
-"""Findings from the release data that the target binary also reports, as PAWL-C010."""
+"""The codes of findings about settings that the release data lists as unsupported. The target
+binary also reports these settings, as PAWL-C010."""
 CERTIFICATE = "PAWL-H003"
 BROKEN_FILES = ("PAWL-H014", "PAWL-H020")
-"""Findings about a missing or invalid file, which also makes it unreadable (PAWL-U012)."""
+"""The codes of findings about a missing or invalid file. Such a file is also reported as unreadable
+(PAWL-U012)."""
 
 
 def root_causes(
@@ -112,7 +115,8 @@ def _merge_confirmations(blockers: list[Finding]) -> list[Finding]:
 
 
 def _without_pdbs_of_lost_nodes(blockers: list[Finding], state: ClusterState) -> list[Finding]:
-    """Drop the PDBs (PAWL-W103) that are used up by a workload with a pod on a NotReady node."""
+    """Drop the findings about exhausted PDBs (PAWL-W103) whose workload has a pod on a NotReady
+    node."""
     lost = {f.subject.rpartition(" ")[2] for f in blockers if f.code == "PAWL-N001"}
     affected = {f"{w.namespace}/{w.kind}/{w.name}" for w in state.workloads if lost & set(w.nodes)}
     # The message of PAWL-W103 names the workload.
@@ -120,7 +124,8 @@ def _without_pdbs_of_lost_nodes(blockers: list[Finding], state: ClusterState) ->
 
 
 def _merge_outage(findings: Sequence[Finding]) -> dict[Finding, Finding | None]:
-    """Map the cause of one machine's outage to its merged finding, and each symptom to None."""
+    """Map the finding for the cause of a machine's outage to a merged finding, and the finding for
+    each symptom to None."""
     outages = sorted(
         (f for f in findings if f.code in OUTAGES), key=lambda f: OUTAGES.index(f.code)
     )

@@ -3,12 +3,12 @@
 The rules come from https://kubernetes.io/releases/version-skew-policy/ and, for emulation,
 KEP-4330:
 
-- kube-apiserver: all instances are within one minor of each other.
+- kube-apiserver: all instances are within one minor version of each other.
 - kube-controller-manager, kube-scheduler, cloud-controller-manager: not newer than the oldest API
-  server, and at most one minor older.
-- kubelet, kube-proxy: not newer than the oldest API server, and at most three minors older than
-  the newest (two if the component is older than 1.25).
-- kube-proxy: within three minors of the kubelet on its node (two before 1.25).
+  server, and at most one minor version older.
+- kubelet, kube-proxy: not newer than the oldest API server, and at most three minor versions older
+  than the newest (two if the component is older than 1.25).
+- kube-proxy: within three minor versions of the kubelet on its node (two before 1.25).
 
 An API server counts as the version that it *emulates*: 1.37.0 with `--emulated-version=1.36` serves
 the APIs and features of 1.36. "Oldest" and "newest" cover all API servers, because a load balancer
@@ -47,7 +47,8 @@ def can_emulate(target: Version, minor: Minor) -> bool:
 
 
 def api_range(state: ClusterState) -> tuple[Minor, Minor] | None:
-    """Return the oldest and the newest API server's minor; None if no version is known."""
+    """Return the minor versions of the oldest and the newest API server, or None if no version is
+    known."""
     minors = [
         m for a in state.api_servers if (m := effective_api_server_minor(a, state)) is not None
     ]
@@ -85,7 +86,8 @@ def _local_api_ranges(state: ClusterState) -> dict[tuple[str, str], tuple[Minor,
 
 
 def max_node_skew(component_minor: Minor) -> int:
-    """Return how many minors a kubelet or kube-proxy of this version may lag the API server."""
+    """Return how many minor versions a kubelet or kube-proxy of this version may lag the API
+    server."""
     return NODE_OLDER if component_minor >= WIDE_NODE_SKEW_SINCE else NODE_OLDER_BEFORE_1_25
 
 

@@ -22,7 +22,8 @@ import msgspec
 from pawl.core.model.errors import ConfigError
 
 SCHEMA = 1
-"""Increase this when a table is added, or when an older pawl would misread a row."""
+"""The version of the release data format. Increase it when a table is added, or when an older pawl
+would misread a row."""
 DATA = Path(__file__).with_name("data")
 MANIFEST = DATA / "manifest.json"
 _TABLES = (

@@ -34,7 +34,8 @@ class Removal(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class UnreadableStorageVersion(msgspec.Struct, frozen=True, kw_only=True):
-    """An etcd storage version that API servers cannot read, starting with minor `unreadable`.
+    """An etcd storage version that API servers cannot read, starting with minor version
+    `unreadable`.
 
     `pawl knowledge storage-versions` lists these rows.
     """
@@ -91,7 +92,7 @@ def require_known_minor(knowledge: ReleaseData, minor: str) -> str:
 def require_known_range(knowledge: ReleaseData, since: str, to: str) -> tuple[str, str]:
     """Validate and normalize a range of minor versions. Either end can be "" for unbounded.
 
-    The range excludes `since`, so `since` can be one minor older than the release data.
+    The range excludes `since`, so `since` can be one minor version older than the release data.
 
     Raises:
         ConfigError: The release data does not cover a version, or the range is empty.
@@ -112,7 +113,7 @@ def require_known_range(knowledge: ReleaseData, since: str, to: str) -> tuple[st
 def removals(
     knowledge: ReleaseData, since: str = "", to: str = "", *, subresources: bool = False
 ) -> tuple[Removal, ...]:
-    """Return the APIs removed after minor `since`, up to and including minor `to`.
+    """Return the APIs removed after minor version `since`, up to and including minor version `to`.
 
     Both ends default to the limits of the release data. Subresource kinds are only included if
     `subresources` is set.
@@ -133,7 +134,7 @@ def removals(
 def unreadable_storage_versions(
     knowledge: ReleaseData, to: str = ""
 ) -> tuple[UnreadableStorageVersion, ...]:
-    """Return the etcd storage versions that an API server at minor `to` cannot read.
+    """Return the etcd storage versions that an API server at minor version `to` cannot read.
 
     `to` defaults to the newest known minor version.
     """
@@ -208,8 +209,8 @@ def removed_flags_in_use(
 def best_config_version(knowledge: ReleaseData, group: str, kind: str, target: str) -> str:
     """Return the best "group/version Kind" to migrate a component configuration to, or "".
 
-    The version must be supported by `target`. Versions that the previous minor also supports are
-    preferred, because the file is migrated before the upgrade.
+    The version must be supported by `target`. Versions that the previous minor version also
+    supports are preferred, because the file is migrated before the upgrade.
     """
     supported = [
         row

@@ -38,11 +38,11 @@ class Api(Row, frozen=True, kw_only=True):
 
     Attributes:
         what: "object", "review" (created but never stored) or "subresource".
-        removed: The first minor that does not serve the API. For an API that was enabled by
-            default, the first minor that does not serve it by default.
-        announced: A future minor in which the API's source tags schedule its removal.
-        unreadable: The first minor that cannot read objects stored in etcd in this version, because
-            its scheme lacks the version. It is "" if all known minors can.
+        removed: The first minor version that does not serve the API. For an API that was enabled by
+            default, the first minor version that does not serve it by default.
+        announced: A future minor version in which the API's source tags schedule its removal.
+        unreadable: The first minor version that cannot read objects stored in etcd in this version,
+            because its scheme lacks the version. It is "" if all known minor versions can.
         behavior: Describes behavior changes in the replacement API.
         needs_manual_migration: Whether the replacement rejects objects that this API accepted,
             which `Conversion` does not capture.
@@ -152,8 +152,9 @@ class FeatureGate(Row, frozen=True, kw_only=True):
     """The lifecycle of a Kubernetes feature gate.
 
     Attributes:
-        locked: The first minor in which setting a non-default value is an error.
-        removed: The first minor in which a component fails to start if the gate is specified.
+        locked: The first minor version in which setting a non-default value is an error.
+        removed: The first minor version in which a component fails to start if the gate is
+            specified.
     """
 
     name: str
@@ -163,7 +164,8 @@ class FeatureGate(Row, frozen=True, kw_only=True):
     removed: str = ""
 
     def at(self, minor_key: tuple[int, int]) -> Stage | None:
-        """Return the gate's stage at a minor such as (1, 30), or None if it did not exist yet."""
+        """Return the feature gate's stage at a minor version such as (1, 30), or None if it did not
+        exist yet."""
         current = None
         for stage in self.stages:
             if minor_sort_key(stage.minor) <= minor_key:
@@ -231,7 +233,8 @@ class InTree(Row, frozen=True, kw_only=True):
 
 
 class VersionRequirement(Row, frozen=True, kw_only=True):
-    """A Kubernetes minor's requirement for etcd, the kernel, cgroups or the container runtime."""
+    """A requirement that a Kubernetes minor version has for etcd, the kernel, cgroups or the
+    container runtime."""
 
     on: str
     minor: str

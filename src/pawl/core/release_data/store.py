@@ -128,7 +128,7 @@ class ReleaseData:
         return minor_sort_key(self.oldest) <= minor_sort_key(minor) <= minor_sort_key(self.newest)
 
     def covered_up_to(self, minor: str) -> str | None:
-        """Return the newest known minor that is not newer than `minor`, if there is one."""
+        """Return the newest known minor version that is not newer than `minor`, if there is one."""
         return (
             min(minor, self.newest, key=minor_sort_key)
             if minor_sort_key(minor) >= minor_sort_key(self.oldest)

@@ -29,9 +29,10 @@ Kind = Literal[
     "abort",
 ]
 HEALTH_WAIT = 30.0
-"""Seconds. Shorter waits for cluster health are routine after a component restarts."""
+"""The seconds that a run must wait for cluster health before the wait is reported as an incident.
+Shorter waits are routine after a component restarts."""
 MACHINE_EFFECTS = ("add-machine", "remove-machine", "replace-machine")
-"""Effects after which a host is expected to be unreachable."""
+"""The journaled side effects after which a host is expected to be unreachable."""
 
 
 class Incident(msgspec.Struct, frozen=True, kw_only=True):

@@ -21,10 +21,13 @@ P99_MS = 1000.0
 """The Kubernetes API call latency SLO for single objects (kubernetes/community,
 sig-scalability/slos/api_call_latency.md)."""
 SLOW_REQUESTS = 5
-"""Requests per probe that may exceed `SLOW_MS`. This is half a second of traffic at the default
-rate, so a stall is detected even if the run is too long for it to affect the 99th percentile."""
+"""The number of requests per probe that may be slower than `SLOW_MS` before the latency indicator
+fails. This is half a second of traffic at the default rate, so a stall is detected even if the run
+is too long for it to affect the 99th percentile."""
 WRITE_STALL_MS = 2000.0
-"""Twice etcd's default election timeout: longer than a leader change should take."""
+"""The gap between acknowledged etcd writes, in milliseconds, above which the report counts a write
+stall. It is twice etcd's default election timeout, which is longer than a leader change should
+take."""
 LONG_OUTAGE = 60.0
 """Downtime of an etcd member, in seconds, above which the report shows the duration next to the
 number of members down."""

@@ -156,7 +156,8 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     drained: tuple[DrainTimes, ...] = ()
     incidents: tuple[Incident, ...] = ()
     redundancy: Redundancy | None = None
-    """None if another tool performed the upgrade."""
+    """The periods of reduced control plane redundancy, or None if another tool performed the
+    upgrade."""
     follow_ups: tuple[str, ...] = ()
 
     @property

@@ -17,11 +17,14 @@ from pawl.core.model.plan import Plan, Step
 from pawl.core.scheduling.predict import schedule
 
 PRIOR_SECONDS = 120.0
-"""The seconds (A) that are assumed to have gone as predicted, because one kind of step says little
-about others. In an upgrade whose first steps took twice as long as planned, the mean error of the
-estimate was two minutes with A = 30 s, and one minute with this value."""
+"""The seconds of on-schedule work (A) that are added to both the actual and the predicted time when
+the run's pace is computed. This keeps the first steps from dominating the estimate, because one
+kind of step says little about others. In an upgrade whose first steps took twice as long as
+planned, the mean error of the estimate was two minutes with A = 30 s, and one minute with this
+value."""
 RUN_PACE_WEIGHT = 0.5
-"""The weight, in steps, of the run's overall pace in the pace of each kind of step."""
+"""The weight of the run's overall pace (actual time divided by predicted time) when the pace of one
+kind of step is estimated, expressed as a number of steps of that kind."""
 
 
 class RemainingTime:

@@ -17,7 +17,8 @@ from pawl.core.model.plan import Plan
 MAX_SAMPLES = 20
 """The number of recent durations kept per kind of step: one run's worth in a 20-node cluster."""
 DEFAULT_WEIGHT = 2
-"""The weight of the default duration, as a number of samples."""
+"""The number of samples that a step's default duration counts as when it is averaged with measured
+durations."""
 DurationHistory = Mapping[str, tuple[float, ...]]
 """Recent durations in seconds for each kind of step, newest first."""
 

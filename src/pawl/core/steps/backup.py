@@ -18,7 +18,8 @@ from pawl.core.steps import etcd_health, staging
 from pawl.core.steps.executors import performs
 
 MAX_SNAPSHOT_AGE_SECONDS = 600.0
-"""Maximum age of the snapshot at a point of no return, which a late approval can exceed."""
+"""The maximum age in seconds of the etcd snapshot at a point of no return. If a late approval makes
+the snapshot older, pawl takes a new one."""
 
 
 def backup_directory(ctx: Context) -> Path:

@@ -53,11 +53,11 @@ VERSION_PARTS: frozenset[StatePart] = frozenset({"etcd", "api", "nodes"})
 HASH_INTERVAL_SECONDS = 60.0
 """The interval between comparisons of the etcd members' data during a soak."""
 CONTROLLER_RECOVERY_SECONDS = 120.0
-"""How long after an API server starts a controller that lost it may still restart. The kubelet
-retries after 10, 20 and 40 seconds."""
+"""For this many seconds after an API server starts, a controller restart is attributed to that
+server's downtime. The kubelet restarts the controller after 10, 20 and 40 seconds."""
 TRANSIENT_SECONDS = 15.0
-"""How long a problem must last before it fails a preflight, soak or verification. Leader elections,
-disk stalls and probe timeouts end sooner, and controller Leases last this long."""
+"""The seconds that a problem must last before it fails a preflight, soak or verification. Leader
+elections, disk stalls and probe timeouts end sooner, and controller Leases last this long."""
 _HEALTH = "C001 C002 C007 E001 E002 E005 E006 N001 N012 W001 W003 W004 W103 W104 W109"
 RECOVERABLE_CODES = frozenset(f"PAWL-{code}" for code in _HEALTH.split())
 """Findings about health and drainability. If these checks passed at planning time, they usually
@@ -177,7 +177,8 @@ async def point_of_no_return(action: PointOfNoReturn, ctx: Context) -> str:
 
 
 async def _require_condition(action: Gate, ctx: Context) -> str:
-    """Fail unless the checkpoint's condition holds now, and return it for the step's note."""
+    """Raise an error unless the condition of a soak or approval holds now, and return its
+    description for the journal."""
     if action.condition is None:
         return ""
     hosts = tuple(name for name in action.condition.new if name not in ctx.quarantined)

@@ -44,7 +44,8 @@ HOST_POLL_SECONDS = 1.0
 """The interval in seconds for polling a host while a component with its own health endpoint starts.
 Each poll uses about 0.1 s of the host's CPU time (measured), which slows down the start."""
 MAX_OBSERVATIONS = 12
-"""An upgrade needs four observations. Many more mean that another process undoes its changes."""
+"""The maximum number of times that one component upgrade reads its host before the step fails. An
+upgrade needs four reads, so many more mean that another process is undoing its changes."""
 KUBELET_POLLS = 6
 """The number of polls, one second apart, in which a kubelet must be up after a rollback."""
 
@@ -179,11 +180,12 @@ class Upgrade:
     async def rollback(
         self, cause: WaitTimeout, blocker: Condition | None = None
     ) -> AsyncIterator[str]:
-        """Diagnose a failed start, and journal the rollback that the block performs.
+        """Diagnose a component's failed start, and journal the rollback that the `async with` block
+        performs.
 
         Args:
             cause: The error from `start` or `wait_until`.
-            blocker: Returns why the previous version can no longer run, or "".
+            blocker: Returns why the previous version can no longer run, or None.
 
         Yields:
             The version to roll back to.

@@ -37,7 +37,8 @@ class PodConfiguration:
 
 @performs(UpgradeControlPlaneNode)
 async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Context) -> str:
-    """Drain, run kubeadm, leave the load balancer, stop, install, start, verify and rejoin."""
+    """Upgrade a control plane node: drain it, run kubeadm and remove it from the load balancer,
+    then stop, install, start and verify its components, and return it to service."""
     host, pods = action.host, action.restarts
     before = await wait_for_host(ctx, host)
     new, old = _pod_configurations(ctx, action, before)

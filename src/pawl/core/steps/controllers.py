@@ -78,7 +78,8 @@ async def _start(
     action: UpgradeController | UpgradeKubeProxy,
     unhealthy_reason: Callable[[str, ClusterState], str | None],
 ) -> None:
-    """Start and verify the new version, or roll back. `unhealthy_reason` takes a version."""
+    """Start and verify the component's new version, or roll it back. `unhealthy_reason` is called
+    with the expected version and the cluster state."""
     try:
         await upgrade.start()
         await upgrade.wait_until(partial(unhealthy_reason, action.target))

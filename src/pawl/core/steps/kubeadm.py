@@ -17,7 +17,8 @@ from pawl.core.steps import staging
 from pawl.core.steps.executors import performs
 
 PARALLEL_HOSTS = 8
-"""Hosts that pull images at the same time, to limit the load on the registry."""
+"""The maximum number of hosts that pull images at the same time, to limit the load on the
+registry."""
 
 
 @performs(StageImages)

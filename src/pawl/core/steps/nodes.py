@@ -134,8 +134,8 @@ async def run_kubeadm(ctx: Context, host: str, action: UpgradeNode) -> None:
     """Run kubeadm's configuration phases on the host, and uncordon the node if they fail.
 
     No manifest changes, so nothing restarts. kubeadm rejects a `kubernetesVersion` that is more
-    than one minor behind its own (`NormalizeKubernetesVersion`), and a plan does not run kubeadm
-    for every minor. So kubeadm-config is updated first.
+    than one minor version behind its own (`NormalizeKubernetesVersion`), and a plan does not run
+    kubeadm for every minor version. So kubeadm-config is updated first.
     """
     kubeadm = ctx.tools.kubeadm
     if kubeadm is None or not action.kubeadm:

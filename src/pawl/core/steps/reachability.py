@@ -7,7 +7,8 @@ from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.ports.observer import StatePart
 
 RECONNECT_SECONDS = 5.0
-"""For this long, an unreachable host is assumed to have only dropped a connection."""
+"""For this many seconds, an unreachable host is assumed to have only dropped a connection, and the
+run cannot be stopped."""
 
 
 def unreachable_reason(host: str, state: ClusterState) -> str | None:

@@ -64,7 +64,7 @@ async def stage_binaries(action: StageBinaries, ctx: Context) -> str:
 
 
 async def _stage_rollback(ctx: Context, host: Host, place: HostComponent) -> None:
-    """Stage the current release too, if installing `place` replaces its files.
+    """Also stage the component's current release, if installing the new release replaces its files.
 
     A rollback then does not have to wait for an upload while the host is out of service.
     """

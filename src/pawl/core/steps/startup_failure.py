@@ -11,9 +11,11 @@ from pawl.core.model.errors import NEXT_ACTION, StepFailed, Unreachable
 from pawl.core.model.log_excerpt import relevant_lines
 
 CRASHES = 2
-"""Automatic restarts that count as a crash loop (see docs/explanation/safety.md)."""
+"""The number of automatic restarts at which a component counts as being in a crash loop (see
+docs/explanation/safety.md)."""
 FIRST_CHECK_SECONDS = 5.0
-"""A healthy static pod starts within this time, so a normal start causes no additional polls."""
+"""The seconds to wait before the first check for a crash loop. A healthy static pod starts within
+this time, so a normal start causes no additional polls."""
 CHECK_SECONDS = 2.0
 
 

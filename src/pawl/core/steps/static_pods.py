@@ -31,8 +31,9 @@ from pawl.core.steps.reachability import wait_for_host
 
 PARTS: frozenset[StatePart] = api_server.SERVING | etcd_health.ETCD
 FILE_CHECK_SECONDS = 20.0
-"""The kubelet's fileCheckFrequency. A static pod that has not been restarted this long after the
-kubelet started keeps running, as happens in a patch upgrade."""
+"""The seconds (the kubelet's fileCheckFrequency) that pawl waits for a new kubelet to restart a
+static pod. A pod that has not been restarted by then keeps running, as happens in a patch upgrade.
+"""
 
 
 async def leave_service(ctx: Context, host: str, action: UpgradeNode) -> None:

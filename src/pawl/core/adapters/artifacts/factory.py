@@ -1,4 +1,4 @@
-"""Build the artifact store from the configuration and these environment variables.
+"""Build the artifact store from pawl.yaml and the following environment variables.
 
 - `PAWL_CACHE`: the cache directory (default `$XDG_CACHE_HOME/pawl`, or else `~/.cache/pawl`).
 - `PAWL_KUBERNETES_RELEASES`, `PAWL_ETCD_RELEASES`: the URLs of mirrors that have the same layout as

@@ -35,9 +35,11 @@ from pawl.core.ports.artifacts import Artifact, ArtifactProgress, ProgressCallba
 log = logging.getLogger(__name__)
 
 CACHE = "cache"
-"""The name of the cache in `artifacts.sources`. It is not a `Source`, but stores their results."""
+"""The name of the artifact cache in `artifacts.sources`. The cache is not a `Source`: it only
+stores the files that the sources provide."""
 _BUILT_IN = ("local", "download", "packages")
-"""The sources whose cache entries are served even if they are not configured."""
+"""The built-in artifact sources. Their cached files are used even if `artifacts.sources` does not
+list them."""
 
 
 class Resolver:

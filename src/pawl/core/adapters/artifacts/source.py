@@ -58,7 +58,8 @@ class Request:
 
 
 class Files(dict[str, Path]):
-    """The files of one component by name. `verified_by` is shown in the plan."""
+    """The paths of one component's files, by file name. `verified_by` describes how the files were
+    verified, and is shown in the plan."""
 
     def __init__(self, files: Mapping[str, Path], verified_by: str) -> None:
         super().__init__(files)
@@ -66,7 +67,7 @@ class Files(dict[str, Path]):
 
 
 Provided = dict[str, Files]
-"""The files by component name."""
+"""The files that an artifact source provides, keyed by component name."""
 
 
 class Source(Protocol):

@@ -25,7 +25,8 @@ _SWITCHES = {
 }  # fmt: skip
 """Server options without a value, besides those that begin with "no-" or "force-"."""
 _PER_SERVER = frozenset({"addr", "agent-addr", "cookie", "disabled", "guid", "id", "track"})
-"""Options that are wrong for a new server even if all existing servers have them."""
+"""HAProxy options that are specific to one server. They are never copied to a new server, even if
+all existing servers have them."""
 _NAME = re.compile(r"[A-Za-z0-9._-]+")
 _WORD = re.compile(r"""(?:"(?:\\.|[^"\\])*"|'[^']*'|\\.|[^\s#])+|#.*""")
 _DURATION = re.compile(r"([0-9]{1,10})(us|ms|s|m|h|d|)")

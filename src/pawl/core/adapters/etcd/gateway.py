@@ -145,7 +145,8 @@ def hex_id(number: int) -> str:
 class Gateway:
     """Calls the JSON gateway of individual etcd members, identified by their client URL.
 
-    `timeout` is the default timeout of a call, in seconds. `way` creates the HTTP transport.
+    `timeout` is the default timeout of a call, in seconds. `transport_factory` creates the HTTP
+    transport.
     """
 
     def __init__(

@@ -13,7 +13,8 @@ PATH = "/etcdserverpb.Maintenance/HashKV"
 HEADERS = {"content-type": "application/grpc", "te": "trailers"}
 _VARINT, _LENGTH_DELIMITED = 0, 2
 _REVISION, _HASH, _COMPACT_REVISION = 1, 2, 3
-"""Field numbers: the first of HashKVRequest, the others of HashKVResponse."""
+"""The protobuf field numbers of `revision` in HashKVRequest, and of `hash` and `compact_revision`
+in HashKVResponse."""
 
 
 def encode_request(revision: int) -> bytes:

@@ -56,7 +56,8 @@ _STATES: dict[str, ProcessState] = {
 }
 """The process state for each systemd ActiveState. Any other value means "down"."""
 _POD_KEYS = ("tasks", "containers", "in-use", "images")
-"""The keys of the static pod lines from facts.sh. All but the first are omitted if unchanged."""
+"""The keys of the output lines in which facts.sh describes static pods. The script omits unchanged
+lines, except for "tasks"."""
 MAX_FACTS_BYTES = 4 << 20
 """The size limit of a host's facts. The image list of a control plane node is the largest part."""
 DISKS = ("/", "/var/lib/kubelet", "/var/lib/containerd", "/var/lib/containers")

@@ -47,8 +47,8 @@ async def run_in_shell(
     max_bytes: int,
     clock: Callable[[], float],
 ) -> tuple[RemoteResult, float, float]:
-    """Run a command in a persistent shell, with the result of `query_timed`; close it on
-    failure."""
+    """Run a command in a persistent shell, and close the shell if that raises an error. Return the
+    command's result, the time before it was sent, and the time of its first output."""
     times = [clock()]
     try:
         code, out, err = await shell.run(argv, stdin, max_bytes, lambda: times.append(clock()))

@@ -218,7 +218,7 @@ class KubeClient:
         *,
         followed: bool = False,
     ) -> list[T]:
-        """Return all objects of a list. See `pages` for `followed`."""
+        """Return all objects of a Kubernetes list. The arguments are the same as for `pages`."""
         return [o async for page in self.pages(path, item, params, followed=followed) for o in page]
 
     async def raw_pages(self, path: str) -> AsyncIterator[tuple[list[bytes], str]]:

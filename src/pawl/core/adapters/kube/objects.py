@@ -1,8 +1,8 @@
 """Structs for data that only the live Kubernetes API returns: lists, errors, Leases and status.
 
 Pods, nodes, PDBs and webhooks also appear in manifests, so their structs are in
-`pawl.core.drain.inventory` (`pod_objects`, `objects`), together with the common fields
-(`object_parts`).
+`pawl.core.drain.inventory` (`api_pods`, `api_objects`), together with the common fields
+(`api_common`).
 """
 
 from __future__ import annotations

@@ -266,15 +266,16 @@ def _budgets(
     }
 
     def replicas_of_primary(selected: Sequence[PodFact]) -> int | None:
-        """Return the number of replicas if the PDB selects only a primary, else None."""
+        """Return the number of standby replicas if a PDB selects only a database's primary pod, and
+        otherwise None."""
         if len(selected) != 1 or not has_primary_label(selected[0].labels):
             return None
         peers = [p for p in by_namespace[selected[0].namespace] if p.owner == selected[0].owner]
         return sum(not has_primary_label(p.labels) for p in peers)
 
     def operator(b: BudgetPart, selected: Sequence[PodFact]) -> str:
-        """Apply the rule of `pawl.core.drain.planning.find_obstacles.budget_operator` to the
-        cluster state."""
+        """Return the custom resource whose operator can unblock this PDB during a drain, or "". The
+        rule is the same as in `pawl.core.drain.planning.find_obstacles.budget_operator`."""
         if replicas_of_primary(selected) == 0:
             return ""
         of_pods = {

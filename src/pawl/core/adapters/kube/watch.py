@@ -66,7 +66,8 @@ REPORTED_KINDS: dict[str, tuple[WatchKind, Any]] = {
     PATHS["VolumeAttachment"]: ("volumes", Attachment),
     PATHS["Pod"]: ("pods", MovingPod),
 }
-"""For each API path whose changes go to the callback: the change category and object struct."""
+"""Maps the API path of each kind whose changes are reported to the callback to its event category
+and the struct that decodes its objects."""
 WATCHED = tuple(dict.fromkeys((*REPORTED_KINDS, *(PATHS[kind] for kind in KIND_SCHEMAS))))
 OnChange = Callable[[WatchEvent], None]
 

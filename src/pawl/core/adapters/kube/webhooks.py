@@ -35,11 +35,13 @@ NEEDED_TO_MOVE = (
     ("coordination.k8s.io", "leases"),
     ("discovery.k8s.io", "endpointslices"),
 )
-"""The resources that must be writable for a pod to leave one node and serve from another."""
+"""The API resources that must be writable so that a pod can be evicted and its replacement can
+serve traffic from another node."""
 
 
 class _Backend(NamedTuple):
-    """The nodes of a Service's ready endpoints. `spec` is read only for fewer than two nodes."""
+    """The nodes that run a Service's ready endpoints. The Service's `spec` is read only if there
+    are fewer than two such nodes."""
 
     nodes: tuple[str, ...] = ()
     spec: ServiceSpecPart = ServiceSpecPart()

@@ -22,8 +22,9 @@ from pawl.core.ports.hosts import KubeadmPart
 NAMESPACE = "kube-system"
 CLUSTER_ADMINS = "kubeadm:cluster-admins"
 MIN_READY_SECONDS = 10
-"""kube-proxy has no readiness probe. Without this delay, the next pod would be replaced before a
-load balancer that checks port 10256 has found the previous node healthy again."""
+"""The minReadySeconds that pawl sets for kube-proxy's rolling update. kube-proxy has no readiness
+probe. Without this delay, the next pod would be replaced before a load balancer that checks port
+10256 has found the previous node healthy again."""
 _POD_FIELDS = ("affinity", "nodeSelector", "tolerations", "topologySpreadConstraints")
 _RESOURCES = "containers/0/resources"
 _KUBECONFIG = "kubeconfig.conf"

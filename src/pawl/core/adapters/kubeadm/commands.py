@@ -12,9 +12,10 @@ from pawl.core.model.version_table import KUBEADM_PATCH_TARGETS, KUBEADM_UPGRADE
 from pawl.core.ports.hosts import KubeadmPart
 
 CONFIG_FILE = "kubeadm.conf"
-"""kubeadm does not mistake a file with this extension for a patch."""
+"""The name of the file for `kubeadm --config`. Its extension keeps kubeadm from mistaking it for a
+patch."""
 PATCHES = "."
-"""The patches are in kubeadm's working directory."""
+"""The directory for `kubeadm --patches`, which is kubeadm's working directory."""
 _PATCH_TARGETS: dict[KubeadmPart, str] = {
     "apply": "kubeletconfiguration",
     "node": "kubeletconfiguration",
@@ -24,17 +25,19 @@ _PATCH_TARGETS: dict[KubeadmPart, str] = {
 
 
 def takes_patches(part: KubeadmPart, version: str) -> bool:
-    """Return whether this kubeadm can patch the object that `part` writes."""
+    """Return whether this kubeadm version can patch the object that the upgrade phase `part`
+    writes."""
     return Minor.parse(version) >= KUBEADM_PATCH_TARGETS[_PATCH_TARGETS[part]]
 
 
 def needs_config_file(part: KubeadmPart, version: str) -> bool:
-    """Return whether `part` runs a phase of `kubeadm init`, which does not read ConfigMaps."""
+    """Return whether kubeadm needs a `--config` file for the upgrade phase `part`. It does if pawl
+    runs a phase of `kubeadm init`, which does not read ConfigMaps."""
     return part != "node" and Minor.parse(version) < KUBEADM_UPGRADE_PHASES_SINCE
 
 
 def arguments(part: KubeadmPart, version: str) -> list[list[str]]:
-    """Return the arguments of each kubeadm command for `part`, in order.
+    """Return the arguments of the kubeadm commands that perform the upgrade phase `part`, in order.
 
     The commands skip the preflight checks, which pawl has made, and the static pods, which pawl
     changes itself. If `kubeadm upgrade` has no phases, the equivalent `kubeadm init` phases are
@@ -57,7 +60,8 @@ def arguments(part: KubeadmPart, version: str) -> list[list[str]]:
 
 
 def kubelet_patch(config: str) -> dict[str, str]:
-    """Return a patch file, by name, that keeps a node's kubelet configuration as it is.
+    """Return a kubeadm patch, as {file name: content}, that preserves a node's kubelet
+    configuration.
 
     kubeadm would otherwise overwrite it with the kubelet-config ConfigMap.
     """
@@ -69,7 +73,7 @@ def kubelet_patch(config: str) -> dict[str, str]:
 
 
 def add_on_patch(part: KubeadmPart, pod_settings: Mapping[str, Any]) -> dict[str, str]:
-    """Return a patch file, by name, that sets values at paths below an add-on's pod spec."""
+    """Return a kubeadm patch, as {file name: content}, that sets values in an add-on's pod spec."""
     operations = [
         {"op": "add", "path": f"/spec/template/spec/{path}", "value": value}
         for path, value in pod_settings.items()

@@ -27,11 +27,14 @@ from pawl.core.model.version_table import KUBEADM_CLUSTER_ADMINS_MIGRATION
 from pawl.core.ports.hosts import HostRelease, KubeadmPart
 
 KUBEADM_SECONDS = 900.0
-"""`kubeadm upgrade` waits up to 5 minutes for each thing that it changes (`timeouts`, v1beta4)."""
+"""The timeout in seconds for a kubeadm command. `kubeadm upgrade` waits up to 5 minutes for each
+component that it changes (`timeouts`, v1beta4)."""
 RENEW_SECONDS = 60.0
-"""`kubeadm certs renew all` takes a few seconds, including its requests to the API."""
+"""The timeout in seconds for `kubeadm certs renew all`, which normally takes a few seconds,
+including its requests to the API."""
 _SKIPPED = re.compile(r"^\[upgrade.addon\] Skipping.*(because|Not a).*", re.MULTILINE)
-"""kubeadm skips add-ons, and still succeeds, if the API servers' images have different names."""
+"""Matches kubeadm's message about a skipped add-on. kubeadm skips add-ons, and still succeeds, if
+the API servers' images have different names."""
 _INSTALLED_VERSION = "PATH=$PATH:/usr/local/bin:/opt/bin kubeadm version -o short || true"
 
 
@@ -72,7 +75,7 @@ class LiveKubeadm:
     async def _upgrade_add_on(
         self, host: str, add_on: KubeadmName, release: HostRelease, epoch: int
     ) -> None:
-        """Let kubeadm write an add-on, and keep the add-on's settings.
+        """Upgrade an add-on with kubeadm, and preserve the add-on's settings.
 
         The settings are saved on the host until they are restored, so that a run that is
         interrupted in between does not mistake kubeadm's defaults for them.

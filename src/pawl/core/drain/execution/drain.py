@@ -39,7 +39,8 @@ from pawl.core.ports.watch import WatchedBudget, WatchedNode, WatchEvent
 from pawl.core.report.drain_times import EVIDENCE, DrainTimes
 
 MIN_READY_TIMEOUT_SECONDS = 60.0
-"""The last replacement pods get at least this long, even with a shorter drain timeout."""
+"""The minimum time in seconds that a drain waits for the last replacement pods to become Ready,
+even if the drain timeout is shorter."""
 
 
 class DrainTimeout(StepFailed):
@@ -206,7 +207,8 @@ class _Drain:
         return item is None
 
     def _sleep_seconds(self, pods: list[Pod], deadline: float) -> float:
-        """Return the seconds until the next retry, handover, settle time or deadline is due."""
+        """Return the seconds until the drain must wake up for an eviction retry, the end of a
+        `handover` or `settle` wait, or its deadline."""
         now = self.ctx.now()
         remaining = {p.uid for p in pods}
         due = [at for uid, at in self.next_try.items() if uid in remaining and at > now]

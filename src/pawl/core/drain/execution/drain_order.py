@@ -28,7 +28,8 @@ from pawl.core.ports.kube import Pod
 LAST_TIER = 1 << 30
 """The tier of pods whose workload is unknown to the planner."""
 ALL_READY = 1 << 30
-"""A Ready count that means all desired pods of a workload."""
+"""A sentinel for the number of Ready pods to wait for, which means all desired pods of a
+workload."""
 
 
 class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
@@ -84,7 +85,7 @@ class DrainOrder:
         return self.of(pod).method == "wait"
 
     def waits_for_operator(self, pod: Pod) -> bool:
-        """Return whether the pod can only be evicted after its operator has opened a PDB."""
+        """Return whether the pod can only be evicted after its operator has unblocked a PDB."""
         return "retry" in self.of(pod).resolutions
 
 

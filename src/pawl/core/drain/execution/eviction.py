@@ -11,8 +11,9 @@ from pawl.core.model.errors import PawlError, Temporary, Unreachable
 from pawl.core.ports.kube import EvictionResult, Pod
 
 MAX_CONCURRENT_EVICTIONS = 8
-"""Limits the load on an API server during its upgrade. This is not a setting, because the limits in
-`policy.pace` apply first and rejected evictions are retried."""
+"""The maximum number of concurrent eviction requests, which limits the load on an API server during
+its upgrade. This is not a setting, because the limits in `policy.pace` apply first and rejected
+evictions are retried."""
 MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 1.0, 30.0
 """Bounds of the delay before a rejected eviction is retried. `kubectl drain` uses 5 s."""
 

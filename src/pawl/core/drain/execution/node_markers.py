@@ -66,7 +66,8 @@ def _removed_twice_message(node: str, marker: str) -> str:
 
 
 def pause_if_repeated(ctx: Context, marker: tuple[str, str], reason: str) -> None:
-    """Record that a marker (object, kind) is being restored, and pause the run the second time."""
+    """Record that pawl is restoring a cordon or taint that another client removed, and pause the
+    run if it has restored the same one before. `marker` is (object, kind)."""
     if marker in ctx.drains.reasserted:
         ctx.pause(reason, by="pawl")
         ctx.safe_point()

@@ -15,7 +15,7 @@ from pawl.core.engine.context import Context
 from pawl.core.ports.kube import Pod, ReplicaStatus
 
 COUNTABLE_OWNERS = ("ReplicaSet/", "StatefulSet/")
-"""Prefixes of the owners whose Ready pods can be counted."""
+"""The "Kind/" prefixes of the pod controllers whose Ready pods a drain can count."""
 
 
 class TierProgress:
@@ -42,7 +42,8 @@ class TierProgress:
         self.settling: tuple[float, float] | None = None
         """The start and end time of the current wait for a dependency to stay Ready."""
         self._moving_owners: dict[tuple[str, str], tuple[str, int]] = {}
-        """(namespace, owner) in the current tier -> (workload, Ready pods before the move)."""
+        """Maps each (namespace, controller) in the current tier to its workload and its number of
+        Ready pods before the move."""
         self._moving_workloads: set[str] = set()
         """The workloads in the current tier."""
         self._ready_since: dict[str, float] = {}

@@ -57,7 +57,8 @@ class MetaPart(BriefMeta, frozen=True, kw_only=True):
     generation: int = 0
     annotations: dict[str, str] | None = None
     deleted: str | None = field(name="deletionTimestamp", default=None)
-    """Kept as text, because the API accepts years in a template that Python cannot represent."""
+    """The object's deletion timestamp. It is kept as text, because the API accepts years in a
+    template that Python cannot represent."""
     finalizers: tuple[str, ...] | None = None
 
 
@@ -113,4 +114,5 @@ def has_ready_condition(conditions: Iterable[Condition] | None) -> bool:
 
 class ConditionPart(Condition, frozen=True, kw_only=True):
     changed: str | None = field(name="lastTransitionTime", default=None)
-    """Kept as text, because a kubelet may report a year that Python cannot represent."""
+    """The time of the condition's last transition. It is kept as text, because a kubelet may report
+    a year that Python cannot represent."""

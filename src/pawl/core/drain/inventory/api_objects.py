@@ -121,7 +121,7 @@ class BudgetPart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: BudgetSpecPart = BudgetSpecPart()
     status: BudgetStatusPart | None = None
-    """None if the object has no status yet."""
+    """The PDB's status, or None if it has no status yet."""
 
     @property
     def allowed(self) -> int:

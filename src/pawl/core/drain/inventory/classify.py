@@ -24,7 +24,7 @@ WorkloadClass = Literal[
 
 
 class Category(enum.IntEnum):
-    """The role of a workload in the cluster. Lower values move first."""
+    """The role of a workload in the cluster. A drain moves workloads with lower values first."""
 
     NETWORK = 0
     ADMISSION = 1

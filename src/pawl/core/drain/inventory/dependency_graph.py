@@ -46,7 +46,8 @@ STRENGTH = {
     "label": 10,
 }
 SELF_DECLARED_SOURCES = ("sync wave", "policy")
-"""Self-declared evidence, with which a workload can make others appear to depend on it."""
+"""The kinds of dependency evidence that a workload declares itself. They are less trusted, because
+a workload can use them to make others appear to depend on it."""
 DEPENDS_ON = "pawl.dev/depends-on"
 SYNC_WAVE = "argocd.argoproj.io/sync-wave"
 TRACKING = "argocd.argoproj.io/tracking-id"

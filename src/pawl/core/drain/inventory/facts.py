@@ -452,7 +452,8 @@ class Workloads(msgspec.Struct, frozen=True, kw_only=True):
     """The CSI drivers that do not attach volumes (`attachRequired: false`)."""
     unread: tuple[Unread, ...] = ()
     unread_in: dict[str, str] = {}
-    """Unreadable source -> its namespace, for sources that are a single namespaced object."""
+    """The namespace of each object that could not be read, keyed by source name. Only sources that
+    are a single namespaced object have an entry."""
 
     @property
     def complete(self) -> bool:

@@ -72,7 +72,7 @@ def pdb_obstacle(
 def budget_operator(
     controller: Controller, pdb: PdbAnalysis, all_pods: Sequence[Pod], constraints: MoveConstraints
 ) -> str | None:
-    """Return the custom resource whose operator can open a PDB during a drain, or None.
+    """Return the custom resource whose operator can unblock a PDB during a drain, or None.
 
     Operators use a PDB that allows no disruption to intercept drains. They remove it, or move the
     pod themselves, when the node is cordoned or the eviction is requested. Such a PDB is recognized

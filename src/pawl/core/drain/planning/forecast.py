@@ -32,14 +32,16 @@ if TYPE_CHECKING:
     from pawl.core.model.plan import Target
 
 REPORTED_ELSEWHERE = frozenset({"W101", "W102", "W109", "W113", "W116", "W119"})
-"""Codes that preflight checks already report as PAWL-W001 to W005, or that do not affect the
-plan."""
+"""The codes of drain obstacles that are left out of the plan's findings, because preflight checks
+already report them as PAWL-W001 to W005 or because they do not affect the plan."""
 OBSERVED_KINDS = ("Deployment", "StatefulSet", "DaemonSet")
-"""The kinds that PAWL-W003 reports. PAWL-W117 reports unhealthy workloads of other kinds."""
+"""The workload kinds for which an unhealthy workload is reported as PAWL-W003. Unhealthy workloads
+of other kinds are reported as PAWL-W117."""
 
 
 class NodeBound(NamedTuple):
-    """The nodes that a workload's pods wait for, and the seconds that one pod needs to restart."""
+    """The nodes to which a workload's pods are bound during an in-place upgrade, and the seconds
+    that one pod needs to restart."""
 
     nodes: tuple[str, ...]
     restart_seconds: float

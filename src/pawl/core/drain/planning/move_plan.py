@@ -77,9 +77,10 @@ class WorkloadPlan(FrozenStruct, frozen=True, kw_only=True):
     spread: tuple[str, ...]
     dependencies: tuple[str, ...]
     registries: tuple[str, ...] = ()
-    """The registries of its container images."""
+    """The registries of the workload's container images."""
     pinned: bool = False
-    """Whether its pod template sets `nodeName`, which bypasses the scheduler and the cordon."""
+    """Whether the workload's pod template sets `nodeName`, which bypasses the scheduler and the
+    cordon."""
 
 
 class Wave(FrozenStruct, frozen=True, kw_only=True):

@@ -49,7 +49,8 @@ CODES: dict[str, str] = {
     "W121": "a pod is down until its node is upgraded",
     "W122": "a broken StatefulSet pod keeps later pods from restarting",
 }
-"""Codes of `pawl workloads`, each described in docs/reference/findings.md."""
+"""The title of each finding code that `pawl workloads` reports. The codes are described in
+docs/reference/findings.md."""
 DEGRADED_REMEDY = "Fix the workload, or leave it as it is: the run does not wait for these pods."
 RETRY_REMEDY = (
     "No action is needed. If the operator does not allow the eviction within "

@@ -15,27 +15,29 @@ from pawl.core.drain.inventory.facts import Controller, FrozenStruct, Pod
 from pawl.core.model.settings.pace import Pace
 
 MAX_STARTUP_SECONDS = 600.0
-"""Longer startup times are ignored, because a Ready condition that flapped later inflates them."""
+"""The longest measured pod startup, in seconds, that predictions use. Longer times are ignored,
+because a Ready condition that flapped later inflates them."""
 MAX_SPEC_SECONDS = 86_400.0
 """The cap on durations from a pod spec. The API accepts up to 292 billion years, which would
 overflow the predicted end date of the run."""
 # Assumed durations, for the phases that pawl cannot measure from the cluster's pods.
 SCHEDULE_SECONDS = 1.0
-"""Time to schedule a pod."""
+"""The estimated seconds to schedule a pod."""
 PULL_SECONDS = 5.0
-"""Time to pull one image."""
+"""The estimated seconds to pull one image."""
 READY_SECONDS = 10.0
-"""Time from pod start to Ready, if no existing pod of the workload provides a measurement."""
+"""The estimated seconds from pod start to Ready, if no existing pod of the workload provides a
+measurement."""
 STOP_SECONDS = 5.0
-"""Time for a pod to terminate."""
+"""The estimated seconds for a pod to terminate."""
 DETACH_SECONDS = 10.0
-"""Time to detach a volume from its node."""
+"""The estimated seconds to detach a volume from its node."""
 ATTACH_SECONDS = 15.0
-"""Time to attach a volume to the new node."""
+"""The estimated seconds to attach a volume to the new node."""
 BOOT_SECONDS = 60.0
-"""Time for a new machine to become a Ready node."""
+"""The estimated seconds for a new machine to become a Ready node."""
 MACHINE_REMOVAL_SECONDS = 15.0
-"""Time to delete an old machine after its last pod is relocated."""
+"""The estimated seconds to delete an old machine after its last pod is relocated."""
 
 
 class MoveTimes(FrozenStruct, frozen=True, kw_only=True):
@@ -87,7 +89,8 @@ def _assumed_startup_seconds(controller: Controller) -> float:
 
 
 def _handover_seconds(controller: Controller, method: Method, pace: Pace) -> float:
-    """Return the handover time, which applies only to the surge of a single-replica workload."""
+    """Return the seconds that a replacement pod must be Ready before the old pod is removed. This
+    wait applies only to the surge of a single-replica workload."""
     return pace.handover if method == "surge" and controller.replicas == 1 else 0.0
 
 

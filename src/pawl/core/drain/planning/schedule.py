@@ -51,7 +51,7 @@ class MoveBatch(MoveTimes, frozen=True, kw_only=True):
 
 
 class _BatchState:
-    """The progress of one batch in the simulation."""
+    """The simulated progress of one workload's pod moves in one wave."""
 
     __slots__ = ("done", "in_flight", "job", "left", "pulls", "queued", "woken_by")
 
@@ -163,7 +163,8 @@ class _Simulator:
             self._wake(woken)
 
     def _wake(self, cap: str) -> None:
-        """Enqueue the most urgent workload that is waiting for a slot of the limit `cap`."""
+        """Enqueue the most urgent workload that is blocked by the concurrency limit `cap`, if that
+        limit has a free slot."""
         if self.parked[cap] and self.used[cap] < self.limit[cap]:
             self._enqueue(heapq.heappop(self.parked[cap])[1], cap)
 

@@ -17,11 +17,14 @@ from pawl.core.drain.inventory.facts import FrozenStruct
 from pawl.core.model.plural import counted
 
 SLOW_START_RATIO = 2.0
-"""A pod that takes this many times longer than predicted to start indicates overload."""
+"""The ratio of a pod's actual to predicted startup time above which pawl assumes that the cluster
+is overloaded, and halves the limit on concurrent pod starts."""
 BACKOFF_INTERVAL_SECONDS = 5.0
-"""Minimum time between two reductions, because one cause often produces several signals."""
+"""The minimum seconds between two reductions of the limit on concurrent pod starts, because one
+cause often produces several signs of overload."""
 RECOVERY_BATCHES = 3
-"""Number of batches without a reduction after which one more concurrent start is allowed."""
+"""The limit on concurrent pod starts is raised by one after this many full batches of pods have
+started without a sign of overload."""
 
 
 class PodStart(FrozenStruct, frozen=True, kw_only=True):

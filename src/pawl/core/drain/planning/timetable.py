@@ -32,7 +32,7 @@ class Timetable:
     scope: MoveScope
     decisions: Mapping[str, MethodChoice]
     nodes: Mapping[str, str]
-    """Moving pod -> the node of its replacement."""
+    """The node on which each moving pod's replacement is placed, keyed by pod."""
     times: Mapping[str, MoveTimes]
     """Workload -> the predicted durations of one pod move."""
     pace: Pace

@@ -18,8 +18,9 @@ from pawl.core.drain.planning.graph_algorithms import (
 )
 
 PRUNE_DIVISOR = 10
-"""Each round drops the weakest tenth of the edges in cycles. Dropping one at a time would be slow:
-each round searches the whole graph, and 100 fully connected workloads have 9,900 edges."""
+"""To break dependency cycles, each round drops the weakest 1/N of the edges in cycles, where N is
+this value. Dropping one at a time would be slow: each round searches the whole graph, and 100 fully
+connected workloads have 9,900 edges."""
 
 
 class Position(FrozenStruct, frozen=True, kw_only=True):

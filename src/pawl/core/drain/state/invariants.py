@@ -6,7 +6,7 @@
 - The remaining nodes have enough capacity for the pods that still have to move.
 
 A node that becomes NotReady may recover. No pods move in the meantime, and the run pauses after
-`recovers` seconds.
+`recovery_seconds` seconds.
 
 A pause lets operations in progress reach a safe point and starts no new ones. The run pauses even
 if pawl did not cause the violation, to avoid adding a second disruption.
@@ -26,12 +26,12 @@ from pawl.core.ports.kube import Kube, Pod
 from pawl.core.ports.watch import Deleted, Listed, Upserted, WatchedNode, WatchEvent
 
 WATCH_SKEW_SECONDS = 2.0
-"""The maximum lag between two watches. A watch reconnects periodically, and the TLS handshake can
-take a second on a busy API server."""
+"""The maximum seconds by which one Kubernetes watch is assumed to lag behind another. A watch
+reconnects periodically, and the TLS handshake can take a second on a busy API server."""
 CORDON_GRACE_SECONDS = 2.0
 """Seconds after a cordon during which a pod that was bound earlier may still appear on the node."""
 OwnerKey = tuple[str, str]
-"""(namespace, "ReplicaSet/name")."""
+"""Identifies a pod's controller as (namespace, "ReplicaSet/name")."""
 
 
 class DrainInvariants:

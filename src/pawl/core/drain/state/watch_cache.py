@@ -29,7 +29,8 @@ from pawl.core.ports.watch import (
 DEBOUNCE_SECONDS = 0.05
 """Seconds to wait after the first event, so that related events are handled together."""
 RECHECK_UNWATCHED, RECHECK = 1.0, 15.0
-"""The maximum seconds between two queries: without a working watch, and with one."""
+"""The maximum seconds that a task waits for a watch event before it checks the cluster again. The
+first value applies while a watch is failing, and the second while all watches work."""
 EventFilter = Callable[[WatchEvent], bool]
 
 

@@ -30,8 +30,8 @@ class Action(
     """
 
     SECONDS: ClassVar[float]
-    """The expected duration: the median measured in the lab (nine machines on two cores) or, for a
-    step that mostly waits, the length of that wait."""
+    """The step's expected duration in seconds: the median measured in the lab (nine machines on two
+    cores) or, for a step that mostly waits, the length of that wait."""
     SECONDS_WITHOUT_DRAIN: ClassVar[float] = 0.0
     """The expected duration in seconds, excluding the time to drain the node's pods."""
     MUST_PERSIST: ClassVar[bool] = False
@@ -42,7 +42,8 @@ class Action(
     ON_CONTROL_PLANE: ClassVar[bool] = False
     """Whether the step disrupts an etcd member or control plane node. Such steps never overlap."""
     REMOVES_MACHINE: ClassVar[bool] = False
-    """Whether it removes a machine from its pool; the final step then checks the pool sizes."""
+    """Whether the step removes a machine from its pool. If so, the run's final verification checks
+    the pool sizes."""
 
     @property
     def kind(self) -> str:

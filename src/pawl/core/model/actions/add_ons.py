@@ -105,7 +105,8 @@ class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
         return Version.parse(self.new) < Version.parse(self.old)
 
     def is_complete(self, state: ClusterState) -> bool | None:
-        """Return False if another version is running, and otherwise None.
+        """Return False if the add-on runs a version other than the new one, and otherwise None
+        (unknown).
 
         Only the journal shows whether the command has also updated the add-on's other objects.
         """

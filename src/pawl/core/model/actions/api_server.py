@@ -25,7 +25,8 @@ class RollApiServer(Swap, frozen=True, kw_only=True):
         return server.version if server else None
 
     def reports_other_version(self, state: ClusterState) -> bool:
-        """Also compare the emulated version, which API servers report from 1.33."""
+        """Return whether the API server reports a binary or emulated version other than the planned
+        one. API servers report their emulated version from 1.33."""
         server = state.api_server(self.host)
         if server is None or server.version is None:
             return False

@@ -58,7 +58,8 @@ class UpgradeControlPlaneNode(
         return (*super().installs(state), *others)
 
     def is_half_complete(self, state: ClusterState) -> bool:
-        """Also return True if the new kubelet is installed but the old one is still running.
+        """Return whether the node is partly upgraded, which includes a new kubelet that is
+        installed while the old one is still running.
 
         The kubelet would otherwise change its version at its next, unplanned restart.
         """

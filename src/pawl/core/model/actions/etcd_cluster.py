@@ -11,7 +11,7 @@ from pawl.core.model.names import Name, VersionText
 from pawl.core.model.version import Minor, minor_of
 
 STORAGE_VERSION_SINCE = Minor(3, 6)
-"""Older etcd members do not report a storage version."""
+"""The first etcd minor version whose members report a storage version."""
 
 
 class MoveEtcdLeader(Action, frozen=True, kw_only=True, tag="move-etcd-leader"):

@@ -177,7 +177,8 @@ class UpgradeNode(Swap, frozen=True, kw_only=True, tag="upgrade-node"):
         return node.kubelet if node else None
 
     def reports_other_version(self, state: ClusterState) -> bool:
-        """Return False, because the Node object shows the old version until the next report."""
+        """Return False, because the Node object shows the old version until the kubelet next
+        updates its status."""
         return False
 
     def on(self, state: ClusterState) -> str:

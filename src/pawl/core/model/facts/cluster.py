@@ -67,7 +67,7 @@ class EtcdMember(Fact, frozen=True, kw_only=True):
 
 
 class HealthCheck(Fact, frozen=True, kw_only=True):
-    """One line of /readyz?verbose."""
+    """The result of one API server health check, from a line of /readyz?verbose."""
 
     name: str
     ok: bool
@@ -157,7 +157,8 @@ class BalancerMember(Fact, frozen=True, kw_only=True):
 
 
 Expiry = Literal["fatal", "degraded", "harmless"]
-"""The effect of a certificate's expiry: a component stops working, a feature does, or nothing."""
+"""The effect of a certificate's expiry: "fatal" stops a component, "degraded" breaks one feature,
+and "harmless" has no effect."""
 
 
 class Certificate(Fact, frozen=True, kw_only=True):

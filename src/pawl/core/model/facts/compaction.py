@@ -13,8 +13,9 @@ from collections.abc import Iterable
 REVISION_METRIC = "etcd_debugging_mvcc_compact_revision"
 COMPACTIONS_METRIC = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count"
 MIN_COMPACTIONS = 2
-"""The number of compactions needed since the member started. API servers compact up to the revision
-recorded at the previous compaction, so the second one covers all writes from before the start."""
+"""The number of compactions that an etcd member must complete after it starts before pawl uses its
+cached hash. API servers compact up to the revision recorded at the previous compaction, so the
+second one covers all writes from before the start."""
 
 
 def hashed_revision(metrics: str) -> int:

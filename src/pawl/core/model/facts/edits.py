@@ -79,7 +79,7 @@ def stopped(state: ClusterState, name: str, component: str) -> ClusterState:
 
 
 def emulation(state: ClusterState, name: str, component: str, minor: str) -> ClusterState:
-    """Set the emulated minor in the component's flags on the host; "" removes it."""
+    """Set the emulated minor version in the component's flags on the host; "" removes it."""
     updated = flags.with_emulation(state.installed(name, component).flags, minor)
     return installed(state, name, component, flags=updated)
 

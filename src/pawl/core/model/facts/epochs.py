@@ -12,13 +12,16 @@ from __future__ import annotations
 from collections.abc import Collection
 
 RANDOM_RANGE = 1 << 16
-"""The range of the random increment that is used when the Lease is unavailable. Two processes that
-start at the same time get different epochs, and the hosts admit only the higher one."""
+"""The range of the random increment that is added to the fencing epoch when the Lease is
+unavailable. Two processes that start at the same time get different epochs, and the hosts admit
+only the higher one."""
 MAX_JUMP = 2 * RANDOM_RANGE
-"""How far one host's epoch may exceed the epoch known from the Lease, the journal and most hosts.
-It allows for two consecutive processes that could not reach the API."""
+"""How far one host's fencing epoch may exceed the epoch known from the Lease, the journal and most
+hosts. A higher epoch is implausible. The margin allows for two consecutive processes that could not
+reach the API."""
 MAX_EPOCH = (1 << 31) - 1
-"""leaseTransitions is an int32 (coordination.k8s.io/v1)."""
+"""The highest possible fencing epoch. The epoch is stored in the Lease's leaseTransitions field,
+which is an int32 (coordination.k8s.io/v1)."""
 
 
 def is_implausible(epoch: int, known: int) -> bool:

@@ -31,7 +31,8 @@ GATED = {
     "stop-grpc-service-on-defrag": "StopGRPCServiceOnDefrag",
     "txn-mode-write-with-shared-buffer": "TxnModeWriteWithSharedBuffer",
 }
-"""Maps the flags that became feature gates, without their prefix, to the gate names."""
+"""Maps each etcd flag that became a feature gate, without its `--experimental-` prefix, to the name
+of the gate."""
 RENAMED = frozenset(
     {
         "bootstrap-defrag-threshold-megabytes",
@@ -53,9 +54,9 @@ RENAMED = frozenset(
         "watch-progress-notify-interval",
     }
 )
-"""The flags whose new name is the old name without the prefix."""
+"""The etcd flags that were renamed by dropping their `--experimental-` prefix."""
 TRANSITION_MINOR = Minor(3, 6)
-"""The only minor version that accepts both the old and the new flags."""
+"""The only etcd minor version that accepts both the experimental flags and their replacements."""
 INITIAL_CLUSTER, INITIAL_CLUSTER_STATE = "--initial-cluster", "--initial-cluster-state"
 _URLS = (
     "--listen-client-urls",

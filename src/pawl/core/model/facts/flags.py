@@ -87,7 +87,8 @@ def without_flag(flags: Iterable[str], name: str) -> tuple[str, ...]:
 
 
 def emulated_minor(flags: Iterable[str]) -> str:
-    """Return the minor that `--emulated-version` sets for "kube", such as "1.36"; "" if unset.
+    """Return the minor version that `--emulated-version` sets for the "kube" component, such as
+    "1.36"; "" if unset.
 
     The value is a list such as "1.36" or "wardle=1.2,kube=1.36" (`kube-apiserver --help`).
     """
@@ -133,7 +134,8 @@ def difference(before: Iterable[str], after: Iterable[str]) -> str:
 
 
 MAX_COMMAND_LENGTH = 1 << 16
-"""The limit in characters. Command lines of Kubernetes components have a few thousand."""
+"""The maximum length in characters of a command line that pawl parses. Command lines of Kubernetes
+components have a few thousand."""
 
 
 def split(text: str) -> list[str]:

@@ -14,7 +14,8 @@ FILE = "/var/lib/kubelet/kubeadm-flags.env"
 
 
 def takes_out(minor: str, flag: str) -> bool:
-    """Return whether an upgrade to this minor removes a flag, named without dashes, from FILE."""
+    """Return whether an upgrade to this minor version removes a flag, named without dashes, from
+    kubeadm-flags.env."""
     since = KUBEADM_KUBELET_FLAGS_REMOVED.get(flag)
     return since is not None and Minor.parse(minor) >= since
 
@@ -25,7 +26,8 @@ def left(flags: Iterable[str], version: str) -> tuple[str, ...]:
 
 
 def without_removed_flags(text: str, version: str) -> str:
-    """Return the content of FILE without the flags that an upgrade to `version` removes."""
+    """Return the content of kubeadm-flags.env without the flags that an upgrade to `version`
+    removes."""
     for name in (n for n in KUBEADM_KUBELET_FLAGS_REMOVED if takes_out(version, n)):
         value = r"""(?:\\"[^"]*\\"|[^\s"'])*"""
         text = re.sub(rf"[ \t]*--{name}(?:=|[ \t]+(?!-)){value}", "", text)

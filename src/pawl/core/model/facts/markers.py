@@ -42,7 +42,8 @@ TEMPORARY_CHANGE_PREVIOUS = "pawl.dev/temporary-change-previous"
 DELETION_COST_CHANGE = "deletion-cost"
 
 _GENERATION = re.compile(r"-v1\d{3,}$")
-"""The suffix for a Kubernetes 1.x release. It does not match names such as gpu-v100."""
+"""Matches the Kubernetes 1.x version suffix in the name of a replacement machine, such as "-v1370".
+It does not match names such as gpu-v100."""
 
 
 def is_cordoned_by_pawl(node: Node) -> bool:

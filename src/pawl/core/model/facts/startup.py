@@ -43,13 +43,14 @@ class Authority(msgspec.Struct, frozen=True, kw_only=True):
     key_id: str = ""
 
     def matches(self, other: Authority) -> bool:
-        """Return whether both can be the same authority."""
+        """Return whether this and `other` may be the same certificate authority."""
         same_key = self.key_id == other.key_id or not (self.key_id and other.key_id)
         return self.name == other.name and same_key
 
 
 class ApiServerTrust(msgspec.Struct, frozen=True, kw_only=True):
-    """The authorities of an API server. An empty field is unknown.
+    """The certificate authorities that an API server trusts and is verified by. An empty field
+    means that they are unknown.
 
     Attributes:
         client_cas: The authorities in its `--client-ca-file`.

@@ -21,7 +21,7 @@ class SurveyedNode(Fact, frozen=True, kw_only=True):
 
 
 class ApiSurvey(Fact, frozen=True, kw_only=True):
-    """The data from the Kubernetes API.
+    """The data that `pawl init` collects from the Kubernetes API.
 
     `servers` are the host:port addresses that the API servers advertise. `control_plane_endpoint`
     is kubeadm's controlPlaneEndpoint, or "" if it is not set.
@@ -89,7 +89,7 @@ class SurveyedHost(Fact, frozen=True, kw_only=True):
 
 
 class Survey(Fact, frozen=True, kw_only=True):
-    """The complete result of the survey.
+    """Everything that `pawl init` discovers about a cluster through the Kubernetes API and SSH.
 
     `hosts` is keyed by the address that pawl connected to, and `silent` maps each unreachable
     address to the error. `endpoint` is the kubeconfig's server, and `endpoint_addresses` are the

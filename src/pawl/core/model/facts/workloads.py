@@ -24,9 +24,11 @@ class DisruptionBudget(Fact, frozen=True, kw_only=True):
     observed: bool = True
     """Whether the controller has computed the status at least once."""
     operator: str = ""
-    """The custom resource ("Kind/name") whose operator can open the PDB during a drain, or ""."""
+    """The custom resource ("Kind/name") whose operator can unblock the PDB during a drain, or
+    ""."""
     resolvable: bool = False
-    """Whether a surge or a switchover is likely to open the PDB. The drain forecast decides."""
+    """Whether a surge pod or a database switchover is likely to make the PDB allow an eviction. The
+    drain forecast makes the final decision."""
 
 
 class Workload(Fact, frozen=True, kw_only=True):

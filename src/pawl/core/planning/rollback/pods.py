@@ -26,8 +26,9 @@ LIST = _one_line("containers.sh") + "; "
 a container of the same name, and extend PATH because `sudo` may not find crictl (adapters/hosts).
 """
 STOP = LIST + _one_line("stop_pod.sh")
-"""Stops a static pod. Fails if the container runtime does not respond, because etcd might still be
-writing. $4 is the directory where an interrupted upgrade keeps a stopped pod's manifest."""
+"""A script that stops a static pod. It fails if the container runtime does not respond, because
+etcd might still be writing. $4 is the directory where an interrupted upgrade keeps a stopped pod's
+manifest."""
 CHOOSE = _one_line("set_pod_image.sh")
 """Changes a manifest's image tag, keeping its format as `facts.images.image_of` does. The temporary
 file starts with a dot, because the kubelet reads every other file in its directory."""

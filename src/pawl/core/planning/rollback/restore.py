@@ -42,16 +42,18 @@ from pawl.core.planning.rollback.steps import RestoredVersions
 _ADD_HOST = "Add the host under `hosts`."
 MEMBER_SCRIPT = resources.files("pawl.core.planning.rollback").joinpath("restore.sh").read_text()
 BUMP = 1_000_000_000
-"""Added to the restored revision so that clients discard their caches (etcd-io/etcd#16029). The
-number is from etcd's recovery guide: a week of 1,500 writes per second."""
+"""The amount that is added to etcd's revision in a snapshot restore, so that clients discard their
+caches (etcd-io/etcd#16029). The number is from etcd's recovery guide: a week of 1,500 writes per
+second."""
 BUMP_SINCE = {Minor(3, 4): Version.parse("3.4.28"), Minor(3, 5): Version.parse("3.5.10")}
 """The first releases with `--bump-revision` (etcd's CHANGELOG-3.4 and CHANGELOG-3.5)."""
 UPLOAD = (
     'umask 077; mkdir -p -- "${1%/*}" && dd bs=1M iflag=fullblock oflag=dsync status=none of="$1"'
 )
-"""Flushes each block, because one large flush would stall a member on the same disk."""
+"""A script that writes an uploaded snapshot to the file $1. It flushes each block, because one
+large flush would stall an etcd member on the same disk."""
 PLACE = 'cp -- "$1" "$2.pawl"; chmod 0755 "$2.pawl"; mv -f -- "$2.pawl" "$2"'
-"""Replaces the binary $2, which may be running, with $1."""
+"""A script that atomically replaces the binary $2, which may be running, with the file $1."""
 
 
 class RestoreStep(msgspec.Struct, frozen=True, kw_only=True):
@@ -90,7 +92,7 @@ class Restore(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def stamp(self) -> str:
-        """Return `at` as it appears in directory names."""
+        """Return the time of the restore in the format that is used in directory names."""
         return time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self.at))
 
     @property

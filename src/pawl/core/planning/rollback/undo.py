@@ -2,10 +2,10 @@
 
 These events end a rollback path:
 
-- etcd: the old binary cannot start once the cluster version is past its minor. After that, only
-  an online downgrade remains, if etcd supports one.
-- API servers: once any of them serves the new minor without emulation, etcd may contain objects
-  that the old binary cannot read. Until then, the old binary can be restored.
+- etcd: the old binary cannot start once the cluster version is past its minor version. After that,
+  only an online downgrade remains, if etcd supports one.
+- API servers: once any of them serves the new minor version without emulation, etcd may contain
+  objects that the old binary cannot read. Until then, the old binary can be restored.
 - A canary API server: without emulation, the first API server can be rolled back as a best effort
   until a second component is upgraded.
 """

@@ -454,7 +454,8 @@ def replaceable(facts: Facts) -> Iterator[Finding]:
 
 @check(C014="kubectl on a host is outside the supported version skew")
 def kubectl(facts: Facts) -> Iterator[Finding]:
-    """Report kubectl binaries that are more than one minor from the target (skew policy)."""
+    """Report kubectl binaries that are more than one minor version older or newer than the target,
+    which the version skew policy does not support."""
     if not facts.touches_control_plane:
         return
     target = Version.parse(facts.target.kubernetes).minor_line

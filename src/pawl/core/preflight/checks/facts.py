@@ -73,7 +73,7 @@ class Facts:
     def makes_backup(self) -> bool:
         """Return whether the plan contains an etcd snapshot.
 
-        It does if it touches etcd, or if API servers will serve a newer minor.
+        It does if it touches etcd, or if API servers will serve a newer minor version.
         """
         if self.touches_etcd:
             return True

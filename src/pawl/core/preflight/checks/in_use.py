@@ -21,10 +21,11 @@ CONTROL_PLANE = ("kube-apiserver", *CONTROLLERS)
 
 
 def target_minor(facts: Facts) -> str:
-    """Return the Kubernetes minor of the target, such as "1.37".
+    """Return the Kubernetes minor version of the target, such as "1.37".
 
-    Return "" if Kubernetes is not upgraded, or if the minor predates the release data. A minor that
-    is newer than the data is returned, because all known removals also apply to it.
+    Return "" if Kubernetes is not upgraded, or if the minor version predates the release data. A
+    minor version that is newer than the data is returned, because all known removals also apply to
+    it.
     """
     if not facts.target.kubernetes:
         return ""
@@ -33,7 +34,7 @@ def target_minor(facts: Facts) -> str:
 
 
 def upgraded_components(facts: Facts) -> Iterator[tuple[HostUse, str]]:
-    """Yield each (host, component) that the plan restarts at a new minor."""
+    """Yield each (host, component) that the plan restarts at a new minor version."""
     for use in facts.evidence.uses if facts.evidence else ():
         host = facts.state.host(use.host)
         in_pool = not facts.target.pool or (host and host.node_pool == facts.target.pool)

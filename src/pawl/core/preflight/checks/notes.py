@@ -62,7 +62,7 @@ def scan_read(facts: Facts) -> Iterator[Finding]:
 
 @check()
 def scanned(facts: Facts) -> Iterator[Finding]:
-    """Yield what `pawl scan` found; `pawl.check.scan.rules` declares its codes."""
+    """Yield the findings of `pawl scan`. Their codes are declared in `pawl.check.scan.rules`."""
     yield from facts.evidence.scan if facts.evidence else ()
 
 
@@ -75,8 +75,8 @@ def inventory_read(facts: Facts) -> Iterator[Finding]:
 
 @check()
 def inventoried(facts: Facts) -> Iterator[Finding]:
-    """Yield what `pawl inventory` found; `pawl.check.inventory.inventory_checks` declares its
-    codes."""
+    """Yield the findings of `pawl inventory`. Their codes are declared in
+    `pawl.check.inventory.inventory_checks`."""
     yield from facts.evidence.inventory if facts.evidence else ()
 
 
@@ -95,7 +95,8 @@ def untested_binaries(facts: Facts) -> Iterator[Finding]:
 
 
 def note_findings(notes: Iterable[EvaluatedNote]) -> Iterator[Finding]:
-    """Yield a blocker for each note that needs an acknowledgement, and a warning for each advisory.
+    """Yield a blocker for each release note that needs an acknowledgement, and a warning for each
+    advisory.
 
     A note is skipped if a preflight check reports the same cause with a more precise remedy.
     """

@@ -16,7 +16,8 @@ from pawl.core.preflight.checks.facts import Facts, check
 
 @check(H032="the cluster is older than pawl supports")
 def supported_version(facts: Facts) -> Iterator[Finding]:
-    """Refuse a Kubernetes upgrade while an API server is older than the oldest supported minor."""
+    """Refuse a Kubernetes upgrade while an API server is older than the oldest supported minor
+    version."""
     span = skew.api_range(facts.state)
     upgrades = facts.touches_control_plane or facts.touches_nodes
     if upgrades and span is not None and span[0] < OLDEST_SUPPORTED:

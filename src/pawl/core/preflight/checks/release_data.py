@@ -19,7 +19,7 @@ UNCHECKED = {
 
 
 def unknown_minors(facts: Facts) -> dict[str, Minor]:
-    """Return the target minors that the release data does not cover, by project."""
+    """Return the target minor versions that the release data does not cover, by project."""
     target, data, found = facts.target, facts.knowledge, {}
     if target.kubernetes and not data.covers(str(Minor.parse(target.kubernetes))):
         found["Kubernetes"] = Minor.parse(target.kubernetes)
@@ -31,7 +31,8 @@ def unknown_minors(facts: Facts) -> dict[str, Minor]:
 
 @check(K003="the release data does not cover the target", K007="the target is untested")
 def target_known(facts: Facts) -> Iterator[Finding]:
-    """Refuse unknown target minors with one finding, or warn if `--allow-untested` is set."""
+    """Report one blocker for the target minor versions that the release data does not cover, or
+    warn if `--allow-untested` is set."""
     unknown = unknown_minors(facts) if facts.evidence else {}
     if not unknown:
         return
@@ -59,7 +60,7 @@ def target_known(facts: Facts) -> Iterator[Finding]:
 
 @check(K008="the release data is outdated")
 def data_age(facts: Facts) -> Iterator[Finding]:
-    """Warn if the data was outdated at the time the cluster state was observed."""
+    """Warn if the release data was outdated at the time the cluster state was observed."""
     age = facts.knowledge.age_days(iso_date(facts.state.taken_at))
     if facts.evidence and age > MAX_AGE_DAYS:
         yield finding(

@@ -91,8 +91,8 @@ def _unmet(
 ) -> VersionRequirement | None:
     """Return a requirement that the runtime version does not meet, or None.
 
-    Prefer the first requirement introduced after the kubelet's current minor. Otherwise return the
-    newest requirement that is already unmet.
+    Prefer the first requirement introduced after the kubelet's current minor version. Otherwise
+    return the newest requirement that is already unmet.
     """
     rows = [
         row
@@ -109,7 +109,8 @@ def _unmet(
 def _meets(version: tuple[int, ...], value: str) -> bool:
     """Return whether a version meets a requirement such as "2.2.0+, 1.7.28+".
 
-    The version must reach the minimum listed for its own minor, or be newer than all listed minors.
+    The version must reach the minimum listed for its own minor version, or be newer than all listed
+    minor versions.
     """
     floors = [_numbers(word.strip().rstrip("+")) for word in value.split(",")]
     same_minor = [f for f in floors if f[:2] == version[:2]]

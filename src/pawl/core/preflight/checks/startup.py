@@ -23,7 +23,8 @@ from pawl.core.preflight.checks.facts import Facts, check
 
 _DAY = 86_400.0
 _CLOCK_SKEW = 300.0
-"""Seconds that a new certificate's start may be in the future, because clocks differ."""
+"""The seconds by which a certificate's notBefore time may be in the future, to allow for clock
+skew. Beyond that, the certificate is reported as not yet valid."""
 _ADMIN_REMEDY = (
     "Copy it from another control plane node, or generate it with "
     "`kubeadm init phase kubeconfig admin`."
@@ -250,7 +251,8 @@ def mutual_trust(facts: Facts) -> Iterator[Finding]:
     H023="a kubelet setting does not match its host",
 )
 def host_requirements(facts: Facts) -> Iterator[Finding]:
-    """Find kubelets whose configuration requires something that is no longer true of the host."""
+    """Find kubelets that would not restart because the host no longer meets a requirement of their
+    configuration, such as disabled swap."""
     restarts = _restart_test(facts)
     runtimes = {node.host: node.runtime for node in facts.state.nodes}
     for host in facts.state.hosts:

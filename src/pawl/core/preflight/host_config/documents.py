@@ -45,7 +45,8 @@ _API_REFERENCE = re.compile(
     r"|configMapRef|configMapKeyRef|csi|glusterfs|azureFile|persistentVolumeClaim|ephemeral"
     r"|serviceAccountToken|clusterTrustBundle|podCertificate))\b"
 )
-"""The fields that `HasAPIObjectReference` rejects (Kubernetes 1.34, pkg/api/pod/util.go)."""
+"""Matches the pod fields that refer to an API object, which static pods may not use
+(`HasAPIObjectReference` in Kubernetes 1.34, pkg/api/pod/util.go)."""
 
 
 def referenced_files(flags: Iterable[FlagUse]) -> Iterator[tuple[str, str, str, bool, str]]:

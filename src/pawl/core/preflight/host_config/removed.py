@@ -24,7 +24,8 @@ from pawl.core.release_data.rows import minor_sort_key
 from pawl.core.release_data.store import ReleaseData
 
 ONE_RELEASE = "KUBE_APISERVER_SERVE_REMOVED_APIS_FOR_ONE_RELEASE"
-"""The API server's escape hatch (apiserver `pkg/server/deleted_kinds.go`)."""
+"""The environment variable that makes an API server serve removed APIs for one more release
+(apiserver `pkg/server/deleted_kinds.go`)."""
 _SENTENCE = re.compile(r"(?<=\.)\s+(?=[A-Z])")
 _FUTURE_REMOVAL = "will be removed"
 """Marks the sentence in a flag's deprecation notice that is obsolete once the flag is removed."""

@@ -12,11 +12,14 @@ from pawl.core.verify.analysis.checks import MetricCheck
 from pawl.core.verify.analysis.series import Line, MetricComparison, within
 
 ALPHA = 0.02
-"""The accepted false discovery rate. It matches Kayenta's confidence level of 0.98."""
+"""The accepted false discovery rate of the metric checks' statistical tests. It matches Kayenta's
+confidence level of 0.98."""
 MIN_SAMPLES = 8
-"""Minimum independent samples per side. With 8 each, fully separated groups give p = 0.0001."""
+"""The minimum number of independent samples that both the new nodes and the control need, or the
+test is skipped. With 8 each, fully separated groups give p = 0.0001."""
 MIN_SAMPLES_PER_NODE = 4
-"""Minimum samples to test a single node against the control. 4 against 20 can reach p = 0.0001."""
+"""The minimum number of samples that a new node needs to be tested individually against the
+control. A test of 4 samples against 20 can reach p = 0.0001."""
 
 
 class HypothesisResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -43,7 +46,8 @@ class HypothesisResult(msgspec.Struct, frozen=True, kw_only=True):
     min_detectable_change: float = math.inf
     skip_reason: str = ""
     optional: bool = False
-    """Whether a skipped test is reported as absent, not inconclusive, and so does not block."""
+    """Whether a skipped test is reported as absent rather than inconclusive, so that it does not
+    block the run."""
 
 
 def benjamini_hochberg(p_values: Sequence[float]) -> list[float]:

@@ -24,7 +24,8 @@ from pawl.core.verify.analysis.series import MetricComparison
 
 
 def compare(comparison: MetricComparison) -> list[HypothesisResult]:
-    """Test the new nodes against the control, together and individually, in each bad direction."""
+    """Test whether a metric is worse on the new nodes than in the control. The nodes are tested
+    together and individually, in each direction that counts as a regression."""
     gate = comparison.check
     length = robust.block_length([line.values for line in all_lines(comparison)])
     new = {t.subject: robust.blocks(t.values, length) for t in comparison.treatment}

@@ -13,7 +13,8 @@ import statistics
 from collections.abc import Sequence
 
 PRIOR = 4
-"""Degrees of freedom assigned to the expected variance between nodes."""
+"""The weight, in degrees of freedom, that the t-test gives to the expected variance between nodes
+when it combines that with the measured variance."""
 
 
 def moderated_t_test(first: Sequence[float], second: Sequence[float], spread: float) -> float:

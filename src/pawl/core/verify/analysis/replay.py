@@ -28,11 +28,13 @@ WINDOW_SECONDS = 1200.0
 """Length of one backtest window in seconds, equal to a canary soak including its warm-up."""
 POLL_SECONDS = 120.0
 MIN_WINDOWS = 20
-"""Minimum number of conclusive windows for a reliable false alarm rate."""
+"""The minimum number of conclusive time windows that a backtest needs for a reliable false alarm
+rate. With fewer, the backtest is not valid."""
 MAX_AGE_SECONDS = 30 * 24 * 3600.0
-"""A backtest expires after a month, because workloads change over time."""
+"""The age in seconds (30 days) at which a backtest expires, because workloads change over time."""
 MAX_FALSE_ALARM_RATE = 0.02
-"""Maximum fraction of backtest windows with a false alarm for the checks to pause a run."""
+"""The maximum fraction of a backtest's time windows that may have a false alarm. Above this rate,
+the backtest does not qualify the metric checks to pause a run."""
 
 
 class BacktestWindow(msgspec.Struct, frozen=True, kw_only=True):

@@ -183,7 +183,8 @@ def mean_of(subject: str, series: Sequence[Series]) -> Line:
 
 
 MAX_GROWTH_FACTOR = 2.0
-"""Maximum factor for scaling an earlier week's data. A larger change is not ordinary growth."""
+"""The maximum factor by which an earlier week's metric values are scaled up or down to account for
+growth since then. A larger change is not ordinary growth."""
 
 
 def growth_factor(now_before: Sequence[Line], then_before: Sequence[Line]) -> float:

@@ -26,9 +26,11 @@ from pawl.core.verify.analysis.series import Line, MetricComparison, pooled
 
 MIN_BLOCKS = 8
 MIN_LATE_GROWTH_RATIO = 0.4
-"""Minimum growth in the second half of a series, as a fraction of the growth in the first half. A
-filling cache slows down more than this within one time constant (exp(-1) = 0.37). A leak does not
-slow down, so a filling cache can only hide it temporarily."""
+"""The threshold that distinguishes a leak from a cache that is still filling. A metric's growth
+counts as a leak only if its growth rate in the second half of the measured period exceeds this
+fraction of its rate in the first half. The rate of a filling cache drops below this fraction within
+one time constant (exp(-1) = 0.37). A leak does not slow down, so a filling cache can hide it only
+temporarily."""
 HOUR = 3600.0
 MIN_SECONDS_WITHOUT_HISTORY = 2400.0
 """Seconds of data needed to evaluate a trend when no control of the same pod age exists."""

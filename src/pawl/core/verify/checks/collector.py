@@ -43,13 +43,15 @@ HOUR = 3600.0
 WEEK = 7 * 24 * HOUR
 BASELINE_WEEKS = 3
 BASELINE_STEP_FACTOR = 4
-"""Historical data is only a baseline, so it is queried at four times the normal step."""
+"""The multiple of the normal query step at which historical metrics are queried. They only serve as
+a baseline, so a lower resolution is enough."""
 MAX_PLACEMENT_POINTS = 120
 """Maximum number of points in a pod placement query, regardless of the length of the run."""
 MAX_CONTROL_PODS = 4
 """Number of old pods per workload whose early history serves as the control for a trend."""
 STILL_RUNNING_SECONDS = 1.0
-"""A pod seen within this many seconds of the end of the range counts as still running."""
+"""A pod whose last sample is within this many seconds of the end of the queried time range counts
+as still running."""
 POD_START_QUERY = (
     "max by (namespace, pod) (kube_pod_start_time) or "
     'max by (namespace, pod) (container_start_time_seconds{container!=""})'

@@ -81,7 +81,8 @@ class PackRunner(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     async def _run_during_fault(self, check: Check, phase: Phase) -> Outcome:
-        """Run a check's command during its experiment. Wait out the duration unless it fails."""
+        """Run a check's command while its chaos experiment is active. Unless the command fails,
+        wait for the experiment's full duration."""
         result = CommandResult(code=0, seconds=0.0)
         if not check.command():
             await anyio.sleep(check.seconds)

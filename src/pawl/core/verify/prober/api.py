@@ -164,10 +164,10 @@ class WatchTracker:
 
 
 LIST = HttpRequest("GET", f"{CONFIGMAPS}?resourceVersion=0")
-"""A LIST from the watch cache, as informers send. Without a resourceVersion, API servers from 1.31
-check the cache's freshness with etcd at most every 100 ms (the cacher's progressRequestPeriod).
-Such a list can take 100 ms or more on an idle cluster, which would hide a stall. The GET probe is
-served from etcd."""
+"""The probe's LIST request, which is served from the watch cache like an informer's. Without a
+resourceVersion, API servers from 1.31 check the cache's freshness with etcd at most every 100 ms
+(the cacher's progressRequestPeriod). Such a list can take 100 ms or more on an idle cluster, which
+would hide a stall. The GET probe is served from etcd."""
 
 
 @dataclass

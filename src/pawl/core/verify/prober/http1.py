@@ -24,7 +24,8 @@ from pawl.core.verify.prober.transport import (
 )
 
 MAX_DISCARDED_BYTES = 1 << 20
-"""When only the status is needed, a response counts as complete after this many bytes."""
+"""The maximum number of body bytes to read when only the HTTP status is needed. The response then
+counts as complete."""
 
 
 class Http1Connection(asyncio.Protocol):

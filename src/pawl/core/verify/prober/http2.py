@@ -37,7 +37,7 @@ from pawl.core.verify.prober.transport import (
 )
 
 GOAWAY = 7
-"""Frame type (RFC 9113, section 6.8)."""
+"""The type code of the HTTP/2 GOAWAY frame (RFC 9113, section 6.8)."""
 WINDOW = 1 << 20
 """Receive window per stream, in bytes. Larger bodies are acknowledged as they arrive."""
 PING_AFTER, PING_WAIT = 30.0, 15.0

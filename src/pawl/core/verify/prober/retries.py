@@ -22,7 +22,7 @@ from pawl.core.verify.prober.transport import (
 )
 
 MAX_RETRIES = 10
-"""client-go's default `maxRetries`."""
+"""The maximum number of retries of one API request, which is client-go's default `maxRetries`."""
 TRANSPORT_RETRIES = 6
 """Number of retries after which Go's HTTP/2 transport gives up."""
 ERROR_WAIT = 1.0

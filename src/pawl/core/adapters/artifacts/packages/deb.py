@@ -32,7 +32,7 @@ def unpack(
     max_bytes: int = extraction.MAX_UNPACKED,
     max_memory: int = extraction.MAX_MEMORY,
 ) -> None:
-    """Extract files from a .deb package. See `packed.unpack` for the arguments and errors."""
+    """Extract files from a .deb package. See `extraction.unpack` for the arguments and errors."""
     extraction.unpack(
         package, targets, _seek_payload, _extract, max_bytes=max_bytes, max_memory=max_memory
     )

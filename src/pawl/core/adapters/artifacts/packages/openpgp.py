@@ -25,7 +25,8 @@ _CONTROL_CHARACTER = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|\r(?!\n)")
 _DOCUMENT_SIGNATURE = re.compile(r"^\[GNUPG:\] VALIDSIG (?:\S+ ){8}0[01]\b", re.MULTILINE)
 """Signature classes 0x00 and 0x01 are the only ones that cover a document (RFC 4880, 5.2.1)."""
 MAX_LINE = 16_000
-"""Bytes per line. GnuPG does not hash the part of a text line after about 20,000 bytes."""
+"""The maximum length in bytes of a line of signed text. Longer lines are rejected, because GnuPG
+does not hash the part of a text line after about 20,000 bytes."""
 GPGV_TIMEOUT_SECONDS = 30.0
 """The timeout for gpgv, which normally finishes in milliseconds."""
 

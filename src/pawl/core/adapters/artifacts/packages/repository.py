@@ -287,7 +287,8 @@ class KubeletPackages:
 
 
 def _is_protected(url: httpx2.URL) -> bool:
-    """Return whether a URL uses TLS or a private network. A signing key does not replace either."""
+    """Return whether a repository URL uses TLS or a private network. One of them is required even
+    if the repository has a signing key."""
     return url.scheme == "https" or is_private(url.host)
 
 

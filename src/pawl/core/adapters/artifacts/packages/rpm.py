@@ -33,7 +33,7 @@ _END = "TRAILER!!!"
 
 
 def unpack(package: Path, targets: Mapping[str, Path]) -> None:
-    """Extract files from an .rpm package. See `packed.unpack` for the arguments and errors."""
+    """Extract files from an .rpm package. See `extraction.unpack` for the arguments and errors."""
     extraction.unpack(package, targets, _seek_payload, _extract)
 
 

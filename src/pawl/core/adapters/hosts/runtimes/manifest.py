@@ -28,7 +28,8 @@ from pawl.core.model.facts.flags import (
 from pawl.core.model.facts.images import digest_of, image_of, version_of
 
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-"""The C loader where available: the Python one used a quarter of a run's CPU time."""
+"""The YAML loader. The C implementation is preferred, because the Python implementation used a
+quarter of a run's CPU time."""
 _GRACE = "terminationGracePeriodSeconds"
 _BOM = "\ufeff"
 _SHELLS = ("sh", "bash", "ash", "dash")
@@ -50,7 +51,7 @@ class ManifestError(StepFailed):
 
 @dataclass(frozen=True)
 class _Word:
-    """One item of the container's `command` or `args`, which `field` names."""
+    """One item of a container's `command` or `args` list. `field` is the name of that list."""
 
     field: str
     node: yaml.ScalarNode
@@ -113,15 +114,16 @@ class Manifest:
 
     @property
     def pulls(self) -> str:
-        """What every start pulls the image by: "tag", "digest", or "" if the local image is
-        used."""
+        """How the kubelet pulls the image at every pod start: by "tag", by "digest", or "" if it
+        uses the local image."""
         policy = _child(self._container, "imagePullPolicy")
         if policy is None or policy.value != "Always":
             return ""
         return "digest" if digest_of(self.image) else "tag"
 
     def rewrite_blocker(self) -> str | None:
-        """Try every kind of edit that an upgrade makes, and return why one fails, if any does."""
+        """Try every kind of manifest edit that an upgrade makes, and return why an edit fails, or
+        None if all succeed."""
         edited = (EMULATED_VERSION, GATES, EXPERIMENTAL_PREFIX)
         try:
             changed = self.with_version("0.0.1") if self.version else self
@@ -190,7 +192,8 @@ class Manifest:
         return posixpath.basename(self._words[0].value) in _SHELLS
 
     def _first_flag(self, words: Sequence[str]) -> int:
-        """Return the index of the word after the binary, skipping a wrapper such as go-runner."""
+        """Return the index of the first argument after the binary, skipping a wrapper such as
+        go-runner."""
         if not words or words[0].startswith("-"):
             return 0  # the image's entrypoint is the binary
         if posixpath.basename(words[0]).startswith(self.component):
@@ -199,7 +202,8 @@ class Manifest:
         return names.index(self.component) + 1 if self.component in names else 1
 
     def _align(self, pending: list[str]) -> tuple[list[str | None], list[str]]:
-        """Return the new value of each word (None deletes it) and the flags to append."""
+        """Return the new value of each item of the container's command line (None deletes the
+        item), and the flags to append."""
         words = [word.value for word in self._words]
         first = self._first_flag(words)
         groups: list[list[str]] = []

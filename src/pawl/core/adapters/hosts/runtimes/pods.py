@@ -106,7 +106,7 @@ def _decoded(text: str, kind: type[_T]) -> _T:
 def facts_of(
     component: str, node: str, text: str, placed: Mapping[str, float], runtime: RuntimeState
 ) -> dict[str, Any]:
-    """Return the fields of `Installed` for a static pod.
+    """Return the observed state of a static pod, as field values for `Installed`.
 
     Args:
         text: The pod's manifest.

@@ -41,7 +41,7 @@ It polls /proc, because each `systemctl` call takes 15 ms of CPU time from the c
 shutting down.
 """
 KILLED = (-1, 124)
-"""The values of `Ran.code` that mean `timeout` killed the command.
+"""The values of `RemoteResult.code` that mean `timeout` killed the command.
 
 GNU timeout is itself killed by the SIGKILL (-1). The uutils version (Ubuntu 25.10 and later) exits
 with 124.

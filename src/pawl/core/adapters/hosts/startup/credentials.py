@@ -161,7 +161,7 @@ def relative_to(file: str, path: str) -> str:
 
 
 def certificate_facts(inspectors: Sequence[Inspector]) -> tuple[Certificate, ...]:
-    """Return the certificates that a host's components depend on, each once.
+    """Return the certificates that a host's components depend on, without duplicates.
 
     Of a CA bundle, only the issuers of certificates in use and the CA that expires last are
     returned. Other expired CAs in a bundle are harmless.
@@ -205,7 +205,8 @@ def _fact(
 def issuer_of(
     certificate: x509.Certificate, candidates: Sequence[x509.Certificate]
 ) -> Iterator[x509.Certificate]:
-    """Yield the candidate that signed a certificate; of several, the one that expires last."""
+    """Yield the CA certificate that signed a certificate. If several candidates match, yield the
+    one that expires last."""
     for candidate in sorted(candidates, key=lambda ca: ca.not_valid_after_utc, reverse=True):
         try:
             certificate.verify_directly_issued_by(candidate)
@@ -225,7 +226,8 @@ def _parse(block: bytes) -> x509.Certificate | None:
 
 
 def _is_complete(body: bytes) -> bool:
-    """Return whether a PEM body is one DER sequence. Go accepts more than `_parse` does."""
+    """Return whether a PEM body is one complete DER sequence. This check is lenient, because Go
+    accepts certificates that `_parse` rejects."""
     try:
         der = base64.b64decode(body)
     except ValueError:
@@ -237,7 +239,8 @@ def _is_complete(body: bytes) -> bool:
 
 
 def _key_differs(certificate: x509.Certificate, key: File) -> bool:
-    """Return whether the key is known not to match. Without openssl on the host it is unknown."""
+    """Return whether a private key is known not to match the certificate. The result is False if
+    the host has no openssl, because the keys cannot be compared."""
     try:
         return load_pem_public_key(base64.b64decode(key.key)) != certificate.public_key()
     except (ValueError, UnsupportedAlgorithm):

@@ -45,7 +45,7 @@ class File:
 
     @property
     def document(self) -> Node:
-        """The first YAML document; `EMPTY` if there is none."""
+        """The first YAML document in the file, or `EMPTY` if there is none."""
         return self._parsed if self.ok and isinstance(self._parsed, Node) else EMPTY
 
     @property

@@ -30,7 +30,7 @@ _CLIENTS = ("kubelet", "kube-controller-manager", "kube-scheduler")
 
 _CA_SUFFIXES = ("ca-file", "cafile", "certificate-authority")
 _KEY_SUFFIXES = {"cert-file": "key-file", "certfile": "keyfile", "client-certificate": "client-key"}
-"""The suffix of a key's flag, by the suffix of its certificate's flag."""
+"""Maps the suffix of a certificate flag to the suffix of the matching private key flag."""
 _NONESSENTIAL = ("kubelet-client-certificate", "proxy-client-cert-file", "tls-sni-cert-key")
 """Certificates whose expiry breaks a feature, such as `kubectl logs`, but stops no component."""
 _PRIVATE_KEYS = ("service-account-signing-key-file", "service-account-private-key-file")
@@ -81,7 +81,8 @@ async def read(connections: Connections, host: Host, layout: LayoutConfig, timeo
 
 
 def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
-    """Return the host's facts as far as `files` has been read, and request further files."""
+    """Return the host's facts based on the files that have been read so far, and request the files
+    that are still missing."""
     inspectors, identity, api_trust, audit_log = [], None, None, None
     has_pods = any(installed.pod for installed in host.installed)
     for installed in host.installed:

@@ -30,7 +30,8 @@ def authority(certificate: x509.Certificate) -> Authority:
 
 
 def unknown_issuers(inspector: Inspector, client: Leaf) -> tuple[Authority, ...]:
-    """Return the issuers in a client's chain; () if one of the component's own CAs signed it."""
+    """Return the issuers in a client certificate's chain, or () if one of the component's own CAs
+    signed the certificate."""
     if _known_issuers(inspector, client.chain):
         return ()
     found = []

@@ -22,9 +22,9 @@ from pawl.core.model.findings import Severity
 @dataclass(slots=True)
 class Placements:
     nodes: dict[str, str] = field(default_factory=dict)
-    """Moving pod -> the node of its replacement."""
+    """The node on which each moving pod's replacement is placed, keyed by pod."""
     cannot_surge: dict[str, str] = field(default_factory=dict)
-    """Workload that was meant to surge -> why its surge pod cannot be scheduled."""
+    """The reason why a workload's surge pod cannot be scheduled, keyed by workload."""
     obstacles: list[Obstacle] = field(default_factory=list)
 
 

@@ -40,7 +40,7 @@ class Unschedulable(Exception):
 class SchedulerSimulation:
     """The simulated nodes, their free resources, and the pods on them.
 
-    `open_to` names the schedulable nodes. The other nodes only count toward topology rules.
+    `schedulable` names the schedulable nodes. The other nodes only count toward topology rules.
     """
 
     def __init__(

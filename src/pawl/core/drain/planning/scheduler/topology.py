@@ -89,15 +89,17 @@ class PodProfile:
 
     shape: PodShape
     matched: list[AffinityTerm]
-    """The terms of any pod that select these pods."""
+    """The affinity and anti-affinity terms, declared by any pod, that select pods with this
+    profile."""
     affinity: list[AffinityTerm]
     anti_affinity: list[AffinityTerm]
     repelled_by: list[AffinityTerm]
-    """The anti-affinity terms of any pod that select these pods."""
+    """The anti-affinity terms, declared by any pod, that select pods with this profile."""
     spreads: list[tuple[SpreadState, bool]]
-    """The spread constraints of these pods, each with whether it selects the pods themselves."""
+    """The topology spread constraints of pods with this profile, each paired with whether it
+    selects those pods themselves."""
     counted_by: list[SpreadState]
-    """The spread constraints of any pod that count these pods."""
+    """The topology spread constraints, declared by any pod, that count pods with this profile."""
     eligible: bytes
 
 
