@@ -89,7 +89,7 @@ def test_api_server_that_never_becomes_ready_is_rolled_back(cluster: Cluster) ->
     why = pawl.run(ok=(4,))
     assert f"kube-apiserver {BROKEN} on cp-1 did not become healthy: " in why
     assert "API server cp-1 does not respond yet (" in why
-    assert f"kube-apiserver {OLD} runs there again, healthy, on the same data" in why
+    assert f"kube-apiserver {OLD} is running again with the same data and is healthy" in why
     assert versions(cluster) == BEFORE
     assert cluster.since("cp-2", "kube-apiserver") == other
 
@@ -294,7 +294,7 @@ def test_node_that_never_becomes_ready_is_rolled_back(cluster: Cluster) -> None:
     other = cluster.since(hosts[1], "kubelet")
     why = pawl.run(ok=(4,))
     assert f"kubelet {BROKEN}1 on {hosts[0]} did not become healthy: " in why
-    assert f"kubelet {OLD} runs there again" in why
+    assert f"kubelet {OLD} is running again" in why
     nodes = cluster.complete_status()["nodes"]
     assert {n["kubelet"] for n in nodes} == {OLD}
     assert not any(n["unschedulable"] for n in nodes)

@@ -195,7 +195,7 @@ def test_unhealthy_new_binary_is_rolled_back(
     why = pawl.run(ok=(4,))
     assert f"etcd {release} on {host} did not become healthy: " in why
     assert re.search(sentence.format(host=host), why), why
-    assert f"etcd {versions[host]} runs there again, healthy, on the same data" in why
+    assert f"etcd {versions[host]} is running again with the same data and is healthy" in why
     assert f"`journalctl -u etcd.service` on {host}" in why
     assert ("  | panic" in why) == ("panic" in when_run), why
     assert cluster.etcd_versions() == versions

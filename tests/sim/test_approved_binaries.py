@@ -129,7 +129,7 @@ async def test_plan_records_the_checksums_of_new_and_installed_binaries() -> Non
     assert approved_checksums(plan.binaries, old) == custom, "rollback must use the custom build"
     cluster.world.crashing.add(("etcd", "3.6.14"))
     result = await run_plan(cluster, plan)
-    assert "etcd 3.5.33 runs there again, healthy, on the same data" in result.why
+    assert "etcd 3.5.33 is running again with the same data and is healthy" in result.why
     assert host.units["etcd"].checksum == custom["etcd"]
 
 

@@ -57,7 +57,7 @@ async def test_crash_looping_etcd_binary_is_rolled_back() -> None:
     result = await run_plan(cluster, build_plan(cluster, ETCD))
     assert result.outcome == "failed"
     assert re.search("crashed [23] times after its start", result.why)
-    assert "etcd 3.5.33 runs there again, healthy, on the same data" in result.why
+    assert "etcd 3.5.33 is running again with the same data and is healthy" in result.why
     assert versions(cluster)["etcd"] == {"3.5.33"}
     assert cluster.world.violations == []
     cluster.world.crashing.clear()
@@ -72,7 +72,7 @@ async def test_etcd_binary_that_never_becomes_healthy_is_rolled_back() -> None:
     result = await run_plan(cluster, build_plan(cluster, ETCD))
     assert result.outcome == "failed"
     assert "does not respond yet (connection refused). This did not change for 60 s." in result.why
-    assert "runs there again" in result.why
+    assert "is running again" in result.why
     assert versions(cluster)["etcd"] == {"3.5.33"}
     cluster.world.never_ready.clear()
     await resume_and_complete(cluster)
@@ -415,7 +415,7 @@ async def test_api_server_that_never_becomes_ready_is_rolled_back() -> None:
     cluster.world.never_ready.add(("kube-apiserver", "1.37.0"))
     result = await run_plan(cluster, build_plan(cluster, CONTROL_PLANE))
     assert result.outcome == "failed"
-    assert "kube-apiserver 1.36.0 runs there again" in result.why
+    assert "kube-apiserver 1.36.0 is running again" in result.why
     assert versions(cluster)["kube-apiserver"] == {"1.36.0"}
     assert {b.admin for b in cluster.state().balancer} == {"ready"}, "a server is still drained"
     assert cluster.world.violations == []
@@ -560,7 +560,7 @@ async def test_node_that_never_becomes_ready_is_rolled_back() -> None:
     cluster.world.never_ready.add(("kubelet", "1.37.0"))
     result = await run_plan(cluster, build_plan(cluster, target))
     assert result.outcome == "failed"
-    assert "kubelet 1.36.0 runs there again" in result.why
+    assert "kubelet 1.36.0 is running again" in result.why
     state = cluster.state()
     assert all(n.ready and not n.unschedulable for n in state.nodes)
     assert not [c for c in cluster.world.changes if c.verb == "stop" and "worker-2" in c.target]

@@ -112,4 +112,4 @@ async def test_waiver_that_expired_before_the_run_blocks_it() -> None:
     await anyio.sleep(25 * 3600)
     result = await run_plan(cluster, the_plan)
     assert result.outcome == "failed"
-    assert "the waiver of PAWL-U001 by ada ended on" in result.why
+    assert "the waiver of PAWL-U001 by ada expired on" in result.why

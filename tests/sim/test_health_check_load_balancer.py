@@ -103,7 +103,7 @@ async def test_rolled_back_server_gets_no_flag_that_its_old_binary_rejects() -> 
         result = await run_plan(
             cluster, build_plan(cluster, replace(CONTROL_PLANE, kubernetes=target))
         )
-        assert "runs there again, healthy" in result.why
+        assert "is running again with the same data and is healthy" in result.why
         host = cluster.world.hosts["cp-1"]
         assert host.current["kube-apiserver"] == kubernetes
         assert len(host.flags["kube-apiserver"]) == 1 + written

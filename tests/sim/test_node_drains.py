@@ -256,7 +256,7 @@ def test_no_pod_moves_to_a_new_node_before_its_kube_proxy_responds(
         assert set(added) == set(first_checked)
         for host, done in added.items():
             assert done.at - first_checked[host] >= min(late, most)
-            wait_reasons = f"opened no port {port} within {most:.0f} s"
+            wait_reasons = f"did not open port {port} within {most:.0f} s"
             assert (wait_reasons in done.note) is (late > most)
 
     scenario()

@@ -222,7 +222,7 @@ async def test_deleted_old_binary_is_staged_again_for_the_rollback() -> None:
     world.crashing.add(("etcd", "3.6.14"))
     world.on("after", "start", "etcd-2/etcd", lambda w: w.hosts["etcd-2"].staged["etcd"].clear())
     result = await run_plan(cluster, build_plan(cluster, ETCD))
-    assert "etcd 3.5.33 runs there again, healthy, on the same data" in result.why
+    assert "etcd 3.5.33 is running again with the same data and is healthy" in result.why
 
 
 @virtual

@@ -249,7 +249,7 @@ CASES = {
         first=(('output "pawl"', DNS + 'output "pawl"'),),
     ),
     "the machine alone, by -target": Case(
-        "Terraform left out a part of the plan",
+        "the Terraform plan is incomplete",
         words=(f"-replace={MEMBER}", f"-target={MEMBER}"),
     ),
     "another machine's id in the output": Case(

@@ -150,8 +150,8 @@ def test_approver_sees_when_the_window_closes() -> None:
         "resumes immediately, done by about 09:00 UTC; it must stop by 10:00 UTC"
     )
     assert situation(STARTED, alive=True, forecast=late).timing == (
-        "resumes immediately, must stop by 08:30 UTC, and resumes Sat 08:00 UTC, "
-        "done by about Sat 09:00 UTC"
+        "resumes immediately, must stop by 08:30 UTC, resumes Sat 08:00 UTC, "
+        "and is done by about Sat 09:00 UTC"
     )
 
 

@@ -62,8 +62,9 @@ async def verified_plan(
         own, state = await replan(cluster, plan)
     except Refused as refused:
         summary = (
-            f"{CODE} plan {plan.digest[:12]}: cannot be verified, because this machine's planner "
-            "refuses its target now. Fix the following, then repeat `pawl run`."
+            f"{CODE} plan {plan.digest[:12]}: cannot be verified, because pawl on this machine "
+            "now refuses to plan an upgrade to the same target. Fix the following errors, then "
+            "run `pawl run` again."
         )
         raise Refused([summary, *refused.reasons, *_data_mismatch(plan)]) from None
     if len(own.steps) == 1:  # the cluster has reached the target; only the final check is left

@@ -61,7 +61,7 @@ def status(today: str) -> DataStatus:
     if bundle.installed():
         source = str(path)
     elif os.path.exists(path):
-        source += f" ({path} is not newer, or has another schema)"
+        source += f" ({path} is ignored because it is not newer or has a different schema)"
     latest = {row.project: row.latest for row in tables.releases}
     return DataStatus(
         version=bundle.version(),
@@ -101,7 +101,7 @@ def update(
         new = _validate(content)
     except (ValueError, msgspec.DecodeError) as error:
         raise ArtifactError(
-            f"this pawl cannot use the release data: {error}. Nothing was installed."
+            f"this version of pawl cannot use the release data: {error}. Nothing was installed."
         ) from error
     path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     bundle.check_owner(path.parent, path.parent.stat())
@@ -119,7 +119,9 @@ def _validate(content: bytes) -> int:
     """Decode every table of a verified bundle and return its version, or raise ValueError."""
     schema = msgspec.json.decode(content, type=bundle.Manifest).schema
     if schema != bundle.SCHEMA:
-        raise ValueError(f"it has schema {schema}, and this pawl reads schema {bundle.SCHEMA}")
+        raise ValueError(
+            f"it has schema {schema}, but this version of pawl reads schema {bundle.SCHEMA}"
+        )
     found = msgspec.json.decode(content, type=bundle.Bundle)
     if names := sorted(found.tables.keys() ^ bundle.BUILT_IN.keys()):
         raise ValueError(f"the table {names[0]!r} is missing or unknown")

@@ -97,7 +97,9 @@ async def watch(
                 group.start_soon(poller.evaluate_forever)
                 code = await command.run()
                 end = clock.now()
-                notify(f"the command ended with exit code {code}; measuring {after:g} s more")
+                notify(
+                    f"the command ended with exit code {code}; measuring for another {after:g} s"
+                )
                 with anyio.move_on_after(after):
                     await command.wait_for_interrupt()
                 group.cancel_scope.cancel()

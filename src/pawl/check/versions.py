@@ -285,7 +285,7 @@ def _quarters(now: date) -> list[date]:
 
 def _quarterly(context: _PolicyContext) -> Recommendation:
     current, now = context.current, context.now
-    title = "one minor each quarter (n+1)"
+    title = "one minor version each quarter (n+1)"
     for day in [now, *_quarters(now)]:
         if eligible := context.eligible_minors(day):
             # Do not stop at an unsupported version; continue to the first supported one.
@@ -299,12 +299,14 @@ def _quarterly(context: _PolicyContext) -> Recommendation:
                     *reasons,
                 )
             return context.recommend("n+1", title, day, target, reasons)
-    return _no_upgrade("n+1", title, f"no minor after {current.minor} is expected within a year")
+    return _no_upgrade(
+        "n+1", title, f"no minor version after {current.minor} is expected within a year"
+    )
 
 
 def _yearly(context: _PolicyContext) -> Recommendation:
     current, now = context.current, context.now
-    title = "three minors once a year (n+3)"
+    title = "three minor versions once a year (n+3)"
     planned_minor = f"1.{minor_sort_key(current.minor)[1] + 3}"
     hops = list(context.newer_minors())[:3]
     if len(hops) < 3:
@@ -344,7 +346,7 @@ def _describe_effort(current: Release, target: Release) -> str:
     return (
         f"{last - first} control plane upgrades{window}; workers are upgraded "
         f"{'once' if worker_upgrades == 1 else f'{worker_upgrades} times'}, because a kubelet "
-        f"may be {skew.max_node_skew(Minor(1, first))} minors older than the API server"
+        f"may be {skew.max_node_skew(Minor(1, first))} minor versions older than the API server"
     )
 
 
@@ -378,7 +380,8 @@ def _supported(context: _PolicyContext) -> Recommendation:
 
 
 def _target_reasons(target: Release, context: _PolicyContext) -> tuple[str, ...]:
-    label = "next minor" if target is next(iter(context.newer_minors())) else "next supported minor"
+    is_next = target is next(iter(context.newer_minors()))
+    label = "next minor version" if is_next else "next supported minor version"
     when = "expected on" if target.source == EXPECTED else "released"
     out = [f"{target.minor} is the {label}, {when} {target.released}"]
     if (age := context.patch_age_days(target)) is not None:

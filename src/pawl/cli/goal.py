@@ -33,7 +33,9 @@ def parse_goal(
         ("--etcd", version, "etcd", 3),
     ):
         if text and not _is_version(text):
-            problems.append(f"{name} {text} is neither a minor (1.37) nor a release (1.37.0)")
+            problems.append(
+                f"{name} {text} is neither a minor version (1.37) nor a release (1.37.0)"
+            )
         elif text and Minor.parse(text).major != major:
             problems.append(f"{name} {text} is invalid: {product} versions begin with {major}.")
     strategies: dict[Part, Strategy] = {}

@@ -145,7 +145,10 @@ def _wait_for_capacity(wave: Wave, occupying: Sequence[str], stopped: Sequence[s
     limit = f"{counted(wave.max_concurrent, 'cluster')} of {wave.name}"
     why = f"At most {limit} may be upgraded at once; in progress: {abbreviate(occupying)}."
     if stopped:
-        why += f" {stopped[0]} has stopped, and counts until its run is completed or aborted."
+        why += (
+            f" {stopped[0]} has stopped, and counts toward this limit until its run is completed "
+            "or aborted."
+        )
     return Wait(why)
 
 

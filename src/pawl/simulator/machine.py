@@ -99,8 +99,8 @@ class SimHost:
         seen = self.epochs.get(file, 0)
         if epoch < seen:
             raise Fenced(
-                f"host {self.name} belongs to a newer pawl process (epoch {seen}, ours {epoch}): "
-                "this pawl stops. See `pawl runs`.",
+                f"host {self.name} belongs to a newer pawl process (epoch {seen}; this process "
+                f"has epoch {epoch}), so this process must stop. See `pawl runs`.",
                 host=self.name,
                 epoch=seen,
                 file=file,

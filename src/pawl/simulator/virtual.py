@@ -42,7 +42,7 @@ class _JumpingSelector(selectors.SelectSelector):
         if ready:
             return ready
         if timeout is None:
-            raise Deadlock("every task waits, and no timer is set")
+            raise Deadlock("all tasks are blocked and no timer is pending")
         self.elapsed += max(0.0, timeout)
         return ready
 

@@ -75,7 +75,8 @@ class ActionContext(msgspec.Struct, frozen=True, kw_only=True):
         start_text = f"{'resumes' if self.view.run else 'starts'} {begins}"
         if resumes:
             return (
-                f"{start_text}, must stop by {closes}, and resumes {resumes}, done by about {ends}"
+                f"{start_text}, must stop by {closes}, resumes {resumes}, and is done by about "
+                f"{ends}"
             )
         stops = (
             f"; it must stop by {closes}" if forecast.window_end < forecast.ends_at + DAY else ""

@@ -226,7 +226,7 @@ def test_command_works_offline_and_shows_the_data_age(
         command(current="1.38", at="2026-11-24")
     capsys.readouterr()
     command(current="1.37", at="2026-11-24")
-    assert "1.38 is the next minor, expected on 2026-12-25" in capsys.readouterr().out
+    assert "1.38 is the next minor version, expected on 2026-12-25" in capsys.readouterr().out
     with pytest.raises(ConfigError, match="from 0 to 3650"):
         command(current="1.36", min_age=10**12)
     with pytest.raises(ConfigError, match="--current"):

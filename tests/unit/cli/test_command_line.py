@@ -61,7 +61,7 @@ def test_dash_is_standard_input_and_output(tmp_path: Path) -> None:
         (["knowledge", "removals", "--from", "abc"], "'abc' is not a Kubernetes minor"),
         (["probe", "start", "--max-hours", "0"], "0 is not greater than 0"),
         (["workloads", "--to", "1.x"], "1.x is neither a release"),
-        (["workloads", "--to", "1.99"], "nor a minor that pawl knows"),
+        (["workloads", "--to", "1.99"], "nor a known minor version"),
         (["verify", "--days", "nan"], "--days nan: must be greater than 0"),
         (["verify", "--windows", "0", "--minutes", "-3"], "--minutes -3: must be greater than 0"),
         (["scan", "--to", "1.37", "--audit-days", "nan"], "--audit-days nan"),

@@ -189,7 +189,7 @@ def test_command_fails_if_no_process_will_execute_it(
     """The active pawl process is executing another run and does not read this run's journal."""
     busy.note(LockRecord(holder="here", run="run-0"))
     code, out, err = desk.pawl(order, *(["--no-probe"] if order == "resume" else []))
-    assert (code, out, "another pawl (here, run run-0) is running" in err) == (
+    assert (code, out, "another pawl process (here, run run-0) is running" in err) == (
         exit_codes.BUSY,
         "",
         True,

@@ -287,7 +287,7 @@ def test_resumable_cluster_counts_toward_the_concurrency_cap(
         fleet = load_fleet(fleet_file(tmp_path, waves=waves, **more))
         return decide(fleet.waves, anyio.run(read, fleet), time.time())["dev-2"]
 
-    message = "dev-1 has stopped, and counts until" if keeps else StartNow().why
+    message = "dev-1 has stopped, and counts toward this limit until" if keeps else StartNow().why
     assert message in decision_for().why
     assert decision_for(skip=[{"cluster": "dev-1", "reason": "given up"}]) == StartNow()
 

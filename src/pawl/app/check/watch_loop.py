@@ -162,7 +162,8 @@ async def _cancel_on(stop: anyio.Event, scope: anyio.CancelScope) -> None:
 def _round_summary(state: WatchState, events: tuple[AnyEvent, ...], result: RoundResult) -> str:
     counts = Counter(type(event).__name__ for event in events)
     unread = (
-        f"; {counted(len(result.unread), 'source')} unavailable, so no finding was marked resolved"
+        f"; {counted(len(result.unread), 'source')} could not be read, so no finding was marked "
+        "resolved"
         if result.unread
         else ""
     )

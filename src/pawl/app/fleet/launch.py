@@ -148,7 +148,10 @@ def active_run_notice(cluster: Cluster) -> str | None:
     if view.outcome:  # For example, the process is waiting for the next maintenance window.
         return None
     steps = ", ".join(view.running) or "between two steps"
-    return f"a pawl run is in progress ({steps}) and may have stopped components: `pawl runs`"
+    return (
+        f"a pawl run is in progress ({steps}) and may have stopped components; check it with "
+        "`pawl runs`"
+    )
 
 
 def has_launched_process(state_dir: Path) -> bool:

@@ -68,8 +68,8 @@ def require_promotable(
     if soaked_seconds < source.config.gitops.soak:
         remaining = format_duration(source.config.gitops.soak - soaked_seconds)
         reasons.append(
-            f"{name} has run these versions for {format_duration(soaked_seconds)}, and gitops.soak "
-            f"requires {remaining} more"
+            f"{name} has run these versions for {format_duration(soaked_seconds)}, and "
+            f"gitops.soak requires {remaining} more before they can be promoted"
         )
     if reasons:
         raise Refused(reasons)

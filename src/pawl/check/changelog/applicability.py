@@ -176,8 +176,10 @@ def _review_reason(
     if gone and facts.uses_unread:
         return f"{len(facts.uses_unread)} of the manifests could not be read"
     if (mentions.flags or mentions.gates) and not facts.files_read:
-        return "the host configuration was not fully read (use --config) to check: " + ", ".join(
-            [f"--{f}" for f in sorted(mentions.flags)] + sorted(mentions.gates)
+        return (
+            "the host configuration was not fully read (use --config), so these settings were "
+            "not checked: "
+            + ", ".join([f"--{f}" for f in sorted(mentions.flags)] + sorted(mentions.gates))
         )
     if "kubectl" in mentions.components or not mentions.flags <= {
         row.flag for row in knowledge.flags
@@ -186,7 +188,9 @@ def _review_reason(
     if unseen := facts.unread_components(_affected_components(mentions, knowledge)):
         return f"the settings of {', '.join(unseen)} were not read"
     if re.search(r"in-tree|volume plugin|\bmode\b", item.text):
-        return "the note covers more than its flags and feature gates"
+        return (
+            "the release note describes changes beyond the flags and feature gates that it mentions"
+        )
     if mentions.gates and not _GATE.search(item.text.replace("--feature-gates", "")):
         return (
             f"the note covers the behavior of {', '.join(sorted(mentions.gates))}, not only the "

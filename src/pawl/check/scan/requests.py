@@ -99,8 +99,8 @@ class RequestCorrelator:
         count = sum(c.count for c in calls)
         hosts = sorted({c.host for c in calls})
         evidence = [
-            f"{counted(count, 'request')} ({', '.join(verbs)}), last {_format_time(last)}, "
-            f"in the audit log of {abbreviate(hosts, 5)}"
+            f"{counted(count, 'request')} ({', '.join(verbs)}) in the audit log of "
+            f"{abbreviate(hosts, 5)}, most recently at {_format_time(last)}"
         ]
         namespaces = sorted({n for c in calls for n in c.namespaces})
         addresses = sorted({a for c in calls for a in c.addresses})

@@ -24,7 +24,7 @@ OWNERS = "owners.yaml"
 def inventory(
     *,
     to: Annotated[
-        str, Parameter(help="Target minor version, such as 1.37 (default: the next minor).")
+        str, Parameter(help="Target minor version, such as 1.37 (default: the next minor version).")
     ] = "",
     config: ConfigFile = None,
     kubeconfig: Kubeconfig = None,

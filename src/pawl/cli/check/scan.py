@@ -23,7 +23,7 @@ def scan(
         str,
         Parameter(
             name=["--to", "--kube-version"],
-            help="Target minor version, such as 1.37 (default: the cluster's next minor).",
+            help="Target minor version, such as 1.37 (default: the cluster's next minor version).",
         ),
     ] = "",
     config: Annotated[

@@ -31,7 +31,7 @@ Output = Literal["text", "json"]
 def watch(
     *,
     to: Annotated[
-        str, Parameter(help="Target minor version (default: watch.to, or the next minor).")
+        str, Parameter(help="Target minor version (default: watch.to, or the next minor version).")
     ] = "",
     once: Annotated[bool, Parameter(help="Run one scan, then exit.", negative=())] = False,
     dry_run: Annotated[

@@ -124,7 +124,10 @@ def import_(
 def list_(
     *,
     known: Annotated[
-        bool, Parameter(help="List the components that can be fetched instead.", negative=())
+        bool,
+        Parameter(
+            help="List the components that pawl can fetch, instead of the cached ones.", negative=()
+        ),
     ] = False,
     output: Output = "table",
 ) -> None:

@@ -149,12 +149,14 @@ async def _plan_from_saved_state(given: Path | None, goal: Goal, saved: Path) ->
 
 def plan(
     *,
-    to: Annotated[str, Parameter(help="Target Kubernetes minor or release: 1.37 or 1.37.0.")] = "",
+    to: Annotated[
+        str, Parameter(help="Target Kubernetes minor version (1.37) or release (1.37.0).")
+    ] = "",
     etcd: Annotated[
         str,
         Parameter(
-            help="etcd minor or release (3.6 or 3.6.14), or keep. If kubeadm manages etcd, "
-            "the default is the version that kubeadm installs."
+            help="Target etcd minor version (3.6) or release (3.6.14), or `keep`. If kubeadm "
+            "manages etcd, the default is the version that kubeadm installs."
         ),
     ] = "",
     strategy: Annotated[
@@ -171,13 +173,19 @@ def plan(
     ] = None,
     pool: Annotated[str, Parameter(help="Upgrade only the nodes in this pool.")] = "",
     single_step: Annotated[
-        bool, Parameter(help="Use a canary API server instead of emulation.", negative=())
+        bool,
+        Parameter(
+            help="Upgrade a canary API server first, instead of using --emulated-version.",
+            negative=(),
+        ),
     ] = False,
     allow_untested: Annotated[
-        bool, Parameter(help="Plan a minor that the release data does not cover.", negative=())
+        bool,
+        Parameter(help="Allow a minor version that the release data does not cover.", negative=()),
     ] = False,
     release: Annotated[
-        list[str] | None, Parameter(help="Pin a minor to a release: 1.37=1.37.3.", negative=())
+        list[str] | None,
+        Parameter(help="Pin a minor version to a release, as in 1.37=1.37.3.", negative=()),
     ] = None,
     scan: Annotated[bool, Parameter(help="Scan API objects for removed APIs and fields.")] = True,
     hosts: Annotated[

@@ -77,7 +77,7 @@ async def approve(
             approval = operator_commands.accept(
                 session, blocker, by=by or current_operator(), why=reason
             )
-            print(f"accepted run {digest} by {approval.by}: it no longer blocks other clusters")
+            print(f"{approval.by} accepted run {digest}, so it no longer blocks other clusters")
             return 0
         for approval in operator_commands.approve(
             session, digest, *names, by=by or current_operator(), why=reason

@@ -59,9 +59,9 @@ async def upgrade(
     Parameters
     ----------
     to
-        The target Kubernetes minor or release: 1.37 or 1.37.0.
+        The target Kubernetes minor version (1.37) or release (1.37.0).
     etcd
-        The target etcd minor or release, or `keep`, as in `pawl plan`.
+        The target etcd minor version or release, or `keep`, as in `pawl plan`.
     yes
         Approve the plan and all of its points of no return without asking.
     probe

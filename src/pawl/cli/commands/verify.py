@@ -60,14 +60,22 @@ async def verify(
     new: Annotated[
         tuple[str, ...],
         Parameter(
-            help="Nodes to treat as new. Defaults to those at the plan's or the newest version.",
+            help=(
+                "Nodes to treat as upgraded. Defaults to the nodes that run the plan's target "
+                "version, or else the newest version."
+            ),
             consume_multiple=True,
             negative=(),
         ),
     ] = (),
     minutes: Annotated[
         float | None,
-        Parameter(help="Minutes to evaluate. Default: since the run's first new node, or 30."),
+        Parameter(
+            help=(
+                "Minutes of metrics to evaluate. Defaults to the time since the run upgraded its "
+                "first node, or else 30."
+            )
+        ),
     ] = None,
     check: Annotated[
         tuple[str, ...],

@@ -43,7 +43,7 @@ def workloads(
     Parameters
     ----------
     to
-        The Kubernetes minor or release for the new nodes. Nodes that already run it are not
+        The Kubernetes minor version or release for the new nodes. Nodes that already run it are not
         replaced.
     node
         Replace only this node; repeatable. Default: every worker.
@@ -94,7 +94,7 @@ def preview(
 
 
 def _resolve_release(text: str) -> str:
-    """Resolve a Kubernetes minor to its newest known release. Exact releases are returned as is."""
+    """Resolve a minor version to its newest known release. Exact releases are returned as is."""
     from pawl.app.releases import known_releases
     from pawl.core.model.errors import ConfigError
     from pawl.core.model.version import Minor, Version
@@ -114,5 +114,5 @@ def _resolve_release(text: str) -> str:
         return str(latest_patches_by_minor(releases)[Minor.parse(text)])
     except (ValueError, KeyError):
         raise ConfigError(
-            "--to", [f"{text} is neither a release (1.37.0) nor a minor that pawl knows (1.37)"]
+            "--to", [f"{text} is neither a release (1.37.0) nor a known minor version (1.37)"]
         ) from None

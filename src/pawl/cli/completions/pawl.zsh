@@ -418,8 +418,8 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '*--to[Target minor version, such as 1.37 (default\: the cluster'\''s next minor).]:to' \
-            '*--kube-version[Target minor version, such as 1.37 (default\: the cluster'\''s next minor).]:kube-version' \
+            '*--to[Target minor version, such as 1.37 (default\: the cluster'\''s next minor version).]:to' \
+            '*--kube-version[Target minor version, such as 1.37 (default\: the cluster'\''s next minor version).]:kube-version' \
             '*--config[Path to pawl.yaml (\$PAWL_CONFIG). Enables scanning hosts and their audit logs.]:config:_files' \
             '*-c[Path to pawl.yaml (\$PAWL_CONFIG). Enables scanning hosts and their audit logs.]:c:_files' \
             '*--kubeconfig[Use only the Kubernetes API with this kubeconfig, not pawl.yaml.]:kubeconfig:_files' \
@@ -479,7 +479,7 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '*--to[Target minor version, such as 1.37 (default\: the next minor).]:to' \
+            '*--to[Target minor version, such as 1.37 (default\: the next minor version).]:to' \
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
             '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '*--kubeconfig[Use only the Kubernetes API with this kubeconfig, not pawl.yaml.]:kubeconfig:_files' \
@@ -513,7 +513,7 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '*--to[Target minor version (default\: watch.to, or the next minor).]:to' \
+            '*--to[Target minor version (default\: watch.to, or the next minor version).]:to' \
             '--once[Run one scan, then exit.]' \
             '--dry-run[Print the notifications instead of sending them.]' \
             '--show[Show the open findings from the history without scanning.]' \
@@ -1105,7 +1105,7 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '--known[List the components that can be fetched instead.]' \
+                    '--known[List the components that pawl can fetch, instead of the cached ones.]' \
                     "*--output[The output format.]:output:(table json yaml)" \
                     "*-o[The output format.]:o:(table json yaml)" \
                     '--help[Display this message and exit.]' \
@@ -1319,8 +1319,8 @@ _cyclopts_pawl() {
             '--backtest[Backtest the checks on past data instead.]' \
             '*--windows[The number of past time windows to backtest.]:windows' \
             '*--days[The number of past days to backtest.]:days' \
-            '*--new[Nodes to treat as new. Defaults to those at the plan'\''s or the newest version.]:new' \
-            '*--minutes[Minutes to evaluate. Default\: since the run'\''s first new node, or 30.]:minutes' \
+            '*--new[Nodes to treat as upgraded. Defaults to the nodes that run the plan'\''s target ve…]:new' \
+            '*--minutes[Minutes of metrics to evaluate. Defaults to the time since the run upgraded its…]:minutes' \
             '*--check[Run only these checks.]:check' \
             '--all[Also list checks that have no data.]' \
             "*--output[The output format.]:output:(table json yaml)" \
@@ -1561,8 +1561,8 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '*--to[The target Kubernetes minor or release\: 1.37 or 1.37.0.]:to' \
-            '*--etcd[The target etcd minor or release, or keep, as in pawl plan.]:etcd' \
+            '*--to[The target Kubernetes minor version (1.37) or release (1.37.0).]:to' \
+            '*--etcd[The target etcd minor version or release, or keep, as in pawl plan.]:etcd' \
             '--yes[Approve the plan and all of its points of no return without asking.]' \
             '-y[Approve the plan and all of its points of no return without asking.]' \
             '--probe[Measure the user impact, as in pawl run.]' \
@@ -1598,14 +1598,14 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '*--to[Target Kubernetes minor or release\: 1.37 or 1.37.0.]:to' \
-            '*--etcd[etcd minor or release (3.6 or 3.6.14), or keep. If kubeadm manages etcd, the de…]:etcd' \
+            '*--to[Target Kubernetes minor version (1.37) or release (1.37.0).]:to' \
+            '*--etcd[Target etcd minor version (3.6) or release (3.6.14), or keep. If kubeadm manage…]:etcd' \
             '*--strategy[PART=STRATEGY, repeatable. PART is etcd, control-plane or nodes. STRATEGY is in…]:strategy' \
             '*--only[Upgrade only these parts\: etcd, control-plane, nodes.]:only' \
             '*--pool[Upgrade only the nodes in this pool.]:pool' \
-            '--single-step[Use a canary API server instead of emulation.]' \
-            '--allow-untested[Plan a minor that the release data does not cover.]' \
-            '*--release[Pin a minor to a release\: 1.37=1.37.3.]:release' \
+            '--single-step[Upgrade a canary API server first, instead of using --emulated-version.]' \
+            '--allow-untested[Allow a minor version that the release data does not cover.]' \
+            '*--release[Pin a minor version to a release, as in 1.37=1.37.3.]:release' \
             '--scan[Scan API objects for removed APIs and fields.]' \
             '--no-scan[Scan API objects for removed APIs and fields.]' \
             '--hosts[Check the flags and features used on the hosts.]' \
@@ -1643,7 +1643,7 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '*--to[The Kubernetes minor or release for the new nodes. Nodes that already run it ar…]:to' \
+            '*--to[The Kubernetes minor version or release for the new nodes. Nodes that already r…]:to' \
             '*--node[Replace only this node; repeatable. Default\: every worker.]:node' \
             '*--surge[The number of new nodes to add at a time, or all. Default\: policy.limits.max_su…]:surge' \
             "*--output[The output format.]:output:(table json yaml)" \

@@ -85,7 +85,9 @@ def orphaned_run_message(view: RunState, *, alive: bool) -> str | None:
     """Return a message if an unfinished run has no runner process, otherwise None."""
     if alive or not view.run or view.outcome not in ("", WAITING):
         return None
-    problem = f"No local pawl process is running it; the last was {describe_holder(view.operator)}."
+    problem = (
+        f"No local pawl process is running it; it was last run by {describe_holder(view.operator)}."
+    )
     hint = "To complete the abort, run" if view.aborted else "To continue, run"
     command = resume_command(view.run, "paused" if view.paused else "", aborted=bool(view.aborted))
     return f"{problem} {hint}: {command}."

@@ -263,14 +263,16 @@ def decode(data: bytes, *, allow_other_schema: bool = False) -> Plan:
     try:
         plan = msgspec.json.decode(data, type=Plan)
     except msgspec.DecodeError as error:  # ValidationError carries the path
-        raise ValueError(f"not a plan that this pawl can run: {error}") from error
+        raise ValueError(f"not a plan that this version of pawl can run: {error}") from error
     if allow_other_schema and plan.schema != SCHEMA:
         return plan
     if plan.schema != SCHEMA:
-        raise ValueError(f"plan schema {plan.schema}, this pawl reads schema {SCHEMA}")
+        raise ValueError(
+            f"the plan has schema {plan.schema}, but this version of pawl reads schema {SCHEMA}"
+        )
     if plan.digest != digest_of(plan):
         raise ValueError(
-            f"the plan was changed after it was made: its digest says {plan.digest[:12]}, "
-            f"its content is {digest_of(plan)[:12]}"
+            f"the plan was changed after it was made: its recorded digest is {plan.digest[:12]}, "
+            f"but the digest of its content is {digest_of(plan)[:12]}"
         )
     return plan

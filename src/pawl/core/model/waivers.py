@@ -214,7 +214,7 @@ def _waiver_warning(waiver: Waiver, code: str, problem: str, remedy: str) -> Fin
 def expiry_errors(waivers: Iterable[Waiver], today: str) -> tuple[str, ...]:
     """Return an error for each waiver that has expired. Such a plan must not start."""
     return tuple(
-        f"the waiver of {w.code} by {w.owner} ended on {w.expires}; make a new plan"
+        f"the waiver of {w.code} by {w.owner} expired on {w.expires}; make a new plan"
         for w in waivers
         if w.expires < today
     )

@@ -200,9 +200,11 @@ def _plan_canary(draft: Draft, target: Version) -> None:
         base,
         PointOfNoReturn(
             approval=FINALIZE_APPROVAL,
-            consequence=f"After this step, only an etcd snapshot rolls the API servers back "
-            f"from {new}. Before it, the canary on {host} can return to the old binary as a best "
-            "effort.",
+            consequence=(
+                f"After this step, the API servers can be rolled back from {new} only by "
+                "restoring an etcd snapshot. Until then, a best-effort rollback of the canary on "
+                f"{host} to the old binary is possible."
+            ),
             condition=guards,
         ),
     )

@@ -158,8 +158,9 @@ class Draft:
         if machine or state.node(name) or state.api_server(name):
             part = "control-plane" if action.ON_CONTROL_PLANE else "nodes"
             self.refuse(
-                f"The replacement for {action.replaces} would be named {name}, but another machine "
-                f"has or gets that name. Plan with `--strategy {part}=in-place`, or rename one of "
+                f"The replacement for {action.replaces} would be named {name}, but another "
+                "existing or planned machine has that name. Plan with `--strategy "
+                f"{part}=in-place`, or rename one of "
                 "the machines.",
                 "P007",
             )

@@ -398,7 +398,10 @@ def undo_downgrade(draft: Draft) -> None:
         draft.add(
             "etcd/cancel-downgrade",
             CancelEtcdDowngrade(),
-            why="Cancels the etcd downgrade, which pins the cluster version to the older minor.",
+            why=(
+                "Cancels the etcd downgrade, which pins the cluster version to the older minor "
+                "version."
+            ),
             keep=True,
         )
     todo = _members_not_at(state, target)

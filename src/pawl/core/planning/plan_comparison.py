@@ -134,7 +134,7 @@ def _waiver_differences(stored: Plan, local: Plan, waivers: Sequence[Waiver]) ->
     for found in stored.findings:
         covered = local.accepts(found.code, found.subject) or any(w.covers(found) for w in current)
         if found.waived and not covered:
-            yield f"It waives {found.code!r} for {found.subject}, and the waiver file does not."
+            yield f"It waives {found.code!r} for {found.subject}, but the waiver file does not."
     for waiver in stored.waivers:
         if waiver not in waivers:
             yield f"Its waiver of {waiver.code!r} is not in the waiver file."

@@ -247,7 +247,8 @@ def _shortened(rendered: Iterable[tuple[type, list[str]]]) -> list[str]:
             continue
         lines += chain.from_iterable(steps[:SHOWN_SIMILAR_STEPS])
         lines.append(
-            f"      and {len(steps) - SHOWN_SIMILAR_STEPS} more like these; -o table lists all"
+            f"      and {len(steps) - SHOWN_SIMILAR_STEPS} more like these; use -o table to list "
+            "all steps"
         )
     return lines
 

@@ -25,7 +25,8 @@ class Locked(Busy):
         self.note = note
         who = f" ({describe_holder(note.holder)}, run {note.run})" if note.holder else ""
         super().__init__(
-            f"another pawl{who} is running for this cluster. `pawl runs` shows its status, and "
+            f"another pawl process{who} is running for this cluster. `pawl runs` shows its "
+            "status, and "
             "`pawl pause` stops it at its next safe point."
         )
 

@@ -107,7 +107,9 @@ def skew_violations(state: ClusterState) -> tuple[str, ...]:
     local_ranges = _local_api_ranges(state)
     found: list[str] = []
     if newest - oldest > API_SERVER_SPREAD:
-        found.append(f"API servers span {oldest} to {newest}, but may differ by one minor at most.")
+        found.append(
+            f"API servers span {oldest} to {newest}, but may differ by at most one minor version."
+        )
     for controller in state.controllers:
         minor = effective_controller_minor(controller, state)
         reached = local_ranges.get((controller.host, controller.component), span)
@@ -127,8 +129,8 @@ def _controller_sentence(c: Controller, minor: Minor, oldest: Minor, newest: Min
     if minor > oldest:
         return f"{c.component} on {c.host} is {minor}, newer than the oldest API server ({oldest})."
     return (
-        f"{c.component} on {c.host} is {minor}, more than {CONTROLLER_OLDER} minor older than the "
-        f"newest API server ({newest})."
+        f"{c.component} on {c.host} is {minor}, more than {CONTROLLER_OLDER} minor version older "
+        f"than the newest API server ({newest})."
     )
 
 
@@ -153,14 +155,15 @@ def _node_sentences(
             )
         elif minor.major < newest.major or newest - minor > max_node_skew(minor):
             found.append(
-                f"{name} of node {{node}} is {minor}, more than {max_node_skew(minor)} minors "
-                f"older than the newest API server ({newest})."
+                f"{name} of node {{node}} is {minor}, more than {max_node_skew(minor)} minor "
+                f"versions older than the newest API server ({newest})."
             )
     if kubelet is not None and proxy is not None:
         lag = max_node_skew(min(kubelet, proxy))
         if kubelet.major != proxy.major or abs(kubelet - proxy) > lag:
             found.append(
-                f"kube-proxy ({proxy}) of node {{node}} is more than {lag} minors away from its "
+                f"kube-proxy ({proxy}) of node {{node}} is more than {lag} minor versions away "
+                "from its "
                 f"kubelet ({kubelet})."
             )
     return tuple(found)

@@ -49,9 +49,8 @@ def mixed_direction_blocker(
     if low.minor_line == target.minor_line or not low < target < high:
         return None
     return (
-        f"{components} run {low} to {high}, and {target} is between them. Choose {high} or newer, "
-        "so "
-        "that none is downgraded."
+        f"{components} run versions from {low} to {high}, and the target {target} is between "
+        f"them. Choose {high} or newer, so that none is downgraded."
     )
 
 

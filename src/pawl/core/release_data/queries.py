@@ -143,7 +143,8 @@ def unreadable_storage_versions(
     apis.sort(key=lambda r: (minor_sort_key(r.unreadable), r.group, r.version, r.kind))
     rows = msgspec.convert(apis, tuple[UnreadableStorageVersion, ...], from_attributes=True)
     return tuple(
-        replace(r, source=f"absent from the API server's scheme v{r.unreadable}.0") for r in rows
+        replace(r, source=f"not registered in the scheme of kube-apiserver v{r.unreadable}.0")
+        for r in rows
     )
 
 

@@ -123,8 +123,8 @@ def _etcd(etcd: EtcdStats) -> Iterator[Indicator]:
         f"{etcd.lost} of {etcd.acked:,}",
         "0",
         False if etcd.lost else none_lost or None,
-        f"{etcd.lost} of {etcd.acked:,} acknowledged etcd writes lost, read back from "
-        f"{etcd.read_back_from} members",
+        f"{etcd.lost} of {etcd.acked:,} acknowledged etcd writes were lost (checked on "
+        f"{etcd.read_back_from} members)",
     )
     name = "etcd writes failed by their deadline"
     ok = etcd.failed == 0 if wrote else None
@@ -232,9 +232,7 @@ def _write_stalls(etcd: EtcdStats) -> Indicator:
     stalls = sum(gap.ms > WRITE_STALL_MS for gap in etcd.gaps)
     longest = f"longest {etcd.worst_gap_ms or 0.0:,.0f} ms"
     value = f"{stalls} over {limit} ({longest})"
-    description = (
-        f"etcd acknowledged no write for more than {limit} {counted(stalls, 'time')} ({longest})"
-    )
+    description = f"etcd writes stalled {counted(stalls, 'time')} for more than {limit} ({longest})"
     if stalls and (etcd.gap_before_ms or 0.0) > WRITE_STALL_MS:
         suffix = ", as before the run"
         return Indicator(

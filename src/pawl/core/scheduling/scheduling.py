@@ -118,15 +118,14 @@ def delay_for(
         return ScheduleDelay(why=why, until=None)
     why = f"{why} The run {verb} on {format_local_time(later.begin, schedule.zone)}."
     if later != ahead[0] and later.begin > now + MONTH:  # For example, a long DST night.
-        why = f"{why} {_too_long('before', schedule, seconds, what)}"
+        why = f"{why} {_too_long('before then', schedule, seconds, what)}"
     return ScheduleDelay(why=why, until=later.begin)
 
 
 def _too_long(when: str, schedule: Schedule, seconds: float, what: str) -> str:
     window = "policy.window, or the fleet's" if schedule.outer else "policy.window"
     return (
-        f"No window {when} is open for {format_duration(seconds)}, which {what} is predicted to "
-        "take. "
+        f"No window {when} is long enough: {what} is predicted to take {format_duration(seconds)}. "
         f"Extend {window}, plan a smaller upgrade (--only, --pool), {_OVERRIDE_HINT}"
     )
 

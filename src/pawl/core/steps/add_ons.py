@@ -69,7 +69,7 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
     if running == action.old and not action.is_rollback:
         await _wait_for_rollout(ctx, workload)
         for version in (action.old, action.new):
-            ctx.waiting(f"a dry run of the command that installs {name} {version}.")
+            ctx.waiting(f"a dry run of the command that installs {name} {version} is in progress.")
             await ctx.tools.add_ons.install(settings, version, dry_run=True)
         ctx.safe_point()
     ctx.waiting(f"the command that installs {name} {action.new} is running.")

@@ -99,7 +99,7 @@ async def refresh_snapshot(ctx: Context) -> str:
             age = ctx.tools.clock.now() - own[-1].at if own else float("inf")
             if not 0 <= age <= MAX_SNAPSHOT_AGE_SECONDS:
                 note = await _back_up(step.action, ctx, step.id)
-                return f"Its snapshot was too old, so there is a new one: {note}"
+                return f"The earlier snapshot was too old, so pawl took a new one: {note}"
     return ""
 
 

@@ -190,9 +190,8 @@ async def _require_condition(action: Gate, ctx: Context) -> str:
         raise Temporary(f"{unknown} This step cannot continue without it.", CHECK_INTERVAL_SECONDS)
     if violation := gate_condition.unmet_reason(guards, state):
         raise StepFailed(
-            f"{violation} This step requires: {gate_condition.describe_condition(guards)}. The "
-            "cluster was "
-            "changed outside pawl. Create a new plan."
+            f"{violation} The cluster was changed outside pawl: at this step, the plan expects "
+            f"that {gate_condition.describe_condition(guards)}. Create a new plan."
         )
     return f", while {gate_condition.describe_condition(guards)}"
 
@@ -263,7 +262,9 @@ def _progress(action: Soak, elapsed: float) -> str:
 
 def _regressions(state: ClusterState, baseline: ClusterState) -> list[str]:
     """Return the problems that have appeared since `baseline`, including unavailable sources."""
-    problems = [f"etcd raises {a}." for a in sorted({a for m in state.members for a in m.alarms})]
+    problems = [
+        f"etcd alarm {a} is active." for a in sorted({a for m in state.members for a in m.alarms})
+    ]
     problems += [f"etcd member {m.name} is not healthy." for m in state.members if not m.healthy]
     problems += [f"API server {a.host} is not ready." for a in state.api_servers if not a.ready]
     problems += [

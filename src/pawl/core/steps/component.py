@@ -224,7 +224,9 @@ class Upgrade:
             outcome = f"The rollback to {version} failed{detail}"
             raise StepFailed(failure.message(outcome)) from error
         ctx.evidence(Rollback.EVIDENCE, record)
-        outcome = f"Rolled back: {name} {version} runs there again, healthy, on the same data."
+        outcome = (
+            f"Rolled back: {name} {version} is running again with the same data and is healthy."
+        )
         raise RolledBack(failure.message(outcome))
 
     async def restart_previous(self) -> None:

@@ -81,7 +81,10 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
     await static_pods.rejoin(ctx, host, action, times=1)
     await nodes.uncordon(ctx, action.node)
     moved = counted(ctx.pods_moved(), "pod", "were")
-    return f"control plane {action.node} and its kubelet run {action.target}; {moved} moved."
+    return (
+        f"the control plane components and the kubelet on {action.node} run {action.target}; "
+        f"{moved} moved."
+    )
 
 
 def _pod_configurations(

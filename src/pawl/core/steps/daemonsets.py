@@ -29,7 +29,8 @@ async def wait_for_daemonsets(ctx: Context, node: str) -> str:
     only_here = [x for x in poller.awaited if x.fails_only_here] if timed_out else []
     if only_here:
         reason = (
-            f"{only_here[0]}. This did not change for {seconds:.0f} s, so no pod is moved to "
+            f"{only_here[0]}. This did not change for {seconds:.0f} s, so pawl does not move pods "
+            "to "
             f"{node}. Fix it, then run `pawl resume`."
         )
         ctx.pause(reason, by="pawl")

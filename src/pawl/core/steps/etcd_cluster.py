@@ -79,7 +79,9 @@ async def converge_etcd(action: ConvergeEtcd, ctx: Context) -> str:
         etcd_health.require_same_member(ctx, member.host, state)
     alarms = sorted({a for m in state.members for a in m.alarms})
     if alarms:
-        raise UnexpectedState(f"etcd raises {', '.join(alarms)} after the upgrade. Fix the cause.")
+        raise UnexpectedState(
+            f"etcd reports the alarm {', '.join(alarms)} after the upgrade. Fix the cause."
+        )
     return f"cluster version {action.minor} on all members."
 
 
@@ -99,7 +101,7 @@ async def enable_etcd_downgrade(action: EnableEtcdDowngrade, ctx: Context) -> st
         async with ctx.effect("enable-downgrade", action.minor, on_host=False):
             await ctx.tools.etcd.downgrade("enable", action.minor)
     await _wait_for_version(ctx, downgraded)
-    return f"every storage version is {action.minor}: the older binary may start."
+    return f"the storage version of every member is {action.minor}, so the older binary can start."
 
 
 @performs(CancelEtcdDowngrade)

@@ -115,8 +115,9 @@ async def leave_leadership(ctx: Context, host: str, prefer: tuple[str, ...] = ()
         transferee = _transferee(state, host, prefer, tried)
         if transferee is None:
             raise Temporary(
-                f"etcd member {host} leads, and no other voter is healthy and within "
-                f"{TRANSFER_LAG} entries to take over{_tried_suffix(tried)}.",
+                f"etcd member {host} is the leader, and leadership cannot be transferred because "
+                f"no other voting member is healthy and within {TRANSFER_LAG} Raft entries of "
+                f"it{_tried_suffix(tried)}.",
                 STABLE_QUORUM_SECONDS,
             )
         tried.append(transferee.host)

@@ -36,7 +36,7 @@ async def upgrade_etcd_member(action: UpgradeEtcdMember, ctx: Context) -> str:
     await etcd_health.wait_until_caught_up(ctx, host)
     if with_api_server:
         await api_server.start_and_rejoin(ctx, host)
-    return f"etcd member {host} runs {action.target} on its own data."
+    return f"etcd member {host} runs {action.target} with its original data."
 
 
 async def _restart(ctx: Context, action: UpgradeEtcdMember, with_api_server: bool) -> None:
@@ -117,7 +117,7 @@ def old_binary_blocker(host: str, source: str, state: ClusterState) -> str | Non
     members = [m for m in state.members if is_single or m.host != host]
     minors = [minor for m in members if (minor := minor_of(m.cluster_version or ""))]
     if minors and source and max(minors) > Minor.parse(source):
-        return f"the cluster version is {max(minors)} already, and etcd {source} refuses that."
+        return f"the cluster version is already {max(minors)}, so etcd {source} cannot start."
     return None
 
 

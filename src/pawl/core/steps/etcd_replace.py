@@ -52,7 +52,7 @@ async def replace_etcd_machine(action: ReplaceEtcdMachine, ctx: Context) -> str:
         await _roll_back(ctx, action, str(late))
     await binaries.verify_new_machine(ctx, action)
     await etcd_health.wait_until_caught_up(ctx, host)
-    return f"etcd member {host} runs {action.target} on a new machine, on its own data."
+    return f"etcd member {host} runs {action.target} on a new machine with its original data."
 
 
 async def _is_replaced(ctx: Context, machines: Machines, host: str, version: str) -> bool:

@@ -258,7 +258,7 @@ async def _wait_for_kube_proxy(ctx: Context, host: str) -> str:
         return f"kube-proxy on {host} has not opened its health port yet." if silent else None
 
     if await ctx.poll(blocker, seconds):
-        return f"; its kube-proxy opened no port {port} within {seconds:.0f} s"
+        return f"; its kube-proxy did not open port {port} within {seconds:.0f} s"
     return ""
 
 

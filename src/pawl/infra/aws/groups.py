@@ -133,7 +133,7 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
             raise StepFailed(
                 f"{len(found)} instances in the group {self.name} are named {name}: "
                 f"{', '.join(i.id for i in found)}. Terminate the unused instance with "
-                f"`{terminate_command('INSTANCE')}`, then: pawl resume."
+                f"`{terminate_command('INSTANCE')}`, then run `pawl resume`."
             )
         return found[0] if found else None
 

@@ -196,7 +196,7 @@ async def check_not_auto_terminated(aws: Aws, instance: str) -> None:
         ):
             raise StepFailed(
                 f"the group {group.name} would terminate {instance} once it is out of the load "
-                'balancer: set its health_check_type to "EC2", then: pawl resume.'
+                'balancer: set its health_check_type to "EC2", then run `pawl resume`.'
             )
 
 

@@ -154,7 +154,7 @@ def _incomplete(plan: TerraformPlan) -> Iterator[str]:
     if plan.errored:
         yield "Terraform could not finish the plan"
     elif not plan.complete:
-        yield "Terraform left out a part of the plan (-target, or deferred)"
+        yield "the Terraform plan is incomplete because of -target or deferred changes"
 
 
 def _violations(

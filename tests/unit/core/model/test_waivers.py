@@ -128,7 +128,7 @@ def test_unquoted_date_stays_a_string_and_lint_entries_are_skipped(
 
 def test_plan_with_expired_waiver_cannot_start() -> None:
     assert accept.expiry_errors((WAIVER,), "2027-01-31") == ()
-    assert "ended on 2027-01-31" in accept.expiry_errors((WAIVER,), "2027-02-01")[0]
+    assert "expired on 2027-01-31" in accept.expiry_errors((WAIVER,), "2027-02-01")[0]
 
 
 def test_digest_covers_acknowledgements_and_skipped_checks() -> None:

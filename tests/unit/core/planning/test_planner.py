@@ -292,7 +292,7 @@ def test_api_server_rollback_can_be_planned_until_finalization() -> None:
     assert ids(rollback, "/upgrade/") == [f"control-plane/1.36.0/upgrade/cp-{n}" for n in (1, 2, 3)]
     finished = state_before(state, upgrade_plan, "control-plane/1.37.0/finalize/cp-2")
     text = rejection_message(finished, Target(kubernetes="1.36.0", only=("control-plane",)))
-    assert "already serves a newer minor than 1.36" in text
+    assert "already serves the APIs of a minor version newer than 1.36" in text
 
 
 def test_control_plane_replacement_adds_before_it_retires() -> None:

@@ -229,7 +229,7 @@ def test_run_slightly_longer_than_its_windows_is_explained() -> None:
     assert found.until == at("2027-10-30 20:00")
     assert found.why == (
         "No maintenance window is open. The run begins on Sat 2027-10-30 22:00 CEST. No window "
-        "before is open for 8 h 30 min, which it is predicted to take. Extend policy.window, "
+        "before then is long enough: it is predicted to take 8 h 30 min. Extend policy.window, "
         "plan a smaller upgrade (--only, --pool), or override the schedule: "
         'pawl run --now "REASON".'
     )

@@ -32,7 +32,7 @@ def test_expression_true_twice_fails_without_waiting_for_its_for_clause() -> Non
     failed = verdict([firing((0, 15), namespace="shop", pod="web-1")])
     assert failed.verdict == "fail"
     assert "namespace=shop, pod=web-1" in failed.why
-    assert "would wait 15 min" in failed.why
+    assert "would fire only after 15 min" in failed.why
     assert verdict([firing((0,), pod="a")]).verdict == "absent"
     assert verdict([firing((0, 60), pod="a")]).verdict == "absent", (
         "the samples are not consecutive"

@@ -132,7 +132,8 @@ class Cache:
             version=version,
             files=tuple(files),
             source=entry.source,
-            verified_by=entry.verified_by or "an earlier pawl, which did not record the method",
+            verified_by=entry.verified_by
+            or "an earlier version of pawl, which did not record the verification method",
         )
 
     def store(

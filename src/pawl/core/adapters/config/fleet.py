@@ -68,8 +68,9 @@ def load_merged_fleet(files: Sequence[Path]) -> Fleet:
         raise ConfigError(
             str(others[0]),
             [
-                f"web_ui, waves, window, freeze, skip: differ from those of {files[0]}, but one "
-                "web UI applies them to all its clusters; list the clusters in a single fleet.yaml"
+                f"web_ui, waves, window, freeze, skip: differ from those of {files[0]}, but a web "
+                "UI needs the same settings for all its clusters; list the clusters in a single "
+                "fleet.yaml"
             ],
         )
     clusters = tuple(c for fleet in fleets.values() for c in fleet.clusters)

@@ -15,7 +15,7 @@ def timeout_message(
     if guarded := [p for p in pods if order.waits_for_operator(p) and not p.terminating]:
         budgets = {f"{p.namespace}/{b}" for p in guarded for b in order.of(p).budgets}
         return (
-            f"{timed_out} Check why the operator has not opened PodDisruptionBudget "
+            f"{timed_out} Check why the operator has not relaxed PodDisruptionBudget "
             f"{abbreviate(sorted(budgets))}, then run `pawl resume`."
         )
     if pods:

@@ -113,7 +113,7 @@ class DrainChanges:
             )
         async with self.ctx.drains.changes_lock:
             if ("scale", change.name) not in await self._active_changes():
-                return f"{pod}: the extra replica was used for a pod of another node"
+                return f"{pod}: the extra replica was already used to move a pod from another node"
             change = await self._read_marker(("scale", change.name))
             async with self.ctx.effect(
                 "set-deletion-cost", f"{p.namespace}/{p.name}", on_host=False

@@ -90,7 +90,7 @@ def analyze_pdb(
             cause = "no scale"
             why = (
                 f"it selects pods of {scaleless[0].key}, but {format_requirement(budget)} needs a "
-                "scale, which "
+                "scale subresource, which "
                 f"a {scaleless[0].kind} does not have. The disruption controller therefore fails."
             )
         expected = sum(c.replicas for c in scaled)
@@ -106,8 +106,8 @@ def analyze_pdb(
             cause = "no controller"
             why = (
                 f"its {len(live)} pods have no controller, so {format_requirement(budget)} is "
-                "applied to a "
-                "scale of 0. Only an integer minAvailable works for pods without a controller."
+                "computed from a replica count of 0. Only an integer minAvailable works for pods "
+                "without a controller."
             )
     elif live:
         cause = "no requirement"

@@ -54,7 +54,10 @@ def pdb_obstacle(
     if needs_healthy and (unhealthy := _unhealthy_pods(controller, pdb, method, all_pods)):
         return unhealthy
     retry = found == "retry"
-    verdict = f"allows no eviction of {controller.key} until the operator of {operator} opens it"
+    verdict = (
+        f"allows no eviction of {controller.key} until the operator that manages {operator} "
+        "relaxes it"
+    )
     return Obstacle(
         code="W101",
         subject=f"PodDisruptionBudget {pdb.budget}",

@@ -78,7 +78,7 @@ def _snapshots(why: str, backups: Sequence[str]) -> list[RollbackOption]:
     before_canary = f"{last.rpartition('/')[0]}/{canary.BACKUP}"
     if before_canary not in earlier:
         return [_snapshot(why, last)]
-    caveat = " It contains the canary's writes, which the old binary reads only as a best effort."
+    caveat = " It contains the canary's writes, which the old binary might not be able to read."
     return [_snapshot(why, last, caveat), _snapshot(why, before_canary)]
 
 
@@ -136,7 +136,10 @@ def rollback_advice(plan: Plan, view: RunState, state: ClusterState) -> str:
         return "No rollback is needed, or none is available. Run `pawl rollback` for details."
     how = paths[0].path.description
     if paths[0].restores:
-        return f"Only a snapshot can roll this back. {how} `pawl rollback` prints the commands."
+        return (
+            f"A rollback requires restoring an etcd snapshot. {how} `pawl rollback` prints the "
+            "commands."
+        )
     return f"A rollback is available: {how} Review it with `pawl rollback`; add --yes to run it."
 
 

@@ -183,8 +183,8 @@ def two_step(facts: Facts) -> Iterator[Finding]:
         "C005",
         "control plane",
         f"{why}, so each minor upgrade up to {last} starts with a canary API server. Rolling the "
-        "canary back to the old binary is best effort. After the point of no return, only an etcd "
-        "snapshot rolls the API servers back.",
+        "canary back to the old binary is best effort. After the point of no return, the API "
+        "servers can be rolled back only by restoring an etcd snapshot.",
         remedy,
         warn=True,
     )
@@ -465,7 +465,7 @@ def kubectl(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "C014",
                 f"kubectl on {host.name}",
-                f"is {minor}, more than one minor away from {target}.",
+                f"is {minor}, more than one minor version away from {target}.",
                 f"Install kubectl {target}.",
                 warn=True,
             )

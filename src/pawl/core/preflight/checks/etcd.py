@@ -210,7 +210,7 @@ def mixed(facts: Facts) -> Iterator[Finding]:
 @check(
     E010="the running etcd release has a known bug",
     E011="the target etcd release has a known bug",
-    E020="etcd members are more than one minor apart",
+    E020="etcd members are more than one minor version apart",
 )
 def releases(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_etcd:

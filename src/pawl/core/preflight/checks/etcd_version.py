@@ -71,7 +71,8 @@ def outdated_etcd(facts: Facts) -> Iterator[Finding]:
         needed = minimum
     if unpinned and (default := required(facts.knowledge, DEFAULT, minor)) and final < default:
         problems.append(
-            f"kubeadm {minor} installs etcd {default}, also on control planes that join later."
+            f"kubeadm {minor} installs etcd {default}, including on control plane nodes that join "
+            "later."
         )
         needed = max(needed, default)
     if not facts.touches_etcd:  # otherwise E010 and E011 report the bugs

@@ -111,8 +111,7 @@ def _preexisting_reason(comparison: MetricComparison, test: HypothesisResult) ->
         f"{check_label(comparison)} is {format_value(test.level, gate.unit)} vs. "
         f"{format_value(test.base, gate.unit)}, "
         f"and was {format_value(before, gate.unit)} vs. {format_value(base, gate.unit)} before "
-        "the upgrade: "
-        "not counted as a regression."
+        "the upgrade, so it is not counted as a regression."
     )
 
 

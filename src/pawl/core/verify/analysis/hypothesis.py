@@ -98,7 +98,7 @@ def insufficient_samples(
         why = (
             f"{check_label(comparison)}: too few samples{dependent}: {counts[0]} on new nodes and "
             f"{counts[1]} "
-            f"for {comparison.control_type}, {MIN_SAMPLES} of each are needed."
+            f"for {comparison.control_type}, but {MIN_SAMPLES} of each are needed."
         )
     return HypothesisResult(counts=counts, skip_reason=why)
 

@@ -37,7 +37,7 @@ def evaluate_limit(comparison: MetricComparison) -> MetricResult:
         reason = _preexisting_reason(gate, line, comparison)
         if not reason:
             return _build_result(comparison, "fail", f"{message}.", line)
-        known = known or f"{message}; {reason}: not counted as a regression."
+        known = known or f"{message}; {reason}, so it is not counted as a regression."
     if known:
         return _build_result(comparison, "pass", known, comparison.treatment[0], known=True)
     if all(len(line.values) < MIN_CONSECUTIVE_SAMPLES for line in comparison.treatment):

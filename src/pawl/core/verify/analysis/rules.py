@@ -93,8 +93,8 @@ def evaluate_rule(
         more = f" and {len(fresh) - 1} more" if len(fresh) > 1 else ""
         summary = f" ({rule.summary})" if rule.summary else ""
         why = (
-            f"the expression of {rule.name}{summary} is true for {_format_labels(first)}{more}, "
-            f"{counted(len(first.at), 'sample')}; the alert itself would wait "
+            f"the expression of {rule.name}{summary} is true for {_format_labels(first)}{more} in "
+            f"{counted(len(first.at), 'sample')}; the alert itself would fire only after "
             f"{rule.hold / 60:.0f} min."
         )
         return _build_result(rule, _format_labels(first), "fail", why, first)
@@ -106,8 +106,8 @@ def evaluate_rule(
         return _build_result(rule, "", "absent", why, fresh[0])
     if active:
         why = (
-            f"{rule.name} is true for {_format_labels(active[0])}, as it was before the upgrade: "
-            "not counted as a regression."
+            f"{rule.name} is true for {_format_labels(active[0])}, as it was before the upgrade, "
+            "so it is not counted as a regression."
         )
         return _build_result(rule, "", "absent", why, active[0], known=True)
     why = f"{rule.name} is inactive, which does not count as a pass."

@@ -61,9 +61,9 @@ def trend(comparison: MetricComparison) -> list[HypothesisResult]:
             max((len(c.values) // length for c in comparison.control), default=0),
         )
         why = (
-            f"{check_label(comparison)}: a trend needs {MIN_BLOCKS} blocks of {length} samples on "
-            "each "
-            f"side, and has {counts[0]} and {counts[1]}."
+            f"{check_label(comparison)}: detecting a trend needs {MIN_BLOCKS} blocks of {length} "
+            f"samples in each group, but the new nodes have {counts[0]} and the control group has "
+            f"{counts[1]}."
         )
         return [
             msgspec.structs.replace(

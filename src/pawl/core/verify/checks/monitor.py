@@ -225,8 +225,8 @@ class MetricCheckMonitor:
                 self._pause(
                     f"Metrics have been unavailable for {format_duration(outage)}: "
                     f"{evaluation.errors[0]}. "
-                    "This does not mean that the cluster is unhealthy. Once monitoring is back, "
-                    "or to continue without it: pawl resume."
+                    "This does not mean that the cluster is unhealthy. Run `pawl resume` when "
+                    "monitoring is back, or now to continue without it."
                 )
 
     def _pause(self, why: str) -> None:

@@ -149,7 +149,7 @@ class KubeletPackages:
         if isinstance(place, _LocalRepository):
             return "no signature; the packages come from a local directory"
         transport = "HTTPS" if place.base.startswith("https:") else "plain HTTP"
-        return f"the repository's index over {transport}, without a signature check"
+        return f"the repository's index, downloaded over {transport} without a signature check"
 
     async def _compare_with_upstream(
         self, place: _Repository, binary: Path, request: Request, report: ProgressCallback
