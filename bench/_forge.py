@@ -1,4 +1,4 @@
-"""Manages lab clusters as environments in a Git repository, using the real Terraform core.
+"""Manage lab clusters as environments in a Git repository, using the real Terraform core.
 
 The module simulates developers and CI runners for the demo, the benchmark and the lab test of
 upgrades by pull request. A bare repository acts as the Git server. Each CI job uses a new checkout,
@@ -25,7 +25,7 @@ LAB = ROOT / "deploy" / "terraform" / "lab"
 TERRAFORM = os.environ.get("PAWL_TEST_TERRAFORM") or (
     f"{sys.executable} {ROOT}/tests/fixtures/terraform.py"
 )
-PROGRAMS = {
+COMMANDS = {
     "terraform": f'exec {TERRAFORM} "$@"',
     "pawl": f'PYTHONPATH={ROOT}/src:{ROOT} exec {sys.executable} -m pawl "$@"',
     "pawl-lab": f'PYTHONPATH={ROOT}/src:{ROOT} exec {sys.executable} -m lab "$@"',
@@ -42,18 +42,18 @@ class Forge:
         self.environment = {**os.environ, "PATH": f"{at}/bin:{os.environ['PATH']}"}
         self._checkouts = 0
         (at / "bin").mkdir(parents=True)
-        for name, line in PROGRAMS.items():
-            program = at / "bin" / name
-            program.write_text(f"#!/bin/sh\n{line}\n")
-            program.chmod(0o755)
+        for name, line in COMMANDS.items():
+            script = at / "bin" / name
+            script.write_text(f"#!/bin/sh\n{line}\n")
+            script.chmod(0o755)
         self.git("init", "--quiet", "--bare", "--initial-branch=main", "forge.git", at=at)
         self.git("init", "--quiet", "--initial-branch=main", "work", at=at)
         self.git("remote", "add", "origin", "../forge.git")
         (self.work / ".gitignore").write_text(".terraform/\n")
 
-    def git(self, *words: str, by: str = "ana", at: Path | None = None) -> str:
-        who = ("-c", f"user.name={by}", "-c", f"user.email={by}@example.org")
-        command = ["git", "-C", str(at or self.work), *who, *words]
+    def git(self, *args: str, by: str = "ana", at: Path | None = None) -> str:
+        identity = ("-c", f"user.name={by}", "-c", f"user.email={by}@example.org")
+        command = ["git", "-C", str(at or self.work), *identity, *args]
         return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
 
     def declare(
@@ -63,12 +63,12 @@ class Forge:
         etcd: str,
         module: Path = LAB,
         values: Mapping[str, Any] | None = None,
-        **over: Any,
+        **overrides: Any,
     ) -> None:
         """Merge a new environment for the lab cluster whose pawl.yaml is `config`.
 
-        `values` sets the input variables when `module` is not the lab's module. `over` overrides
-        sections of the environment's pawl.yaml.
+        `values` sets the input variables when `module` is not the lab's module. `overrides`
+        overrides sections of the environment's pawl.yaml.
         """
         folder, state = self.work / "envs" / name, self.at / "state" / name
         shutil.copytree(module, folder)
@@ -79,17 +79,17 @@ class Forge:
             "state": str(state),
             "machines": {"provider": "terraform", "terraform": terraform},
             "gitops": {"replaces": ["etcd"]},
-            **over,
+            **overrides,
         }
         (folder / "pawl.yaml").write_text(yaml.safe_dump(settings, sort_keys=False))
         backend = {"backend": {"local": {"path": str(state / "terraform.tfstate")}}}
         (folder / "backend.tf.json").write_text(json.dumps({"terraform": backend}))
         members = {h["name"]: h["address"] for h in settings["hosts"] if "etcd" in h["roles"]}
-        fixed = values or {"lab": settings["cluster"], "members": members}
-        (folder / "cluster.auto.tfvars.json").write_text(json.dumps(fixed))
+        variables = values or {"lab": settings["cluster"], "members": members}
+        (folder / "cluster.auto.tfvars.json").write_text(json.dumps(variables))
         self.write(name, etcd)
         self.git("add", "--all")
-        self.git("commit", "--quiet", f"--message={name}: a cluster with etcd {etcd}")
+        self.git("commit", "--quiet", f"--message={name}: add a cluster with etcd {etcd}")
         self.git("push", "--quiet", "origin", "HEAD:main")
 
     def write(self, name: str, etcd: str) -> None:
@@ -104,17 +104,17 @@ class Forge:
         self.git("push", "--quiet", "origin", "HEAD:main")
 
     def checkout(self, branch: str = "main") -> Path:
-        """Return a new checkout, as a runner makes one for each job."""
+        """Create a new checkout, as a CI runner does for each job, and return its path."""
         self._checkouts += 1
-        place = self.at / f"runner-{self._checkouts}"
-        self.git("clone", "--quiet", "forge.git", place.name, at=self.at)
-        self.git("checkout", "--quiet", "--detach", f"origin/{branch}", at=place)
-        return place
+        directory = self.at / f"runner-{self._checkouts}"
+        self.git("clone", "--quiet", "forge.git", directory.name, at=self.at)
+        self.git("checkout", "--quiet", "--detach", f"origin/{branch}", at=directory)
+        return directory
 
-    def job(self, *words: str, **options: Any) -> subprocess.Popen[str]:
-        """Start `pawl gitops WORDS` on a runner, in a new checkout of `main`."""
+    def job(self, *args: str, **options: Any) -> subprocess.Popen[str]:
+        """Start `pawl gitops ARGS` on a runner, in a new checkout of `main`."""
         return subprocess.Popen(
-            ["pawl", "gitops", *words],
+            ["pawl", "gitops", *args],
             cwd=self.checkout(), env=self.environment, text=True,
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **options,
         )  # fmt: skip

@@ -1,4 +1,4 @@
-"""Kills and restarts a command until it completes, and reports any work that was repeated."""
+"""Kill and restart a command until it completes, and report any work that was repeated."""
 
 from __future__ import annotations
 
@@ -20,36 +20,36 @@ REPEATABLE_EFFECTS = ("snapshot", "drain-balancer", "enable-balancer")
 def run_with_kills(
     start: Callable[[], subprocess.Popen[str]],
     events: Callable[[], Sequence[AnyEvent]],
-    chosen: random.Random,
+    rng: random.Random,
     kills: int,
-    longest: float,
-    below: Callable[[int], Iterable[int]] | None = None,
+    max_delay: float,
+    descendants: Callable[[int], Iterable[int]] | None = None,
 ) -> int:
     """Restart the command until it exits normally, and return the number of kills.
 
-    Each of the first `kills` attempts receives SIGKILL at a random time within `longest` seconds of
-    its first journal event (which can take a minute on a busy host). Every second kill includes the
-    child processes that `below` returns. Prints the step that each kill interrupted.
+    Each of the first `kills` attempts receives SIGKILL at a random time within `max_delay` seconds
+    of its first journal event (which can take a minute on a busy host). Every second kill includes
+    the child processes that `descendants` returns. Prints the step that each kill interrupted.
     """
-    print("| killed | after (s) | with all it had started | in step |")
+    print("| kill | after (s) | child processes killed | interrupted step |")
     print("| --- | --- | --- | --- |")
     for number in count(1):
-        after = chosen.uniform(0, longest) if number <= kills else None
-        kill_children = below is not None and number % 2 == 0
-        before = len(events())
+        delay = rng.uniform(0, max_delay) if number <= kills else None
+        kill_children = descendants is not None and number % 2 == 0
+        event_count = len(events())
         job = start()
-        while job.poll() is None and len(events()) == before:
+        while job.poll() is None and len(events()) == event_count:
             sleep(0.2)
         try:
-            output, _ = job.communicate(timeout=after)
+            output, _ = job.communicate(timeout=delay)
         except subprocess.TimeoutExpired:
-            for pid in [job.pid, *(below(job.pid) if below and kill_children else ())]:
+            for pid in [job.pid, *(descendants(job.pid) if descendants and kill_children else ())]:
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
             job.wait()
             step = next((s for e in reversed(events()) if (s := getattr(e, "step", ""))), "")
-            where = f"{after:.1f} | {'yes' if kill_children else 'no'} | {step or 'before the run'}"
-            print(f"| {number} | {where} |", flush=True)
+            cells = f"{delay:.1f} | {'yes' if kill_children else 'no'} | {step or 'before the run'}"
+            print(f"| {number} | {cells} |", flush=True)
             continue
         if job.returncode:
             raise RuntimeError(output)
@@ -69,4 +69,4 @@ def repeated_work(events: Iterable[AnyEvent]) -> list[str]:
         if isinstance(e, StepDone)
         or (isinstance(e, EffectDone) and e.effect not in REPEATABLE_EFFECTS)
     )
-    return [what for what, times in done.items() if times > 1]
+    return [name for name, times in done.items() if times > 1]

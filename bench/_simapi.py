@@ -1,4 +1,4 @@
-"""Serves a simulated cluster's Kubernetes API to pawl's real client, and counts the requests.
+"""Serve a simulated cluster's Kubernetes API to pawl's real client, and count the requests.
 
 An httpx2 transport responds from the simulator's state instead of a server. A complete run with the
 real readers and watches is therefore deterministic and limited only by CPU time. Writes go directly
@@ -35,7 +35,7 @@ WATCH_DELAY_SECONDS = 0.05
 Objects = dict[str, dict[str, Any]]
 
 
-def name_of(path: str) -> str:
+def resource_name(path: str) -> str:
     """Return the resource that a path lists."""
     return path.rpartition("/")[2]
 
@@ -43,9 +43,9 @@ def name_of(path: str) -> str:
 class WorldTransport(httpx2.AsyncBaseTransport):
     """An HTTP transport backed by the simulator. `others` adds static objects, by resource."""
 
-    def __init__(self, world: World, others: dict[str, list[bytes]] | None = None) -> None:
-        self._world, self._others = world, others or {}
-        self._at: dict[str, dict[str, object]] = {}
+    def __init__(self, world: World, static_objects: dict[str, list[bytes]] | None = None) -> None:
+        self._world, self._static_objects = world, static_objects or {}
+        self._snapshots: dict[str, dict[str, object]] = {}
         """The object fingerprints that a list or watch returned, by resource version."""
         self._versions = itertools.count(1)
         self._uids: dict[str, str] = {}
@@ -58,53 +58,54 @@ class WorldTransport(httpx2.AsyncBaseTransport):
         self.requests += 1
         path, query = request.url.path, dict(request.url.params)
         if "watch" in query:
-            return httpx2.Response(200, content=self._events(name_of(path), query))
-        *space, resource, name = ["", *path.strip("/").split("/")]
-        if space[-2:-1] == ["namespaces"] and resource != "namespaces":
-            found = self._one(space[-1], resource, name)
-            return self._answer(_encoded(found)) if found else self._answer(b'{"code":404}', 404)
+            return httpx2.Response(200, content=self._events(resource_name(path), query))
+        *prefix, resource, name = ["", *path.strip("/").split("/")]
+        if prefix[-2:-1] == ["namespaces"] and resource != "namespaces":
+            found = self._get(prefix[-1], resource, name)
+            return self._respond(_encoded(found)) if found else self._respond(b'{"code":404}', 404)
         namespace = path.split("/namespaces/")[1].split("/")[0] if "/namespaces/" in path else ""
-        selected = {k: query[k] for k in ("labelSelector", "fieldSelector") if k in query}
-        if not namespace and not selected and "continue" not in query:
+        selectors = {k: query[k] for k in ("labelSelector", "fieldSelector") if k in query}
+        if not namespace and not selectors and "continue" not in query:
             self.lists[path] += 1
         objects = [
             _encoded(o)
             for o in self._objects(name).values()
-            if (not namespace or o["metadata"]["namespace"] == namespace) and _fits(o, selected)
+            if (not namespace or o["metadata"]["namespace"] == namespace)
+            and _matches_selectors(o, selectors)
         ]
-        if not namespace and not selected:
-            objects += self._others.get(name, [])
+        if not namespace and not selectors:
+            objects += self._static_objects.get(name, [])
         start, limit = int(query.get("continue", 0)), int(query.get("limit", 500))
-        more = str(start + limit) if start + limit < len(objects) else ""
+        continue_token = str(start + limit) if start + limit < len(objects) else ""
         version = str(next(self._versions))
-        if not selected:
-            self._at[version] = self._fingerprints(name)
-        meta = _encoded({"resourceVersion": version, "continue": more})
+        if not selectors:
+            self._snapshots[version] = self._fingerprints(name)
+        meta = _encoded({"resourceVersion": version, "continue": continue_token})
         items = b",".join(objects[start : start + limit])
-        return self._answer(b'{"metadata":%s,"items":[%s]}' % (meta, items))
+        return self._respond(b'{"metadata":%s,"items":[%s]}' % (meta, items))
 
-    def _answer(self, body: bytes, status: int = 200) -> httpx2.Response:
+    def _respond(self, body: bytes, status: int = 200) -> httpx2.Response:
         self.bytes += len(body)
         return httpx2.Response(status, content=body)
 
-    async def _events(self, resource: str, asked: dict[str, str]) -> AsyncIterator[bytes]:
-        version = asked["resourceVersion"]
-        end = asyncio.get_running_loop().time() + float(asked["timeoutSeconds"])
+    async def _events(self, resource: str, query: dict[str, str]) -> AsyncIterator[bytes]:
+        version = query["resourceVersion"]
+        end = asyncio.get_running_loop().time() + float(query["timeoutSeconds"])
         while asyncio.get_running_loop().time() < end:
             await asyncio.sleep(WATCH_DELAY_SECONDS)
-            before = self._at[version]
+            before = self._snapshots[version]
             now = self._fingerprints(resource)
             changed = [k for k in now if before.get(k) != now[k]]
-            gone = before.keys() - now.keys()
-            if not changed and not gone:
+            deleted = before.keys() - now.keys()
+            if not changed and not deleted:
                 continue
-            del self._at[version]
+            del self._snapshots[version]
             version = str(next(self._versions))
-            self._at[version] = now
+            self._snapshots[version] = now
             for key in changed:
                 yield self._event("MODIFIED", self._object(resource, key), version)
-            for key in gone:
-                yield self._event("DELETED", _last_of(key, before[key]), version)
+            for key in deleted:
+                yield self._event("DELETED", _deleted_object(key, before[key]), version)
 
     def _event(self, kind: str, item: dict[str, Any], version: str) -> bytes:
         item["metadata"]["resourceVersion"] = version
@@ -112,11 +113,10 @@ class WorldTransport(httpx2.AsyncBaseTransport):
         self.bytes += len(line)
         return line
 
-    # -- the world as objects ----------------------------------------------------------------
+    # -- simulator state as API objects------------------------------------------------------------
 
     def _fingerprints(self, resource: str) -> dict[str, object]:
-        """Return a fingerprint of each object by key, which is cheaper than building the
-        objects."""
+        """Return a fingerprint of each object by key, without building the pod objects."""
         world = self._world
         world.advance()
         if resource != "pods":
@@ -136,27 +136,27 @@ class WorldTransport(httpx2.AsyncBaseTransport):
             return self._objects(resource)[key]
         return self._pod(self._world.pods.pods[self._uids[key]])
 
-    def _one(self, namespace: str, resource: str, name: str) -> dict[str, Any] | None:
+    def _get(self, namespace: str, resource: str, name: str) -> dict[str, Any] | None:
         return self._objects(resource).get(f"{namespace}/{name}")
 
     def _objects(self, resource: str) -> Objects:
         pods = self._world.pods
         self._world.advance()
-        made: Iterator[dict[str, Any]]
+        objects: Iterator[dict[str, Any]]
         match resource:
             case "pods":
-                made = (self._pod(p) for p in pods.pods.values())
+                objects = (self._pod(p) for p in pods.pods.values())
             case "nodes":
-                made = (self._node(n) for n in pods.nodes.values())
+                objects = (self._node(n) for n in pods.nodes.values())
             case "deployments":
-                made = (_deployment(d) for d in pods.deployments)
+                objects = (_deployment(d) for d in pods.deployments)
             case "replicasets":
-                made = (_replica_set(d) for d in pods.deployments)
+                objects = (_replica_set(d) for d in pods.deployments)
             case "poddisruptionbudgets":
-                made = (self._budget(d) for d in pods.deployments if d.minimum is not None)
+                objects = (self._pdb(d) for d in pods.deployments if d.minimum is not None)
             case _:
-                made = iter(())
-        found = {f"{o['metadata']['namespace']}/{o['metadata']['name']}": o for o in made}
+                objects = iter(())
+        found = {f"{o['metadata']['namespace']}/{o['metadata']['name']}": o for o in objects}
         return dict(sorted(found.items()))
 
     def _pod(self, p: SimPod) -> dict[str, Any]:
@@ -204,7 +204,7 @@ class WorldTransport(httpx2.AsyncBaseTransport):
             },
         }
 
-    def _budget(self, d: Deployment) -> dict[str, Any]:
+    def _pdb(self, d: Deployment) -> dict[str, Any]:
         return {
             "metadata": {"name": f"{d.name}-budget", "namespace": d.namespace, "generation": 1},
             "spec": {"minAvailable": d.minimum, "selector": {"matchLabels": {"app": d.name}}},
@@ -216,12 +216,12 @@ def _encoded(item: object) -> bytes:
     return json.dumps(item, separators=(",", ":")).encode()
 
 
-def _last_of(key: str, sign: object) -> dict[str, Any]:
+def _deleted_object(key: str, fingerprint: object) -> dict[str, Any]:
     """Return the object to send in the DELETED event of a removed object."""
     namespace, _, name = key.rpartition("/")
     meta: dict[str, Any] = {"name": name, "namespace": namespace}
-    if isinstance(sign, tuple):
-        uid, owner, *_ = sign
+    if isinstance(fingerprint, tuple):
+        uid, owner, *_ = fingerprint
         meta |= {"uid": uid, "ownerReferences": [_owner(owner)] if owner else []}
     return {"metadata": meta}
 
@@ -256,18 +256,18 @@ def _replica_set(d: Deployment) -> dict[str, Any]:
     }
 
 
-def _fits(o: dict[str, Any], selected: dict[str, str]) -> bool:
-    wanted = selected.get("labelSelector", "")
+def _matches_selectors(o: dict[str, Any], selectors: dict[str, str]) -> bool:
+    label_selector = selectors.get("labelSelector", "")
     labels = o["metadata"].get("labels", {})
-    for term in filter(None, wanted.split(",")):
+    for term in filter(None, label_selector.split(",")):
         key, equals, value = term.partition("=")
         if key not in labels or (equals and labels[key] != value):
             return False
-    node = selected.get("fieldSelector", "").removeprefix("spec.nodeName=")
+    node = selectors.get("fieldSelector", "").removeprefix("spec.nodeName=")
     return not node or o["spec"].get("nodeName") == node
 
 
-class ReadsByApi(SimKube):
+class ApiBackedKube(SimKube):
     """A simulated Kubernetes port that reads and watches through pawl's real API client."""
 
     def __init__(self, session: SimSession, client: KubeClient) -> None:
@@ -288,7 +288,7 @@ class ReadsByApi(SimKube):
         return await self._api_kube.volumes_attached(node)
 
 
-class ObservesByApi(SimObserver):
+class ApiBackedObserver(SimObserver):
     """A simulated observer that also sends the API requests that the real observer would send."""
 
     def __init__(self, session: SimSession, client: KubeClient) -> None:
@@ -306,16 +306,15 @@ class ObservesByApi(SimObserver):
 
 
 def session_over_api(
-    cluster: SimCluster, directory: Path, others: dict[str, list[bytes]] | None = None
+    cluster: SimCluster, directory: Path, static_objects: dict[str, list[bytes]] | None = None
 ) -> tuple[SimSession, WorldTransport]:
-    """Return a session that reads through pawl's real client, and its request-counting
-    transport."""
+    """Return a session that uses pawl's real API client, and its transport."""
     certificate(directory)
-    transport = WorldTransport(cluster.world, others)
+    transport = WorldTransport(cluster.world, static_objects)
     kubeconfig = kubeconfig_of(directory, "https://simulated")
     client = KubeClient(kubeconfig, "", 30.0, transport_factory=lambda _, **_options: transport)
     session = cluster.session()
-    session.kube = ReadsByApi(session, client)
+    session.kube = ApiBackedKube(session, client)
     session.workloads = ApiWorkloads(client)  # type: ignore[assignment]
-    session.observer = ObservesByApi(session, client)
+    session.observer = ApiBackedObserver(session, client)
     return session, transport

@@ -20,7 +20,7 @@ from pathlib import Path
 from statistics import median
 
 import _simfleet
-from _simfleet import ASKS
+from _simfleet import MANUAL_APPROVAL
 
 from pawl.app.factories.store import open_journal
 from pawl.app.fleet.journal_summary import JournalSummary
@@ -47,14 +47,14 @@ WAVES = (
     ),
     (Wave(name="prod", clusters=("prod-*",), max_concurrent=1), 50, "TU,WE,SA"),
 )
-FREEZE = Freeze(begin="2027-02-08", until="2027-02-14", reason="a freeze in the middle")
+FREEZE = Freeze(begin="2027-02-08", until="2027-02-14", reason="change freeze")
 
 SHARES = {"dev": (0.4, 20), "staging": (0.35, 10), "prod": (0.25, 5)}
 """Each wave's fraction of all clusters, and its concurrency limit."""
 WORKERS = 3
 KILL_EVERY = 4.0
-RESTARTS = 1.0
-"""Seconds after which a killed worker is started again, as systemd does it."""
+RESTART_DELAY = 1.0
+"""Seconds until a killed worker is restarted, as systemd would do."""
 LIMIT = 900.0
 """Maximum duration of the benchmark, in seconds."""
 DATABASE_OUTAGE_SECONDS = (60.0, 10.0)
@@ -67,13 +67,17 @@ class Fleet:
     The first worker is suspended instead of killed, to simulate the loss of its host.
     """
 
-    def __init__(self, size: int, at: Path) -> None:
+    def __init__(self, size: int, directory: Path) -> None:
         self.server = Postgres()
-        self.waves = {w: (round(size * share), cap) for w, (share, cap) in SHARES.items()}
-        self.file = _simfleet.make(at, self.server.url, self.waves, asks="prod")
-        configs = [load_config(f, offline=True) for f in sorted(at.glob("*/pawl.yaml"))]
+        self.waves = {w: (round(size * share), limit) for w, (share, limit) in SHARES.items()}
+        self.file = _simfleet.create_fleet(
+            directory, self.server.url, self.waves, manual_wave="prod"
+        )
+        configs = [load_config(f, offline=True) for f in sorted(directory.glob("*/pawl.yaml"))]
         self.journals = {c.cluster: open_journal(c) for c in configs}
-        self.left = {name: (0, JournalSummary(journal)) for name, journal in self.journals.items()}
+        self.pending = {
+            name: (0, JournalSummary(journal)) for name, journal in self.journals.items()
+        }
         self.approved: dict[str, float] = {}
         self.workers: list[subprocess.Popen[bytes]] = []
         self.hung: list[subprocess.Popen[bytes]] = []
@@ -83,21 +87,22 @@ class Fleet:
 
     def run(self) -> None:
         """Run until all clusters are upgraded or `LIMIT` seconds have passed."""
-        ends = time.time() + LIMIT
+        deadline = time.time() + LIMIT
         outages = [
-            (len(self.left) * (2 - n) // 3, away) for n, away in enumerate(DATABASE_OUTAGE_SECONDS)
+            (len(self.pending) * (2 - n) // 3, seconds)
+            for n, seconds in enumerate(DATABASE_OUTAGE_SECONDS)
         ]
-        kill = start = time.time()
+        next_kill = start = time.time()
         for _ in range(WORKERS):
             self.start()
-        while self.left and time.time() < ends:
-            self.look()
-            if outages and len(self.left) <= outages[0][0]:
+        while self.pending and time.time() < deadline:
+            self.poll()
+            if outages and len(self.pending) <= outages[0][0]:
                 self.outage(outages.pop(0)[1])
-                kill = time.time() + KILL_EVERY
-            if time.time() >= kill and (busy := self.busy()):
-                self.lose(random.choice(busy))
-                kill, start = time.time() + KILL_EVERY, time.time() + RESTARTS
+                next_kill = time.time() + KILL_EVERY
+            if time.time() >= next_kill and (busy := self.busy_workers()):
+                self.fail_worker(random.choice(busy))
+                next_kill, start = time.time() + KILL_EVERY, time.time() + RESTART_DELAY
             if len(self.workers) < WORKERS and time.time() >= start:
                 self.start()
             time.sleep(0.1)
@@ -114,12 +119,16 @@ class Fleet:
         self.server.start()
         self.outages.append((began, time.time()))
 
-    def busy(self) -> list[subprocess.Popen[bytes]]:
-        """Return the workers that have runs."""
-        drivers = {pid_of(told.view.operator) for _, told in self.left.values() if told.view.run}
-        return [worker for worker in self.workers if worker.pid in drivers]
+    def busy_workers(self) -> list[subprocess.Popen[bytes]]:
+        """Return the workers that are executing a run."""
+        runner_pids = {
+            pid_of(summary.view.operator)
+            for _, summary in self.pending.values()
+            if summary.view.run
+        }
+        return [worker for worker in self.workers if worker.pid in runner_pids]
 
-    def lose(self, worker: subprocess.Popen[bytes]) -> None:
+    def fail_worker(self, worker: subprocess.Popen[bytes]) -> None:
         self.workers.remove(worker)
         if not self.hung:
             worker.send_signal(signal.SIGSTOP)
@@ -130,22 +139,27 @@ class Fleet:
             worker.wait()
             self.kills.append((worker.pid, time.time()))
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Grant pending approvals, and stop tracking clusters whose run has completed."""
-        for name, (seen, told) in list(self.left.items()):
+        for name, (last_token, summary) in list(self.pending.items()):
             journal = self.journals[name]
-            if (written := journal.change_token()) == seen:
+            if (token := journal.change_token()) == last_token:
                 continue
-            told.read()
-            self.left[name] = written, told
-            if told.view.outcome == "done":
-                del self.left[name]
-            elif f"needs the approval {ASKS}" in told.view.waiting and name not in self.approved:
+            summary.read()
+            self.pending[name] = token, summary
+            if summary.view.outcome == "done":
+                del self.pending[name]
+            elif (
+                f"needs the approval {MANUAL_APPROVAL}" in summary.view.waiting
+                and name not in self.approved
+            ):
                 self.approved[name] = now = time.time()
-                digest = told.view.plan
-                journal.append(Approved(at=now, run="", digest=digest, name=ASKS, by="lea"))
+                digest = summary.view.plan
+                journal.append(
+                    Approved(at=now, run="", digest=digest, name=MANUAL_APPROVAL, by="lea")
+                )
 
-    def end(self) -> None:
+    def close(self) -> None:
         for worker in (*self.workers, *self.hung):
             worker.kill()
         self.server.remove()
@@ -153,46 +167,50 @@ class Fleet:
 
 def upgrade(size: int) -> None:
     """Upgrade a fleet while killing its workers and database, and print the results."""
-    with tempfile.TemporaryDirectory(prefix="pawl-fleet-") as at:
-        fleet = Fleet(size, Path(at))
+    with tempfile.TemporaryDirectory(prefix="pawl-fleet-") as directory:
+        fleet = Fleet(size, Path(directory))
         try:
             began = time.time()
             fleet.run()
-            took = time.time() - began
+            elapsed = time.time() - began
             events = {n: j.events(j.runs()[0]) for n, j in fleet.journals.items() if j.runs()}
         finally:
-            fleet.end()
-        kept = fleet.file.parent.glob("*/cluster")
-        mistakes = [wrong for cluster in kept for wrong in _simfleet.wrong(cluster.parent)]
-    done = len(fleet.journals) - len(fleet.left)
-    print(f"{done} of {len(fleet.journals)} clusters done in {took:.0f} s")
-    print(f"kill -9: {len(fleet.kills)} times; database away: {len(fleet.outages)} times")
+            fleet.close()
+        cluster_files = fleet.file.parent.glob("*/cluster")
+        violations = [
+            v for cluster in cluster_files for v in _simfleet.safety_violations(cluster.parent)
+        ]
+    done = len(fleet.journals) - len(fleet.pending)
+    print(f"{done} of {len(fleet.journals)} clusters upgraded in {elapsed:.0f} s")
+    print(f"workers killed: {len(fleet.kills)}; database outages: {len(fleet.outages)}")
     failed = [e for found in events.values() for e in found if isinstance(e, RunEnded)]
-    print(f"runs that failed: {[e.why for e in failed if e.outcome == 'failed']}")
-    print(f"effects twice, or invariants broken: {len(mistakes)} {mistakes[:3]}")
-    for wave, (_, cap) in fleet.waves.items():
-        most = most_at_once([e for n, e in events.items() if n.startswith(wave)])
-        print(f"{wave}: at most {most} at work at once (cap {cap})")
+    print(f"failed runs: {[e.why for e in failed if e.outcome == 'failed']}")
+    print(f"repeated effects and invariant violations: {len(violations)} {violations[:3]}")
+    for wave, (_, limit) in fleet.waves.items():
+        peak = peak_concurrency([e for n, e in events.items() if n.startswith(wave)])
+        print(f"{wave}: at most {peak} concurrent runs (limit {limit})")
     steps = {n: [e.at for e in found if isinstance(e, StepStarted)] for n, found in events.items()}
-    back = resume_delays(events.values(), fleet.outages)
-    following = {n: [at for at in steps[n] if at > given] for n, given in fleet.approved.items()}
-    waited = [found[0] - fleet.approved[n] for n, found in following.items() if found]
+    outage_delays = resume_delays(events.values(), fleet.outages)
+    following = {
+        n: [directory for directory in steps[n] if directory > approved_at]
+        for n, approved_at in fleet.approved.items()
+    }
+    approval_delays = [found[0] - fleet.approved[n] for n, found in following.items() if found]
 
     def gaps(lost: list[tuple[int, float]]) -> list[float]:
         return stall_durations(events.values(), lost, fleet.outages)
 
-    for what, seconds, wanted in (
-        ("a run goes on after its worker was killed", gaps(fleet.kills), 5),
-        ("a run goes on after its worker hung", gaps(fleet.hangs), 30),
-        (f"next step of each of {len(back)} runs after the database is back", back, 5),
-        ("approval to next step", waited, 3),
+    for label, seconds, target in (
+        ("time to resume after a worker was killed", gaps(fleet.kills), 5),
+        ("time to resume after a worker hung", gaps(fleet.hangs), 30),
+        (f"time to resume after a database outage ({len(outage_delays)} runs)", outage_delays, 5),
+        ("time from approval to next step", approval_delays, 3),
     ):
-        print(f"{what}: {shown(seconds)} (wanted: at most {wanted} s)")
+        print(f"{label}: {format_durations(seconds)} (target: at most {target} s)")
 
 
-def most_at_once(runs: Iterable[tuple[AnyEvent, ...]]) -> int:
-    """Return the maximum number of concurrent runs, each counted from its first to its last
-    event."""
+def peak_concurrency(runs: Iterable[tuple[AnyEvent, ...]]) -> int:
+    """Return the peak number of concurrent runs, each counted from first to last event."""
     marks = sorted(mark for run in runs for mark in ((run[0].at, 1), (run[-1].at, -1)))
     return max(accumulate(change for _, change in marks), default=0)
 
@@ -206,12 +224,12 @@ def stall_durations(
     found = []
     for run in runs:
         starts = [e for e in run if isinstance(e, RunStarted)]
-        for one, following in pairwise(starts):
+        for previous, following in pairwise(starts):
             found += [
                 following.at - at
                 for pid, at in lost
-                if pid_of(one.operator) == pid
-                and one.at < at < following.at
+                if pid_of(previous.operator) == pid
+                and previous.at < at < following.at
                 and not any(began < following.at and at < end for began, end in outages)
             ]
     return found
@@ -240,7 +258,7 @@ def pid_of(operator: str) -> int:
     return int(operator.split("/")[3])
 
 
-def shown(seconds: list[float]) -> str:
+def format_durations(seconds: list[float]) -> str:
     return f"median {median(seconds):.1f} s, worst {max(seconds):.1f} s" if seconds else "never"
 
 
@@ -265,13 +283,13 @@ def schedule() -> None:
         for wave, size, days in WAVES
         for number in range(size)
     ]
-    read = time.perf_counter()
+    started_at = time.perf_counter()
     entries = predict_calendar([wave for wave, _, _ in WAVES], members, NOW)
-    took = time.perf_counter() - read
+    elapsed = time.perf_counter() - started_at
     last = max(e.ends_at or 0.0 for e in entries)
-    begun = Counter(e.wave for e in entries if e.starts_at)
-    print(f"calendar of {len(members)} clusters: {took:.2f} s (wanted: at most 3 s)")
-    print(f"{dict(begun)} in {(last - NOW) / DAY:.0f} days")
+    scheduled = Counter(e.wave for e in entries if e.starts_at)
+    print(f"calendar of {len(members)} clusters: {elapsed:.2f} s (target: at most 3 s)")
+    print(f"{dict(scheduled)} in {(last - NOW) / DAY:.0f} days")
 
 
 if __name__ == "__main__":

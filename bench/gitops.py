@@ -11,7 +11,7 @@ per second.
 
 `terraform` makes the same change in a module without `ignore_changes` and runs `terraform apply`.
 
-`run_with_kills` upgrades to the next minor version after `pawl`. The job repeatedly receives
+`killed` upgrades to the next minor version after `pawl`. The job repeatedly receives
 SIGKILL after a random delay, every second time with its child processes, and resumes in a new
 checkout.
 """
@@ -37,7 +37,7 @@ from typing import Any
 
 from _forge import Forge
 from _kills import repeated_work, run_with_kills
-from roll import PAWL, call, figures
+from rolling_upgrade import PAWL, call, metrics_of
 
 from lab.labs import LAB_COMMAND
 from lab.machines import cgroups
@@ -51,88 +51,90 @@ from pawl.core.verify.prober import process
 
 RELEASES = ("3.5.33", "3.6.14", "3.7.0")
 MEMBERS = 3
-LIVES = 0.25
+MAX_JOB_LIFETIME = 0.25
 """The maximum lifetime of a killed job, as a fraction of the time to replace one member.
 
 Ten killed jobs therefore cannot complete the whole upgrade.
 """
-ROWS = {
-    "etcd members down at once": "1",
+TARGETS = {
+    "max etcd members down": "1",
     "acked etcd writes lost": "0",
-    "etcd writes failed by their deadline": "0",
+    "etcd writes failed": "0",
     "api requests failed": "0",
-    "etcd away, longest (s)": "< 1",
+    "longest etcd write gap (s)": "< 1",
     "seconds": "-",
-    "seconds a member": "-",
-    "machines made": "3",
-    "made twice": "0",
+    "seconds per member": "-",
+    "machines created": "3",
+    "machines created twice": "0",
 }
 """The target value of each metric."""
-MAKES = """#!/bin/sh
+WRAPPER_SCRIPT = """#!/bin/sh
 case "$*" in
-"lab machine replace"*) {pawl} "$@" && echo "$4" >>{made} ;;
+"lab machine replace"*) {pawl} "$@" && echo "$4" >>{created_log} ;;
 *) exec {pawl} "$@" ;;
 esac
 """
 
 
 class Bench:
-    """One lab with its environment `dev`."""
+    """A lab cluster that is managed as the Git environment `dev`."""
 
-    def __init__(self, lab: str, place: Path) -> None:
-        self.lab, self.forge, self.made = lab, Forge(place), place / "made"
-        own = self.forge.at / "bin" / "pawl"
-        own.rename(own.with_name("pawl-itself"))
-        own.write_text(MAKES.format(pawl=f"{own}-itself", made=self.made))
-        own.chmod(0o755)
+    def __init__(self, lab: str, directory: Path) -> None:
+        self.lab, self.forge, self.created_log = lab, Forge(directory), directory / "created"
+        wrapper = self.forge.at / "bin" / "pawl"
+        wrapper.rename(wrapper.with_name("pawl-real"))
+        wrapper.write_text(
+            WRAPPER_SCRIPT.format(pawl=f"{wrapper}-real", created_log=self.created_log)
+        )
+        wrapper.chmod(0o755)
         size = ("--control-planes", "2", "--workers", "0", "--etcd", RELEASES[0])
         call(*LAB_COMMAND, "up", "--name", lab, *size, quiet=True)
         self.config = Path(call(*LAB_COMMAND, "config", "--name", lab).strip())
         self.forge.declare("dev", self.config, RELEASES[0])
-        self.applied()  # Terraform adopts the existing machines
+        self.apply()  # Terraform adopts the existing machines
 
-    def applied(self) -> None:
+    def apply(self) -> None:
         job = self.forge.job("apply", "envs/dev", "--no-probe")
-        said, _ = job.communicate()
+        output, _ = job.communicate()
         if job.returncode:
-            raise RuntimeError(said)
+            raise RuntimeError(output)
 
-    def measured(self, name: str, way: Callable[[], None]) -> dict[str, Any]:
+    def measure_method(self, name: str, method: Callable[[], None]) -> dict[str, Any]:
         """Run an upgrade method with the prober active, then print and return its metrics."""
-        self.made.write_text("")
+        self.created_log.write_text("")
         before = self.machines()
         config = load_config(self.config)
         handle = process.start(config, process.directory(Path(config.state)))
         try:
             time.sleep(10)
-            began = time.time()
-            way()
-            ended = time.time()
+            started_at = time.time()
+            method()
+            ended_at = time.time()
             time.sleep(5)
         finally:
             process.stop(handle)
         records = evidence.parse(handle.path.read_bytes().splitlines())
-        found = measure(records, began, ended)
-        if found is None or found.etcd is None:
-            raise RuntimeError(f"{handle.path} holds nothing of the roll")
-        ended_well = Counter(self.made.read_text().split())
+        results = measure(records, started_at, ended_at)
+        if results is None or results.etcd is None:
+            raise RuntimeError(f"{handle.path} contains no probe results for the upgrade")
+        creation_counts = Counter(self.created_log.read_text().split())
         metrics = {
-            **figures(found),
-            "etcd away, longest (s)": round((found.etcd.worst_gap_ms or 0.0) / 1000, 1),
-            "seconds a member": round((ended - began) / MEMBERS, 1),
-            "machines made": len(self.machines() - before),
-            "made twice": sum(n > 1 for n in ended_well.values()),
+            **metrics_of(results),
+            "longest etcd write gap (s)": round((results.etcd.worst_gap_ms or 0.0) / 1000, 1),
+            "seconds per member": round((ended_at - started_at) / MEMBERS, 1),
+            "machines created": len(self.machines() - before),
+            "machines created twice": sum(n > 1 for n in creation_counts.values()),
         }
-        print(f"\n| {name} | wanted | measured |\n| --- | --- | --- |")
-        for row, wanted in ROWS.items():
+        print(f"\n| {name} | target | measured |\n| --- | --- | --- |")
+        for row, target in TARGETS.items():
             value = "not measured" if metrics[row] is None else metrics[row]
-            print(f"| {row} | {wanted} | {value} |", flush=True)
+            print(f"| {row} | {target} | {value} |", flush=True)
         return metrics
 
     def machines(self) -> set[str]:
         """Return the identities of the current machines. A replaced machine has a new identity."""
-        told = call(*LAB_COMMAND, "status", "--name", self.lab, "-o", "json")
-        return {machine["identity"] for machine in json.loads(told)}
+        output = call(*LAB_COMMAND, "status", "--name", self.lab, "-o", "json")
+        return {machine["identity"] for machine in json.loads(output)}
 
     def terraform(self) -> None:
         """Upgrade as a plain Terraform module would, by replacing all machines at once."""
@@ -143,9 +145,9 @@ class Bench:
         main.write_text(
             main.read_text().replace("  input = {", "  triggers_replace = var.etcd\n  input = {", 1)
         )
-        for words in (("init",), ("apply", "-auto-approve")):
+        for args in (("init",), ("apply", "-auto-approve")):
             subprocess.run(
-                ["terraform", f"-chdir={folder}", *words, "-input=false", "-no-color"],
+                ["terraform", f"-chdir={folder}", *args, "-input=false", "-no-color"],
                 env=self.forge.environment, check=True, stdout=sys.stderr,
             )  # fmt: skip
         status = (*PAWL, "status", "--config", str(self.config))
@@ -155,71 +157,79 @@ class Bench:
 
     def pawl(self) -> None:
         self.forge.merge("dev", RELEASES[1])
-        self.applied()
+        self.apply()
 
-    def killed(self, kills: int, chosen: random.Random, member: float) -> None:
-        """Kill `kills` jobs and let the next job finish. `member` is the seconds per etcd
-        member."""
+    def killed(self, kills: int, rng: random.Random, member_seconds: float) -> None:
+        """Kill `kills` jobs, and let the next one finish.
+
+        `member_seconds` is the time to upgrade one etcd member.
+        """
         self.forge.merge("dev", RELEASES[2])
         job = partial(self.forge.job, "apply", "envs/dev", "--no-probe")
-        run_with_kills(job, self.events, chosen, kills, LIVES * member, self.started)
-        print(f"\ndone twice: {repeated_work(self.events()) or 'nothing'}\n")
+        run_with_kills(
+            job, self.events, rng, kills, MAX_JOB_LIFETIME * member_seconds, self.descendants
+        )
+        print(f"\nrepeated steps and effects: {repeated_work(self.events()) or 'none'}\n")
 
     def events(self) -> Sequence[AnyEvent]:
         """Return the events of the run to the last release, or none if that run has not started."""
         with closing(SqliteJournal(self.forge.at / "state/dev/journal.db")) as journal:
             run = journal.runs()[0]
-            there = journal.plan(read_run_state(journal, run).plan).target.etcd == RELEASES[2]
-            return journal.events(run) if there else ()
+            is_last_upgrade = (
+                journal.plan(read_run_state(journal, run).plan).target.etcd == RELEASES[2]
+            )
+            return journal.events(run) if is_last_upgrade else ()
 
-    def started(self, pid: int) -> list[int]:
+    def descendants(self, pid: int) -> list[int]:
         """Return all descendants of a process, excluding the lab's machines."""
-        below: dict[int, list[int]] = {}
+        children: dict[int, list[int]] = {}
         for stat in Path("/proc").glob("[0-9]*/stat"):
             try:
                 fields = stat.read_text().rpartition(")")[2].split()
             except OSError:
                 continue
-            below.setdefault(int(fields[1]), []).append(int(stat.parent.name))
-        found, machines = [pid], cgroups.pids(self.lab)
-        for one in found:
-            found += [p for p in below.get(one, ()) if p not in machines]
-        return found[1:]
+            children.setdefault(int(fields[1]), []).append(int(stat.parent.name))
+        pids, machines = [pid], cgroups.pids(self.lab)
+        for parent in pids:
+            pids += [p for p in children.get(parent, ()) if p not in machines]
+        return pids[1:]
 
 
 @contextmanager
-def raised(lab: str) -> Iterator[Bench]:
+def temporary_lab(lab: str) -> Iterator[Bench]:
     """Create a lab and destroy it afterward. The journal and state are kept after a failure."""
-    place = Path(tempfile.mkdtemp(prefix="pawl-bench-"))
+    directory = Path(tempfile.mkdtemp(prefix="pawl-bench-"))
     try:
-        yield Bench(lab, place)
+        yield Bench(lab, directory)
     finally:
         call(*LAB_COMMAND, "down", "--name", lab, quiet=True)
-    shutil.rmtree(place)
+    shutil.rmtree(directory)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--lab", default="bench", help="name of the lab that is raised")
-    parser.add_argument("--ways", default="pawl,killed,terraform", help="of: %(default)s")
+    parser.add_argument("--lab", default="bench", help="name of the lab to create")
+    parser.add_argument("--methods", default="pawl,killed,terraform", help="default: %(default)s")
     parser.add_argument("--kills", type=int, default=10)
     parser.add_argument("--seed", type=int, default=random.randrange(10_000))
-    given = parser.parse_args()
+    args = parser.parse_args()
     if os.geteuid() != 0:
-        parser.error("a lab needs root")
-    ways = given.paths.split(",")
-    print(f"seed {given.seed}", flush=True)
-    if {"pawl", "killed"} & set(ways):
-        with raised(given.lab) as bench:
-            member = bench.measured("pawl", bench.pawl)["seconds a member"]
-            if "killed" in ways:
-                chosen = random.Random(given.seed)
-                bench.measured("killed", partial(bench.killed, given.kills, chosen, member))
-    if "terraform" in ways:
-        with raised(given.lab) as bench:
-            bench.measured("terraform", bench.terraform)
+        parser.error("creating a lab requires root")
+    methods = args.methods.split(",")
+    print(f"seed {args.seed}", flush=True)
+    if {"pawl", "killed"} & set(methods):
+        with temporary_lab(args.lab) as bench:
+            member_seconds = bench.measure_method("pawl", bench.pawl)["seconds per member"]
+            if "killed" in methods:
+                rng = random.Random(args.seed)
+                bench.measure_method(
+                    "killed", partial(bench.killed, args.kills, rng, member_seconds)
+                )
+    if "terraform" in methods:
+        with temporary_lab(args.lab) as bench:
+            bench.measure_method("terraform", bench.terraform)
 
 
 if __name__ == "__main__":

@@ -9,9 +9,9 @@ Requires root. Each method upgrades a new lab from Kubernetes 1.36.0 and etcd 3.
 
 `pawl` plans, approves and runs an in-place upgrade.
 
-`book` follows the kubeadm documentation (bench/_by_the_book.py) under `pawl watch-upgrade`.
+`manual` follows the kubeadm documentation (bench/_manual_kubeadm.py) under `pawl watch-upgrade`.
 
-`run_with_kills` is the same as `pawl`, but `pawl run` receives SIGKILL at random times and is
+`killed` is the same as `pawl`, but `pawl run` receives SIGKILL at random times and is
 restarted.
 
 Each table is followed by the operations during which requests failed or were slow. Static pod
@@ -37,10 +37,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import _late
+import _slow_requests
 import msgspec
 from _kills import repeated_work, run_with_kills
-from roll import PAWL, call, cell, ssh_of
+from rolling_upgrade import PAWL, call, format_cell, ssh_of
 
 from lab.labs import LAB_COMMAND
 from lab.versions import intermediate_releases
@@ -53,45 +53,44 @@ from pawl.core.report.evidence import Request, write_gaps
 from pawl.core.report.report import Report
 from pawl.core.verify.prober import process
 
-BOOK = Path(__file__).with_name("_by_the_book.py")
-WAYS = ("pawl", "book", "killed")
+MANUAL_SCRIPT = Path(__file__).with_name("_manual_kubeadm.py")
+METHODS = ("pawl", "manual", "killed")
 FROM, TO, ETCD = "1.36.0", "1.37.0", "3.7.0"
 CREATED = re.compile(r"ContainerMetadata{Name:([\w-]+),[^}]*} returns container id")
 DOWNTIME_THRESHOLD_SECONDS = 1.0
-"""Seconds without a response after which the API counts as down. It is probed ten times a
-second."""
-FIGURES = {
+"""Seconds without a response after which the API counts as down. The probe interval is 0.1 s."""
+TARGETS = {
     "acknowledged writes lost": "0",
     "longest time without an etcd write (ms)": "-",
     "API requests failed, new connections": "0",
-    "API requests failed, kept connections": "0",
+    "API requests failed, reused connections": "0",
     "slowest API request (ms)": "-",
-    "slowest API request before a change (ms)": "-",
-    "API away, longest (s)": "one control plane: ≤ 20",
-    "API away, in all (s)": "-",
-    "without one etcd member, in all (s)": "shorter",
-    "restarts on each control plane: etcd": "least",
-    "restarts on each control plane: kube-apiserver": "least",
-    "restarts on each control plane: kube-controller-manager": "least",
-    "restarts on each control plane: kube-scheduler": "least",
+    "slowest API request before the upgrade (ms)": "-",
+    "API downtime, longest (s)": "one control plane: ≤ 20",
+    "API downtime, total (s)": "-",
+    "etcd member downtime, total (s)": "shorter",
+    "restarts on each control plane: etcd": "minimum",
+    "restarts on each control plane: kube-apiserver": "minimum",
+    "restarts on each control plane: kube-controller-manager": "minimum",
+    "restarts on each control plane: kube-scheduler": "minimum",
     "requests to `web` failed": "0",
-    "steps and changes done twice": "0",
-    "whole run (s)": "not longer",
-    "of it soaking (s)": "-",
-    "load of the machine before": "-",
+    "repeated steps and effects": "0",
+    "total duration (s)": "not longer",
+    "soak time (s)": "-",
+    "host load before the upgrade": "-",
 }
 """The target value of each metric, in table order."""
 
 
-def shown(*argv: str) -> None:
+def run_visibly(*argv: str) -> None:
     """Run a command with its output on standard error, keeping standard output for the tables."""
     subprocess.run(argv, check=True, stdout=sys.stderr)
 
 
-def approved(path: Path) -> list[str]:
-    """Make the plan, give every approval, and return the command that runs it."""
+def create_approved_plan(path: Path) -> list[str]:
+    """Create a plan, grant all of its approvals, and return the command that runs it."""
     config, file = ("--config", str(path)), path.parent / "plan.json"
-    goal = (
+    target = (
         "--to",
         TO,
         "--etcd",
@@ -100,23 +99,22 @@ def approved(path: Path) -> list[str]:
         "--strategy",
         "nodes=in-place",
     )
-    shown(*PAWL, "plan", *config, *goal, "--out", str(file))
+    run_visibly(*PAWL, "plan", *config, *target, "--out", str(file))
     plan = json.loads(file.read_text())
     names = dict.fromkeys(s["approval"] for s in plan["steps"] if s.get("approval"))
-    shown(*PAWL, "approve", plan["digest"], "plan", *names, *config)
+    run_visibly(*PAWL, "approve", plan["digest"], "plan", *names, *config)
     return [*PAWL, "run", plan["digest"], *config]
 
 
-def pawl(path: Path) -> Report:
-    """Upgrade as pawl does, and return the run's report."""
-    shown(*approved(path))
-    return reported(path)
+def upgrade_with_pawl(path: Path) -> Report:
+    """Upgrade the cluster with pawl, and return the run's report."""
+    run_visibly(*create_approved_plan(path))
+    return read_report(path)
 
 
-def pawl_killed(path: Path, kills: int, seed: int, seconds: float) -> Report:
-    """Upgrade with pawl, killing `pawl run` `kills` times over an expected duration of
-    `seconds`."""
-    run = approved(path)
+def upgrade_with_kills(path: Path, kills: int, seed: int, seconds: float) -> Report:
+    """Upgrade with pawl, and kill `pawl run` `kills` times over about `seconds` seconds."""
+    run = create_approved_plan(path)
     start = partial(
         subprocess.Popen, run, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
     )
@@ -125,14 +123,14 @@ def pawl_killed(path: Path, kills: int, seed: int, seconds: float) -> Report:
     run_with_kills(
         start, partial(events, path), random.Random(seed), kills, 2 * seconds / (kills + 1)
     )
-    return reported(path)
+    return read_report(path)
 
 
-def reported(path: Path, *run: str) -> Report:
+def read_report(path: Path, *run: str) -> Report:
     """Return the report of the given run, or of the most recent run by default."""
     # The exit code reflects the report's verdict, so it is not checked.
     argv = [*PAWL, "report", *run, "-o", "json", "--config", str(path)]
-    return _decoded(subprocess.run(argv, stdout=subprocess.PIPE).stdout)
+    return _decode_report(subprocess.run(argv, stdout=subprocess.PIPE).stdout)
 
 
 def events(path: Path) -> Sequence[AnyEvent]:
@@ -141,15 +139,15 @@ def events(path: Path) -> Sequence[AnyEvent]:
         return journal.events(journal.runs()[0]) if journal.runs() else ()
 
 
-def book(path: Path) -> Report:
+def upgrade_manually(path: Path) -> Report:
     """Follow the kubeadm documentation under `pawl watch-upgrade`, and return the report."""
     with tempfile.TemporaryDirectory() as out:
-        command = (sys.executable, str(BOOK), str(path), TO)
-        shown(*PAWL, "watch-upgrade", "--config", str(path), "--out", out, "--", *command)
-        return _decoded(Path(out, "report.json").read_bytes())
+        command = (sys.executable, str(MANUAL_SCRIPT), str(path), TO)
+        run_visibly(*PAWL, "watch-upgrade", "--config", str(path), "--out", out, "--", *command)
+        return _decode_report(Path(out, "report.json").read_bytes())
 
 
-def _decoded(data: bytes) -> Report:
+def _decode_report(data: bytes) -> Report:
     return msgspec.json.decode(data, type=Report)
 
 
@@ -164,104 +162,121 @@ def restarts(config: Config, since: float) -> dict[str, list[int]]:
     return found
 
 
-def begun(found: Sequence[AnyEvent], told: Report) -> list[tuple[float, str]]:
+def operations(journal_events: Sequence[AnyEvent], report: Report) -> list[tuple[float, str]]:
     """Return the start time and name of each reported step and each journaled effect, in order."""
-    steps = [(s.start, s.id) for s in told.steps if s.start is not None]
-    changes = [
-        (e.at, f"{e.step}: {e.effect} {e.target}") for e in found if isinstance(e, EffectIntended)
+    steps = [(s.start, s.id) for s in report.steps if s.start is not None]
+    effects = [
+        (e.at, f"{e.step}: {e.effect} {e.target}")
+        for e in journal_events
+        if isinstance(e, EffectIntended)
     ]
-    return sorted(steps + changes)
+    return sorted(steps + effects)
 
 
-def figures(path: Path, told: Report) -> dict[str, Any]:
-    config, m = load_config(path), told.measured
+def metrics_of(path: Path, report: Report) -> dict[str, Any]:
+    config, m = load_config(path), report.measured
     if m is None or m.etcd is None:
-        raise RuntimeError(f"nothing was measured: {told.verdict.summary}")
+        raise RuntimeError(f"nothing was measured: {report.verdict.summary}")
     evidence = process.ProberProcess(config, process.directory(Path(config.state)))
-    records = list(evidence.records(told.start, told.end))
-    answers = [
+    records = list(evidence.records(report.start, report.end))
+    response_times = [
         at
         for r in records
         if isinstance(r, Request) and r.probe == "api new" and r.ok
-        if told.start <= (at := r.at + r.ms / 1000) <= told.end
+        if report.start <= (at := r.at + r.ms / 1000) <= report.end
     ]
-    away = [
+    outages = [
         g.seconds
-        for g in write_gaps([told.start, *answers, told.end])
+        for g in write_gaps([report.start, *response_times, report.end])
         if g.seconds > DOWNTIME_THRESHOLD_SECONDS
     ]
     probes = {probe.name: probe for probe in m.probes}
-    new, kept = probes["api new"], probes["api reused"]
-    soaks = sum(s.seconds or 0.0 for s in told.steps if s.kind == "soak")
-    made = restarts(config, told.start)
-    journal = events(path) if told.plan else ()
-    again = repeated_work(journal)
-    early = [
-        probe.before.worst_ms for probe in (new, kept) if probe.before and probe.before.worst_ms
+    new, reused = probes["api new"], probes["api reused"]
+    soaks = sum(s.seconds or 0.0 for s in report.steps if s.kind == "soak")
+    restart_counts = restarts(config, report.start)
+    journal = events(path) if report.plan else ()
+    repeated = repeated_work(journal)
+    baseline_latencies = [
+        probe.before.worst_ms for probe in (new, reused) if probe.before and probe.before.worst_ms
     ]
     return {
         "acknowledged writes lost": m.etcd.lost,
         "acknowledged writes": m.etcd.acked,
         "longest time without an etcd write (ms)": m.etcd.worst_gap_ms,
         "API requests failed, new connections": new.failed,
-        "API requests failed, kept connections": kept.failed,
-        "API requests": new.requests + kept.requests,
-        "slowest API request (ms)": max(new.worst_ms or 0.0, kept.worst_ms or 0.0),
-        "slowest API request before a change (ms)": max(early, default=None),
-        "API away, longest (s)": round(max(away, default=0.0), 1),
-        "API away, in all (s)": round(sum(away), 1),
-        "without one etcd member, in all (s)": round(sum(d.seconds for d in m.etcd.down), 1),
+        "API requests failed, reused connections": reused.failed,
+        "API requests": new.requests + reused.requests,
+        "slowest API request (ms)": max(new.worst_ms or 0.0, reused.worst_ms or 0.0),
+        "slowest API request before the upgrade (ms)": max(baseline_latencies, default=None),
+        "API downtime, longest (s)": round(max(outages, default=0.0), 1),
+        "API downtime, total (s)": round(sum(outages), 1),
+        "etcd member downtime, total (s)": round(sum(d.seconds for d in m.etcd.down), 1),
         "requests to `web` failed": probes["service web"].failed,
-        "whole run (s)": round(told.end - told.start),
-        "of it soaking (s)": round(soaks),
-        **{f"restarts on each control plane: {n}": max(counts) for n, counts in made.items()},
-        "restarts, all": made,
-        "steps and changes done twice": len(again) if told.plan else None,
-        "done twice": again,
-        "late": _late.late(records, begun(journal, told)),
-        "steps": [(s.id, s.seconds) for s in told.steps],
+        "total duration (s)": round(report.end - report.start),
+        "soak time (s)": round(soaks),
+        **{
+            f"restarts on each control plane: {n}": max(counts)
+            for n, counts in restart_counts.items()
+        },
+        "restarts by node": restart_counts,
+        "repeated steps and effects": len(repeated) if report.plan else None,
+        "repeated work": repeated,
+        "slow requests": _slow_requests.by_operation(records, operations(journal, report)),
+        "steps": [(s.id, s.seconds) for s in report.steps],
     }
 
 
-def roll(given: argparse.Namespace, way: str) -> dict[str, Any]:
+def run_benchmark(args: argparse.Namespace, method: str) -> dict[str, Any]:
     """Upgrade a new lab with one method and return its metrics. The lab is destroyed afterward."""
-    size = {"control_planes": given.control_planes, "workers": given.workers}
-    words = [f"--{name.replace('_', '-')}={number}" for name, number in size.items()]
-    words.append("--etcd=3.6.8")
+    size = {"control_planes": args.control_planes, "workers": args.workers}
+    options = [f"--{name.replace('_', '-')}={number}" for name, number in size.items()]
+    options.append("--etcd=3.6.8")
     load = os.getloadavg()[0]
     try:
-        call(*LAB_COMMAND, "up", "--name", given.lab, "--layout", "kubeadm", *words, quiet=True)
-        path = Path(call(*LAB_COMMAND, "config", "--name", given.lab).strip())
-        time.sleep(given.settle)
-        again = partial(pawl_killed, kills=given.kills, seed=given.seed, seconds=given.seconds)
-        ways: dict[str, Callable[[Path], Report]] = {"pawl": pawl, "book": book, "killed": again}
-        told = ways[way](path)
-        measured = {**figures(path, told), "load of the machine before": round(load, 1)}
-        return {"way": way, **size, "figures": measured}
+        call(*LAB_COMMAND, "up", "--name", args.lab, "--layout", "kubeadm", *options, quiet=True)
+        path = Path(call(*LAB_COMMAND, "config", "--name", args.lab).strip())
+        time.sleep(args.settle)
+        with_kills = partial(
+            upgrade_with_kills, kills=args.kills, seed=args.seed, seconds=args.seconds
+        )
+        methods: dict[str, Callable[[Path], Report]] = {
+            "pawl": upgrade_with_pawl,
+            "manual": upgrade_manually,
+            "killed": with_kills,
+        }
+        report = methods[method](path)
+        measured = {**metrics_of(path, report), "host load before the upgrade": round(load, 1)}
+        return {"method": method, **size, "metrics": measured}
     finally:
-        call(*LAB_COMMAND, "down", "--name", given.lab, quiet=True)
+        call(*LAB_COMMAND, "down", "--name", args.lab, quiet=True)
 
 
 def tables(results: list[dict[str, Any]]) -> str:
-    """Return one table for each size of cluster."""
+    """Return one Markdown table for each cluster size."""
     parts: list[str] = []
     for size in dict.fromkeys((r["control_planes"], r["workers"]) for r in results):
-        own = [r for r in results if (r["control_planes"], r["workers"]) == size]
-        by_way = {
-            way: found for way in WAYS if (found := [r["figures"] for r in own if r["way"] == way])
+        matching = [r for r in results if (r["control_planes"], r["workers"]) == size]
+        by_method = {
+            method: found
+            for method in METHODS
+            if (found := [r["metrics"] for r in matching if r["method"] == method])
         }
-        heads = [f"{way}, {len(found)} rolls" for way, found in by_way.items()]
+        headings = [f"{method}, {len(found)} runs" for method, found in by_method.items()]
         parts += [
             f"{size[0]} control planes, {size[1]} workers; {os.cpu_count()} cores",
             "",
-            f"| median / worst | wanted | {' | '.join(heads)} |",
-            f"| --- | --- |{' --- |' * len(by_way)}",
+            f"| median / worst | target | {' | '.join(headings)} |",
+            f"| --- | --- |{' --- |' * len(by_method)}",
         ]
-        for name, wanted in FIGURES.items():
-            cells = [cell([f.get(name) for f in found]) for found in by_way.values()]
-            parts.append(f"| {name} | {wanted} | {' | '.join(cells)} |")
-        for way, found in by_way.items():
-            parts += [f"\n{way}:\n\n{_late.table(f['late'])}" for f in found if f.get("late")]
+        for name, target in TARGETS.items():
+            cells = [format_cell([f.get(name) for f in found]) for found in by_method.values()]
+            parts.append(f"| {name} | {target} | {' | '.join(cells)} |")
+        for method, found in by_method.items():
+            parts += [
+                f"\n{method}:\n\n{_slow_requests.table(f['slow requests'])}"
+                for f in found
+                if f.get("slow requests")
+            ]
         parts.append("")
     return "\n".join(parts)
 
@@ -270,28 +285,30 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--lab", default="bench", help="name of the lab that is raised")
+    parser.add_argument("--lab", default="bench", help="name of the lab to create")
     parser.add_argument("--control-planes", type=int, default=3)
-    parser.add_argument("--workers", type=int, default=3, help="2 at least: pods must move")
-    parser.add_argument("--ways", default=",".join(WAYS), help="of: %(default)s")
+    parser.add_argument("--workers", type=int, default=3, help="at least 2, so that pods can move")
+    parser.add_argument("--methods", default=",".join(METHODS), help="default: %(default)s")
     parser.add_argument("--kills", type=int, default=10)
     parser.add_argument("--seed", type=int, default=random.randrange(10_000))
     parser.add_argument(
-        "--seconds", type=float, default=690.0, help="that an upgrade takes, to spread the kills"
+        "--seconds", type=float, default=690.0, help="expected duration, to spread the kills"
     )
-    parser.add_argument("--rolls", type=int, default=1)
-    parser.add_argument("--settle", type=float, default=20.0, help="seconds after the lab is up")
+    parser.add_argument("--runs", type=int, default=1)
+    parser.add_argument(
+        "--settle", type=float, default=20.0, help="seconds to wait after the lab is created"
+    )
     parser.add_argument("--results", type=Path, default=Path("kubeadm-results.jsonl"))
-    parser.add_argument("--table", type=Path, help="print the tables of these results, and end")
-    given = parser.parse_args()
-    if given.table is None:
+    parser.add_argument("--table", type=Path, help="only print the tables of this results file")
+    args = parser.parse_args()
+    if args.table is None:
         if os.geteuid() != 0:
-            parser.error("a lab needs root")
-        for _ in range(given.rollout_seconds):
-            for way in given.paths.split(","):
-                with given.results.open("a") as file:
-                    file.write(json.dumps(roll(given, way)) + "\n")
-    lines = (given.table or given.results).read_text().splitlines()
+            parser.error("creating a lab requires root")
+        for _ in range(args.runs):
+            for method in args.methods.split(","):
+                with args.results.open("a") as file:
+                    file.write(json.dumps(run_benchmark(args, method)) + "\n")
+    lines = (args.table or args.results).read_text().splitlines()
     print(tables([json.loads(line) for line in lines]))
 
 

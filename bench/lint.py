@@ -26,7 +26,7 @@ from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.core.release_data.store import ReleaseData
 
 SIZE = 2048
-GONE = {"apiVersion": "policy/v1beta1", "kind": "PodDisruptionBudget"}
+REMOVED_API = {"apiVersion": "policy/v1beta1", "kind": "PodDisruptionBudget"}
 COMMON = (
     ("apps/v1", "Deployment"),
     ("v1", "Service"),
@@ -48,7 +48,7 @@ INGRESS = """\
 
 
 def document(number: int) -> bytes:
-    api, kind = COMMON[number % len(COMMON)] if number % 200 else tuple(GONE.values())
+    api, kind = COMMON[number % len(COMMON)] if number % 200 else tuple(REMOVED_API.values())
     text = (
         f"apiVersion: {api}\nkind: {kind}\nmetadata:\n  name: object-{number}\n"
         f"  namespace: team-{number % 40}\nspec:\n{INGRESS if kind == 'Ingress' else ''}"
@@ -63,52 +63,52 @@ def document(number: int) -> bytes:
     return text.encode()
 
 
-def measure(what: str, run: Callable[[Linter], None]) -> None:
+def measure(label: str, run: Callable[[Linter], None]) -> None:
     seconds, cpu = [], []
     linter = None
     for _ in range(3):
-        started, busy = time.perf_counter(), time.process_time()
+        started, cpu_started = time.perf_counter(), time.process_time()
         linter = Linter(ManifestChecker(ReleaseData(), "1.37"))
         run(linter)
         seconds.append(time.perf_counter() - started)
-        cpu.append(time.process_time() - busy)
+        cpu.append(time.process_time() - cpu_started)
     assert linter is not None
     wall = sorted(seconds)[1]
     print(
-        f"| {what} | {linter.documents:,} | {linter.files:,} | {len(linter.findings)} "
+        f"| {label} | {linter.documents:,} | {linter.files:,} | {len(linter.findings)} "
         f"| {wall:.2f} s | {sorted(cpu)[1]:.2f} s | {linter.documents / wall:,.0f} |"
     )
 
 
-OTHERS = {
+OTHER_TOOLS = {
     "pluto": ("pluto", "detect-files", "--ignore-deprecations", "--ignore-removals", "-d"),
     "kubent": ("kubent", "--cluster=false", "--helm3=false", "--filename"),
 }
 """Comparable tools, with the command that scans a directory."""
 
 
-def processes(what: str, place: Path) -> None:
-    """Print each tool's CPU time for scanning `place`, as the median of five runs."""
+def compare_processes(label: str, directory: Path) -> None:
+    """Print each tool's CPU time for scanning `directory`, as the median of five runs."""
     pawl = (sys.executable, "-m", "pawl", "lint", "--kube-version", "1.37")
-    asked = {"pawl": pawl} | {n: argv for n, argv in OTHERS.items() if shutil.which(n)}
-    for name, argv in asked.items():
+    commands = {"pawl": pawl} | {n: argv for n, argv in OTHER_TOOLS.items() if shutil.which(n)}
+    for name, argv in commands.items():
         cpu = []
         for _ in range(6):  # the first run warms the page cache
             before = resource.getrusage(resource.RUSAGE_CHILDREN)
             subprocess.run(
-                [*argv, str(place)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+                [*argv, str(directory)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
             )
             after = resource.getrusage(resource.RUSAGE_CHILDREN)
             used = after.ru_utime - before.ru_utime + after.ru_stime - before.ru_stime
             cpu.append(used)
-        print(f"| {what} | {name} | {sorted(cpu[1:])[2]:.2f} s |")
+        print(f"| {label} | {name} | {sorted(cpu[1:])[2]:.2f} s |")
 
 
 def main() -> None:
     count = int(sys.argv[1]) if len(sys.argv) > 1 else 10_000
     documents = [document(n) for n in range(count)]
-    with tempfile.TemporaryDirectory() as place:
-        one, many = Path(place, "one"), Path(place, "many")
+    with tempfile.TemporaryDirectory() as directory:
+        one, many = Path(directory, "one"), Path(directory, "many")
         one.mkdir()
         many.mkdir()
         (one / "all.yaml").write_bytes(b"---\n".join(documents))
@@ -124,23 +124,26 @@ def main() -> None:
             for n in range(count)
             for api, kind in [COMMON[n % len(COMMON)]]
         ]
-        listed = Path(place, "list.json")
-        listed.write_text(
+        list_file = Path(directory, "list.json")
+        list_file.write_text(
             json.dumps({"apiVersion": "v1", "kind": "List", "items": items}, indent=1)
         )
-        print("| input | documents | files | findings | median of 3 | its CPU | documents/s |")
+        print(
+            "| input | documents | files | findings | wall time, median of 3 | CPU time | "
+            "documents/s |"
+        )
         print("|---|---|---|---|---|---|---|")
         measure("one YAML file", lambda linter: linter.path(str(one)))
-        measure("a file for each", lambda linter: linter.path(str(many)))
-        measure("one JSON list", lambda linter: linter.path(str(listed)))
-        small = Path(place, "small")
+        measure("one file per document", lambda linter: linter.path(str(many)))
+        measure("one JSON list", lambda linter: linter.path(str(list_file)))
+        small = Path(directory, "small")
         small.mkdir()
         (small / "one.yaml").write_bytes(document(1))
-        print("\n| input | program | processor time, median of 5 |\n|---|---|---|")
-        processes("one small file", small)
-        processes(f"{count:,} files", many)
+        print("\n| input | tool | CPU time, median of 5 |\n|---|---|---|")
+        compare_processes("one small file", small)
+        compare_processes(f"{count:,} files", many)
         if len(sys.argv) > 2:
-            processes(Path(sys.argv[2]).name, Path(sys.argv[2]))
+            compare_processes(Path(sys.argv[2]).name, Path(sys.argv[2]))
 
 
 if __name__ == "__main__":

@@ -29,11 +29,11 @@ from pawl.core.verify.analysis.mann_whitney import mann_whitney
 from pawl.core.verify.analysis.results import MetricResult, summarize_results
 from pawl.core.verify.analysis.series import TREND_WARM_UP_FACTOR, WARM_UP, Line, MetricComparison
 
-STEP, SOAK, LOOK = 15.0, 1800.0, 30.0
+STEP, SOAK, POLL = 15.0, 1800.0, 30.0
 RATE = 4
 """The number of 15 s samples in a one-minute rate. Adjacent rates share 75% of their data."""
 MIB = 1024.0 * 1024.0
-GATES = {g.name: g for g in CATALOG}
+CHECKS = {g.name: g for g in CATALOG}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -48,7 +48,8 @@ class Fault:
     cpu: float = 1.0
     nodes: int = 10**6
     workload: int | None = 0
-    gate: str = ""
+    check: str = ""
+    """The metric check that should detect the regression."""
 
 
 FAULTS = (
@@ -63,8 +64,7 @@ FAULTS = (
 
 
 class Simulation:
-    """The simulated series of one run. `sides(now)` returns the data `now` seconds into the
-    soak."""
+    """The simulated metric series of one run."""
 
     def __init__(self, rng: random.Random, nodes: int, workloads: int, fault: Fault | None) -> None:
         self._rng = rng
@@ -73,12 +73,17 @@ class Simulation:
         self._lines: list[tuple[MetricCheck, str, list[Line], list[Line]]] = []
         names = [f"node-{i}" for i in range(nodes)]
         new, old = names[: nodes // 2], names[nodes // 2 :]
-        quirk = {n: rng.gauss(1, 0.02) for n in names}  # no two machines are quite equal
+        node_factor = {n: rng.gauss(1, 0.02) for n in names}  # nodes differ slightly
         for w in range(workloads):
-            self._workload(w, new, old, quirk, fault)
+            self._workload(w, new, old, node_factor, fault)
 
     def _workload(
-        self, w: int, new: list[str], old: list[str], quirk: dict[str, float], fault: Fault | None
+        self,
+        w: int,
+        new: list[str],
+        old: list[str],
+        node_factor: dict[str, float],
+        fault: Fault | None,
     ) -> None:
         rng = self._rng
         base = {
@@ -92,25 +97,29 @@ class Simulation:
         }
         traffic = self._traffic()
         heap = rng.random() < 0.4  # garbage collection causes a sawtooth pattern
-        gathered: dict[str, tuple[list[Line], list[Line]]] = {}
+        series: dict[str, tuple[list[Line], list[Line]]] = {}
         for position, node in enumerate([*new, *old]):
-            fresh = position < len(new)
-            hit = fault is not None and fresh and position < fault.nodes
-            mine = fault if hit and fault and fault.workload in (None, w) else None
-            for gate, values in self._pod(base, traffic, quirk[node], fresh, heap, mine):
-                warm_up = WARM_UP * (TREND_WARM_UP_FACTOR if GATES[gate].kind == "trend" else 1.0)
-                start = int(warm_up / STEP) if fresh else 0
-                kept = [
+            upgraded = position < len(new)
+            affected = fault is not None and upgraded and position < fault.nodes
+            pod_fault = fault if affected and fault and fault.workload in (None, w) else None
+            for check, values in self._pod(
+                base, traffic, node_factor[node], upgraded, heap, pod_fault
+            ):
+                warm_up = WARM_UP * (TREND_WARM_UP_FACTOR if CHECKS[check].kind == "trend" else 1.0)
+                start = int(warm_up / STEP) if upgraded else 0
+                samples = [
                     (t, v)
                     for t, v in zip(self._at[start:], values[start:], strict=True)
-                    if rng.random() > 0.01  # a scrape is missed now and then
+                    if rng.random() > 0.01  # 1% of scrapes are missed
                 ]
                 line = Line(
-                    subject=node, at=tuple(t for t, _ in kept), values=tuple(v for _, v in kept)
+                    subject=node,
+                    at=tuple(t for t, _ in samples),
+                    values=tuple(v for _, v in samples),
                 )
-                gathered.setdefault(gate, ([], []))[0 if fresh else 1].append(line)
-        for gate, (treated, control) in gathered.items():
-            self._lines.append((GATES[gate], f"shop/Deployment/app-{w}", treated, control))
+                series.setdefault(check, ([], []))[0 if upgraded else 1].append(line)
+        for check, (treated, control) in series.items():
+            self._lines.append((CHECKS[check], f"shop/Deployment/app-{w}", treated, control))
 
     def _traffic(self) -> list[float]:
         """Return a workload's relative traffic: a daily trend, slow fluctuations and bursts."""
@@ -127,19 +136,19 @@ class Simulation:
         self,
         base: dict[str, float],
         traffic: Sequence[float],
-        quirk: float,
-        fresh: bool,
+        node_factor: float,
+        upgraded: bool,
         heap: bool,
         fault: Fault | None,
     ) -> Iterator[tuple[str, list[float]]]:
         rng, steps = self._rng, range(self._steps)
-        share = rng.gauss(1, 0.05)  # balancers do not share out evenly
+        share = rng.gauss(1, 0.05)  # load balancing is uneven
         requests = [max(0.0, base["rps"] * traffic[i] * share * STEP) for i in steps]
         counts = [max(0, round(rng.gauss(r, math.sqrt(r)))) for r in requests]
         slow = self._noise(0.05)
         latency = [
             base["latency"]
-            * quirk
+            * node_factor
             * (1 + 0.15 * (traffic[i] - 1))
             * (1 + slow[i])
             * (3.0 if rng.random() < 0.004 else 1.0)
@@ -150,19 +159,24 @@ class Simulation:
         errors = [sum(rng.random() < rate for _ in range(c)) if rate else 0 for c in counts]
         work = self._noise(0.06)
         cpu = [
-            base["cpu"] * quirk * traffic[i] * share * (1 + work[i]) * (fault.cpu if fault else 1)
+            base["cpu"]
+            * node_factor
+            * traffic[i]
+            * share
+            * (1 + work[i])
+            * (fault.cpu if fault else 1)
             for i in steps
         ]
         wave, phase = self._noise(0.004), rng.random()
-        young = []
+        new_pod_memory = []
         for i in steps:
             filled = 1 - base["cache"] * math.exp(-i * STEP / base["fills"])
             saw = 0.06 * ((i * STEP / 170 + phase) % 1) if heap else 0.0
             leak = fault.leak_share * i * STEP / 3600 if fault else 0.0
-            young.append(base["memory"] * quirk * (filled + saw + wave[i] + leak))
-        yield "http-latency", _rated(latency)
-        yield "cpu", _rated(cpu)
-        yield "http-traffic", _rated([c / STEP for c in counts])
+            new_pod_memory.append(base["memory"] * node_factor * (filled + saw + wave[i] + leak))
+        yield "http-latency", _moving_average(latency)
+        yield "cpu", _moving_average(cpu)
+        yield "http-traffic", _moving_average([c / STEP for c in counts])
         yield (
             "http-5xx",
             [
@@ -172,31 +186,35 @@ class Simulation:
             ],
         )
         # An old pod's current memory and, for leak detection, its memory at the new pods' age.
-        yield "memory", young if fresh else [base["memory"] * quirk * (1 + w) for w in wave]
-        yield "memory-leak", young
+        yield (
+            "memory",
+            new_pod_memory if upgraded else [base["memory"] * node_factor * (1 + w) for w in wave],
+        )
+        yield "memory-leak", new_pod_memory
 
     def _noise(self, size: float) -> list[float]:
-        """First-order autoregressive with standard deviation `size`."""
+        """Return first-order autoregressive noise with the standard deviation `size`."""
         rng, value, values = self._rng, 0.0, []
         for _ in range(self._steps):
             value = 0.6 * value + rng.gauss(0, size * 0.8)
             values.append(value)
         return values
 
-    def sides(self, now: float) -> list[MetricComparison]:
+    def comparisons(self, now: float) -> list[MetricComparison]:
+        """Return the data that is available `now` seconds into the soak."""
         return [
             MetricComparison(
-                check=gate,
+                check=check,
                 group=group,
-                treatment=tuple(line for t in treated if (line := _until(t, now)).at),
-                control=tuple(_until(c, now) for c in control),
-                control_type="same age" if gate.kind == "trend" else "old nodes",
+                treatment=tuple(line for t in treated if (line := _truncate(t, now)).at),
+                control=tuple(_truncate(c, now) for c in control),
+                control_type="same age" if check.kind == "trend" else "old nodes",
             )
-            for gate, group, treated, control in self._lines
+            for check, group, treated, control in self._lines
         ]
 
 
-def _rated(values: Sequence[float]) -> list[float]:
+def _moving_average(values: Sequence[float]) -> list[float]:
     return [
         sum(part) / len(part)
         for i in range(len(values))
@@ -204,65 +222,68 @@ def _rated(values: Sequence[float]) -> list[float]:
     ]
 
 
-def _until(line: Line, now: float) -> Line:
+def _truncate(line: Line, now: float) -> Line:
     end = sum(t <= now for t in line.at)
     return Line(subject=line.subject, at=line.at[:end], values=line.values[:end])
 
 
-Answer = Callable[[Sequence[MetricComparison]], list[MetricResult]]
+Analysis = Callable[[Sequence[MetricComparison]], list[MetricResult]]
 
 
-def by_judge(sides: Sequence[MetricComparison]) -> list[MetricResult]:
-    return list(summarize_results(evaluate_checks(sides), at=0.0, since=0.0).failed)
+def pawl_analysis(comparisons: Sequence[MetricComparison]) -> list[MetricResult]:
+    return list(summarize_results(evaluate_checks(comparisons), at=0.0, since=0.0).failed)
 
 
-def by_ranks_alone(sides: Sequence[MetricComparison]) -> list[MetricResult]:
-    """Run a naive canary analysis: pool all samples across nodes and run each test
-    independently."""
-    found = []
-    for one in sides:
-        if one.check.kind != "compare":
+def naive_analysis(comparisons: Sequence[MetricComparison]) -> list[MetricResult]:
+    """Run a naive canary analysis that pools all nodes and tests each metric separately."""
+    failures = []
+    for comparison in comparisons:
+        if comparison.check.kind != "compare":
             continue
-        new = [v for t in one.treatment for v in t.values]
-        old = [v for c in one.control for v in c.values]
+        new = [v for t in comparison.treatment for v in t.values]
+        old = [v for c in comparison.control for v in c.values]
         if len(new) < 8 or len(old) < 8:
             continue
         ranks = mann_whitney(new, old)
         effect, base = sum(new) / len(new) - sum(old) / len(old), sum(old) / len(old)
         up = effect > 0
-        if abs(effect) < one.check.min_change or (one.check.direction == "down" and up):
+        if abs(effect) < comparison.check.min_change or (
+            comparison.check.direction == "down" and up
+        ):
             continue
-        if one.check.direction == "up" and not up:
+        if comparison.check.direction == "up" and not up:
             continue
         ratio = (base + effect) / base if base else math.inf
-        beyond = ratio > one.check.ratio if up else ratio < one.check.ratio_down
+        beyond = ratio > comparison.check.ratio if up else ratio < comparison.check.ratio_down
         if beyond and (ranks.greater if up else ranks.less) <= ALPHA:
-            found.append(
+            failures.append(
                 MetricResult(
-                    check=one.check.name,
-                    group=one.group,
+                    check=comparison.check.name,
+                    group=comparison.group,
                     kind="compare",
-                    unit=one.check.unit,
+                    unit=comparison.check.unit,
                     verdict="fail",
                     why="",
                 )
             )
-    return found
+    return failures
 
 
-def watched(simulation: Simulation, answer: Answer) -> tuple[float | None, list[MetricResult], int]:
+def run_soak(
+    simulation: Simulation, analysis: Analysis
+) -> tuple[float | None, list[MetricResult], int]:
     """Return (detection time, failed checks, poll count). A check must fail twice in a row."""
-    before: set[str] = set()
-    now, looks = WARM_UP + LOOK, 0
+    previous_failures: set[str] = set()
+    now, polls = WARM_UP + POLL, 0
     while now <= SOAK:
-        looks += 1
-        failed = answer(simulation.sides(now))
-        again = [r for r in failed if r.key in before]
-        if again:
-            return now, again, looks
-        before = {r.key for r in failed}
-        now += LOOK
-    return None, [], looks
+        polls += 1
+        failed = analysis(simulation.comparisons(now))
+        confirmed = [r for r in failed if r.key in previous_failures]
+        if confirmed:
+            return now, confirmed, polls
+        previous_failures = {r.key for r in failed}
+        now += POLL
+    return None, [], polls
 
 
 def main() -> None:
@@ -270,63 +291,72 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=20)
     parser.add_argument("--nodes", type=int, default=8)
     parser.add_argument("--workloads", type=int, default=6)
-    parser.add_argument("--only", default="", help="faults whose name has this in it")
+    parser.add_argument("--only", default="", help="run only faults whose name contains this")
     parser.add_argument("--seed", type=int, default=1)
     args = parser.parse_args()
     print(
-        f"{args.nodes} nodes, half of them new; {args.workloads} workloads; {args.runs} runs each; "
-        f"30 min after the start, a look every {LOOK:.0f} s\n"
+        f"{args.nodes} nodes, half of them upgraded; {args.workloads} workloads; {args.runs} runs "
+        "each; "
+        f"30 min soak, evaluated every {POLL:.0f} s\n"
     )
     print(
-        "| injected on new nodes only | found | by the right gate | told after (median) "
-        "| ranks alone found | stock alerts |"
+        "| fault on upgraded nodes | detected | by the expected check | time to detect (median) "
+        "| Mann-Whitney baseline | standard alerts |"
     )
     print("| --- | --- | --- | --- | --- | --- |")
     for fault in [f for f in FAULTS if args.only in f.name]:
-        hits, right, after, plain = 0, 0, [], 0
+        hits, expected_hits, detection_times, baseline_hits = 0, 0, [], 0
         for run in range(args.runs):
             seed = f"{args.seed}/{fault.name}/{run}"
 
-            def made(seed: str = seed, fault: Fault | None = fault) -> Simulation:
+            def faulty(seed: str = seed, fault: Fault | None = fault) -> Simulation:
                 return Simulation(random.Random(seed), args.nodes, args.workloads, fault)
 
-            at, told_by, _ = watched(made(), by_judge)
+            at, failed_checks, _ = run_soak(faulty(), pawl_analysis)
             hits += at is not None
-            right += any(r.check == fault.check for r in told_by)
-            after += [at] if at is not None else []
-            plain += any(r.check == fault.check for r in watched(made(), by_ranks_alone)[1])
-        told = f"{sorted(after)[len(after) // 2] / 60:.1f} min" if after else "-"
-        print(
-            f"| {fault.name} | {hits}/{args.runs} | {right}/{args.runs} | {told} "
-            f"| {plain}/{args.runs} | 0 |"
+            expected_hits += any(r.check == fault.check for r in failed_checks)
+            detection_times += [at] if at is not None else []
+            baseline_hits += any(
+                r.check == fault.check for r in run_soak(faulty(), naive_analysis)[1]
+            )
+        detection_time = (
+            f"{sorted(detection_times)[len(detection_times) // 2] / 60:.1f} min"
+            if detection_times
+            else "-"
         )
-    alarms = plain = looks = comparisons = 0
-    said: list[str] = []
+        print(
+            f"| {fault.name} | {hits}/{args.runs} | {expected_hits}/{args.runs} | {detection_time} "
+            f"| {baseline_hits}/{args.runs} | 0 |"
+        )
+    alarms = baseline_hits = polls = comparisons = 0
+    false_positives: list[str] = []
     began = time.perf_counter()
     spent = 0.0
     for run in range(args.runs):
 
-        def quiet(run: int = run) -> Simulation:
+        def fault_free(run: int = run) -> Simulation:
             seed = random.Random(f"{args.seed}/quiet/{run}")
             return Simulation(seed, args.nodes, args.workloads, None)
 
-        simulation = quiet()
+        simulation = fault_free()
         started = time.perf_counter()
-        at, failed, count = watched(simulation, by_judge)
+        at, failed, count = run_soak(simulation, pawl_analysis)
         spent += time.perf_counter() - started
-        looks += count
-        comparisons = len(simulation.sides(SOAK))
+        polls += count
+        comparisons = len(simulation.comparisons(SOAK))
         alarms += at is not None
-        said += [r.why for r in failed]
-        plain += watched(quiet(), by_ranks_alone)[0] is not None
-    print(f"| nothing: false alarms | {alarms}/{args.runs} |  |  | {plain}/{args.runs} | 0 |")
+        false_positives += [r.why for r in failed]
+        baseline_hits += run_soak(fault_free(), naive_analysis)[0] is not None
     print(
-        f"\nquiet: {looks} looks at {comparisons} comparisons, "
-        f"{spent / max(looks, 1) * 1000:.0f} ms of judging a look; "
-        f"{time.perf_counter() - began:.0f} s in all"
+        f"| none (false positives) | {alarms}/{args.runs} |  |  | {baseline_hits}/{args.runs} | 0 |"
     )
-    for why in said:
-        print("  false:", why)
+    print(
+        f"\nwithout faults: {polls} evaluations of {comparisons} comparisons, "
+        f"{spent / max(polls, 1) * 1000:.0f} ms per evaluation; "
+        f"{time.perf_counter() - began:.0f} s in total"
+    )
+    for reason in false_positives:
+        print("  false positive:", reason)
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@
 3. Scan 50,000 and 100,000 live objects from a loopback TLS server in a separate process. Target: at
 most 200 MB, with no increase for twice as many objects.
 
-    python bench/scan.py [--megabytes 1000] [--objects 50000] [--rolls 3]
+    python bench/scan.py [--megabytes 1000] [--objects 50000] [--runs 3]
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from pathlib import Path
 from status import certificate, kubeconfig_of, serve_bodies
 
 TARGET_MB_S, TARGET_MB = 300.0, 200.0
-TOGETHER = 500
+PAGE_SIZE = 500
 
 
 def record(number: int, *, deprecated: bool) -> bytes:
@@ -37,9 +37,12 @@ def record(number: int, *, deprecated: bool) -> bytes:
         ("batch", "v1beta1", "cronjobs") if deprecated else ("coordination.k8s.io", "v1", "leases")
     )
     node = f"worker-{number % 300}"
-    notes = {"authorization.k8s.io/decision": "allow", "authorization.k8s.io/reason": ""}
+    audit_annotations = {
+        "authorization.k8s.io/decision": "allow",
+        "authorization.k8s.io/reason": "",
+    }
     if deprecated:
-        notes |= {"k8s.io/deprecated": "true", "k8s.io/removed-release": "1.25"}
+        audit_annotations |= {"k8s.io/deprecated": "true", "k8s.io/removed-release": "1.25"}
     body = {
         "kind": "Event",
         "apiVersion": "audit.k8s.io/v1",
@@ -68,7 +71,7 @@ def record(number: int, *, deprecated: bool) -> bytes:
         "responseStatus": {"metadata": {}, "code": 200},
         "requestReceivedTimestamp": f"2026-11-24T06:38:46.{number % 1000000:06d}Z",
         "stageTimestamp": f"2026-11-24T06:38:46.{number % 1000000:06d}Z",
-        "annotations": notes,
+        "annotations": audit_annotations,
     }
     return json.dumps(body, separators=(",", ":")).encode()
 
@@ -82,7 +85,7 @@ def write_log(path: Path, megabytes: int) -> tuple[int, int]:
     return size, size // len(block)
 
 
-def way_local(path: str) -> dict[str, float]:
+def measure_local(path: str) -> dict[str, float]:
     from pawl.check.adapters.scan.audit import read_local_log
     from pawl.check.lint.manifest_checker import ManifestChecker
     from pawl.check.scan.api_verdicts import ApiVerdicts
@@ -90,27 +93,27 @@ def way_local(path: str) -> dict[str, float]:
     from pawl.check.scan.facts import ClientCalls
     from pawl.core.release_data.store import default_release_data
 
-    lens = ApiVerdicts(ManifestChecker(default_release_data(), "1.37"))
-    started, busy = time.perf_counter(), time.process_time()
-    facts = read_local_log(Path(path), search_patterns(lens, "1.36"))
+    verdicts = ApiVerdicts(ManifestChecker(default_release_data(), "1.37"))
+    started, cpu_started = time.perf_counter(), time.process_time()
+    facts = read_local_log(Path(path), search_patterns(verdicts, "1.36"))
     seconds = time.perf_counter() - started
     calls = [f for f in facts if isinstance(f, ClientCalls)]
     return {
         "seconds": seconds,
-        "cpu": time.process_time() - busy,
+        "cpu": time.process_time() - cpu_started,
         "found": sum(c.count for c in calls),
         "clients": len(calls),
     }
 
 
-def way_grep(path: str) -> dict[str, float]:
+def measure_grep(path: str) -> dict[str, float]:
     from pawl.check.adapters.scan.audit import MAX_RECORDS
     from pawl.check.scan.auditlog import DEPRECATED
 
     argv = ["grep", "-aF", "-c", "-m", str(MAX_RECORDS), "-e", DEPRECATED.decode(), "--", path]
     started = time.perf_counter()
-    done = subprocess.run(argv, env={"LC_ALL": "C"}, capture_output=True, check=True, text=True)
-    return {"seconds": time.perf_counter() - started, "cpu": 0, "found": int(done.stdout)}
+    result = subprocess.run(argv, env={"LC_ALL": "C"}, capture_output=True, check=True, text=True)
+    return {"seconds": time.perf_counter() - started, "cpu": 0, "found": int(result.stdout)}
 
 
 def live_object(number: int) -> dict[str, object]:
@@ -118,7 +121,7 @@ def live_object(number: int) -> dict[str, object]:
 
     One object in 20 was applied with kubectl, and one in 500 was last written with a removed API.
     """
-    gone = number % 500 == 0
+    uses_removed_api = number % 500 == 0
     fields: dict[str, object] = {f"f:field-{i}": {"f:value": {}, "f:other": {}} for i in range(60)}
     applied = {
         "apiVersion": "batch/v1",
@@ -136,7 +139,7 @@ def live_object(number: int) -> dict[str, object]:
             {
                 "manager": "operator",
                 "operation": "Update",
-                "apiVersion": "batch/v1beta1" if gone else "batch/v1",
+                "apiVersion": "batch/v1beta1" if uses_removed_api else "batch/v1",
                 "time": "2026-01-01T00:00:00Z",
                 "fieldsType": "FieldsV1",
                 "fieldsV1": fields,
@@ -150,7 +153,7 @@ def live_object(number: int) -> dict[str, object]:
     return {"metadata": meta}
 
 
-def way_live(kubeconfig: str, objects: str) -> dict[str, float]:
+def measure_live(kubeconfig: str, objects: str) -> dict[str, float]:
     from pawl.app.check.scanning import scan
     from pawl.check.adapters.scan import LiveScan
     from pawl.check.lint.manifest_checker import ManifestChecker
@@ -164,7 +167,7 @@ def way_live(kubeconfig: str, objects: str) -> dict[str, float]:
         report = await scan(LiveScan(client, collector.verdicts, servers=()), collector)
         await client.aclose()
         if report.objects != int(objects) or report.not_read:
-            raise SystemExit(f"read {report.objects} objects; not read: {report.not_read}")
+            raise SystemExit(f"read {report.objects} objects; unavailable: {report.not_read}")
         return len(report.findings)
 
     started = time.perf_counter()
@@ -177,14 +180,14 @@ def way_live(kubeconfig: str, objects: str) -> dict[str, float]:
     }
 
 
-WAYS: dict[str, Callable[..., dict[str, float]]] = {
-    "local": way_local,
-    "grep": way_grep,
-    "live": way_live,
+METHODS: dict[str, Callable[..., dict[str, float]]] = {
+    "local": measure_local,
+    "grep": measure_grep,
+    "live": measure_live,
 }
 
 
-def rolls(count: int, *argv: str) -> list[dict[str, float]]:
+def run_in_processes(count: int, *argv: str) -> list[dict[str, float]]:
     """Run each measurement in a separate process, so that peak memory is measured independently."""
     out = []
     for _ in range(count):
@@ -194,7 +197,7 @@ def rolls(count: int, *argv: str) -> list[dict[str, float]]:
 
 
 def routes(objects: int) -> dict[str, bytes]:
-    """Bodies by path and continue token."""
+    """Return the response bodies by path and continue token."""
     jobs = {"resource": "cronjobs", "responseKind": {"kind": "CronJob"}, "verbs": ["list"]}
     batch = {
         "metadata": {"name": "batch"},
@@ -203,17 +206,17 @@ def routes(objects: int) -> dict[str, bytes]:
             {"version": "v1beta1", "resources": [jobs]},
         ],
     }
-    found: dict[str, object] = {
+    responses: dict[str, object] = {
         "/version": {"gitVersion": "v1.24.0"},
         "/api": {"items": []},
         "/apis": {"items": [batch]},
     }
-    for start in range(0, objects, TOGETHER):
-        more = str(start + TOGETHER) if start + TOGETHER < objects else ""
-        items = [live_object(n) for n in range(start, min(start + TOGETHER, objects))]
+    for start in range(0, objects, PAGE_SIZE):
+        continue_token = str(start + PAGE_SIZE) if start + PAGE_SIZE < objects else ""
+        items = [live_object(n) for n in range(start, min(start + PAGE_SIZE, objects))]
         key = "/apis/batch/v1/cronjobs" + (f"#{start}" if start else "")
-        found[key] = {"metadata": {"continue": more}, "items": items}
-    return {k: json.dumps(v, separators=(",", ":")).encode() for k, v in found.items()}
+        responses[key] = {"metadata": {"continue": continue_token}, "items": items}
+    return {k: json.dumps(v, separators=(",", ":")).encode() for k, v in responses.items()}
 
 
 def serve(directory: Path, objects: int, ready: multiprocessing.Queue[int]) -> None:
@@ -225,19 +228,19 @@ def serve(directory: Path, objects: int, ready: multiprocessing.Queue[int]) -> N
 
 def audit_table(directory: Path, megabytes: int, count: int) -> bool:
     path = directory / "audit.log"
-    size, marked = write_log(path, megabytes)
-    path.read_bytes()  # warm
-    print(f"audit log: {size / 1e6:.0f} MB, {marked} records that matter; median of {count}\n")
-    print("| way | seconds | MB/s | CPU s | records found |\n| --- | --- | --- | --- | --- |")
-    good = True
-    for way, name in (("local", "pawl, a local file"), ("grep", "grep -F, as on a host")):
-        runs = rolls(count, way, str(path))
+    size, matching = write_log(path, megabytes)
+    path.read_bytes()  # warm the page cache
+    print(f"audit log: {size / 1e6:.0f} MB, {matching} matching records; median of {count}\n")
+    print("| method | seconds | MB/s | CPU s | records found |\n| --- | --- | --- | --- | --- |")
+    target_met = True
+    for method, name in (("local", "pawl, a local file"), ("grep", "grep -F, as on a host")):
+        runs = run_in_processes(count, method, str(path))
         seconds = statistics.median(r["seconds"] for r in runs)
         cpu = statistics.median(r["cpu"] for r in runs)
         rate = size / seconds / 1e6
         print(f"| {name} | {seconds:.2f} | {rate:.0f} | {cpu:.2f} | {runs[0]['found']:.0f} |")
-        good = good and runs[0]["found"] == marked and rate >= TARGET_MB_S
-    return good
+        target_met = target_met and runs[0]["found"] == matching and rate >= TARGET_MB_S
+    return target_met
 
 
 def live_table(directory: Path, objects: int, count: int) -> bool:
@@ -252,7 +255,7 @@ def live_table(directory: Path, objects: int, count: int) -> bool:
         try:
             size, port = ready.get(timeout=120) / 1e6, ready.get(timeout=120)
             kubeconfig = kubeconfig_of(directory, f"https://127.0.0.1:{port}")
-            runs = rolls(count, "live", str(kubeconfig), str(number))
+            runs = run_in_processes(count, "live", str(kubeconfig), str(number))
         finally:
             server.terminate()
             server.join()
@@ -271,18 +274,21 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--megabytes", type=int, default=1000)
     parser.add_argument("--objects", type=int, default=50_000)
-    parser.add_argument("--rolls", type=int, default=3)
+    parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--measure", nargs="+", help=argparse.SUPPRESS)
-    given = parser.parse_args()
-    if given.measure:
-        way, *argv = given.measure
-        print(json.dumps(WAYS[way](*argv)))
+    args = parser.parse_args()
+    if args.measure:
+        method, *argv = args.measure
+        print(json.dumps(METHODS[method](*argv)))
         return 0
     with tempfile.TemporaryDirectory() as name:
-        fast = audit_table(Path(name), given.megabytes, given.rollout_seconds)
-        small = live_table(Path(name), given.objects, given.rollout_seconds)
-    said = {True: "reached", False: "MISSED"}
-    print(f"\ntarget {TARGET_MB_S:g} MB/s: {said[fast]}; {TARGET_MB:g} MB and flat: {said[small]}")
+        fast = audit_table(Path(name), args.megabytes, args.runs)
+        small = live_table(Path(name), args.objects, args.runs)
+    labels = {True: "met", False: "MISSED"}
+    print(
+        f"\ntarget {TARGET_MB_S:g} MB/s: {labels[fast]}; {TARGET_MB:g} MB with no growth: "
+        f"{labels[small]}"
+    )
     return 0 if fast and small else 1
 
 

@@ -3,7 +3,7 @@
 A loopback TLS server returns pages of 500 realistic pods (about 6.7 kB each, 134 MB in total). Each
 method runs in a separate process, so that peak memory is measured independently.
 
-    python bench/status.py [--pods 20000] [--rolls 3]
+    python bench/status.py [--pods 20000] [--runs 3]
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def certificate(directory: Path) -> tuple[Path, Path]:
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "bench")])
     now = datetime.datetime.now(datetime.UTC)
-    made = (
+    signed = (
         x509.CertificateBuilder()
         .subject_name(name)
         .issuer_name(name)
@@ -53,7 +53,7 @@ def certificate(directory: Path) -> tuple[Path, Path]:
         .sign(key, hashes.SHA256())
     )
     crt, pem = directory / "crt.pem", directory / "key.pem"
-    crt.write_bytes(made.public_bytes(serialization.Encoding.PEM))
+    crt.write_bytes(signed.public_bytes(serialization.Encoding.PEM))
     pem.touch(mode=0o600)
     pem.write_bytes(
         key.private_bytes(
@@ -66,7 +66,7 @@ def certificate(directory: Path) -> tuple[Path, Path]:
 
 
 def pod(number: int) -> dict[str, object]:
-    """A pod as an API server sends it, with the managed fields that make up most of it."""
+    """Return a realistic pod object, most of which consists of managed fields."""
     app = f"app-{number % 400}"
     managed: dict[str, object] = {f"f:field-{i}": {"f:value": {}, "f:other": {}} for i in range(90)}
     container = {
@@ -125,11 +125,11 @@ def serve(directory: Path, pods: int, ready: multiprocessing.Queue[int]) -> None
     """Serve the pod list. The responses are built before the measurement starts."""
     bodies: dict[str, bytes] = {}
     for start in range(0, pods, PAGE):
-        more = str(start + PAGE) if start + PAGE < pods else ""
+        continue_token = str(start + PAGE) if start + PAGE < pods else ""
         page = {
             "kind": "PodList",
             "apiVersion": "v1",
-            "metadata": {"continue": more, "resourceVersion": "1"},
+            "metadata": {"continue": continue_token, "resourceVersion": "1"},
             "items": [pod(n) for n in range(start, min(start + PAGE, pods))],
         }
         key = f"/api/v1/pods#{start}" if start else "/api/v1/pods"
@@ -172,8 +172,8 @@ def serve_bodies(
     asyncio.run(run())
 
 
-def way_pawl(kubeconfig: Path, url: str) -> int:
-    """pawl's reader as `pawl status` uses it."""
+def read_for_status(kubeconfig: Path, url: str) -> int:
+    """Read the pods as `pawl status` does."""
     from pawl.core.adapters.kube import KubeClient, KubeReader
 
     async def read() -> int:
@@ -185,7 +185,7 @@ def way_pawl(kubeconfig: Path, url: str) -> int:
     return asyncio.run(read())
 
 
-def way_plan(kubeconfig: Path, url: str) -> int:
+def read_for_plan(kubeconfig: Path, url: str) -> int:
     """Read the pods as `pawl plan` does, for the cluster state, add-ons and workload moves."""
     from pawl.check.adapters.inventory import workloads
     from pawl.core.adapters.kube import KubeClient, KubeReader
@@ -197,38 +197,38 @@ def way_plan(kubeconfig: Path, url: str) -> int:
         with client.gathered.gathering():
             facts = await KubeReader(client)._pods()
             running, _ = await workloads.pods(client)
-            gatherer = WorkloadCollector()
+            collector = WorkloadCollector()
             async for page in client.pages(PATHS["Pod"], KIND_SCHEMAS["Pod"]):
-                gatherer.add("Pod", page)
+                collector.add("Pod", page)
         await client.aclose()
-        same = len(facts) == sum(map(len, running.values())) == len(gatherer.facts().pods)
-        return len(facts) if same else 0
+        counts_match = len(facts) == sum(map(len, running.values())) == len(collector.facts().pods)
+        return len(facts) if counts_match else 0
 
     return asyncio.run(read())
 
 
-def way_official(kubeconfig: Path, url: str) -> int:
-    """The official Python client with its models, page by page."""
+def read_with_official_client(kubeconfig: Path, url: str) -> int:
+    """Read the pods page by page with the official Python client and its models."""
     from kubernetes import client, config  # type: ignore[import-not-found]
 
     config.load_kube_config(str(kubeconfig))
     api = client.CoreV1Api()
-    count, more = 0, None
+    count, continue_token = 0, None
     while True:
-        page = api.list_pod_for_all_namespaces(limit=PAGE, _continue=more)
+        page = api.list_pod_for_all_namespaces(limit=PAGE, _continue=continue_token)
         count += len(page.items)
-        more = page.metadata._continue
-        if not more:
+        continue_token = page.metadata._continue
+        if not continue_token:
             return count
 
 
-WAYS = {"pawl": way_pawl, "plan": way_plan, "official": way_official}
+METHODS = {"pawl": read_for_status, "plan": read_for_plan, "official": read_with_official_client}
 
 
-def measure(way: str, kubeconfig: Path, url: str) -> None:
+def measure(method: str, kubeconfig: Path, url: str) -> None:
     """Run one method, and print its duration, peak memory in MB and pod count as JSON."""
     started = time.perf_counter()
-    count = WAYS[way](kubeconfig, url)
+    count = METHODS[method](kubeconfig, url)
     seconds = time.perf_counter() - started
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     print(json.dumps({"seconds": seconds, "cpu": time.process_time(), "mb": peak, "pods": count}))
@@ -237,22 +237,22 @@ def measure(way: str, kubeconfig: Path, url: str) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--pods", type=int, default=20_000)
-    parser.add_argument("--rolls", type=int, default=3)
+    parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--measure", nargs=3, help=argparse.SUPPRESS)
-    given = parser.parse_args()
-    if given.measure:
-        way, kubeconfig, url = given.measure
-        measure(way, Path(kubeconfig), url)
+    args = parser.parse_args()
+    if args.measure:
+        method, kubeconfig, url = args.measure
+        measure(method, Path(kubeconfig), url)
         return 0
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         certificate(directory)
         ready: multiprocessing.Queue[int] = multiprocessing.Queue()
-        server = multiprocessing.Process(target=serve, args=(directory, given.pods, ready))
+        server = multiprocessing.Process(target=serve, args=(directory, args.pods, ready))
         server.start()
         try:
             size, port = ready.get(timeout=120), ready.get(timeout=120)
-            return report(directory, given, size, f"https://127.0.0.1:{port}")
+            return report(directory, args, size, f"https://127.0.0.1:{port}")
         finally:
             server.terminate()
             server.join()
@@ -281,33 +281,32 @@ def kubeconfig_of(directory: Path, url: str) -> Path:
     return kubeconfig
 
 
-def report(directory: Path, given: argparse.Namespace, size: int, url: str) -> int:
+def report(directory: Path, args: argparse.Namespace, size: int, url: str) -> int:
     kubeconfig = kubeconfig_of(directory, url)
+    print(f"{args.pods} pods, {size / 1e6:.0f} MB of JSON over TLS, median of {args.runs}\n")
     print(
-        f"{given.pods} pods, {size / 1e6:.0f} MB of JSON over TLS, median of "
-        f"{given.rollout_seconds}\n"
+        "| method | seconds | CPU seconds, including imports | peak MB |\n| --- | --- | --- | --- |"
     )
-    print("| way | seconds | CPU seconds, import included | peak MB |\n| --- | --- | --- | --- |")
-    good = True
-    for way in WAYS:
-        if way == "official" and importlib.util.find_spec("kubernetes") is None:
+    target_met = True
+    for method in METHODS:
+        if method == "official" and importlib.util.find_spec("kubernetes") is None:
             print("| official client | not installed | | |")
             continue
         runs = []
-        for _ in range(given.rollout_seconds if way == "pawl" else 1):
-            argv = [sys.executable, __file__, "--measure", way, str(kubeconfig), url]
-            done = subprocess.run(argv, check=True, capture_output=True, text=True)
-            runs.append(json.loads(done.stdout))
-        if any(r["pods"] != given.pods for r in runs):
-            raise SystemExit(f"{way} read {runs[0]['pods']} pods")
+        for _ in range(args.runs if method == "pawl" else 1):
+            argv = [sys.executable, __file__, "--measure", method, str(kubeconfig), url]
+            result = subprocess.run(argv, check=True, capture_output=True, text=True)
+            runs.append(json.loads(result.stdout))
+        if any(r["pods"] != args.pods for r in runs):
+            raise SystemExit(f"{method} read {runs[0]['pods']} pods")
         seconds = statistics.median(r["seconds"] for r in runs)
         peak = max(r["mb"] for r in runs)
         cpu = statistics.median(r["cpu"] for r in runs)
-        print(f"| {way} | {seconds:.2f} | {cpu:.2f} | {peak:.0f} |")
-        if way == "pawl":
-            good = seconds <= TARGET_SECONDS and peak <= TARGET_MB
-    print(f"\ntarget: {TARGET_SECONDS:g} s, {TARGET_MB} MB: {'reached' if good else 'MISSED'}")
-    return 0 if good else 1
+        print(f"| {method} | {seconds:.2f} | {cpu:.2f} | {peak:.0f} |")
+        if method == "pawl":
+            target_met = seconds <= TARGET_SECONDS and peak <= TARGET_MB
+    print(f"\ntarget: {TARGET_SECONDS:g} s, {TARGET_MB} MB: {'met' if target_met else 'MISSED'}")
+    return 0 if target_met else 1
 
 
 if __name__ == "__main__":

@@ -27,14 +27,13 @@ STARTED, READY = "2026-01-01T00:00:00Z", "2026-01-01T00:00:12Z"
 
 
 def labels(app: str, pod_hash: str = "") -> dict[str, str]:
-    own = {"app.kubernetes.io/name": app, "app": app, "team": app[-1]}
-    return {**own, "pod-template-hash": pod_hash} if pod_hash else own
+    common = {"app.kubernetes.io/name": app, "app": app, "team": app[-1]}
+    return {**common, "pod-template-hash": pod_hash} if pod_hash else common
 
 
-def spec(i: int, app: str, provider: str) -> dict[str, Any]:
-    """Return a realistically sized pod spec whose scheduling constraints depend on the index
-    `i`."""
-    made: dict[str, Any] = {
+def spec(i: int, app: str, dependency: str) -> dict[str, Any]:
+    """Return a realistic pod spec whose scheduling constraints depend on the index `i`."""
+    body: dict[str, Any] = {
         "terminationGracePeriodSeconds": 30,
         "serviceAccountName": app,
         "tolerations": [
@@ -46,7 +45,7 @@ def spec(i: int, app: str, provider: str) -> dict[str, Any]:
                 "name": name,
                 "image": f"registry.example/{app}/{name}:{i}",
                 "env": [
-                    {"name": "STORE", "value": f"{provider}:6379"},
+                    {"name": "STORE", "value": f"{dependency}:6379"},
                     *({"name": f"SETTING_{k}", "value": f"value-{k}"} for k in range(12)),
                 ],
                 "resources": {
@@ -61,7 +60,7 @@ def spec(i: int, app: str, provider: str) -> dict[str, Any]:
     }  # fmt: skip
     match = {"matchLabels": {"app": app}}
     if i % 7 == 0:
-        made["affinity"] = {
+        body["affinity"] = {
             "podAntiAffinity": {
                 "requiredDuringSchedulingIgnoredDuringExecution": [
                     {"labelSelector": match, "topologyKey": "kubernetes.io/hostname"}
@@ -69,23 +68,23 @@ def spec(i: int, app: str, provider: str) -> dict[str, Any]:
             }
         }
     if i % 5 == 0:
-        made["topologySpreadConstraints"] = [
+        body["topologySpreadConstraints"] = [
             {"maxSkew": 1, "topologyKey": "topology.kubernetes.io/zone",
              "whenUnsatisfiable": "DoNotSchedule", "labelSelector": match}
         ]  # fmt: skip
-    return made
+    return body
 
 
-class Made:
+class GeneratedCluster:
     """A cluster generated from a fixed seed, so that every measurement uses the same input."""
 
     def __init__(self, nodes: int, pods: int) -> None:
         self.nodes, self.rng = nodes, random.Random(1)
         self.sizes: list[int] = []
-        left = pods - 2 * nodes
-        while left > 0:
-            self.sizes.append(min(left, self.rng.choice((1, 2, 3, 5, 10, 20, 60))))
-            left -= self.sizes[-1]
+        remaining = pods - 2 * nodes
+        while remaining > 0:
+            self.sizes.append(min(remaining, self.rng.choice((1, 2, 3, 5, 10, 20, 60))))
+            remaining -= self.sizes[-1]
 
     def kind(self, i: int) -> str:
         return "StatefulSet" if i % 10 == 3 else "Job" if i % 50 == 7 else "Deployment"
@@ -94,7 +93,7 @@ class Made:
         return f"team-{i % 60}", f"app-{i}"
 
     def items(self, kind: str) -> Iterator[dict[str, Any]]:
-        """The objects of a kind, one at a time."""
+        """Yield the objects of one kind."""
         match kind:
             case "Node":
                 for n in range(self.nodes):
@@ -119,7 +118,7 @@ class Made:
                     yield {"metadata": {"name": f"node-{n}"}, "spec": {"drivers": [driver]}}
             case "Service" | "PodDisruptionBudget" | "Deployment" | "StatefulSet" | "Job":
                 for i, size in enumerate(self.sizes):
-                    yield from self._of(kind, i, size)
+                    yield from self._workload_objects(kind, i, size)
             case "DaemonSet":
                 for d in range(2):
                     yield {
@@ -139,15 +138,15 @@ class Made:
                 for i in range(len(self.sizes)):
                     ns, app = self.name(i)
                     text = "\n".join(f"key{k} = value of {k}" for k in range(30))
-                    text += f"\nupstream = {self.provider(i)}:6379"
+                    text += f"\nupstream = {self.dependency(i)}:6379"
                     meta = {"name": f"{app}-config", "namespace": ns}
                     yield {"metadata": meta, "data": {"app.ini": text}}
 
-    def provider(self, i: int) -> str:
+    def dependency(self, i: int) -> str:
         """Return the name of the workload in the same namespace that workload `i` depends on."""
         return f"app-{i // 2 - (i // 2 - i) % 60}" if i >= 120 else "none"
 
-    def _of(self, kind: str, i: int, size: int) -> Iterator[dict[str, Any]]:
+    def _workload_objects(self, kind: str, i: int, size: int) -> Iterator[dict[str, Any]]:
         ns, app = self.name(i)
         meta = {"name": app, "namespace": ns, "labels": labels(app)}
         match = {"matchLabels": {"app": app}}
@@ -157,23 +156,26 @@ class Made:
             rule: dict[str, Any] = {"maxUnavailable": 1} if i % 20 else {"minAvailable": size}
             yield {"metadata": meta, "spec": {"selector": match, **rule}}
         elif kind == self.kind(i):
-            template = {"metadata": {"labels": labels(app)}, "spec": spec(i, app, self.provider(i))}
-            made: dict[str, Any] = {"replicas": size, "selector": match, "template": template}
+            template = {
+                "metadata": {"labels": labels(app)},
+                "spec": spec(i, app, self.dependency(i)),
+            }
+            body: dict[str, Any] = {"replicas": size, "selector": match, "template": template}
             if kind == "StatefulSet":
-                made["volumeClaimTemplates"] = [{"metadata": {"name": "data"}}]
+                body["volumeClaimTemplates"] = [{"metadata": {"name": "data"}}]
             if kind == "Job":
-                made = {"parallelism": size, "template": template}
-            yield {"metadata": meta, "spec": made, "status": {"readyReplicas": size}}
+                body = {"parallelism": size, "template": template}
+            yield {"metadata": meta, "spec": body, "status": {"readyReplicas": size}}
 
     def _volume(self, kind: str, i: int, k: int) -> dict[str, Any]:
         ns, app = self.name(i)
         name = f"data-{app}-{k}"
         if kind == "PersistentVolumeClaim":
-            own = {"accessModes": ["ReadWriteOnce"], "volumeName": f"pv-{name}"}
-            return {"metadata": {"name": name, "namespace": ns}, "spec": own}
+            claim_spec = {"accessModes": ["ReadWriteOnce"], "volumeName": f"pv-{name}"}
+            return {"metadata": {"name": name, "namespace": ns}, "spec": claim_spec}
         zone = f"zone-{ZONES[k % 3]}"
-        where = {"key": "topology.kubernetes.io/zone", "operator": "In", "values": [zone]}
-        term = {"matchExpressions": [where]}
+        requirement = {"key": "topology.kubernetes.io/zone", "operator": "In", "values": [zone]}
+        term = {"matchExpressions": [requirement]}
         return {"metadata": {"name": f"pv-{name}"},
                 "spec": {"csi": {"driver": "disk.example"},
                          "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}}  # fmt: skip
@@ -184,36 +186,36 @@ class Made:
             kind = self.kind(i)
             for k in range(size):
                 node = (self.rng.randrange(self.nodes) // 3 * 3 + k % 3) % self.nodes
-                name, owner, own = f"{app}-{k}", {"kind": kind, "name": app}, labels(app)
+                name, owner, pod_labels = f"{app}-{k}", {"kind": kind, "name": app}, labels(app)
                 if kind == "Deployment":
-                    name, own = f"{app}-5d9c7b4f6-{k}", labels(app, "5d9c7b4f6")
+                    name, pod_labels = f"{app}-5d9c7b4f6-{k}", labels(app, "5d9c7b4f6")
                     owner = {"kind": "ReplicaSet", "name": f"{app}-5d9c7b4f6"}
-                made = spec(i, app, self.provider(i))
+                body = spec(i, app, self.dependency(i))
                 if kind == "StatefulSet":
                     claim = {"claimName": f"data-{app}-{k}"}
-                    made["volumes"].append({"name": "data", "persistentVolumeClaim": claim})
-                yield self._pod(ns, name, owner, own, made, node, f"{i}-{k}")
+                    body["volumes"].append({"name": "data", "persistentVolumeClaim": claim})
+                yield self._pod(ns, name, owner, pod_labels, body, node, f"{i}-{k}")
         for d in range(2):
             for n in range(self.nodes):
                 owner = {"kind": "DaemonSet", "name": f"agent-{d}"}
-                made = spec(1, f"agent-{d}", "none")
-                yield self._pod("kube-system", f"agent-{d}-{n}", owner, labels(f"agent-{d}"), made,
+                body = spec(1, f"agent-{d}", "none")
+                yield self._pod("kube-system", f"agent-{d}-{n}", owner, labels(f"agent-{d}"), body,
                                 n, f"d{d}-{n}")  # fmt: skip
 
     @staticmethod
     def _pod(
-        ns: str, name: str, owner: dict[str, str], own: dict[str, str], made: dict[str, Any],
+        ns: str, name: str, owner: dict[str, str], pod_labels: dict[str, str], body: dict[str, Any],
         node: int, uid: str,
     ) -> dict[str, Any]:  # fmt: skip
         condition = {"type": "Ready", "status": "True", "lastTransitionTime": READY}
         return {
             "metadata": {
-                "name": name, "namespace": ns, "uid": uid, "labels": own,
+                "name": name, "namespace": ns, "uid": uid, "labels": pod_labels,
                 "ownerReferences": [{**owner, "controller": True, "apiVersion": "apps/v1"}],
                 "managedFields": [{"manager": "kube-controller-manager", "operation": "Update",
                                    "fieldsV1": {f"f:field-{k}": {} for k in range(30)}}],
             },
-            "spec": {**made, "nodeName": f"node-{node}"},
+            "spec": {**body, "nodeName": f"node-{node}"},
             "status": {"phase": "Running", "startTime": STARTED, "conditions": [condition],
                        "podIPs": [{"ip": "198.18.0.1"}]},
         }  # fmt: skip
@@ -226,44 +228,44 @@ def measure(nodes: int, pods: int, surge: int) -> dict[str, Any]:
     from pawl.core.drain.planning.planner import plan_pod_moves
     from pawl.core.drain.planning.scenario import replace_all
 
-    made, gatherer = Made(nodes, pods), WorkloadCollector()
+    cluster, collector = GeneratedCluster(nodes, pods), WorkloadCollector()
     decoding = 0.0
-    for kind, part in KIND_SCHEMAS.items():
-        decoder = msgspec.json.Decoder(tuple[part, ...])  # type: ignore[valid-type]
+    for kind, schema in KIND_SCHEMAS.items():
+        decoder = msgspec.json.Decoder(tuple[schema, ...])  # type: ignore[valid-type]
         page: list[dict[str, Any]] = []
-        for item in [*made.items(kind)] if kind != "Pod" else made.items(kind):
+        for item in [*cluster.items(kind)] if kind != "Pod" else cluster.items(kind):
             page.append(item)
             if len(page) == PAGE:
-                decoding += _feed(gatherer, kind, decoder, page)
+                decoding += _decode_page(collector, kind, decoder, page)
         if page:
-            decoding += _feed(gatherer, kind, decoder, page)
+            decoding += _decode_page(collector, kind, decoder, page)
     before = time.process_time()
-    facts = gatherer.facts()
+    facts = collector.facts()
     decoding += time.process_time() - before
     read_memory = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
-    started, busy = time.perf_counter(), time.process_time()
-    found = plan_pod_moves(facts, replace_all(facts, surge=surge))
+    started, cpu_started = time.perf_counter(), time.process_time()
+    plan = plan_pod_moves(facts, replace_all(facts, surge=surge))
     return {
-        "workloads": len(found.workloads),
+        "workloads": len(plan.workloads),
         "pods": len(facts.pods),
-        "moves": len(found.moves),
-        "edges": len(found.graph.edges),
-        "waves": len(found.waves),
+        "moves": len(plan.moves),
+        "edges": len(plan.graph.edges),
+        "waves": len(plan.waves),
         "read": decoding,
         "wall": time.perf_counter() - started,
-        "cpu": time.process_time() - busy,
+        "cpu": time.process_time() - cpu_started,
         "read_memory": read_memory,
         "memory": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024,
-        "refused": sum(o.code == "W104" for o in found.obstacles),
-        "blockers": len(found.blockers),
+        "refused": sum(o.code == "W104" for o in plan.obstacles),
+        "blockers": len(plan.blockers),
     }
 
 
-def _feed(gatherer: Any, kind: str, decoder: Any, page: list[dict[str, Any]]) -> float:
+def _decode_page(collector: Any, kind: str, decoder: Any, page: list[dict[str, Any]]) -> float:
     raw = json.dumps(page).encode()
     page.clear()
     before = time.process_time()
-    gatherer.add(kind, decoder.decode(raw))
+    collector.add(kind, decoder.decode(raw))
     return time.process_time() - before
 
 
@@ -278,7 +280,7 @@ def main() -> None:
         "| plan, wall | plan, CPU | peak memory |"
     )
     print("|---|---|---|---|---|---|---|---|---|")
-    for surge, title in ((0, "all"), (max(1, nodes // 10), "a tenth"), (1, "one")):
+    for surge, title in ((0, "all"), (max(1, nodes // 10), "10%"), (1, "one")):
         argv = [sys.executable, __file__, "--row", str(nodes), str(pods), str(surge)]
         r = json.loads(subprocess.run(argv, check=True, capture_output=True, text=True).stdout)
         print(

@@ -117,7 +117,7 @@ def build(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> Confi
         state=str(directory.path / "state"),
         layout=LayoutConfig(
             kind="units" if lab.layout == "pawl" else "kubeadm",
-            binaries=kubespray.PROGRAMS if lab.layout == "kubespray" else {},
+            binaries=kubespray.BINARIES if lab.layout == "kubespray" else {},
         ),
     )
 

@@ -1,5 +1,5 @@
-# Workers in a management cluster. Neither PostgreSQL nor the volume for backups is in here: take those that you have.
-# Every pawl.yaml names its keys below /home/pawl/keys, and has:
+# Fleet workers in a management cluster. You must provide PostgreSQL and the backup volume. Each
+# pawl.yaml must refer to its keys in /home/pawl/keys and contain:
 #   store: postgresql://pawl@db.example/pawl?passfile=/home/pawl/keys/pgpass&sslrootcert=/home/pawl/keys/db-ca.crt
 #   state: /home/pawl/state/{cluster}
 #   backup: {directory: /var/lib/pawl}
@@ -23,7 +23,7 @@ spec:
     metadata:
       labels: {app: worker}
     spec:
-      # A worker that ends hands its runs on at their next safe points; a drain or a swap ends first.
+      # A terminating worker finishes any drain or restart in progress, then hands its runs over.
       terminationGracePeriodSeconds: 900
       automountServiceAccountToken: false
       securityContext:
@@ -38,7 +38,7 @@ spec:
           labelSelector:
             matchLabels: {app: worker}
       initContainers:
-        - name: keys  # a Secret's files are the group's to read, and pawl takes keys that are its own alone
+        - name: keys  # copies the keys, because pawl rejects group-readable Secret files
           image: registry.example/pawl:0.2.0
           command: [sh, -c, "install -d -m 700 keys && install -m 600 /secret/* keys"]
           securityContext: &confined
@@ -70,5 +70,5 @@ spec:
           emptyDir: {}
         - name: tmp
           emptyDir: {}
-        - name: backups  # snapshots of etcd: ReadWriteMany, for all workers
+        - name: backups  # etcd snapshots; must be ReadWriteMany, because all workers use it
           persistentVolumeClaim: {claimName: backups}

@@ -10,8 +10,8 @@
 #     and the keys of that environment only.
 name: cluster
 on:
-  pull_request_target: # with this file as it is on `main`, not as the pull request has it
-    paths: ["envs/**", "modules/**"] # all that environments are made from: what starts no job is applied by the next
+  pull_request_target: # runs this file from `main`, not from the pull request
+    paths: ["envs/**", "modules/**"] # list all inputs; other changes are only applied by the next job
   push:
     branches: [main]
     paths: ["envs/**", "modules/**"]
@@ -19,8 +19,9 @@ permissions:
   contents: read
 jobs:
   plan:
-    # It runs the pawl.yaml and the Terraform of the pull request beside the keys of the machines. So never
-    # for a fork, and only once a reviewer of this environment has read that commit.
+    # This job runs the pull request's pawl.yaml and Terraform code with access to the machines'
+    # keys. It never runs for forks, and a reviewer of the environment must approve the commit
+    # first.
     environment: plan-${{ matrix.env }}
     if: github.event_name == 'pull_request_target' && github.event.pull_request.head.repo.full_name == github.repository
     runs-on:
@@ -36,7 +37,7 @@ jobs:
     steps:
       - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
         with:
-          ref: ${{ github.event.pull_request.head.sha }} # what was reviewed, whatever was pushed since
+          ref: ${{ github.event.pull_request.head.sha }} # the reviewed commit, even if the branch has moved
           fetch-depth: 0
           persist-credentials: false
       - id: plan
@@ -68,19 +69,19 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
           clean: false
-      # What an earlier job has left, such as an override.tf, Terraform would read too. Its modules and
-      # providers stay, for an apply that has outlived its job. So `state`, `backup.directory` and keys must
-      # lie outside of the checkout.
+      # Delete files from earlier jobs, because Terraform would read files such as override.tf.
+      # Modules and providers are kept, because an earlier apply may still be running. Store
+      # `state`, `backup.directory` and the keys outside of the checkout.
       - run: git clean --quiet -ffdx --exclude='**/.terraform/*/'
-      # A job that is started again or approved late gets `main` as it was then. pawl must see it as it
-      # is now, to refuse what a newer merge has replaced.
+      # A job that is rerun or approved late checks out an old commit. pawl needs the current `main`
+      # to reject a commit that a newer merge has superseded.
       - run: |
           # shellcheck disable=SC2016 # git expands $TOKEN, so it is not in the process list
           helper='!f() { echo username=x-access-token; echo "password=$TOKEN"; }; f'
           git -c credential.helper= -c "credential.helper=$helper" fetch --quiet origin +refs/heads/main:refs/remotes/origin/main
         env:
           TOKEN: ${{ github.token }} # for this step only: Terraform must not find it in .git/config
-      - run: pawl gitops apply "envs/$ENV" --branch main # killed? Start the job again: it goes on where it was
+      - run: pawl gitops apply "envs/$ENV" --branch main # if the job is killed, rerun it to resume
         env:
           ENV: ${{ matrix.env }}
       - if: always()

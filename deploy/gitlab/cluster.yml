@@ -10,10 +10,10 @@
   tags: [pawl-$ENV]
   variables:
     GIT_DEPTH: "0"
-    GIT_CLEAN_FLAGS: -ffdx --exclude=**/.terraform/*/ # for an apply that has outlived its job
+    GIT_CLEAN_FLAGS: -ffdx --exclude=**/.terraform/*/ # an earlier apply may still be running
 
-# It runs the pawl.yaml and the Terraform of a merge request beside the keys of the machines. So somebody
-# who may merge reads them first, and then starts it: Run pipeline, on `main`, with PLAN=COMMIT.
+# This job runs a merge request's pawl.yaml and Terraform code with access to the machines' keys. A
+# maintainer must review the commit first, and then select Run pipeline on `main` with PLAN=COMMIT.
 cluster plan:
   extends: .environments
   parallel:
@@ -22,7 +22,7 @@ cluster plan:
   rules:
     - if: $PLAN && $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH
   script:
-    # The whole id of the commit that was read: a branch may have moved since.
+    # Require the full hash of the reviewed commit, because a branch can move.
     - git rev-parse --verify --quiet "$PLAN^{commit}" | grep --quiet --line-regexp --fixed-strings -e "$PLAN"
     - git checkout --quiet --detach "$PLAN"
     - pawl gitops plan "envs/$ENV" | tee "plan-$ENV.md"
@@ -36,13 +36,13 @@ cluster plan:
     - if: $PLAN
       when: never
     - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH
-      changes: ["envs/**/*", "modules/**/*"] # all that environments are made from
+      changes: ["envs/**/*", "modules/**/*"] # list all inputs of the environments
   environment: $ENV
   resource_group: cluster-$ENV # one job at a time for each environment
   interruptible: false
   timeout: 12h
   script:
-    - pawl gitops apply "envs/$ENV" --branch "$CI_DEFAULT_BRANCH" # killed? Start the job again: it goes on where it was
+    - pawl gitops apply "envs/$ENV" --branch "$CI_DEFAULT_BRANCH" # if the job is killed, retry it to resume
   after_script:
     - pawl report --config "envs/$ENV/pawl.yaml" > "report-$ENV.md" || true
   artifacts:
@@ -53,7 +53,7 @@ cluster apply dev:
   extends: .apply
   variables: {ENV: dev}
 
-cluster apply prod: # once dev has ended well, and somebody has approved it
+cluster apply prod: # runs after dev has succeeded and the deployment is approved
   extends: .apply
   needs: [cluster apply dev]
   variables: {ENV: prod}

@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 
 from lab.cluster import Lab
-from lab.kubeadm.kubespray import PROGRAMS
+from lab.kubeadm.kubespray import BINARIES
 from pawl.core.model.settings.layout import LayoutConfig
 from support.lab.discovery import run_init
 from support.lab.fault_injection import Cluster
@@ -26,7 +26,7 @@ def api_server(pawl: Pawl) -> tuple[str, str]:
 def test_etcd_and_the_control_plane_are_upgraded(kubespray_lab: Lab, tmp_path: Path) -> None:
     known, written = run_init(kubespray_lab, tmp_path)
     layout = msgspec.convert(written["layout"], LayoutConfig)
-    assert (layout.kind, layout.binaries) == ("kubeadm", PROGRAMS)
+    assert (layout.kind, layout.binaries) == ("kubeadm", BINARIES)
     assert written["load_balancer"] == {"host": "lb"}
     assert {h["name"]: set(h["roles"]) for h in written["hosts"]} == {
         h.name: set(h.roles) for h in known.hosts

@@ -74,7 +74,9 @@ def test_worker_cannot_change_the_settings_of_other_hosts() -> None:
     )
     with pytest.raises(Refused, match="kubelet on w-1"):
         draft_config(
-            with_worker_fields(SURVEYS["units"], programs=(pod("kubelet"),), manifests="/etc/evil")
+            with_worker_fields(
+                SURVEYS["units"], components=(pod("kubelet"),), manifests="/etc/evil"
+            )
         )
 
 

@@ -112,7 +112,7 @@ INVALID: dict[str, Edit] = {
     "path as table": lambda d: d["tables"].update({"../../.bashrc": []}),
     "missing table": lambda d: d["tables"].pop("flags"),
     "path as version": lambda d: d["tables"]["releases"][-1].update(latest="../../x"),
-    "checksum": lambda d: d["tables"]["sums"][0].update(archive="md5:00"),
+    "checksum": lambda d: d["tables"]["checksums"][0].update(archive="md5:00"),
     "unknown etcd rule field": lambda d: d["tables"]["etcd_rules"]["bad"][0].update(unless="x"),
     "no sources": lambda d: d["tables"].update(sources=[]),
 }
@@ -168,7 +168,7 @@ def test_installed_data_is_used_but_cannot_replace_built_in_checksums(site: Publ
         bug = {"first": "3.7.98", "last": "3.7.98", "fault": "crashes", "source": "test"}
         tables["etcd_rules"]["bad"].append(bug)
         row = {"project": "etcd", "platform": "linux-amd64", "archive": checksum, "source": "test"}
-        tables["sums"] += [row | {"version": version} for version in ("3.7.99", "3.6.14")]
+        tables["checksums"] += [row | {"version": version} for version in ("3.7.99", "3.6.14")]
 
     def python(*arguments: str) -> str:
         environment = os.environ | {"PAWL_DATA": str(site.installed.parent)}

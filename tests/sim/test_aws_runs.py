@@ -421,15 +421,15 @@ async def test_acceptance_script_measures_the_aws_delays() -> None:
     assert machines is not None
     assert (
         DEREGISTRATION_LAG_SECONDS - 15
-        < await accept["stays"](balancer, "cp-1", 1, 60.0)
+        < await accept["measure_drain"](balancer, "cp-1", 1, 60.0)
         < DEREGISTRATION_LAG_SECONDS + 15
     )
     assert (
         REGISTRATION_LAG_SECONDS
-        <= await accept["returns"](balancer, "cp-1", 1, 3)
+        <= await accept["measure_registration"](balancer, "cp-1", 1, 3)
         < REGISTRATION_LAG_SECONDS + 15
     )
-    more, less = await accept["grows"](machines, "default", "1.36.0", 1)
+    more, less = await accept["measure_scaling"](machines, "default", "1.36.0", 1)
     assert more > LAUNCH + BOOT
     assert less < 30.0
     group = await settled_group(cluster, "web")

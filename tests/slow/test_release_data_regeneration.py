@@ -17,7 +17,7 @@ from support.paths import ROOT
 sys.path.insert(0, str(ROOT))
 
 from tools.knowledge import conversions, extract, history, openapi, scheme, sources, tables
-from tools.knowledge.__main__ import built
+from tools.knowledge.__main__ import build_tables
 
 NEWEST = (sources.LAST_MINOR - 1, sources.LAST_MINOR)
 
@@ -41,7 +41,7 @@ def test_etcd_flag_extract_is_reproducible() -> None:
 
 
 def test_tables_are_reproducible() -> None:
-    for name, data in built().items():
+    for name, data in build_tables().items():
         assert (tables.DATA / name).read_bytes() == data, f"{name}: run `… tools.knowledge build`"
 
 

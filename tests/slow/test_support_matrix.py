@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 from support_matrix import Upgrade, simulated_upgrades
 
-from lab.kubeadm.kubespray import PROGRAMS
+from lab.kubeadm.kubespray import BINARIES
 from pawl.app.plan import Goal, plan
 from pawl.app.run import run
 from pawl.core.model.actions import Soak
@@ -41,7 +41,7 @@ def cluster_with(layout: str, kubernetes: str, etcd: str) -> SimCluster:
     if layout == "kubespray":
         for host in cluster.world.hosts.values():
             host.pods = tuple(name for name in host.pods if name != "etcd")
-        kubespray = LayoutConfig(kind="kubeadm", binaries=PROGRAMS)
+        kubespray = LayoutConfig(kind="kubeadm", binaries=BINARIES)
         cluster.config = replace(cluster.config, layout=kubespray)
     return cluster
 

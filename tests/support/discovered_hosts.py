@@ -59,7 +59,7 @@ def host(name: str, *components: SurveyedComponent, address: str = "", **more: A
         name=name,
         addresses=(address,),
         manifests="/etc/kubernetes/manifests",
-        programs=components,
+        components=components,
         **more,
     )
 
@@ -128,7 +128,9 @@ def kubespray() -> Survey:
     local_etcd = EXTERNAL.replace("10.0.0.3", "10.0.0.1")
     survey = cluster((apiserver(local_etcd), *map(pod, CONTROL[1:]), KUBESPRAY_ETCD), BALANCER)
     hosts = {
-        a: replace(h, programs=tuple(KUBESPRAY_KUBELET if p == KUBELET else p for p in h.programs))
+        a: replace(
+            h, components=tuple(KUBESPRAY_KUBELET if p == KUBELET else p for p in h.components)
+        )
         for a, h in survey.hosts.items()
     }
     return replace(survey, hosts=hosts)

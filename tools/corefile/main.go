@@ -2,8 +2,9 @@
 //
 //	cd tools/corefile && go run . > ../../src/pawl/core/release_data/data/corefile.json
 //
-// The module keeps one map per CoreDNS release in unexported structs; reflection reads them. A row
-// holds for the releases `since` up to `last` in which the same thing is true of a plugin or option.
+// The module stores one map per CoreDNS release in unexported structs, which are read by
+// reflection. A row covers the releases from `since` to `last` in which a plugin or option has the
+// same status.
 package main
 
 import (

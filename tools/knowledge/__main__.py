@@ -4,8 +4,8 @@
 
 The stages can also run separately:
 
-    extract MINOR... | schemas [MINOR...] | scheme [MINOR...] | second | releases | notes | sums |
-    upstream | etcd | conversions | build | check MINOR...
+    extract MINOR... | schemas [MINOR...] | scheme [MINOR...] | crosscheck | releases | notes |
+    checksums | upstream | etcd | conversions | build | check MINOR...
 
 Most stages read sources from the Go module cache (about 200 MB per minor). `build` needs only the
 committed extracts. `check` derives a minor again and compares the result.
@@ -20,7 +20,9 @@ import time
 from pawl.core.model.dates import iso_date
 
 from . import (
+    checksums,
     conversions,
+    crosscheck,
     extract,
     history,
     manifest,
@@ -28,15 +30,13 @@ from . import (
     openapi,
     releases,
     scheme,
-    second,
     sources,
-    sums,
     tables,
     update,
     upstream,
 )
 
-CHECKSUMS = tables.DATA / "sums.json"
+CHECKSUMS = tables.DATA / "checksums.json"
 
 
 def main(argv: list[str]) -> int:
@@ -61,31 +61,33 @@ def main(argv: list[str]) -> int:
             read = {n: scheme.at(kinds, n) for n in tables.MINORS}
             read |= {n: scheme.kinds(sources.directories(n)) for n in _numbers(minors)}
             scheme.FILE.write_bytes(extract.encode(scheme.merge(read)))
-        case ["second"]:
-            (extract.EXTRACTS / "validate.json").write_bytes(extract.encode(second.kinds()))
+        case ["crosscheck"]:
+            (extract.EXTRACTS / "validate.json").write_bytes(extract.encode(crosscheck.kinds()))
         case ["releases"]:
             (extract.EXTRACTS / "releases.json").write_bytes(extract.encode(releases.table()))
         case ["notes"]:
             (extract.EXTRACTS / "notes.json").write_bytes(extract.encode(notes.table()))
-        case ["sums"]:
-            CHECKSUMS.write_bytes(tables.encode(sums.table(json.loads(CHECKSUMS.read_bytes()))))
+        case ["checksums"]:
+            CHECKSUMS.write_bytes(
+                tables.encode(checksums.table(json.loads(CHECKSUMS.read_bytes())))
+            )
         case ["upstream"]:
             known = json.loads(CHECKSUMS.read_bytes())
             newest = json.loads((extract.EXTRACTS / "releases.json").read_bytes())["rows"]
             CHECKSUMS.write_bytes(
-                tables.encode(sums.merge(known, upstream.missing_checksums(newest, known)))
+                tables.encode(checksums.merge(known, upstream.missing_checksums(newest, known)))
             )
         case ["etcd"]:
             for line in sources.ETCD:
-                place = extract.EXTRACTS / f"etcd-{line}.json"
-                place.write_bytes(extract.encode(extract.etcd_flags(line)))
+                path = extract.EXTRACTS / f"etcd-{line}.json"
+                path.write_bytes(extract.encode(extract.etcd_flags(line)))
         case ["conversions"]:
             found = conversions.derive(tables.Builder().apis())
             conversions.FILE.write_bytes(extract.encode(found))
             conversions.CORPUS.write_bytes(conversions.corpus(found))
         case ["build"]:
             tables.DATA.mkdir(exist_ok=True)
-            for name, data in built().items():
+            for name, data in build_tables().items():
                 (tables.DATA / name).write_bytes(data)
                 rows = data.count(b"\n") - 2
                 print(f"{name}: {rows} rows, {len(data)} bytes")
@@ -99,13 +101,12 @@ def main(argv: list[str]) -> int:
 
 
 def _numbers(minors: list[str]) -> list[int]:
-    """Return the minor numbers in "1.37" and the like; all minors for an empty list."""
+    """Convert versions such as "1.37" to minor numbers. An empty list selects all minors."""
     return [int(text.split(".")[1]) for text in minors] or list(tables.MINORS)
 
 
-def built() -> dict[str, bytes]:
-    """Build every built-in table from the committed extracts and return the contents by file
-    name."""
+def build_tables() -> dict[str, bytes]:
+    """Build all tables from the committed extracts, and return their contents by file name."""
     builder = tables.Builder()
     out = {f"{name}.json": tables.encode(rows) for name, rows in builder.build().items()}
     out["sources.json"] = tables.encode(
@@ -120,16 +121,16 @@ def check(minors: list[int]) -> int:
     problems = []
     for n in minors:
         if extract.encode(extract.minor(n)) != extract.path(n).read_bytes():
-            problems.append(f"1.{n}: the extract derives to other bytes")
+            problems.append(f"1.{n}: the regenerated extract differs from the committed file")
         document = openapi.load(sources.kubernetes(n)["k8s.io/kubernetes"][1])
         if openapi.schema(document) != history.at(history.load(), n):
-            problems.append(f"1.{n}: the schema history holds other fields")
+            problems.append(f"1.{n}: the fields differ from extracts/schemas.json")
         if scheme.kinds(sources.directories(n)) != scheme.at(scheme.load(), n):
-            problems.append(f"1.{n}: the scheme history holds other kinds")
-    for name, data in built().items():
+            problems.append(f"1.{n}: the kinds differ from extracts/scheme.json")
+    for name, data in build_tables().items():
         if (tables.DATA / name).read_bytes() != data:
-            problems.append(f"{name}: the table builds to other bytes")
-    print("\n".join(problems) or f"the same bytes for {', '.join(f'1.{n}' for n in minors)}")
+            problems.append(f"{name}: the rebuilt table differs from the committed file")
+    print("\n".join(problems) or f"no differences for {', '.join(f'1.{n}' for n in minors)}")
     return 1 if problems else 0
 
 

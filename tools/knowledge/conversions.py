@@ -21,19 +21,18 @@ from lab.sources.gomodule import KUBERNETES_MODULE, throwaway_go_mod
 from pawl.core.model.version import Version
 
 from . import extract, sources
-from .kept import kept
+from .result_cache import cached
 
 HERE = Path(__file__).resolve().parent / "conversions"
 FILE = extract.EXTRACTS / "conversions.json"
 CORPUS = Path(__file__).resolve().parents[2] / "tests/fixtures/conversions.jsonl"
 OBJECTS = 6
-"""Random objects of each pair in the corpus, of either outcome, against which `pawl lint --fix` is
-tested."""
+"""The number of random objects per API pair and outcome in the `pawl lint --fix` test corpus."""
 SCHEMES = (35, 37)
 """Minor versions whose schemes are tested, oldest first. 1.35 is needed because 1.36 dropped
 autoscaling/v2beta1, v2beta2 and scheduling.k8s.io/v1alpha1 from its scheme."""
 
-ELSEWHERE = "<other fields>"
+DERIVED_VALUE = "<other fields>"
 """The converter's placeholder for a value that is derived from other fields (`tree.go`)."""
 
 Row = dict[str, Any]
@@ -54,34 +53,38 @@ def source(minor: int) -> dict[str, str]:
 
 
 @functools.cache
-def program(minor: int) -> Path:
+def build_converter(minor: int) -> Path:
     """Compile the converter for a minor version. The binary's name contains its source hash."""
     files = source(minor)
     digest = hashlib.sha256(json.dumps(files).encode()).hexdigest()[:16]
-    place = Path(tempfile.gettempdir()) / f"pawl-conversions-{os.getuid()}-{digest}"
-    if not place.exists():
+    binary = Path(tempfile.gettempdir()) / f"pawl-conversions-{os.getuid()}-{digest}"
+    if not binary.exists():
         with tempfile.TemporaryDirectory() as scratch:
             for name, text in files.items():
                 Path(scratch, name).write_text(text)
             subprocess.run(
-                ["go", "build", "-mod=mod", "-o", str(place), "."],
+                ["go", "build", "-mod=mod", "-o", str(binary), "."],
                 cwd=scratch,
                 check=True,
                 env=dict(os.environ, GOFLAGS="", GOWORK="off", CGO_ENABLED="0"),
             )
-    return place
+    return binary
 
 
-def query(minor: int, *words: str) -> Iterator[Row]:
-    """Run the converter in a mode on "OLD=NEW" pairs of group/version/Kind and return its
-    output."""
+def query(minor: int, *args: str) -> Iterator[Row]:
+    """Run the converter and yield its output rows.
 
-    def answer() -> str:
+    `args` are the mode, followed by "OLD=NEW" pairs of group/version/Kind.
+    """
+
+    def run_converter() -> str:
         api = sources.module("k8s.io/api", f"v0.{minor}.0")
-        argv = [str(program(minor)), str(api), *words]
+        argv = [str(build_converter(minor)), str(api), *args]
         return subprocess.run(argv, capture_output=True, text=True, check=True).stdout
 
-    yield from (json.loads(line) for line in kept([source(minor), words], answer).splitlines())
+    yield from (
+        json.loads(line) for line in cached([source(minor), args], run_converter).splitlines()
+    )
 
 
 def pairs(apis: Iterable[Row]) -> list[str]:
@@ -103,30 +106,30 @@ def _served(candidate: Row, minor: int) -> bool:
     return int(candidate["from"][2:]) <= minor < int(until[2:])
 
 
-def differences(minor: int, wanted: list[str]) -> dict[str, Row]:
+def differences(minor: int, api_pairs: list[str]) -> dict[str, Row]:
     """Return, for each API pair, the minor version tested and the fields that differ.
 
     None marks a difference with an unknown cause. Pairs that the minor version lacks are omitted.
     """
     return {
         f"{row['from']}={row['to']}": {"minor": minor, "differences": row["differences"]}
-        for row in query(minor, "differences", *wanted)
+        for row in query(minor, "differences", *api_pairs)
     }
 
 
 def derive(apis: Iterable[Row]) -> dict[str, Row]:
     """Compare every API pair, using the newest minor version that contains both API versions."""
-    wanted, found = pairs(apis), {}
+    api_pairs, found = pairs(apis), {}
     for minor in reversed(SCHEMES):
-        found |= differences(minor, [pair for pair in wanted if pair not in found])
+        found |= differences(minor, [pair for pair in api_pairs if pair not in found])
     return dict(sorted(found.items()))
 
 
 def objects(known: dict[str, Row], count: int) -> Iterator[Row]:
     """Generate random objects for each API pair, with their upstream conversions (`objects.go`)."""
     for minor in SCHEMES:
-        held = [pair for pair, row in known.items() if row["minor"] == minor]
-        yield from query(minor, "objects", str(count), *held)
+        api_pairs = [pair for pair, row in known.items() if row["minor"] == minor]
+        yield from query(minor, "objects", str(count), *api_pairs)
 
 
 def corpus(known: dict[str, Row]) -> bytes:

@@ -67,13 +67,13 @@ def minor(number: int) -> dict[str, Any]:
     }
 
 
-def _served(answer: dict[str, list[dict[str, str]]]) -> dict[str, list[str]]:
+def _served(result: dict[str, list[dict[str, str]]]) -> dict[str, list[str]]:
     def text(row: dict[str, str]) -> str:
         return f"{row['group']}/{row['version']}" + (
             f"/{row['resource']}" if row.get("resource") else ""
         )
 
-    return {side: sorted({text(row) for row in rows}) for side, rows in answer.items()}
+    return {side: sorted({text(row) for row in rows}) for side, rows in result.items()}
 
 
 def lifecycle(dirs: dict[str, Path]) -> dict[str, dict[str, str]]:
@@ -122,11 +122,11 @@ def _minor_of(version: str) -> int:
 
 def listed_gates(kubernetes: Path) -> list[str]:
     """Return the feature gates in upstream's reference list (since 1.31), as a cross-check."""
-    for place in (
+    for location in (
         "test/compatibility_lifecycle/reference/versioned_feature_list.yaml",
         "test/featuregates_linter/test_data/versioned_feature_list.yaml",
     ):
-        if (file := kubernetes / place).exists():
+        if (file := kubernetes / location).exists():
             names = set(re.findall(r"^- name: (\S+)", file.read_text(), re.M))
             other = file.with_name("unversioned_feature_list.yaml")
             if other.exists():
@@ -167,7 +167,7 @@ def _flags(found: dict[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
 
 
 def volumes(kubernetes: Path) -> list[str]:
-    """In-tree volume plugins, by the name that each registers."""
+    """Return the registered names of the in-tree volume plugins."""
     found: set[str] = set()
     for file in (kubernetes / "pkg/volume").glob("*/*.go"):
         if not file.name.endswith("_test.go") and file.parent.name not in ("testing", "util"):
@@ -176,7 +176,7 @@ def volumes(kubernetes: Path) -> list[str]:
 
 
 def clouds(kubernetes: Path) -> list[str]:
-    """In-tree cloud providers that the binaries link."""
+    """Return the in-tree cloud providers that are linked into the binaries."""
     found: set[str] = set()
     for file in (kubernetes / "pkg/cloudprovider/providers").glob("*.go"):
         found |= set(_CLOUD.findall(file.read_text()))
@@ -206,7 +206,7 @@ def kernel(kubernetes: Path) -> dict[str, str]:
 
 
 def etcd_flags(line: str) -> dict[str, Any]:
-    """Flags of one etcd minor, with the version read."""
+    """Return the flags of an etcd minor version, and the module version that was analyzed."""
     name, version = sources.ETCD[line]
     directory = sources.module(name, version)
     if line == "3.4":
@@ -215,14 +215,14 @@ def etcd_flags(line: str) -> dict[str, Any]:
     else:
         at = "go.etcd.io/etcd/server/v3/etcdmain"
         roots = {"go.etcd.io/etcd/server/v3": directory}
-        for also in ("go.etcd.io/etcd/client/pkg/v3", "go.etcd.io/etcd/pkg/v3"):
-            roots[also] = sources.module(also, version)
+        for dependency in ("go.etcd.io/etcd/client/pkg/v3", "go.etcd.io/etcd/pkg/v3"):
+            roots[dependency] = sources.module(dependency, version)
     found = goread.read(roots, "flags", f"etcd={at}:newConfig")
     return {"sources": {name: version}, "flags": _flags(found["etcd"])}
 
 
 def encode(facts: object) -> bytes:
-    """Deterministic JSON, one item a line at the second level, so that diffs are readable."""
+    """Encode as deterministic JSON with one second-level item per line, for readable diffs."""
     if not isinstance(facts, dict):
         return json.dumps(facts, ensure_ascii=False).encode() + b"\n"
     lines = []

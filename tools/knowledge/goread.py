@@ -11,7 +11,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from .kept import kept
+from .result_cache import cached
 
 HERE = Path(__file__).resolve().parent / "goread"
 
@@ -45,7 +45,10 @@ COMPONENTS = {
         f"{K}/pkg/proxy/apis/config/v1alpha1:",
     ),
 }
-"""Where each component's flags begin. A start without a function is read for defaults only."""
+"""The entry points that register each component's flags, as "PACKAGE:FUNCTION".
+
+An entry without a function is read only for default values.
+"""
 
 GATES = {
     f"{K}/pkg/features": "kubernetes",
@@ -66,18 +69,18 @@ def source() -> dict[str, str]:
 
 
 @functools.cache
-def program() -> Path:
+def build_analyzer() -> Path:
     """Build the analyzer. The binary is cached under the hash of its source."""
     digest = hashlib.sha256(json.dumps(source()).encode()).hexdigest()
-    place = Path(tempfile.gettempdir()) / f"pawl-goread-{os.getuid()}-{digest[:16]}"
-    if not place.exists():
+    binary = Path(tempfile.gettempdir()) / f"pawl-goread-{os.getuid()}-{digest[:16]}"
+    if not binary.exists():
         subprocess.run(
-            ["go", "build", "-o", str(place), "."],
+            ["go", "build", "-o", str(binary), "."],
             cwd=HERE,
             check=True,
             env=dict(os.environ, GOFLAGS="", GOWORK="off", CGO_ENABLED="0"),
         )
-    return place
+    return binary
 
 
 def read(roots: dict[str, Path], verb: str, *args: str) -> Any:
@@ -85,12 +88,14 @@ def read(roots: dict[str, Path], verb: str, *args: str) -> Any:
 
     `roots` maps import path prefixes to module cache directories, whose names end with the version.
     """
-    question = [verb, *args]
+    query = [verb, *args]
 
-    def ask() -> str:
-        named = [word for root in roots.items() for word in ("-root", "=".join(map(str, root)))]
-        argv = [str(program()), *named, *question]
+    def run_analyzer() -> str:
+        root_flags = [
+            word for root in roots.items() for word in ("-root", "=".join(map(str, root)))
+        ]
+        argv = [str(build_analyzer()), *root_flags, *query]
         return subprocess.run(argv, capture_output=True, text=True, check=True).stdout
 
     versions = {prefix: directory.name for prefix, directory in roots.items()}
-    return json.loads(kept([source(), versions, question], ask))
+    return json.loads(cached([source(), versions, query], run_analyzer))

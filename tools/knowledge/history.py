@@ -16,7 +16,7 @@ History = dict[str, dict[str, list[list[str | int]]]]
 
 FILE: Path = EXTRACTS / "schemas.json"
 _EXISTS = ""
-"""The field name that stands for the definition itself."""
+"""The placeholder field name that records the existence of the definition itself."""
 
 
 def merge(schemas: dict[int, Schema]) -> History:
@@ -36,15 +36,15 @@ def merge(schemas: dict[int, Schema]) -> History:
 def at(history: History, minor: int) -> Schema:
     out: Schema = {}
     for definition, fields in history.items():
-        there = {
+        present = {
             field: str(kind)
             for field, spans in fields.items()
             for kind, first, last in spans
             if int(first) <= minor <= int(last)
         }
-        if _EXISTS in there:
-            del there[_EXISTS]
-            out[definition] = there
+        if _EXISTS in present:
+            del present[_EXISTS]
+            out[definition] = present
     return out
 
 

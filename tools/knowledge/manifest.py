@@ -17,7 +17,7 @@ def digest() -> str:
 
 
 def stamp(today: str) -> int:
-    """Give the data a new version if a table has changed, and return the version."""
+    """Increase the data version if a table has changed, and return the version."""
     old = json.loads(bundle.MANIFEST.read_bytes())
     new = old | {"schema": bundle.SCHEMA, "sha256": digest()}
     if new != old:

@@ -1,7 +1,7 @@
-"""Urgent release notes, from the CHANGELOG files in the newest sources.
+"""Extract urgent release notes from the CHANGELOG files of the newest releases.
 
-Only what can block a plan is shipped: "urgent", "action required", and breaking notes that have a
-rule of their own (`pawl.check.changelog.decisions`). `pawl changelog` reads the files themselves.
+Only notes that can block a plan are included: "urgent", "action required", and breaking changes
+that have a rule in `pawl.check.changelog.decisions`. `pawl changelog` reads the complete files.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from .releases import FIRST
 def table() -> dict[str, Any]:
     """Return the release notes ("notes") and the newest release read for each minor ("until")."""
     files = {minor: file for minor, file in sources.changelogs().items() if minor >= FIRST}
-    where = {minor: origin for minor, (origin, _) in files.items()}
+    origins = {minor: origin for minor, (origin, _) in files.items()}
     texts = {minor: text for minor, (_, text) in files.items()}
     until = {}
     for minor, text in texts.items():
@@ -34,7 +34,7 @@ def table() -> dict[str, Any]:
     newest = max(Version.parse(v) for v in until.values())
     items = between(texts.values(), Version(1, FIRST - 1, 9999), newest)
     rows = [
-        {**msgspec.to_builtins(item), "source": where[Version.parse(item.version).minor]}
+        {**msgspec.to_builtins(item), "source": origins[Version.parse(item.version).minor]}
         for item in items
         if item.category in URGENT or (item.category == "breaking" and RULES.keys() & {*item.prs})
     ]

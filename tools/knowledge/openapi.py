@@ -10,7 +10,7 @@ from typing import Any
 
 Document = dict[str, Any]
 Schema = dict[str, dict[str, str]]
-"""definition -> field -> type; a "!" at the end of the type marks a required field."""
+"""The type of each field, by definition. A trailing "!" marks a required field."""
 
 _RESOURCE = re.compile(
     r"^/(?:api/(?P<core>v[^/]+)|apis/(?P<group>[^/]+)/(?P<version>[^/]+))/"
@@ -57,27 +57,27 @@ def kinds(document: Document) -> dict[str, dict[str, Any]]:
     for name, row in sorted(found.items()):
         verbs = row["verbs"]
         if verbs == {"sub"}:
-            what = "subresource"
+            category = "subresource"
         elif verbs - {"sub"} == {"post:post"}:
-            what = "review"
+            category = "review"
         else:
-            what = "object"
-        out[name] = {"resource": row["resource"], "what": what}
+            category = "object"
+        out[name] = {"resource": row["resource"], "what": category}
     return out
 
 
 def definitions(document: Document) -> dict[str, str]:
-    """ "group/version/Kind" -> definition name."""
+    """Return the definition name of each "group/version/Kind"."""
     found = {}
     for name, definition in document["definitions"].items():
         entries = definition.get("x-kubernetes-group-version-kind", ())
-        if len(entries) == 1:  # DeleteOptions and WatchEvent name every group
+        if len(entries) == 1:  # DeleteOptions and WatchEvent are registered in every group
             found[gvk(entries[0])] = name
     return found
 
 
 def schema(document: Document) -> Schema:
-    """Every definition's fields. A type is "string", "[]string", "{}string" or "#definition"."""
+    """Return each definition's field types: "string", "[]string", "{}string" or "#definition"."""
     out: Schema = {}
     for name, definition in document["definitions"].items():
         required = set(definition.get("required", ()))
@@ -89,7 +89,7 @@ def schema(document: Document) -> Schema:
 
 
 def short(definition: str) -> str:
-    """Definition names without the part that all of them share."""
+    """Return a definition name without the common prefix."""
     return definition.removeprefix("io.k8s.").removeprefix("api.")
 
 
@@ -104,7 +104,7 @@ def _type(node: dict[str, Any]) -> str:
 
 
 def target(kind: str) -> str | None:
-    """The definition that a type leads to, through lists and maps; None for a plain type."""
+    """Return the definition that a type or its elements refer to, or None for a scalar type."""
     bare = kind.rstrip("!")
     while bare.startswith(("[]", "{}")):
         bare = bare[2:]
@@ -112,17 +112,17 @@ def target(kind: str) -> str | None:
 
 
 def paths_to(schema: Schema, root: str, field: tuple[str, str]) -> Iterator[str]:
-    """Every path below `root` that leads to `field` of a definition; recursion is cut."""
+    """Yield each path from `root` to a (definition, field) pair. Recursive types are cut off."""
 
     def walk(definition: str, prefix: str, seen: tuple[str, ...]) -> Iterator[str]:
         for name, kind in schema.get(definition, {}).items():
-            here = f"{prefix}.{name}" if prefix else name
+            path = f"{prefix}.{name}" if prefix else name
             if (definition, name) == field:
-                yield here
-            below = target(kind)
-            if below and below not in seen:
+                yield path
+            child = target(kind)
+            if child and child not in seen:
                 mark = "[]" if kind.startswith("[]") else "{}" if kind.startswith("{}") else ""
-                yield from walk(below, here + mark, (*seen, below))
+                yield from walk(child, path + mark, (*seen, child))
 
     yield from walk(root, "", (root,))
 
@@ -136,24 +136,26 @@ def differences(schema: Schema, old: str, later: Schema, new: str, limit: int = 
     out: list[str] = []
 
     def walk(a: str, b: str, prefix: str, seen: frozenset[tuple[str, str]]) -> None:
-        mine, theirs = schema.get(a, {}), later.get(b, {})
-        for name, kind in mine.items():
-            here = f"{prefix}.{name}" if prefix else name
-            if here == "status":
+        old_fields, new_fields = schema.get(a, {}), later.get(b, {})
+        for name, kind in old_fields.items():
+            path = f"{prefix}.{name}" if prefix else name
+            if path == "status":
                 continue
-            if name not in theirs:
-                out.append(f"{here} is gone")
+            if name not in new_fields:
+                out.append(f"{path} is gone")
                 continue
-            other = theirs[name]
+            other = new_fields[name]
             if other.endswith("!") and not kind.endswith("!"):
-                out.append(f"{here} is required")
-            below, below2 = target(kind), target(other)
-            if _shape(kind) != _shape(other) or (below is None) != (below2 is None):
-                out.append(f"{here} has another type")
-            elif below and below2 and below != below2 and (below, below2) not in seen:
-                walk(below, below2, here, seen | {(below, below2)})
-        for name, other in theirs.items():
-            if name not in mine and other.endswith("!"):
+                out.append(f"{path} is required")
+            child, other_child = target(kind), target(other)
+            if _shape(kind) != _shape(other) or (child is None) != (other_child is None):
+                out.append(f"{path} has another type")
+            elif (
+                child and other_child and child != other_child and (child, other_child) not in seen
+            ):
+                walk(child, other_child, path, seen | {(child, other_child)})
+        for name, other in new_fields.items():
+            if name not in old_fields and other.endswith("!"):
                 out.append(f"{f'{prefix}.{name}' if prefix else name} is required")
 
     walk(old, new, "", frozenset({(old, new)}))

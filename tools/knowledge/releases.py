@@ -48,7 +48,7 @@ def patches() -> dict[int, dict[int, str]]:
 
 
 def day(minor: int, patch: int) -> str:
-    """The day of a release: announced, or the commit time of its module or one of its siblings."""
+    """Return a release's announcement date, or else the commit date of one of its modules."""
     if announced := ANNOUNCED.get((minor, patch)):
         return announced
     for name, version in (

@@ -18,7 +18,7 @@ from .extract import EXTRACTS, GROUP
 History = dict[str, list[list[int]]]
 FILE = EXTRACTS / "scheme.json"
 MODULES = ("k8s.io/kubernetes", "k8s.io/apiextensions-apiserver", "k8s.io/kube-aggregator")
-"""What is linked into kube-apiserver and installs API groups."""
+"""The modules that install API groups in kube-apiserver."""
 
 _IMPORT = re.compile(r'^\s*(?:(\w+) )?"(k8s\.io/[^"]+)"', re.M)
 _TYPES_MODULE = re.compile(r'"(k8s\.io/(?:api|apiextensions-api))/([^"]+)"')
@@ -28,12 +28,12 @@ _VERSION = re.compile(r"v\d+((alpha|beta)\d+)?")
 
 
 def kinds(dirs: Mapping[str, Path]) -> list[str]:
-    """The kinds that a release reads. `dirs` maps module paths to their source."""
+    """Return the kinds that a release can decode. `dirs` maps module paths to directories."""
     return sorted({kind for file in _registrations(dirs) for kind in _registered(file)})
 
 
 def _registrations(dirs: Mapping[str, Path]) -> Iterator[Path]:
-    """The file that registers the types, for each version of each group that is installed."""
+    """Yield the register.go file of each installed API group version."""
     for module in MODULES:
         for install in sorted(dirs[module].glob("pkg/apis/*/install/install.go")):
             text = install.read_text()
@@ -53,7 +53,7 @@ def _registered(file: Path) -> Iterator[str]:
     text = file.read_text()
     group = GROUP.search(text)
     if group is None:
-        raise LookupError(f"{file} names no group")
+        raise LookupError(f"{file} does not define GroupName")
     for kind in _TYPE.findall(text):
         if not kind.endswith(("List", "Options")):
             yield f"{group[1]}/{file.parent.name}/{kind}"

@@ -12,22 +12,24 @@ from collections.abc import Iterator
 from .openapi import Schema, target
 
 
-def alone(one: Schema, root: str, other: Schema, other_root: str, at: str = "") -> Iterator[str]:
+def exclusive_fields(
+    schema: Schema, root: str, other: Schema, other_root: str, at: str = ""
+) -> Iterator[str]:
     """Yield the path of each outermost field that `root` has and `other_root` lacks."""
-    for name, kind in one[root].items():
+    for name, kind in schema[root].items():
         if not at and name == "status":
             continue
         if name not in other[other_root]:
             yield f"{at}{name}"
             continue
-        here, there = target(kind), target(other[other_root][name])
-        if here and there and here != there:
+        child, other_child = target(kind), target(other[other_root][name])
+        if child and other_child and child != other_child:
             mark = "[]" if kind.startswith("[]") else ".{}" if kind.startswith("{}") else ""
-            yield from alone(one, here, other, there, f"{at}{name}{mark}.")
+            yield from exclusive_fields(schema, child, other, other_child, f"{at}{name}{mark}.")
 
 
 def fields_at(schema: Schema, root: str, path: str) -> list[str]:
-    """Return the fields of the struct at a path; [] for a list, a map, or what is not there."""
+    """Return the fields of the struct at a path, or [] for a list, a map or a missing field."""
     kind = f"#{root}"
     for name in path.replace(".{}", "").replace("[]", "").split("."):
         kind = schema.get(target(kind) or "", {}).get(name, "")

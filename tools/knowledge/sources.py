@@ -1,8 +1,9 @@
-"""The source of a release, out of the Go module cache.
+"""Locate the source code of a release in the Go module cache.
 
-A Kubernetes minor N is `k8s.io/kubernetes v1.N.0` and its staging modules `k8s.io/NAME v0.N.0`.
-Two of them were first tagged later than their release (see `FIRST_TAG`), and single tags are not
-served by every module mirror: then the nearest later patch is read, and the extract names it.
+Kubernetes minor N consists of `k8s.io/kubernetes v1.N.0` and its staging modules `k8s.io/NAME
+v0.N.0`. For two minors, the first staging tag is a later patch (see `FIRST_TAG`), and some module
+mirrors lack individual tags. In these cases, the next available patch is used and recorded in the
+extract.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ PINS = Path(__file__).with_name("pins.json")
 NEWEST_TAG: str = json.loads(PINS.read_bytes())["kubernetes"]
 """The release from which the newest minor is derived. `update --minor` sets it."""
 FIRST_MINOR, LAST_MINOR = 15, int(NEWEST_TAG.split(".")[1])
-"""1.15 is read only to know what 1.16 took away."""
+"""1.15 is analyzed only to find the removals in 1.16."""
 
 SUPPORTED_MINORS = 3
 
@@ -38,7 +39,7 @@ STAGING = (
     "kubelet",
 )
 FIRST_TAG = {15: "v0.15.7", 16: "v0.16.4"}
-"""v0.N.P tags begin with these patches."""
+"""The first staging tag of the minor versions that have no v0.N.0 tag."""
 EXISTS_FROM = {"controller-manager": 20, "apiextensions-api": 38}
 ETCD = {
     "3.4": ("go.etcd.io/etcd", "v0.5.0-alpha.5.0.20200910180754-dd1b699fc489"),
@@ -53,12 +54,12 @@ k8s.io/kubernetes v1.20 requires."""
 def go(*args: str) -> str:
     """Run the go command in module mode, outside any module, with the caller's GOMODCACHE."""
     env = dict(os.environ, GOFLAGS="-mod=mod", GOTOOLCHAIN="local", GOWORK="off")
-    done = subprocess.run(
+    result = subprocess.run(
         ["go", *args], env=env, capture_output=True, text=True, cwd="/", check=False
     )
-    if done.returncode and not done.stdout:
-        raise LookupError(f"go {' '.join(args)}: {done.stderr.strip()}")
-    return done.stdout
+    if result.returncode and not result.stdout:
+        raise LookupError(f"go {' '.join(args)}: {result.stderr.strip()}")
+    return result.stdout
 
 
 @functools.cache
@@ -67,20 +68,20 @@ def module(name: str, version: str) -> Path:
 
     Raises LookupError with the go command's error output if the module is unavailable.
     """
-    answer = json.loads(go("mod", "download", "-json", f"{name}@{version}"))
-    if "Zip" in answer and "requires go >=" in answer.get("Error", ""):
+    info = json.loads(go("mod", "download", "-json", f"{name}@{version}"))
+    if "Zip" in info and "requires go >=" in info.get("Error", ""):
         # Go has verified and unpacked the module. Reading its source needs no newer toolchain.
         directory = Path(go("env", "GOMODCACHE").strip(), f"{name}@{version}")
         if directory.is_dir():
             return directory
-    if "Dir" not in answer:
-        raise LookupError(f"{name}@{version}: {answer.get('Error', 'no source')}")
-    return Path(answer["Dir"])
+    if "Dir" not in info:
+        raise LookupError(f"{name}@{version}: {info.get('Error', 'no source')}")
+    return Path(info["Dir"])
 
 
 @functools.cache
 def versions(name: str) -> tuple[str, ...]:
-    """Releases of a module, pre-releases left out, in the go command's (semantic) order."""
+    """Return a module's versions in semantic order, excluding pre-releases."""
     return tuple(v for v in go("list", "-m", "-versions", name).split()[1:] if "-" not in v)
 
 
@@ -93,9 +94,9 @@ def kubernetes(minor: int) -> dict[str, tuple[str, Path]]:
         if minor < EXISTS_FROM.get(name, 0):
             continue
         path = f"k8s.io/{name}"
-        wanted = FIRST_TAG.get(minor, tag.replace("v1.", "v0.", 1))
+        version = FIRST_TAG.get(minor, tag.replace("v1.", "v0.", 1))
         try:
-            found[path] = (wanted, module(path, wanted))
+            found[path] = (version, module(path, version))
         except LookupError:
             for other in (v for v in versions(path) if v.startswith(f"v0.{minor}.")):
                 try:
@@ -131,9 +132,9 @@ def directories(minor: int) -> dict[str, Path]:
 
 
 def released(name: str, version: str) -> str:
-    """The day of a module version's commit, "2026-08-19" (UTC); "" when it is not known."""
+    """Return a module version's commit date in UTC, such as "2026-08-19", or "" if unknown."""
     try:
-        answer = json.loads(go("list", "-m", "-json", f"{name}@{version}"))
+        info = json.loads(go("list", "-m", "-json", f"{name}@{version}"))
     except (LookupError, json.JSONDecodeError):
         return ""
-    return str(answer.get("Time", ""))[:10]
+    return str(info.get("Time", ""))[:10]

@@ -22,7 +22,7 @@ CURATED = Path(__file__).resolve().parent / "curated"
 MINORS = range(FIRST_MINOR, LAST_MINOR + 1)
 
 ALWAYS_ON = ("apiextensions.k8s.io", "apiregistration.k8s.io")
-"""Groups that the API server adds outside its resource configuration: served when present."""
+"""API groups that are always served, because they are not in the resource configuration."""
 
 _DEFINITION = {
     "": "core",
@@ -35,17 +35,22 @@ NO_DEFAULT = re.compile(
     r"^kube-apiserver (audit-(log|webhook)-batch-|requestheader-)"
     r"|^kube-controller-manager controllers$"
 )
-"""Flags whose options struct is shared with other defaults: the source alone does not tell which
-one the component takes (seen by comparing with the binaries' own --help)."""
+"""Flags whose default cannot be derived, because their options struct has several defaults.
+
+They were found by comparison with the binaries' --help output.
+"""
 
 
-LIMITED = {"kubeadm", "controller-manager"}
-"""Feature packages that not every component links (by the binaries' own --help: a kube-scheduler
-of 1.36 and 1.37 knows no gate of controller-manager; in 1.25 only the controller managers do)."""
+PARTIALLY_LINKED = {"kubeadm", "controller-manager"}
+"""Feature packages that only some components link, according to the binaries' --help output.
 
-SWITCHED = {"kubernetes.io/git-repo": "GitRepoVolumeDriver"}
-"""Volume plugin -> the gate that switches it off. As an API that was on by default, it counts as
-removed when it is off by default."""
+kube-scheduler 1.36 and 1.37 accept no controller-manager gate. In 1.25, only the controller
+managers accept them.
+"""
+
+PLUGIN_GATES = {"kubernetes.io/git-repo": "GitRepoVolumeDriver"}
+"""The feature gate that disables each volume plugin. A plugin counts as removed once its gate is
+off by default, like an API."""
 
 
 def stage(version: str) -> str:
@@ -57,7 +62,7 @@ def text(minor: int | None) -> str:
 
 
 class Builder:
-    """Holds the extracts while the tables are made; `build` returns file name -> rows."""
+    """Builds the tables from the extracts. `build` returns the rows by table name."""
 
     def __init__(self) -> None:
         self.facts = {n: extract.load(n) for n in MINORS}
@@ -96,7 +101,7 @@ class Builder:
     # -- APIs ------------------------------------------------------------------------------------
 
     def served(self, kind: str, minor: int) -> bool:
-        """Whether a kind is served with no --runtime-config at this minor."""
+        """Return whether a minor version serves a kind without --runtime-config."""
         row = self.facts[minor]["kinds"].get(kind)
         if row is None:
             return False
@@ -117,36 +122,36 @@ class Builder:
 
     def apis(self) -> list[Row]:
         names = sorted({kind for n in MINORS for kind in self.facts[n]["kinds"]})
-        self._life = {kind: self._lifetime(kind) for kind in names}
+        self._lifetimes = {kind: self._lifetime(kind) for kind in names}
         rows = [self._api(kind) for kind in names]
-        self._compare_second(names)
+        self._crosscheck(names)
         return [r for r in rows if r["removed"] == "" or int(r["removed"][2:]) > FIRST_MINOR]
 
     def _lifetime(self, kind: str) -> Row:
-        there = [n for n in MINORS if kind in self.facts[n]["kinds"]]
+        present = [n for n in MINORS if kind in self.facts[n]["kinds"]]
         default = [n for n in MINORS if self.served(kind, n)]
-        gone = max(default or there) + 1
-        what = self.facts[there[-1]]["kinds"][kind]["what"]
+        removed_in = max(default or present) + 1
+        what = self.facts[present[-1]]["kinds"][kind]["what"]
         tagged = self._tags(kind)[1].get("removed", "")
-        if what == "subresource" and tagged and int(tagged[2:]) > gone:
-            # One path, several types (policy/v1 and v1beta1 Eviction): openapi names the newest
-            # only, while the server decodes the others until their tag says otherwise.
-            self._disagree(
+        if what == "subresource" and tagged and int(tagged[2:]) > removed_in:
+            # If a path accepts several types (policy/v1 and v1beta1 Eviction), OpenAPI lists only
+            # the newest. The server decodes the others until the removal in their lifecycle tag.
+            self._record_conflict(
                 "apis",
                 kind,
-                text(gone),
+                text(removed_in),
                 "openapi names another type from this minor on",
                 f"the lifecycle tag: removed in {tagged}",
             )
-            gone = int(tagged[2:])
-        # An API that was on by default counts as removed when it is no longer: what can be had
-        # with --runtime-config for some minors more is named in the row's source.
+            removed_in = int(tagged[2:])
+        # An API counts as removed once it is no longer served by default. The row's source records
+        # how much longer --runtime-config can enable it.
         return {
-            "there": there,
+            "present": present,
             "default": default,
-            "removed": gone if gone <= LAST_MINOR else None,
+            "removed": removed_in if removed_in <= LAST_MINOR else None,
             "what": what,
-            "resource": self.facts[there[-1]]["kinds"][kind]["resource"],
+            "resource": self.facts[present[-1]]["kinds"][kind]["resource"],
         }
 
     def _tags(self, kind: str) -> tuple[int | None, dict[str, str]]:
@@ -158,17 +163,17 @@ class Builder:
 
     def _api(self, kind: str) -> Row:
         group, version, name = kind.split("/")
-        life = self._life[kind]
+        lifetime = self._lifetimes[kind]
         seen, tags = self._tags(kind)
-        removed = life["removed"]
-        first = life["there"][0]
-        source = [f"openapi v1.{life['there'][-1]}.0"]
+        removed = lifetime["removed"]
+        first = lifetime["present"][0]
+        source = [f"openapi v1.{lifetime['present'][-1]}.0"]
         if removed:
             source.append(f"absent v1.{removed}.0")
-            if life["default"] and life["there"][-1] >= removed:
+            if lifetime["default"] and lifetime["present"][-1] >= removed:
                 source = [
                     f"off by default from v1.{removed}.0 (resource configuration), "
-                    f"gone from openapi in v1.{life['there'][-1] + 1}.0"
+                    f"gone from openapi in v1.{lifetime['present'][-1] + 1}.0"
                 ]
         introduced = text(first) if first > FIRST_MINOR else tags.get("introduced", "")
         if not introduced and (known := self.validate.get(kind)) and known[0] > 11:
@@ -177,7 +182,7 @@ class Builder:
             source.append(f"lifecycle tags v1.{seen}.0")
         announced = tags.get("removed", "")
         if removed and announced and announced != text(removed):
-            self._disagree(
+            self._record_conflict(
                 "apis",
                 kind,
                 text(removed),
@@ -185,7 +190,7 @@ class Builder:
                 f"the release serves it last in 1.{removed - 1}",
             )
         if first > FIRST_MINOR and tags.get("introduced", text(first)) != text(first):
-            self._disagree(
+            self._record_conflict(
                 "apis",
                 kind,
                 text(first),
@@ -199,16 +204,16 @@ class Builder:
             "group": group,
             "version": version,
             "kind": name,
-            "resource": life["resource"],
-            "what": life["what"],
+            "resource": lifetime["resource"],
+            "what": lifetime["what"],
             "stage": stage(version),
-            "default_served": bool(life["default"]),
+            "default_served": bool(lifetime["default"]),
             "introduced": introduced,
-            "served_from": text(life["default"][0]) if life["default"] else "",
+            "served_from": text(lifetime["default"][0]) if lifetime["default"] else "",
             "deprecated": tags.get("deprecated", ""),
             "removed": text(removed),
             "announced": announced if not removed else "",
-            "unreadable": text(self._unreadable(kind)) if life["what"] == "object" else "",
+            "unreadable": text(self._unreadable(kind)) if lifetime["what"] == "object" else "",
             "replacement": best["api"] if best else "",
             "field_compatible": best["compatible"] if best else None,
             "candidates": candidates,
@@ -232,18 +237,20 @@ class Builder:
         removed replacements resolves for any target.
         """
         group, version, name = kind.split("/")
-        wanted = {k for k in self._life if k.split("/")[0] == group and k.split("/")[2] == name}
+        wanted = {
+            k for k in self._lifetimes if k.split("/")[0] == group and k.split("/")[2] == name
+        }
         step, hops = kind, 0
         while hops < 6:  # follow the tags, for replacements in another group
             _, tags = self._tags(step)
             replacement = tags.get("replacement", "")
             if replacement.endswith("List"):  # the tag of IngressClass v1beta1 is wrong
                 replacement = replacement.removesuffix("List")
-            if not replacement or replacement not in self._life:
+            if not replacement or replacement not in self._lifetimes:
                 break
             wanted |= {
                 k
-                for k in self._life
+                for k in self._lifetimes
                 if k.split("/")[0] == replacement.split("/")[0]
                 and k.split("/")[2] == replacement.split("/")[2]
             }
@@ -252,23 +259,26 @@ class Builder:
         order = {"GA": 2, "beta": 1, "alpha": 0}
         out = []
         for other in wanted:
-            life = self._life[other]
+            lifetime = self._lifetimes[other]
             other_group, other_version, other_kind = other.split("/")
-            if not life["default"] or life["what"] == "subresource" != self._life[kind]["what"]:
+            if (
+                not lifetime["default"]
+                or lifetime["what"] == "subresource" != self._lifetimes[kind]["what"]
+            ):
                 continue
             gv = f"{other_group}/{other_version}" if other_group else other_version
-            if life["default"][0] <= self._life[kind]["there"][0] and (
+            if lifetime["default"][0] <= self._lifetimes[kind]["present"][0] and (
                 order[stage(other_version)] < order[stage(version)]
             ):
                 continue
             compatible = self._compatible(kind, other)
             out.append(
                 (
-                    (-order[stage(other_version)], -life["default"][0], other),
+                    (-order[stage(other_version)], -lifetime["default"][0], other),
                     {
                         "api": gv if other_kind == name else f"{gv} {other_kind}",
-                        "from": text(life["default"][0]),
-                        "until": text(life["removed"]),
+                        "from": text(lifetime["default"][0]),
+                        "until": text(lifetime["removed"]),
                         "compatible": compatible,
                     },
                 )
@@ -276,8 +286,11 @@ class Builder:
         return [row for _, row in sorted(out, key=lambda pair: pair[0])]
 
     def _compatible(self, old: str, new: str) -> bool | None:
-        """Compared in the last minor whose schema holds both, or else the old kind's last minor
-        with the new kind's first after it; None when a schema is missing."""
+        """Return whether two kinds have compatible schemas, or None if a schema is missing.
+
+        The comparison uses the last minor version that has both kinds. If there is none, it uses
+        the last version with the old kind and the next version with the new kind.
+        """
         first: tuple[int, str] | None = None
         for n in reversed(MINORS):
             a, b = self.definition(old, n), self.definition(new, n)
@@ -306,7 +319,7 @@ class Builder:
                 )
         return rows
 
-    def _by_schemas(self, old: str, new: str, tried: list[Row]) -> Iterator[Row]:
+    def _by_schemas(self, old: str, new: str, tested: list[Row]) -> Iterator[Row]:
         """Add schema differences to those found by conversion tests.
 
         Compares the last minor version with the old API and the nearest one with the new API.
@@ -315,38 +328,41 @@ class Builder:
         _, near, other = min(
             (abs(n - last), n, d) for n in MINORS if (d := self.definition(new, n))
         )
-        was, now = self.schemas[last], self.schemas[near]
-        for d in tried:
-            fields = shapes.fields_at(was, root, d["path"]) if d["when"] == "empty" else []
+        old_schema, new_schema = self.schemas[last], self.schemas[near]
+        for d in tested:
+            fields = shapes.fields_at(old_schema, root, d["path"]) if d["when"] == "empty" else []
             yield d | {"fields": fields} if fields else d
-        told = [d["path"] for d in tried if d["when"] == "given"]
-        for path in shapes.alone(was, root, now, other):
-            if not any(re.match(rf"{re.escape(path)}\b", p) for p in told):
+        tested_paths = [d["path"] for d in tested if d["when"] == "given"]
+        for path in shapes.exclusive_fields(old_schema, root, new_schema, other):
+            if not any(re.match(rf"{re.escape(path)}\b", p) for p in tested_paths):
                 yield {"path": path, "when": "given"}
-        for path in shapes.alone(now, other, was, root):
+        for path in shapes.exclusive_fields(new_schema, other, old_schema, root):
             yield {"path": path, "when": "new"}
 
-    def _compare_second(self, names: Iterable[str]) -> None:
+    def _crosscheck(self, names: Iterable[str]) -> None:
         last = max(minors[-1] for minors in self.validate.values())
         covered = [n for n in MINORS if n <= last]
         for kind in sorted({*names, *self.validate}):
             for n in covered:
-                mine, second = (
+                in_openapi, in_validate = (
                     self.definition(kind, n) is not None,
                     n in self.validate.get(kind, ()),
                 )
-                if mine != second and kind in self._life:
-                    self._disagree(
+                if in_openapi != in_validate and kind in self._lifetimes:
+                    self._record_conflict(
                         "apis",
                         kind,
                         text(n),
-                        "kubernetes-validate " + ("defines it" if second else "does not define it"),
-                        "the release's own openapi " + ("does" if mine else "does not"),
+                        "kubernetes-validate "
+                        + ("defines it" if in_validate else "does not define it"),
+                        "the release's own openapi " + ("does" if in_openapi else "does not"),
                     )
 
-    def _disagree(self, table: str, subject: str, minor: str, one: str, other: str) -> None:
+    def _record_conflict(
+        self, table: str, subject: str, minor: str, rejected: str, used: str
+    ) -> None:
         self.disagreements.append(
-            {"table": table, "subject": subject, "minor": minor, "rejected": one, "used": other}
+            {"table": table, "subject": subject, "minor": minor, "rejected": rejected, "used": used}
         )
 
     # -- fields ----------------------------------------------------------------------------------
@@ -363,8 +379,8 @@ class Builder:
                     for f, kind in new.items()
                     if kind.endswith("!") and not old.get(f, "").endswith("!")
                 ]
-                for field, change, look in sorted(changed):
-                    where = self._where(definition, field, look, n)
+                for field, change, schema_minor in sorted(changed):
+                    where = self._field_paths(definition, field, schema_minor, n)
                     if where:
                         rows.append(
                             {
@@ -379,23 +395,27 @@ class Builder:
                         )
         return rows
 
-    def _where(self, definition: str, field: str, look: int, n: int) -> dict[str, list[str]]:
-        """ "group/version/Kind" -> paths. "*" when it is in the metadata of every kind."""
+    def _field_paths(
+        self, definition: str, field: str, schema_minor: int, n: int
+    ) -> dict[str, list[str]]:
+        """Return a field's paths by "group/version/Kind". The key "*" matches every kind."""
         if definition.endswith("meta.v1.ObjectMeta"):
             return {"*": [f"metadata.{field}"]}
         if definition.endswith(".meta.v1.ListMeta"):
             return {}
         where = {}
         for kind in sorted(self.facts[n]["kinds"].keys() & self.facts[n - 1]["kinds"].keys()):
-            root = self.definition(kind, look)
+            root = self.definition(kind, schema_minor)
             if (
                 root
                 and (
-                    paths := sorted(openapi.paths_to(self.schemas[look], root, (definition, field)))
+                    paths := sorted(
+                        openapi.paths_to(self.schemas[schema_minor], root, (definition, field))
+                    )
                 )
-                and (kept := [p for p in paths if not p.startswith("metadata.")])
+                and (outside_metadata := [p for p in paths if not p.startswith("metadata.")])
             ):
-                where[kind] = kept
+                where[kind] = outside_metadata
         return where
 
     # -- gates -----------------------------------------------------------------------------------
@@ -404,29 +424,32 @@ class Builder:
         rows = []
         names = sorted({g for n in MINORS for g in self.facts[n]["gates"]})
         for name in names:
-            there = [n for n in MINORS if name in self.facts[n]["gates"]]
+            present = [n for n in MINORS if name in self.facts[n]["gates"]]
             stages: list[Row] = []
             locked = ""
             packages: set[str] = set()
-            for n in there:
+            for n in present:
                 entry = self.facts[n]["gates"][name]
                 packages |= set(entry["packages"])
-                _, what, default, lock = entry["stages"][-1]
-                if not stages or (stages[-1]["stage"], stages[-1]["default"]) != (what, default):
-                    stages.append({"minor": text(n), "stage": what, "default": default})
+                _, gate_stage, default, lock = entry["stages"][-1]
+                if not stages or (stages[-1]["stage"], stages[-1]["default"]) != (
+                    gate_stage,
+                    default,
+                ):
+                    stages.append({"minor": text(n), "stage": gate_stage, "default": default})
                 if lock and not locked:
                     locked = text(n)
                 elif not lock:
                     locked = ""
-            last = self._last_everywhere(name, there)
+            last = self._last_everywhere(name, present)
             removed = last + 1 if last < LAST_MINOR else None
-            if gaps := [n for n in range(there[0], there[-1]) if n not in there]:
-                self._disagree(
+            if gaps := [n for n in range(present[0], present[-1]) if n not in present]:
+                self._record_conflict(
                     "gates",
                     name,
                     text(gaps[0]),
                     "not declared in this minor",
-                    f"declared again in {text(next(n for n in there if n > gaps[0]))}",
+                    f"declared again in {text(next(n for n in present if n > gaps[0]))}",
                 )
             rows.append(
                 {
@@ -435,41 +458,43 @@ class Builder:
                     "stages": stages,
                     "locked": locked,
                     "removed": text(removed),
-                    "source": f"{', '.join(sorted(packages))} features v1.{there[0]}.0–v1.{last}.0",
+                    "source": f"{', '.join(sorted(packages))} features "
+                    f"v1.{present[0]}.0–v1.{last}.0",
                 }
             )
         for n in MINORS:
             listed = set(self.facts[n]["listed_gates"])
             if listed:
-                mine = {
+                declared = {
                     g
                     for g, e in self.facts[n]["gates"].items()
                     if set(e["packages"]) - {"client-go", "kubeadm"}
                 }
-                for name in sorted(listed ^ mine):
-                    self._disagree(
+                for name in sorted(listed ^ declared):
+                    self._record_conflict(
                         "gates",
                         name,
                         text(n),
                         "the release's own gate list "
                         + ("has it" if name in listed else "lacks it"),
-                        "its source " + ("declares it" if name in mine else "does not declare it"),
+                        "its source "
+                        + ("declares it" if name in declared else "does not declare it"),
                     )
         return rows
 
-    def _last_everywhere(self, name: str, there: list[int]) -> int:
+    def _last_everywhere(self, name: str, present: list[int]) -> int:
         """Return the last minor version in which all components that had a feature gate accept it.
 
         kubeadm or the controller managers may keep a gate that the kubelet already rejects.
         """
-        packages = {n: set(self.facts[n]["gates"][name]["packages"]) for n in there}
-        last = max((n for n in there if packages[n] - LIMITED), default=there[-1])
-        if last < there[-1]:
-            self._disagree(
+        packages = {n: set(self.facts[n]["gates"][name]["packages"]) for n in present}
+        last = max((n for n in present if packages[n] - PARTIALLY_LINKED), default=present[-1])
+        if last < present[-1]:
+            self._record_conflict(
                 "gates",
                 name,
                 text(last + 1),
-                f"{', '.join(sorted(packages[there[-1]]))} declares it until {text(there[-1])}",
+                f"{', '.join(sorted(packages[present[-1]]))} declares it until {text(present[-1])}",
                 "removed: the other components refuse it",
             )
         return last
@@ -496,10 +521,10 @@ class Builder:
         rows = []
         last = max(by)
         for flag in sorted({f for found in by.values() for f in found}):
-            there = [n for n in sorted(by) if flag in by[n]]
+            present = [n for n in sorted(by) if flag in by[n]]
             defaults: list[Row] = []
             note, deprecated = "", None
-            for n in there:
+            for n in present:
                 row = by[n][flag]
                 default = row.get("default")
                 if NO_DEFAULT.match(f"{component} {flag}"):
@@ -511,27 +536,27 @@ class Builder:
                     deprecated = n if deprecated is None else deprecated
                 else:
                     deprecated, note = None, ""
-            gaps = [n for n in range(there[0], there[-1]) if n not in there]
+            gaps = [n for n in range(present[0], present[-1]) if n not in present]
             if gaps:
-                self._disagree(
+                self._record_conflict(
                     "flags",
                     f"{component} --{flag}",
                     name_of(gaps[0]),
                     "not registered here",
-                    f"registered again in {name_of(next(n for n in there if n > gaps[0]))}",
+                    f"registered again in {name_of(next(n for n in present if n > gaps[0]))}",
                 )
-            newest = by[there[-1]][flag]
+            newest = by[present[-1]][flag]
             rows.append(
                 {
                     "component": component,
                     "flag": flag,
                     "type": newest["type"],
-                    "added": name_of(there[0]) if there[0] != min(by) else "",
+                    "added": name_of(present[0]) if present[0] != min(by) else "",
                     "deprecated": name_of(deprecated),
                     "note": note,
-                    "removed": name_of(there[-1] + 1) if there[-1] != last else "",
+                    "removed": name_of(present[-1] + 1) if present[-1] != last else "",
                     "defaults": defaults,
-                    "source": f"{newest['file']} {name_of(there[-1])}",
+                    "source": f"{newest['file']} {name_of(present[-1])}",
                 }
             )
         return rows
@@ -545,26 +570,26 @@ class Builder:
                 found.setdefault(value, []).append(n)
         return sorted(found.items())
 
-    def _bounds(self, there: list[int]) -> dict[str, str]:
+    def _bounds(self, present: list[int]) -> dict[str, str]:
         return {
-            "added": text(there[0]) if there[0] != FIRST_MINOR else "",
-            "removed": text(there[-1] + 1) if there[-1] != LAST_MINOR else "",
+            "added": text(present[0]) if present[0] != FIRST_MINOR else "",
+            "removed": text(present[-1] + 1) if present[-1] != LAST_MINOR else "",
         }
 
     def plugins(self) -> list[Row]:
         rows = []
-        for name, there in self._spans(lambda n: self.facts[n]["plugins"]["all"]):
+        for name, present in self._spans(lambda n: self.facts[n]["plugins"]["all"]):
             changes: list[Row] = []
-            for n in there:
+            for n in present:
                 on = name in self.facts[n]["plugins"]["on_by_default"]
                 if not changes or changes[-1]["on"] != on:
                     changes.append({"minor": text(n), "on": on})
             rows.append(
                 {
                     "plugin": name,
-                    **self._bounds(there),
+                    **self._bounds(present),
                     "default": changes,
-                    "source": f"pkg/kubeapiserver/options/plugins.go v1.{there[-1]}.0",
+                    "source": f"pkg/kubeapiserver/options/plugins.go v1.{present[-1]}.0",
                 }
             )
         return rows
@@ -579,38 +604,38 @@ class Builder:
                 "group": name.split("/")[0],
                 "version": name.split("/")[1],
                 "kind": name.split("/")[2],
-                **self._bounds(there),
-                "source": f"scheme registration v1.{there[-1]}.0",
+                **self._bounds(present),
+                "source": f"scheme registration v1.{present[-1]}.0",
             }
-            for name, there in self._spans(kinds)
+            for name, present in self._spans(kinds)
         ]
 
     def in_tree(self) -> list[Row]:
         rows = []
         for what, key in (("volume plugin", "volumes"), ("cloud provider", "clouds")):
-            for name, there in self._spans(lambda n, key=key: self.facts[n][key]):
+            for name, present in self._spans(lambda n, key=key: self.facts[n][key]):
                 row = {
                     "what": what,
                     "name": name,
-                    **self._bounds(there),
-                    "source": f"k8s.io/kubernetes v1.{there[-1]}.0 "
+                    **self._bounds(present),
+                    "source": f"k8s.io/kubernetes v1.{present[-1]}.0 "
                     + ("pkg/volume" if key == "volumes" else "pkg/cloudprovider/providers"),
                 }
-                rows.append(row | self._switched_off(name))
+                rows.append(row | self._disabled_by_gate(name))
         return rows
 
-    def _switched_off(self, plugin: str) -> Row:
+    def _disabled_by_gate(self, plugin: str) -> Row:
         """Return the end-of-life information from a plugin's feature gate, if it has one."""
-        gate = SWITCHED.get(plugin, "")
+        gate = PLUGIN_GATES.get(plugin, "")
         stages = {n: g["stages"][-1] for n in MINORS if (g := self.facts[n]["gates"].get(gate))}
         off = [n for n, (_, _, on, _) in stages.items() if not on]
         if not off:
             return {}
         locked = next((n for n in off if stages[n][3]), None)
-        told = f"off by default from v1.{off[0]}.0 (feature gate {gate})"
+        source = f"off by default from v1.{off[0]}.0 (feature gate {gate})"
         if locked:
-            told += f", locked off from v1.{locked}.0"
-        return {"removed": text(off[0]), "source": told}
+            source += f", locked off from v1.{locked}.0"
+        return {"removed": text(off[0]), "source": source}
 
     def requirements(self) -> list[Row]:
         rows: list[Row] = json.loads((CURATED / "requirements.json").read_bytes())
@@ -654,19 +679,19 @@ def _by_value(old: str, to: str) -> list[Row]:
 
 
 def _difference(found: Row) -> Row:
-    """What the versions make of a field as text, as a person would type it."""
-    made = {
-        name: "what other fields say"
-        if value == conversions.ELSEWHERE
+    """Return a difference with its old and new default values formatted as text."""
+    formatted = {
+        name: "derived from other fields"
+        if value == conversions.DERIVED_VALUE
         else json.dumps(value, separators=(", ", ": "))
         for name in ("was", "is")
         if (value := found.get(name)) is not None
     }
-    return found | made
+    return found | formatted
 
 
 def words(camel: str) -> str:
-    """ "TCPFinTimeoutNamespaced" -> "TCP fin timeout namespaced": only acronyms stay."""
+    """Split a CamelCase name into words, keeping acronyms: "TCP fin timeout namespaced"."""
     parts = re.findall(r"NFTables|QoS|[A-Z]+(?=[A-Z][a-z])|[A-Z][a-z0-9]*|[A-Z]+", camel)
     first, *rest = ("nftables" if part == "NFTables" else part for part in parts)
     return " ".join([first, *(p if p.isupper() or p == "QoS" else p.lower() for p in rest)])

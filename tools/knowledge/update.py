@@ -36,7 +36,7 @@ def main(argv: list[str]) -> int:
     stages = [
         "releases",
         "notes",
-        "sums",
+        "checksums",
         *(() if options.modules_only else ("upstream",)),
         "build",
     ]

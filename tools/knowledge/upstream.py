@@ -1,4 +1,4 @@
-"""Add the checksums that no Go module has yet, from the projects' own download sites."""
+"""Download the checksums that are not yet in any Go module from the upstream release sites."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pawl.core.adapters.artifacts.download import ORIGINS
 from pawl.core.adapters.artifacts.local import parse_checksums
 from pawl.core.adapters.pages import fetch_page
 
-from .sums import BINARIES
+from .checksums import BINARIES
 
 Row = dict[str, Any]
 ARCHITECTURES = ("amd64", "arm64")

@@ -1,5 +1,5 @@
 name: pawl lint
-description: Find removed Kubernetes APIs and fields in manifests before the upgrade does.
+description: Find removed Kubernetes APIs and fields in manifests before you upgrade.
 inputs:
   kube-version:
     description: Target Kubernetes minor version, such as 1.37.
@@ -8,13 +8,13 @@ inputs:
     description: Files and directories, separated by spaces.
     default: "."
   exclude:
-    description: Shell patterns of paths to leave out, such as test/*, separated by spaces.
+    description: Shell patterns of paths to exclude, such as test/*, separated by spaces.
     default: ""
   fail-on:
-    description: blockers, or warnings for the strict way.
+    description: The findings that fail the job, either blockers or warnings (stricter).
     default: blockers
   version:
-    description: A release of kubepawl; empty takes the action's own checkout.
+    description: The kubepawl version to install. Defaults to the version in the action's checkout.
     default: ""
 outputs:
   sarif:
@@ -29,7 +29,7 @@ runs:
     - shell: bash
       env:
         VERSION: ${{ inputs.version }}
-      run: | # -I: what lies in the checkout, perhaps a stranger's pip.py, is not run
+      run: | # -I prevents Python from importing untrusted files in the checkout, such as pip.py
         if [ -n "$VERSION" ]; then
           python -I -m pip install --quiet "kubepawl==$VERSION"
         else

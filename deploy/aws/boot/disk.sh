@@ -1,6 +1,7 @@
 #!/bin/sh
 # usage: disk.sh DIRECTORY
-# Wait until the data disk is mounted there. AWS attaches it only once the machine runs, and an etcd that
-# starts without it has forgotten its log and whom it voted for, which may cost acknowledged writes.
+# Waits until the data disk is mounted at DIRECTORY. AWS attaches it only after the instance starts.
+# An etcd member that starts without its disk has lost its log and its vote, which can lose
+# acknowledged writes.
 unit=$(systemd-escape --path --suffix=mount "$1")
 until systemctl start "$unit"; do sleep 2; done

@@ -1,8 +1,8 @@
 #!/bin/sh
 # usage: epoch.sh CLUSTER [EPOCH]
-# Write down which run of pawl has made this machine, before its sshd answers (cloud-init's bootcmd):
-# an operator that was replaced meanwhile is refused from the first second on. Without EPOCH it
-# stands in the instance's tag pawl:epoch. A later boot changes nothing: by then the host knows better.
+# Records the fencing epoch of the pawl run that created this machine. It runs before sshd starts
+# (cloud-init's bootcmd), so the host never accepts commands from a superseded run. EPOCH defaults
+# to the instance tag pawl:epoch. Later boots keep the existing file, which may hold a newer epoch.
 set -eu
 file=${ROOT:-}/var/lib/pawl/$1.epoch
 [ ! -e "$file" ] || exit 0
@@ -17,7 +17,7 @@ else
 	id=$(ask instance-id)
 	AWS_DEFAULT_REGION=$(ask placement/region)
 	export AWS_DEFAULT_REGION
-	for wait in 1 2 4 8 0; do # AWS may not know an instance yet that has just begun
+	for wait in 1 2 4 8 0; do # the AWS API may not list a new instance yet
 		epoch=$(aws ec2 describe-instances --instance-ids "$id" --output text \
 			--query "Reservations[].Instances[].Tags[] | [?Key=='pawl:epoch'].Value") && break
 		sleep "$wait"

@@ -16,9 +16,9 @@ ask() {
 id=$(ask instance-id)
 AWS_DEFAULT_REGION=$(ask placement/region)
 export AWS_DEFAULT_REGION
-# Not from the metadata: with tags there, AWS starts no instance that has one such as
-# kubernetes.io/cluster/shop. All at once, since a machine that starts without its flags because one
-# call has failed is worse than one that does not start.
+# Read the tags from the API, because AWS rejects tags such as kubernetes.io/cluster/shop if
+# instance metadata tags are enabled. Use a single call, so that a failure stops the boot instead of
+# starting a component without its flags.
 tags=$(aws ec2 describe-instances --instance-ids "$id" --output text \
 	--query "Reservations[].Instances[].Tags[] | [?starts_with(Key, 'pawl:')].[Key,Value]")
 value() {
@@ -63,11 +63,11 @@ for component in "$@"; do
 	chmod 0755 "$directory"/*
 	ln -sfn "$version" "$root/opt/pawl/$component/current"
 
-	if [ "$component" = kubelet ]; then # without its id AWS's cloud controller finds no node of another name
+	if [ "$component" = kubelet ]; then # the AWS cloud controller needs the provider ID to find a node with a custom name
 		flags="$flags --hostname-override=${name:-$id} --provider-id=aws:///$(ask placement/availability-zone)/$id"
 	fi
-	# The last assignment counts, for systemd and for pawl. Without its quotes: systemd takes away the
-	# space after them.
+	# systemd and pawl both use the last assignment. Remove its quotes, because systemd drops the space
+	# after a closing quote.
 	usual=$(sed -n 's/^FLAGS=//p' "$file" | tail -n 1 | sed "s/^\([\"']\)\(.*\)\1\$/\2/")
 	printf 'FLAGS=%s\n' "$usual $flags" >>"$file"
 	systemctl enable --now "$component.service"

@@ -1,5 +1,5 @@
-# API servers, controllers and schedulers of one cluster: an Auto Scaling group behind a network load
-# balancer. An apply changes what the next machine is made from, and none that runs; pawl rolls them.
+# The control plane of one cluster: an Auto Scaling group behind a Network Load Balancer. An apply
+# changes only the launch template. pawl replaces the running machines.
 terraform {
   required_providers {
     aws = {
@@ -10,15 +10,15 @@ terraform {
 }
 
 variable "cluster" { type = string }
-variable "kubernetes" { type = string } # of the first machines; later pawl sets it, in the group's tags
+variable "kubernetes" { type = string } # the initial version; pawl sets later versions in the group's tags
 variable "vpc" { type = string }
 variable "subnets" { type = list(string) }
 variable "image" { type = string } # an AMI with the units, certificates and flags of your cluster
 variable "instance_type" { type = string }
-variable "instance_profile" { type = string } # may do what iam/machine.json says
+variable "instance_profile" { type = string } # needs the permissions in iam/machine.json
 variable "security_groups" { type = list(string) }
 variable "bucket" { type = string }
-variable "sha256" { type = map(string) } # component => checksum for the first machines; later pawl sets them
+variable "sha256" { type = map(string) } # initial checksums by component; pawl sets later ones
 variable "machines" {
   type    = number
   default = 3
@@ -35,7 +35,7 @@ resource "aws_launch_template" "api" {
   metadata_options {
     http_endpoint          = "enabled"
     http_tokens            = "required"
-    instance_metadata_tags = "disabled" # or no instance starts with a tag such as kubernetes.io/cluster/shop
+    instance_metadata_tags = "disabled" # incompatible with tags such as kubernetes.io/cluster/shop
   }
   user_data = base64encode("#cloud-config\n${jsonencode({
     bootcmd = [["sh", "-c", file("${path.module}/../boot/epoch.sh"), "epoch", var.cluster]]
@@ -47,11 +47,11 @@ resource "aws_launch_template" "api" {
 resource "aws_autoscaling_group" "api" {
   name                = "${var.cluster}-api"
   min_size            = var.machines
-  max_size            = var.machines + 1 # one more while a machine is replaced
+  max_size            = var.machines + 1 # allows one surge machine during a replacement
   desired_capacity    = var.machines
   vpc_zone_identifier = var.subnets
-  target_group_arns   = [aws_lb_target_group.api.arn] # and no other, so that pawl can register in a run
-  health_check_type   = "EC2" # by "ELB" it would end a machine that pawl has taken out for a minute
+  target_group_arns   = [aws_lb_target_group.api.arn] # the only target group, so that pawl can register targets
+  health_check_type   = "EC2" # "ELB" would terminate a machine that pawl has temporarily deregistered
   suspended_processes = ["AZRebalance"]
   launch_template {
     id      = aws_launch_template.api.id
@@ -78,7 +78,7 @@ resource "aws_lb" "api" {
   load_balancer_type               = "network"
   internal                         = true
   subnets                          = var.subnets
-  enable_cross_zone_load_balancing = true # or a zone without a server loses its address
+  enable_cross_zone_load_balancing = true # otherwise a zone without an API server loses its address
 }
 
 resource "aws_lb_target_group" "api" {
@@ -86,11 +86,11 @@ resource "aws_lb_target_group" "api" {
   port                   = 6443
   protocol               = "TCP"
   vpc_id                 = var.vpc
-  preserve_client_ip     = false # or an API server cannot reach itself through the balancer
+  preserve_client_ip     = false # otherwise an API server cannot reach itself through the load balancer
   deregistration_delay   = 300
   connection_termination = false
   target_health_state {
-    enable_unhealthy_connection_termination = false # an API server ends its connections itself
+    enable_unhealthy_connection_termination = false # the API server closes its connections gracefully
     unhealthy_draining_interval             = 300
   }
   health_check {

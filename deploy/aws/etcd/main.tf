@@ -1,5 +1,6 @@
-# etcd members that keep their disk and address when they are made anew. An apply after a merge touches none
-# (ignore_changes); `machines.provider: terraform` makes each anew in its turn (docs/how-to/terraform.md).
+# etcd members that keep their disk and address when they are replaced. A plain apply replaces none
+# of them (ignore_changes). With `machines.provider: terraform`, pawl replaces one member at a time
+# (docs/how-to/terraform.md).
 terraform {
   required_providers {
     aws = {
@@ -10,19 +11,19 @@ terraform {
 }
 
 variable "cluster" { type = string }
-variable "etcd" { type = string } # what all members shall run: the one line of a pull request
+variable "etcd" { type = string } # the desired version; an upgrade pull request changes only this
 variable "members" { type = map(object({ subnet = string, zone = string, address = string })) }
 variable "ami" { type = string } # with etcd's unit, certificates and flags, and a host key that known_hosts trusts
-variable "data" { # where it mounts /dev/sdf
+variable "data" { # the mount point of /dev/sdf
   type    = string
   default = "/var/lib/etcd"
 }
 variable "instance_type" { type = string }
-variable "instance_profile" { type = string } # may do what iam/machine.json says
+variable "instance_profile" { type = string } # needs the permissions in iam/machine.json
 variable "security_groups" { type = list(string) }
 variable "bucket" { type = string }
-variable "sha256sums" { type = string } # `sha256sum etcd etcdctl etcdutl` for the first machines; later pawl passes them
-variable "image" { # pawl gives it for the one machine that it makes
+variable "sha256sums" { type = string } # initial `sha256sum etcd etcdctl etcdutl`; pawl passes later ones
+variable "image" { # set by pawl for the machine that it is replacing
   type    = map(map(string))
   default = {}
 }
@@ -68,7 +69,7 @@ resource "aws_instance" "member" {
   metadata_options {
     http_endpoint          = "enabled"
     http_tokens            = "required"
-    instance_metadata_tags = "disabled" # or no instance starts with a tag such as kubernetes.io/cluster/shop
+    instance_metadata_tags = "disabled" # incompatible with tags such as kubernetes.io/cluster/shop
   }
   primary_network_interface {
     network_interface_id = aws_network_interface.address[each.key].id
@@ -82,10 +83,10 @@ resource "aws_volume_attachment" "data" {
   device_name                    = "/dev/sdf"
   volume_id                      = aws_ebs_volume.data[each.key].id
   instance_id                    = aws_instance.member[each.key].id
-  stop_instance_before_detaching = true # a mounted disk does not detach
+  stop_instance_before_detaching = true # a mounted disk cannot be detached
 }
 
-output "pawl" { # what each member runs, for pawl
+output "pawl" { # pawl reads each member's version from this output
   value = { for name, m in aws_instance.member : name => {
     resource = "aws_instance.member[\"${name}\"]"
     id       = m.id

@@ -1,5 +1,5 @@
-# One pool of workers: an Auto Scaling group. An apply changes what the next machine is made from, and none
-# that runs; pawl empties and replaces them.
+# One worker pool: an Auto Scaling group. An apply changes only the launch template. pawl drains and
+# replaces the running machines.
 terraform {
   required_providers {
     aws = {
@@ -11,14 +11,14 @@ terraform {
 
 variable "cluster" { type = string }
 variable "pool" { type = string }
-variable "kubernetes" { type = string } # of the first machines; later pawl sets it, in the group's tags
+variable "kubernetes" { type = string } # the initial version; pawl sets later versions in the group's tags
 variable "subnets" { type = list(string) }
 variable "image" { type = string } # an AMI with containerd, and the units and flags of your nodes
 variable "instance_type" { type = string }
-variable "instance_profile" { type = string } # may do what iam/machine.json says
+variable "instance_profile" { type = string } # needs the permissions in iam/machine.json
 variable "security_groups" { type = list(string) }
 variable "bucket" { type = string }
-variable "sha256" { type = map(string) } # component => checksum for the first machines; later pawl sets them
+variable "sha256" { type = map(string) } # initial checksums by component; pawl sets later ones
 variable "machines" { type = number }
 
 resource "aws_launch_template" "node" {
@@ -32,7 +32,7 @@ resource "aws_launch_template" "node" {
   metadata_options {
     http_endpoint          = "enabled"
     http_tokens            = "required"
-    instance_metadata_tags = "disabled" # or no instance starts with a tag such as kubernetes.io/cluster/shop
+    instance_metadata_tags = "disabled" # incompatible with tags such as kubernetes.io/cluster/shop
   }
   user_data = base64encode("#cloud-config\n${jsonencode({
     bootcmd = [["sh", "-c", file("${path.module}/../boot/epoch.sh"), "epoch", var.cluster]]
@@ -44,11 +44,11 @@ resource "aws_launch_template" "node" {
 resource "aws_autoscaling_group" "node" {
   name                = "${var.cluster}-${var.pool}"
   min_size            = var.machines
-  max_size            = var.machines + 1 # as many more as policy.limits.surge
+  max_size            = var.machines + 1 # must leave room for policy.limits.max_surge
   desired_capacity    = var.machines
   vpc_zone_identifier = var.subnets
   health_check_type   = "EC2"
-  suspended_processes = ["AZRebalance"] # it ends machines that nobody has emptied
+  suspended_processes = ["AZRebalance"] # rebalancing terminates nodes without draining them
   launch_template {
     id      = aws_launch_template.node.id
     version = aws_launch_template.node.latest_version

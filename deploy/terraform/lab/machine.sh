@@ -1,7 +1,7 @@
 #!/bin/sh
-# What Terraform calls: `machine.sh be` and `machine.sh end`, with $NAME and $LAB; $ETCD and $EPOCH.
-# A machine that runs with that version already is taken as it is: so a lab can be adopted, and what
-# an apply has left running that was killed is not made twice.
+# Terraform calls `machine.sh be` to create a machine and `machine.sh end` to destroy it, with
+# $NAME, $LAB, $ETCD and $EPOCH set. A machine that already runs the version is left unchanged.
+# Terraform can therefore adopt an existing lab, and a killed apply does not create a machine twice.
 # $LAB_COMMAND, or `pawl-lab` in PATH, must run tools/lab.
 set -eu
 lab=${LAB_COMMAND:-pawl-lab}

@@ -1,6 +1,6 @@
-# etcd members of a pawl lab (`tools/lab up`) as machines of Terraform or OpenTofu: no provider to
-# install. A new version is one changed value. A plain apply then touches no machine, for what each is
-# made from is ignored; pawl makes each anew in its turn, and gives that one's version in `image`.
+# Manages the etcd members of a pawl lab (`tools/lab up`) with Terraform or OpenTofu, without a
+# provider. A plain apply replaces no machine, because changes to the inputs are ignored. pawl
+# replaces one machine at a time and passes its version in `image`.
 variable "lab" {
   type        = string
   description = "Name of the lab."
@@ -8,21 +8,21 @@ variable "lab" {
 
 variable "members" {
   type        = map(string)
-  description = "Member => its address."
+  description = "The address of each member, by name."
 }
 
 variable "etcd" {
   type        = string
-  description = "Version of etcd that the members shall have."
+  description = "The desired etcd version."
 }
 
 variable "image" {
   type        = map(map(string))
   default     = {}
-  description = "Set by pawl alone: what the machine is made from which is made now."
+  description = "Set only by pawl: the versions and epoch of the machine that is being replaced."
 }
 
-# Stands for the disk, which the lab keeps when it makes a machine anew.
+# Represents the data disk, which the lab keeps when it replaces a machine.
 resource "terraform_data" "disk" {
   for_each = var.members
   input    = each.key
@@ -40,7 +40,7 @@ resource "terraform_data" "member" {
   }
   lifecycle { ignore_changes = [input] }
 
-  # Relative to this root module: the next runner has it in another place.
+  # Use a relative path, because each CI runner has its own checkout.
   provisioner "local-exec" {
     command = "./machine.sh be"
     environment = {
@@ -56,7 +56,7 @@ resource "terraform_data" "member" {
   }
 }
 
-output "pawl" { # what each machine runs, from the state: behind while it is not var.etcd
+output "pawl" { # each machine's actual version, which differs from var.etcd until it is replaced
   value = { for name, m in terraform_data.member : name => {
     resource = "terraform_data.member[\"${name}\"]"
     id       = m.id

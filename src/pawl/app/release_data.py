@@ -38,7 +38,7 @@ _TYPES: dict[str, Any] = {
     "plugins": list[rows.Plugin],
     "releases": list[rows.Release],
     "sources": list[dict[str, str | dict[str, str]]],
-    "sums": list[ReleaseChecksums],
+    "checksums": list[ReleaseChecksums],
 }
 
 

@@ -59,7 +59,7 @@ def changed(at: Path) -> list[Path]:
 def test_other_workers_resume_the_runs_of_a_killed_worker(
     postgres: Postgres, tmp_path: Path
 ) -> None:
-    fleet = _simfleet.make(tmp_path, postgres.url, {"dev": (3, 2)})
+    fleet = _simfleet.create_fleet(tmp_path, postgres.url, {"dev": (3, 2)})
 
     def done() -> bool:
         now = outcomes(tmp_path)
@@ -70,7 +70,7 @@ def test_other_workers_resume_the_runs_of_a_killed_worker(
         until(lambda: changed(tmp_path), first, second)
         first.kill()
         until(done, second)
-    assert [_simfleet.wrong(cluster) for cluster in changed(tmp_path)] == [[], [], []]
+    assert [_simfleet.safety_violations(cluster) for cluster in changed(tmp_path)] == [[], [], []]
 
 
 def sessions(postgres: Postgres) -> set[int]:
@@ -86,7 +86,7 @@ def test_suspended_worker_leaves_its_runs_to_the_worker_that_took_over(
 ) -> None:
     import psycopg
 
-    fleet = _simfleet.make(tmp_path, postgres.url, {"eu": (3, 2)})
+    fleet = _simfleet.create_fleet(tmp_path, postgres.url, {"eu": (3, 2)})
     others, log = sessions(postgres), tmp_path / "worker.log"
     with worker(fleet) as sleeper:
         until(lambda: changed(tmp_path), sleeper)
@@ -99,12 +99,12 @@ def test_suspended_worker_leaves_its_runs_to_the_worker_that_took_over(
             sleeper.send_signal(signal.SIGCONT)
             until(lambda: "another process has this cluster" in log.read_text(), sleeper)
         assert outcomes(tmp_path) == 3 * ["done"]
-    assert [_simfleet.wrong(cluster) for cluster in changed(tmp_path)] == [[], [], []]
+    assert [_simfleet.safety_violations(cluster) for cluster in changed(tmp_path)] == [[], [], []]
 
 
 def test_terminated_worker_hands_over_its_runs(postgres: Postgres, tmp_path: Path) -> None:
     """This happens when a new version of pawl is deployed during upgrades."""
-    fleet = _simfleet.make(tmp_path, postgres.url, {"us": (3, 3)})
+    fleet = _simfleet.create_fleet(tmp_path, postgres.url, {"us": (3, 3)})
     with worker(fleet) as old:
         until(lambda: len(changed(tmp_path)) == 3, old)
         old.terminate()
@@ -114,14 +114,14 @@ def test_terminated_worker_hands_over_its_runs(postgres: Postgres, tmp_path: Pat
     events = [e for j in journals(tmp_path) for e in j.events(j.runs()[0])]
     assert sum(isinstance(e, RunStarted) for e in events) == 6, "each run is handed over once"
     assert not any(isinstance(e, StepFailed) for e in events)
-    assert [_simfleet.wrong(cluster) for cluster in changed(tmp_path)] == [[], [], []]
+    assert [_simfleet.safety_violations(cluster) for cluster in changed(tmp_path)] == [[], [], []]
 
 
 def test_measurements_from_the_prober_of_a_killed_worker_are_kept(
     postgres: Postgres, tmp_path: Path
 ) -> None:
     """They are copied until the prober exits, which happens after it reads back its writes."""
-    fleet = _simfleet.make(tmp_path, postgres.url, {"ap": (1, 1)})
+    fleet = _simfleet.create_fleet(tmp_path, postgres.url, {"ap": (1, 1)})
     [file] = tmp_path.glob("*/pawl.yaml")
     config = load_config(file, offline=True)
     out = directory(Path(config.state))

@@ -121,7 +121,7 @@ async def in_place() -> Files:
 
 
 @scenario
-async def by_new_machines() -> Files:
+async def machine_replacement() -> Files:
     return await successful_upgrade(
         SimCluster(elections=None, policy=FAST_POLICY), target_with_strategy("replace")
     )
@@ -135,14 +135,14 @@ async def stacked_etcd() -> Files:
 
 
 @scenario
-async def made_by_kubeadm() -> Files:
+async def kubeadm() -> Files:
     """Upgrade a kubeadm cluster, whose static pods restart when the kubelet is upgraded."""
     cluster = SimCluster(elections=None, policy=FAST_POLICY, kubeadm=True, etcd_version="3.6.8")
     return await successful_upgrade(cluster, FULL_UPGRADE)
 
 
 @scenario
-async def one_of_each() -> Files:
+async def single_control_plane() -> Files:
     """Upgrade a single API server and a single etcd member. The plan warns about the downtime."""
     return await successful_upgrade(
         SimCluster(elections=None, policy=FAST_POLICY, etcd=1, control_planes=1, workers=1),
@@ -159,13 +159,13 @@ async def two_minors() -> Files:
 
 
 @scenario
-async def etcd_down_a_minor() -> Files:
+async def etcd_downgrade() -> Files:
     cluster = SimCluster(elections=None, policy=FAST_POLICY, etcd_version="3.6.14")
     return await successful_upgrade(cluster, Target(etcd="3.5.33", only=("etcd",)))
 
 
 @scenario
-async def nodes_alone() -> Files:
+async def nodes_only() -> Files:
     cluster = SimCluster(elections=None, policy=FAST_POLICY)
     ready = plan_with_drain_forecast(cluster, replace(FULL_UPGRADE, only=("etcd", "control-plane")))
     await run_plan(cluster, ready, run="run-0")
@@ -207,7 +207,7 @@ async def killed_and_resumed() -> Files:
 
 
 @scenario
-async def a_binary_that_is_never_ready() -> Files:
+async def api_server_never_ready() -> Files:
     """Fail the run and restore the old API server when the new version never becomes ready."""
     cluster = SimCluster(elections=None, policy=FAST_POLICY)
     cluster.world.never_ready.add(("kube-apiserver", "1.37.0"))

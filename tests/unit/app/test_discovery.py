@@ -154,7 +154,9 @@ def test_discovers_units_with_custom_paths_and_names() -> None:
         start = (f"/srv/k8s/{p.component}/current/{p.component}", "$ARGS")
         return replace(p, unit=f"k8s-{p.component}.service", start=start)
 
-    hosts = {a: replace(h, programs=tuple(map(moved, h.programs))) for a, h in survey.hosts.items()}
+    hosts = {
+        a: replace(h, components=tuple(map(moved, h.components))) for a, h in survey.hosts.items()
+    }
     data, _ = written(replace(survey, hosts=hosts))
     assert data["layout"] == {
         "root": "/srv/k8s",
@@ -167,7 +169,7 @@ def test_unsupported_units_are_rejected_with_details() -> None:
     survey = own_layout()
     plane = survey.hosts["10.0.0.11"]
     direct = unit("kube-scheduler", "/usr/local/bin/kube-scheduler --v=2")
-    hosts = survey.hosts | {"10.0.0.11": replace(plane, programs=(*plane.programs[:2], direct))}
+    hosts = survey.hosts | {"10.0.0.11": replace(plane, components=(*plane.components[:2], direct))}
     with pytest.raises(Refused, match="starts /usr/local/bin/kube-scheduler, but pawl switches"):
         draft_config(replace(survey, hosts=hosts))
 
@@ -204,9 +206,9 @@ def test_kubesprays_second_etcd_for_events_is_left_alone(first: bool) -> None:
     main = replace(KUBESPRAY_ETCD, flags=(*KUBESPRAY_ETCD.flags, urls))
 
     def with_both(seen: SurveyedHost, port: int) -> SurveyedHost:
-        rest = tuple(p for p in seen.programs if p != KUBESPRAY_ETCD)
+        rest = tuple(p for p in seen.components if p != KUBESPRAY_ETCD)
         both = (events(port), main) if first else (main, events(port))
-        return replace(seen, programs=(*rest, *both)) if rest != seen.programs else seen
+        return replace(seen, components=(*rest, *both)) if rest != seen.components else seen
 
     hosts = {a: with_both(h, 2383) for a, h in survey.hosts.items()}
     data, notes = written(replace(survey, hosts=hosts))
@@ -229,7 +231,7 @@ def test_discovers_kubeadm_without_a_package_manager() -> None:
     plain = replace(unit("kubelet", start), files=(flags, "/etc/default/kubelet"))
     survey = cluster(STACKED, BALANCER)
     hosts = {
-        a: replace(h, programs=tuple(plain if p == KUBELET else p for p in h.programs))
+        a: replace(h, components=tuple(plain if p == KUBELET else p for p in h.components))
         for a, h in survey.hosts.items()
     }
     data, _ = written(replace(survey, hosts=hosts))
@@ -250,7 +252,9 @@ def test_unpackaged_kubelet_is_accepted_unless_it_is_read_only() -> None:
         survey = cluster(STACKED, BALANCER)
         hosts = {
             a: replace(
-                h, unpackaged=True, programs=tuple(own if p == KUBELET else p for p in h.programs)
+                h,
+                unpackaged=True,
+                components=tuple(own if p == KUBELET else p for p in h.components),
             )
             for a, h in survey.hosts.items()
         }

@@ -47,7 +47,7 @@ def workloads(document: Any, name: str) -> Iterator[Result]:
 
 def changelog(document: Any, name: str) -> Iterator[Result]:
     del name
-    for j in document["judged"]:
+    for j in document["notes"]:
         numbers = " ".join(f"#{pr}" for pr in j["item"]["prs"])
         yield f"{j['item']['version']} {numbers} {j['verdict']}", True
 

@@ -40,7 +40,7 @@ class Widgets:
         self._lens, self._missed = verdicts, missed
 
     async def read(self, take: FactSink) -> None:
-        found = self._lens.judge.check(from_python(WIDGET, 1), "live/Widget/w")
+        found = self._lens.checker.check(from_python(WIDGET, 1), "live/Widget/w")
         take((LintedObjects(findings=tuple(found)),))
         take((self._missed,) if self._missed else ())
 

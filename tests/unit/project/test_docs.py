@@ -89,7 +89,7 @@ def test_real_demo_output_matches_the_current_format() -> None:
     """
     page = (ROOT / "docs/tutorials/local-cluster.md").read_text()
     lines = re.findall(r"(?m)^ *\d[\w. ]*?  +(?:run|done).*", page)
-    printed = _normalized((ROOT / "tests/golden/made_by_kubeadm/run.txt").read_text())
+    printed = _normalized((ROOT / "tests/golden/kubeadm/run.txt").read_text())
     assert len(lines) > 5
     assert [line for line in lines if _normalized(line.removesuffix(" …")) not in printed] == []
 

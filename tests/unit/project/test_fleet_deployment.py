@@ -19,7 +19,7 @@ from support.paths import ROOT
 TEXTS = {file.name: file.read_text() for file in (ROOT / "deploy/fleet").iterdir()}
 POD = yaml.safe_load(TEXTS["workers.yaml"])["spec"]["template"]["spec"]
 [WORKER], [KEYS] = POD["containers"], POD["initContainers"]
-SERVICE, DEPLOYMENT = yaml.safe_load_all(TEXTS["page.yaml"])
+SERVICE, DEPLOYMENT = yaml.safe_load_all(TEXTS["web-ui.yaml"])
 WEB_UI = DEPLOYMENT["spec"]["template"]["spec"]
 UNITS = {name: text for name, text in TEXTS.items() if name.endswith(".service")}
 
@@ -46,7 +46,7 @@ def test_runs_outlive_the_web_ui_that_started_them() -> None:
 
 def test_web_ui_is_reachable_only_through_the_auth_proxy(tmp_path: Path) -> None:
     """The settings suggested in the manifest are valid and match the proxy in the pod."""
-    [settings] = re.findall(r"^#   web_ui:\n(?:#     .+\n)+", TEXTS["page.yaml"], re.MULTILINE)
+    [settings] = re.findall(r"^#   web_ui:\n(?:#     .+\n)+", TEXTS["web-ui.yaml"], re.MULTILINE)
     Site(tmp_path, "eu-1")
     file = tmp_path / "fleet.yaml"
     file.write_text("clusters: ['*/pawl.yaml']\n" + settings.replace("#   ", ""))

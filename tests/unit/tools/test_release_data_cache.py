@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from knowledge.kept import kept
+from knowledge.result_cache import cached
 
 
 def test_result_is_cached_until_the_query_binary_or_go_version_changes(tmp_path: Path) -> None:
     calls = []
 
-    def extract(made_of: object, go: str = "go1.26") -> str:
+    def extract(key: object, go: str = "go1.26") -> str:
         def answer() -> str:
-            calls.append((made_of, go))
+            calls.append((key, go))
             return f"answer {len(calls)}"
 
-        return kept(made_of, answer, cache=tmp_path, go=go)
+        return cached(key, answer, cache=tmp_path, go=go)
 
     first = ["binary", {"k8s.io/api": "api@v0.36.0"}, ["kinds"]]
     assert [extract(first), extract(first)] == ["answer 1"] * 2

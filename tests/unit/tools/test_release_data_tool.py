@@ -14,7 +14,7 @@ from support.paths import ROOT
 
 sys.path.insert(0, str(ROOT))
 
-from tools.knowledge import manifest, sums, upstream
+from tools.knowledge import checksums, manifest, upstream
 
 A, B = "a" * 64, "b" * 64
 
@@ -31,9 +31,9 @@ def test_bundle_contains_every_table() -> None:
 def test_known_checksum_never_changes() -> None:
     known = {"project": "etcd", "version": "3.7.1", "platform": "linux-amd64", "source": "old"}
     known["archive"] = f"sha256:{A}"
-    assert sums.merge([known], [known | {"source": "new"}]) == [known]
+    assert checksums.merge([known], [known | {"source": "new"}]) == [known]
     with pytest.raises(ValueError, match="from old and new differ"):
-        sums.merge([known], [known | {"source": "new", "archive": f"sha256:{B}"}])
+        checksums.merge([known], [known | {"source": "new", "archive": f"sha256:{B}"}])
 
 
 def test_missing_checksums_come_from_upstream_once_a_release_is_published(tmp_path: Path) -> None:
@@ -41,7 +41,7 @@ def test_missing_checksums_come_from_upstream_once_a_release_is_published(tmp_pa
     lines = f"{A}  etcd-v3.7.9-linux-amd64.tar.gz\n{B}  etcd-v3.7.9-linux-arm64.tar.gz\n"
     (tmp_path / "v3.7.9/SHA256SUMS").write_text(lines)
     (directory := tmp_path / "v1.37.9/bin/linux/amd64").mkdir(parents=True)
-    for name in sums.BINARIES:
+    for name in checksums.BINARIES:
         (directory / f"{name}.sha256").write_text(B)
     releases = [
         {"project": "etcd", "minor": "3.7", "latest": "3.7.9"},
@@ -54,4 +54,4 @@ def test_missing_checksums_come_from_upstream_once_a_release_is_published(tmp_pa
             releases, known, {"etcd": site, "kubernetes": site}
         )
     assert (etcd["platform"], etcd["archive"]) == ("linux-amd64", f"sha256:{A}")
-    assert kubernetes["binaries"] == dict.fromkeys(sums.BINARIES, B)
+    assert kubernetes["binaries"] == dict.fromkeys(checksums.BINARIES, B)

@@ -47,8 +47,8 @@ const (
 	largest = 60 // fields
 )
 
-// thinned is a copy in which fields are missing, empty, or one of their constants. Lists have one or
-// two items, which differ in what is missing.
+// thinned returns a copy in which fields are randomly removed, emptied or set to one of their
+// constants. Lists get one or two items, which are thinned independently.
 func thinned(dice *rand.Rand, value any, keep float64) any {
 	switch value := value.(type) {
 	case tree:
@@ -76,7 +76,7 @@ func thinned(dice *rand.Rand, value any, keep float64) any {
 	return value
 }
 
-// weight is how many fields a value has; a whole pod is rarely taken.
+// weight returns the number of fields in a value. Large values, such as a pod, are rarely kept.
 func weight(value any) int {
 	out := 1
 	switch value := value.(type) {

@@ -73,7 +73,7 @@ func (p Pair) same(object tree, defaults bool) (bool, error) {
 	return false, nil
 }
 
-// shown is the object of the old version as the new one shows it.
+// shown returns an object of the old version after conversion to the new version.
 func (p Pair) shown(object tree, defaults bool) tree {
 	a, err := internal(p.old, object, defaults)
 	if err != nil {
@@ -89,7 +89,7 @@ func (p Pair) shown(object tree, defaults bool) tree {
 	return out
 }
 
-// full is an object of the old version with every field given.
+// full returns an object of the old version with every field set.
 func (p Pair) full(constants map[string][]string) tree {
 	blank, err := legacyscheme.Scheme.New(p.old)
 	if err != nil {
@@ -104,10 +104,11 @@ func (p Pair) full(constants map[string][]string) tree {
 	return out
 }
 
-// metadata of every object: the API versions share its type, but one may fill its labels in.
+// metadata returns the metadata of all test objects. Its type is shared by all API versions, but a
+// version may default its labels.
 func metadata() tree { return tree{"name": "x", "labels": tree{anyKey: "x"}} }
 
-// differences of the pair; nil when the two differ whatever is given.
+// differences returns the fields that differ, or nil if the versions differ for an unknown reason.
 func (p Pair) differences(constants map[string][]string) []Difference {
 	if same, err := p.same(tree{}, false); !same || err != nil {
 		return nil
@@ -125,7 +126,7 @@ func (p Pair) differences(constants map[string][]string) []Difference {
 		}
 		for _, path := range paths(object, nil) {
 			if inPod(path) && (number > 0 || len(children(object, path)) == 0) {
-				continue // an empty parent stands for all that is absent in it
+				continue // an empty parent covers all of its absent children
 			}
 			for _, state := range states(get(object, path)) {
 				other := clone(object).(tree)
@@ -148,7 +149,8 @@ func (p Pair) differences(constants map[string][]string) []Difference {
 	return slices.DeleteFunc(found, func(d Difference) bool { return implied(found, d) })
 }
 
-// implied: an empty field lacks the one in it that must be there, and any key of a map is any other.
+// implied reports whether a difference follows from another one. An empty field implies that its
+// required child is absent, and all keys of a map are equivalent.
 func implied(found []Difference, d Difference) bool {
 	if strings.HasSuffix(d.Path, "."+anyKey) && d.When != "given" {
 		return true
@@ -173,7 +175,7 @@ func (p Pair) gone(full tree) []Difference {
 				return false
 			}
 			to := find(p.shown(alone, false), leaf(get(full, path)), "")
-			if to == strings.Join(path, ".") { // it is where it was: what it stands in differs
+			if to == strings.Join(path, ".") { // the field did not move, so its parent differs
 				above := strings.TrimRight(strings.Join(path[:len(path)-1], "."), "[]")
 				if !slices.ContainsFunc(found, func(d Difference) bool { return d.Path == above }) {
 					found = append(found, Difference{Path: above, When: "given", To: above})
@@ -213,7 +215,7 @@ func (p Pair) left(full tree) []Difference {
 	return found
 }
 
-// where the two versions differ, for whoever extends this program.
+// where describes the first difference between the two versions, for debugging.
 func (p Pair) where(object tree) string {
 	a, _ := internal(p.old, object, true)
 	b, err := internal(p.new, object, true)

@@ -60,8 +60,8 @@ type sampler struct {
 
 func (s *sampler) next() int { s.count++; return 1000 + s.count }
 
-// sample is a JSON value of a type with every field given, and each with a value of its own. A type
-// inside itself is left empty.
+// sample returns a JSON value of a type, with every field set to a unique value. Recursive types
+// are left empty.
 func (s *sampler) sample(t reflect.Type, above []reflect.Type) any {
 	switch t {
 	case reflect.TypeFor[metav1.Time]():
@@ -126,13 +126,13 @@ func (s *sampler) sample(t reflect.Type, above []reflect.Type) any {
 	panic("no sample for " + t.String())
 }
 
-// inPod: pod templates are identical in every API version, so their constants are not tested
-// individually.
+// inPod reports whether a path is inside a pod template. Pod templates are identical in every API
+// version, so their constants are not tested individually.
 func inPod(path []string) bool {
 	return strings.Contains(strings.Join(path, "."), "template.spec.")
 }
 
-// variants are the object, and copies with each constant in the place of each text that has them.
+// variants returns the object, and one copy for each other constant of each enum field.
 func variants(full tree) []tree {
 	out := []tree{full}
 	for _, path := range paths(full, nil) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// tree is a JSON object. A path names keys from the outside in; "rules[]" is the first item of a list.
+// tree is a JSON object. A path lists keys from the root; "rules[]" is the first item of a list.
 type tree = map[string]any
 
 func clone(value any) any {
@@ -27,7 +27,7 @@ func clone(value any) any {
 	return value
 }
 
-// children are the paths right below a path.
+// children returns the paths directly below a path.
 func children(value tree, at []string) [][]string {
 	here, below := get(value, at), slices.Clone(at)
 	for {
@@ -46,7 +46,7 @@ func children(value tree, at []string) [][]string {
 	return out
 }
 
-// paths are all paths below one, outer ones first.
+// paths returns all paths below a path, parents first.
 func paths(value tree, at []string) [][]string {
 	var out [][]string
 	for _, child := range children(value, at) {
@@ -70,7 +70,7 @@ func get(value any, path []string) any {
 	return value
 }
 
-// set puts a value at a path; nil takes the field away.
+// set stores a value at a path. A nil value deletes the field.
 func set(value tree, path []string, to any) {
 	last := len(path) - 1
 	if parent, ok := get(value, path[:last]).(tree); ok {

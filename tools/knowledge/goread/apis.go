@@ -1,4 +1,4 @@
-// What an API server serves by default, its admission plugins, and kinds of configuration.
+// Extracts the APIs that are served by default, the admission plugins and the configuration kinds.
 package main
 
 import (
@@ -21,8 +21,8 @@ type servedAnswer struct {
 	Off []groupVersion `json:"off"`
 }
 
-// served reads DefaultAPIResourceConfigSource and the lists it passes on: EnableVersions,
-// EnableResources against DisableVersions, DisableResources.
+// served returns the APIs that DefaultAPIResourceConfigSource enables (EnableVersions,
+// EnableResources) and disables (DisableVersions, DisableResources).
 func served(l *loader, where string) servedAnswer {
 	p := l.load(where)
 	out := servedAnswer{On: []groupVersion{}, Off: []groupVersion{}}
@@ -182,7 +182,7 @@ type kindsOf struct {
 	Kinds   []string `json:"kinds"`
 }
 
-// kinds reads which types each configuration package puts into its scheme.
+// kinds returns the types that each configuration package registers in its scheme.
 func kinds(l *loader, paths []string) []kindsOf {
 	out := []kindsOf{}
 	for _, where := range paths {

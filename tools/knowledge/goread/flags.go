@@ -1,9 +1,9 @@
-// Flags: from a component's own entry points, follow every call that can be resolved, and note each
-// registration on the way (`fs.BoolVar(&o.X, "name", o.X, "usage")`, `fs.Var(v, "name", "usage")`,
-// MarkDeprecated, MarkHidden, and the helpers by which cAdvisor's and klog's flags are re-registered).
+// Extracts flags by following every resolvable call from a component's entry points and recording
+// each registration: `fs.BoolVar(&o.X, "name", o.X, "usage")`, `fs.Var(v, "name", "usage")`,
+// MarkDeprecated, MarkHidden, and the helpers that re-register cAdvisor's and klog's flags.
 //
-// A default is given only where it is certain: a constant, or a field that the constructors and
-// defaulting functions of the packages read set to one and the same constant. Otherwise it is null.
+// A default is reported only if it is a constant, or a field that all analyzed constructors and
+// defaulting functions set to the same constant. Otherwise it is null.
 package main
 
 import (
@@ -30,7 +30,8 @@ var direct = regexp.MustCompile(`^(Bool|Int|Int32|Int64|Uint|Uint64|Float64|Stri
 var reregister = regexp.MustCompile(`(?i)^(pflag)?register(Deprecated)?$|^addDeprecated`)
 var deprecatedUsage = regexp.MustCompile(`^\s*\(?(DEPRECATED|Deprecated)\b`)
 
-// etcd says it in the middle of a usage: "… Deprecated in v3.6 and to be decommissioned in v3.7."
+// etcd marks deprecations in the usage text: "… Deprecated in v3.6 and to be decommissioned in
+// v3.7."
 var deprecatedWithin = regexp.MustCompile(`(?i)\bdeprecated (in|since|and|from)\b|\bwill be (removed|decommissioned)\b`)
 
 type walker struct {
@@ -40,13 +41,13 @@ type walker struct {
 	fields map[*types.Var][]value
 	byName map[string][]value // Struct.Field of versioned defaults
 	loaded map[string]bool
-	bound  map[types.Object]string // parameters, as the call in progress gives them
+	bound  map[types.Object]string // parameter values of the current call
 	memo   map[string]bool
 	depth  int
 	etcd   bool
 }
 
-// value is an expression that some constructor gives to a field.
+// value is an expression that a constructor assigns to a field.
 type value struct {
 	p *pkg
 	e ast.Expr
@@ -104,7 +105,7 @@ func qualified(f *ast.FuncDecl) string {
 	return f.Name.Name
 }
 
-// index notes where functions are declared, and which constants constructors give to fields.
+// index records function declarations and the constants that constructors assign to fields.
 func (w *walker) index() {
 	var paths []string
 	for path := range w.l.done {
@@ -171,7 +172,7 @@ func (w *walker) values(p *pkg, node ast.Node) {
 	})
 }
 
-// owner is the struct that declares a selected field, through whatever embeds it.
+// owner returns the struct that declares a selected field, following embedded structs.
 func owner(s *types.Selection) string {
 	t := s.Recv()
 	for _, i := range s.Index()[:len(s.Index())-1] {
@@ -200,8 +201,8 @@ func structName(t types.Type) string {
 	return ""
 }
 
-// render writes a constant expression as text: numbers, strings, booleans, durations, and lists of
-// them. Pointers to constants (ptr.To(true), utilpointer.Int32Ptr(5)) are their constant.
+// render formats a constant number, string, boolean, duration or list as text. Pointers to
+// constants, such as ptr.To(true), are dereferenced.
 func (w *walker) render(p *pkg, e ast.Expr) (string, bool) {
 	tv := p.info.Types[e]
 	if tv.Value != nil {
@@ -278,7 +279,7 @@ func (w *walker) render(p *pkg, e ast.Expr) (string, bool) {
 	return "", false
 }
 
-// only is the one constant that all of the values given to a field are, if they are.
+// only returns the constant value of a field if all of its assignments agree.
 func (w *walker) only(given []value) (string, bool) {
 	if w.depth > 8 { // a field that is set from itself
 		return "", false
@@ -353,9 +354,9 @@ func (w *walker) body(d decl) {
 	})
 }
 
-// allDeprecated tells a function that marks every flag of its set, as the kubelet does for those
-// that its configuration file has: `fs.VisitAll(func(f *pflag.Flag) { f.Deprecated = text })`, with
-// the names of the map that it spares.
+// allDeprecated detects a function that deprecates every flag of a set, and returns the exempt
+// names. The kubelet does this for flags that moved to its configuration file: `fs.VisitAll(func(f
+// *pflag.Flag) { f.Deprecated = text })`.
 func (w *walker) allDeprecated(d decl) (string, map[string]bool, bool) {
 	text, spared, found := "deprecated", map[string]bool{}, false
 	ast.Inspect(d.f.Body, func(n ast.Node) bool {
@@ -403,8 +404,8 @@ func (w *walker) allDeprecated(d decl) (string, map[string]bool, bool) {
 	return text, spared, true
 }
 
-// targets are the bodies that a call may reach: the function itself, or, for a method of an
-// interface, the methods of that name on the types of the interface's own package.
+// targets returns the functions that a call may reach. For an interface method, these are the
+// methods of that name in the interface's package.
 func (w *walker) targets(fn *types.Func) []decl {
 	if d, ok := w.decls[fn]; ok {
 		return []decl{d}
@@ -426,8 +427,8 @@ func (w *walker) targets(fn *types.Func) []decl {
 	return out
 }
 
-// bind gives the callee's string parameters the values of this call, so that
-// fmt.Sprintf("audit-%s-mode", pluginName) has a name. Returns a key for this way of calling it.
+// bind assigns a call's arguments to the callee's string parameters, so that names such as
+// fmt.Sprintf("audit-%s-mode", pluginName) resolve. It returns a key that identifies the arguments.
 func (w *walker) bind(p *pkg, next decl, call *ast.CallExpr) (string, func()) {
 	key := next.p.path + "." + qualified(next.f)
 	var names []*ast.Ident
@@ -449,7 +450,7 @@ func (w *walker) bind(p *pkg, next decl, call *ast.CallExpr) (string, func()) {
 			key += "|" + text
 		}
 	}
-	// The receiver's own string fields are how some options carry a prefix: told by the caller's.
+	// Some options store a flag prefix in a string field of the receiver, which the caller sets.
 	key += "|" + receiver(call)
 	return key, func() {
 		for obj, text := range old {
@@ -465,7 +466,7 @@ func receiver(call *ast.CallExpr) string {
 	return ""
 }
 
-// text is a constant string, or one that the bound parameters make known.
+// text evaluates a string expression from constants and bound parameters.
 func (w *walker) text(p *pkg, e ast.Expr) (string, bool) {
 	if s, ok := p.text(e); ok {
 		return s, true
@@ -496,8 +497,8 @@ func (w *walker) text(p *pkg, e ast.Expr) (string, bool) {
 	return "", false
 }
 
-// relevant keeps the walk on functions that can register flags: those that are given a flag set or
-// return one, and those named after flags.
+// relevant limits the walk to functions that can register flags: those that take or return a flag
+// set, and those with "flag" in their name.
 func relevant(f *ast.FuncDecl, name string) bool {
 	if strings.Contains(strings.ToLower(name), "flag") {
 		return true
@@ -585,7 +586,7 @@ func (w *walker) registration(p *pkg, call *ast.CallExpr) bool {
 	}
 	switch {
 	case method == "AddFlag" && len(call.Args) == 1:
-		// fs.AddFlag(flag.Lookup(name)): a flag of a library, taken over by name.
+		// fs.AddFlag(flag.Lookup(name)) re-registers a library's flag by name.
 		name := ""
 		if inner, ok := call.Args[0].(*ast.CallExpr); ok && len(inner.Args) == 1 && strings.HasSuffix(expr(inner.Fun), "Lookup") {
 			name, _ = w.text(p, inner.Args[0])

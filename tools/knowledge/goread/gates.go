@@ -1,5 +1,5 @@
-// Feature gates: composite literals of FeatureSpec (one stage, up to 1.30) and of VersionedSpecs
-// (a stage for each version, from 1.31), keyed by the gate's constant, wherever they stand.
+// Extracts feature gates from all composite literals of FeatureSpec (one stage, up to 1.30) and
+// VersionedSpecs (one stage per version, since 1.31) that are keyed by the gate's constant.
 package main
 
 import (
@@ -73,7 +73,7 @@ func specsOf(p *pkg, lit *ast.CompositeLit) []spec {
 	return specs
 }
 
-// specOf reads one FeatureSpec. kubeadm's nest: {FeatureSpec: featuregate.FeatureSpec{…}, …}.
+// specOf reads one FeatureSpec. kubeadm nests them: {FeatureSpec: featuregate.FeatureSpec{…}, …}.
 func specOf(p *pkg, lit *ast.CompositeLit) (spec, bool) {
 	s, seen := spec{Stage: "GA"}, false
 	for _, e := range lit.Elts {

@@ -1,10 +1,8 @@
-// Loading: packages are parsed and type-checked from source, straight out of module directories,
-// without building anything and without any dependency outside them.
+// Parses and type-checks packages directly from module directories, without building them.
 //
-// A package that is not wanted (or not there) is replaced by an empty one, and type errors are
-// ignored: what was resolved is right, what was not resolved stays unknown. That is enough to
-// follow `s.Etcd.AddFlags(fs)` to the method it calls and `genericfeatures.X` to its name, and it
-// takes seconds where a build takes minutes.
+// Irrelevant and missing packages are replaced by empty ones, and type errors are ignored, so some
+// symbols stay unresolved. That is enough to resolve `s.Etcd.AddFlags(fs)` to its method and
+// `genericfeatures.X` to its name, and it takes seconds instead of minutes.
 package main
 
 import (
@@ -22,7 +20,7 @@ import (
 	"strings"
 )
 
-// wanted names the packages worth reading: where options, defaults, gates and names live.
+// wanted matches the packages that define options, defaults, feature gates and names.
 var wanted = regexp.MustCompile(`(^|/)(options|config|configs|app|apis|flags?|cliflag|globalflag|verflag|` +
 	`logs|api|metrics|version|features?|featuregate|tracing|compatibility|klog|klogflags|` +
 	`leaderelection|defaults|names|v1|v1alpha\d|v1beta\d|admission|server|egressselector|` +
@@ -31,7 +29,7 @@ var wanted = regexp.MustCompile(`(^|/)(options|config|configs|app|apis|flags?|cl
 	`lifecycle|resourcequota|wellknownports|serverversion|generic|plugin|initializer|` +
 	`registry|tls|cert|net|authorizer|cloudprovider|volume|scheduler|apiserver|util)(/|$)`)
 
-// never names generated trees that are big and hold nothing that is asked for here.
+// never matches large generated packages that contain nothing relevant.
 var never = regexp.MustCompile(`client-go/(kubernetes|informers|listers|applyconfigurations|dynamic|discovery)` +
 	`|/(clientset|informers|listers|openapi|testing|generated|fake|internalversion)(/|$)`)
 
@@ -50,8 +48,7 @@ type loader struct {
 	done  map[string]*pkg
 	empty map[string]*types.Package
 	tags  build.Context
-	// alone: type-check a package without its imports. Enough where only its own constants and the
-	// shape of its declarations count.
+	// alone skips a package's imports, for queries that need only its own constants and declarations.
 	alone bool
 }
 
@@ -78,7 +75,7 @@ func (l *loader) dir(path string) string {
 	return ""
 }
 
-// Import makes loader a types.Importer: the real package where it is wanted, an empty one elsewhere.
+// Import implements types.Importer. It returns an empty package unless the package is wanted.
 func (l *loader) Import(p string) (*types.Package, error) {
 	if p == "unsafe" {
 		return types.Unsafe, nil
@@ -101,7 +98,7 @@ func (l *loader) Import(p string) (*types.Package, error) {
 
 func (l *loader) load(p string) *pkg {
 	if got, ok := l.done[p]; ok {
-		if got != nil && got.types == nil { // an import cycle, which Go forbids: only by mistake
+		if got != nil && got.types == nil { // an import cycle, which valid Go code cannot have
 			return nil
 		}
 		return got
@@ -137,7 +134,7 @@ func (l *loader) load(p string) *pkg {
 	return got
 }
 
-// text is the string value of a constant expression, and whether it is one.
+// text returns the value of a constant string expression, and false for other expressions.
 func (p *pkg) text(e ast.Expr) (string, bool) {
 	if tv, ok := p.info.Types[e]; ok && tv.Value != nil && tv.Value.Kind() == constant.String {
 		return constant.StringVal(tv.Value), true

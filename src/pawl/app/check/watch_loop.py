@@ -41,9 +41,9 @@ class Watcher:
     """Scans a cluster periodically and notifies owners of new findings.
 
     Args:
-        look: Runs one scan of the cluster.
+        scan: Runs one scan of the cluster.
         ownership: Loads the ownership file. It is called in each round, so that edits take effect.
-        say: Receives log lines.
+        log: Receives log lines.
     """
 
     def __init__(

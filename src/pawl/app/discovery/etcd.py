@@ -37,7 +37,7 @@ def select_main_etcd(
     hosts_by_unit: dict[str, list[str]] = {}
     for machine in hosts:
         surveyed = machine.surveyed
-        instances = [p for p in surveyed.programs if p.component == "etcd"] if surveyed else []
+        instances = [p for p in surveyed.components if p.component == "etcd"] if surveyed else []
         if surveyed and "etcd" in machine.roles and len(instances) > 1:
             matching = [p for p in instances if _ports(p, CLIENT_URLS_FLAG) & api_etcd_ports]
             if len(matching) != 1:
@@ -48,10 +48,10 @@ def select_main_etcd(
                     "the API servers use in --etcd-servers"
                 )
             secondary = [p for p in instances if p is not (matching or instances)[0]]
-            for program in secondary:
-                hosts_by_unit.setdefault(program.unit, []).append(machine.name)
-            programs = tuple(p for p in surveyed.programs if p not in secondary)
-            machine = replace(machine, surveyed=replace(surveyed, programs=programs))
+            for instance in secondary:
+                hosts_by_unit.setdefault(instance.unit, []).append(machine.name)
+            components = tuple(p for p in surveyed.components if p not in secondary)
+            machine = replace(machine, surveyed=replace(surveyed, components=components))
         filtered.append(machine)
     notes = [
         f"{unit} on {', '.join(names)} is a separate etcd instance, which pawl does not manage. If "
@@ -62,5 +62,5 @@ def select_main_etcd(
     return filtered, reasons, notes
 
 
-def _ports(program: SurveyedComponent, flag: str) -> set[int]:
-    return {host_and_port(url)[1] or 2379 for url in program.flag(flag).split(",") if url}
+def _ports(instance: SurveyedComponent, flag: str) -> set[int]:
+    return {host_and_port(url)[1] or 2379 for url in instance.flag(flag).split(",") if url}

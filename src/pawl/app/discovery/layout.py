@@ -25,7 +25,7 @@ def detect_layout(hosts: Sequence[DiscoveredHost]) -> tuple[dict[str, Any], list
         (m, p)
         for m in hosts
         if m.surveyed
-        for p in m.surveyed.programs
+        for p in m.surveyed.components
         if p.component in components_of(m.roles)
     ]
     pods = [(m, p) for m, p in components if not p.unit and m.roles != ("worker",)]
@@ -39,17 +39,17 @@ def detect_layout(hosts: Sequence[DiscoveredHost]) -> tuple[dict[str, Any], list
         layout, reasons = _systemd_layout(components)
         return layout, [*missing, *reasons]
     manifests = sorted({m.surveyed.manifests for m, _ in pods if m.surveyed})
-    programs, reasons = _program_overrides(components)
+    binaries, reasons = _binary_overrides(components)
     if len(manifests) > 1:
         reasons.append(f"the hosts use different static pod directories: {', '.join(manifests)}")
     default = LayoutConfig().manifests
     overrides: dict[str, Any] = {"manifests": manifests[0]} if manifests[0] != default else {}
-    if programs:
-        overrides["binaries"] = programs
+    if binaries:
+        overrides["binaries"] = binaries
     return {"kind": "kubeadm", **overrides}, [*missing, *reasons]
 
 
-def _program_overrides(
+def _binary_overrides(
     surveyed: Sequence[tuple[DiscoveredHost, SurveyedComponent]],
 ) -> tuple[dict[str, dict[str, str]], list[str]]:
     """Return `layout.binaries` entries for the components that differ from a kubeadm install.
@@ -75,8 +75,8 @@ def _program_overrides(
                 reasons.append(f"{where}: {error}")
                 continue
             variants.setdefault(repr(entry), (machine.name, entry))
-        programs = {(entry.get("file"), entry.get("unit")) for _, entry in variants.values()}
-        if component == "etcd" and len(variants) > 1 and len(programs) == 1:
+        binaries = {(entry.get("file"), entry.get("unit")) for _, entry in variants.values()}
+        if component == "etcd" and len(variants) > 1 and len(binaries) == 1:
             # Only the sources of their settings differ. pawl reads those for each member.
             _, entry = next(iter(variants.values()))
             found[component] = {key: entry[key] for key in ("file", "unit") if key in entry}

@@ -55,14 +55,14 @@ def inventory_source(
     reachable = {h.name for h in state.hosts if h.reachable} if state else set()
     nodes = {h.node_name: h.name for h in session.inventory.all() if h.name in reachable}
 
-    async def programs(found: Sequence[WorkloadFact]) -> processes.BinariesResult:
+    async def read_binaries(found: Sequence[WorkloadFact]) -> processes.BinariesResult:
         return await processes.read(session.connections, nodes, found)
 
     return LiveInventory(
         session.list_client,
         servers=[url for _, url in servers],
         logs=_logs(session, state, logs),
-        binaries=programs if nodes else None,
+        binaries=read_binaries if nodes else None,
         metrics_servers=servers if clients else (),
     )
 

@@ -123,12 +123,12 @@ async def run_notifications(
             return True  # The operator who interrupted the run already knows.
         if found is not None:
             policy = session.config.policy
-            stands = status_of_plan(*found, session.clock.now(), policy, alive=True)
+            status = status_of_plan(*found, session.clock.now(), policy, alive=True)
         elif view.outcome in ENDED:
-            stands = status_after_run(view)
+            status = status_after_run(view)
         else:
             return True
-        return await notify_status(session, journal_summary, stands, session.config.web_ui.url)
+        return await notify_status(session, journal_summary, status, session.config.web_ui.url)
 
     async def notify_periodically() -> None:
         while True:

@@ -19,9 +19,9 @@ _ORDER: tuple[tuple[Verdict, str], ...] = (
 
 
 def summary(checklist: Checklist) -> str:
-    counts = {v: sum(j.verdict == v for j in checklist.judged) for v, _ in _ORDER}
+    counts = {v: sum(j.verdict == v for j in checklist.notes) for v, _ in _ORDER}
     words = ", ".join(f"{v}: {n}" for v, n in counts.items())
-    notes = counted(len(checklist.judged), "note")
+    notes = counted(len(checklist.notes), "note")
     return f"{notes} ({words}); {len(checklist.open)} block until acknowledged"
 
 
@@ -38,7 +38,7 @@ def markdown(checklist: Checklist) -> str:
         out += [_manifests(checklist) + ":", ""]
         out += [*(f"- {md(message)}" for message in _unread(checklist)), ""]
     for verdict, title in _ORDER:
-        chosen = [j for j in checklist.judged if j.verdict == verdict]
+        chosen = [j for j in checklist.notes if j.verdict == verdict]
         if chosen:
             out += [f"## {title} ({len(chosen)})", ""]
             out += [_entry(j) for j in chosen] + [""]
@@ -92,7 +92,7 @@ def page(checklist: Checklist) -> str:
         manifest_warning=_manifests(checklist) if checklist.manifests_unread else "",
         manifest_errors=_unread(checklist),
         sections=[
-            (heading, [_note_values(j) for j in checklist.judged if j.verdict == verdict])
+            (heading, [_note_values(j) for j in checklist.notes if j.verdict == verdict])
             for verdict, heading in _ORDER
         ],
     )

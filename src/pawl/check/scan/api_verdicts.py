@@ -22,9 +22,9 @@ _RULES = ("api-removed", "api-too-new", "api-off-by-default", "api-deprecated")
 class ApiVerdicts:
     """Caches the lint verdict per apiVersion and kind, and tracks the APIs a cluster serves."""
 
-    def __init__(self, judge: ManifestChecker) -> None:
-        self.judge = judge
-        self.target = judge.target
+    def __init__(self, checker: ManifestChecker) -> None:
+        self.checker = checker
+        self.target = checker.target
         self.running = ""
         self._verdicts: dict[tuple[str, str], LintFinding | None] = {}
         self._served: dict[tuple[str, str], str] = {}
@@ -56,7 +56,7 @@ class ApiVerdicts:
     def kind(self, api_version: str, resource: str) -> str:
         """Return the kind of a resource, or the resource's own name if it is unknown."""
         discovered = self._kinds.get((api_version, resource))
-        return discovered or self.judge.versions.kind(api_version, resource)
+        return discovered or self.checker.versions.kind(api_version, resource)
 
     def verdict(self, api_version: str, kind: str) -> LintFinding | None:
         """Return the finding that applies to all objects of this apiVersion and kind, or None."""
@@ -100,7 +100,7 @@ class ApiVerdicts:
 
     def _evaluate(self, api_version: str, kind: str) -> LintFinding | None:
         node = from_python({"apiVersion": api_version, "kind": kind}, 0)
-        for finding in self.judge.check(node, ""):
+        for finding in self.checker.check(node, ""):
             if finding.rule in _RULES and (finding.rule != "api-deprecated" or finding.minor):
                 return msgspec.structs.replace(finding, line=0, fixable=False)
         return None

@@ -47,14 +47,14 @@ class Collector:
 
     def __init__(
         self,
-        judge: ManifestChecker,
+        checker: ManifestChecker,
         *,
         now: float,
         audit_days: float = requests.AUDIT_DAYS,
         certificate_days: float = extensions.CERTIFICATE_DAYS,
     ) -> None:
-        self.verdicts = ApiVerdicts(judge)
-        self._judge, self._now, self._certificate_days = judge, now, certificate_days
+        self.verdicts = ApiVerdicts(checker)
+        self._checker, self._now, self._certificate_days = checker, now, certificate_days
         self._requests = requests.RequestCorrelator(self.verdicts, now, audit_days)
         self._findings: dict[tuple[str, ...], LintFinding] = {}
         self._groups: Counter[tuple[str, ...]] = Counter()
@@ -171,7 +171,7 @@ class Collector:
     def report(self) -> Report:
         """Return the scan report. Sources whose failure a finding explains are not listed as
         unread."""
-        knowledge = self._judge.knowledge
+        knowledge = self._checker.knowledge
         objects_read = self._counts.pop("objects", 0)
         scope = [f"{objects_read:,} live objects"]
         scope += [f"{n} {what}" for what, n in sorted(self._counts.items())]
@@ -179,7 +179,7 @@ class Collector:
         explained = set(filter(None, map(_unreadable_path, findings)))
         return Report(
             tool="pawl scan",
-            target=self._judge.target,
+            target=self._checker.target,
             knowledge_as_of=knowledge.as_of,
             findings=findings,
             not_read=tuple(n for n in self._unavailable.values() if n.path not in explained),

@@ -90,7 +90,7 @@ def check_admission_webhook(
     """Yield findings for an admission webhook's rules on removed APIs and its CA bundle expiry."""
     subject = "admissionregistration.k8s.io/v1", fact.kind, fact.configuration
     stale_rules = unmatched_resources(
-        [(r.groups, r.versions, r.resources) for r in fact.rules], verdicts.judge.versions
+        [(r.groups, r.versions, r.resources) for r in fact.rules], verdicts.checker.versions
     )
     if stale_rules and any(
         verdicts.is_removed_by_upgrade(row.api_version, row.resource) for row in stale_rules.rows
@@ -106,7 +106,7 @@ def check_removed_kind(fact: StoredObjectCount, verdicts: ApiVerdicts) -> Iterat
     """Yield a blocker if objects exist of a kind that the target does not serve in any version."""
     rows = [
         r
-        for r in verdicts.judge.knowledge.apis
+        for r in verdicts.checker.knowledge.apis
         if r.group == fact.group and r.resource == fact.resource and r.what == "object"
     ]
     if (

@@ -168,10 +168,10 @@ def _field_findings(
     The manifest is only parsed if a substring search finds a relevant field. Volumes are not
     checked here, because kinds with volumes are read in full and checked in their live state.
     """
-    if not verdicts.judge.needs_parsing(api_version, obj.kind, text.encode()):
+    if not verdicts.checker.needs_parsing(api_version, obj.kind, text.encode()):
         return
     document: Any = msgspec.json.decode(text)
-    for finding in verdicts.judge.check(from_python(document, 0), ""):
+    for finding in verdicts.checker.check(from_python(document, 0), ""):
         if finding.rule.startswith("field-"):
             yield _object_finding(obj, finding, "stale", ["found in the last applied manifest"])
 

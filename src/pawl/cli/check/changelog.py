@@ -97,7 +97,7 @@ def changelog(
     checklist = Checklist(
         source=since,
         target=to,
-        judged=evaluate_notes(notes.items, facts, default_release_data(), store.known()),
+        notes=evaluate_notes(notes.items, facts, default_release_data(), store.known()),
         read=notes.read,
         unread=notes.unread,
         manifests_unread=facts.uses_unread,

@@ -244,8 +244,8 @@ def _print_summary(output: Path, config: dict[str, Any], notes: Sequence[str]) -
     layout = config.get("layout", {})
     if layout.get("kind") == "kubeadm":
         print("its components use the kubeadm layout: static pods and a kubelet from a package")
-        for component, program in layout.get("binaries", {}).items():
-            print(f"except {component}, which is a systemd unit that starts {program['file']}")
+        for component, binary in layout.get("binaries", {}).items():
+            print(f"except {component}, which is a systemd unit that starts {binary['file']}")
     else:
         print("its components run as systemd units")
     if balancer := config.get("load_balancer", {}).get("host"):

@@ -105,14 +105,14 @@ class Checklist(msgspec.Struct, frozen=True, kw_only=True):
     schema: int = 1
     source: str
     target: str
-    judged: tuple[EvaluatedNote, ...]
+    notes: tuple[EvaluatedNote, ...]
     read: tuple[str, ...] = ()
     unread: tuple[str, ...] = ()
     manifests_unread: tuple[str, ...] = ()
 
     @property
     def open(self) -> tuple[EvaluatedNote, ...]:
-        return tuple(j for j in self.judged if j.blocks)
+        return tuple(j for j in self.notes if j.blocks)
 
 
 def note_id(prs: tuple[int, ...], text: str) -> str:

@@ -36,8 +36,8 @@ _TABLES = (
         "disagreements",
         "etcd_rules",
     ),
-    *("fields", "flags", "gates", "in_tree", "notes", "plugins", "releases", "sources", "sums"),
-    *("addon_compatibility", "corefile"),
+    *("fields", "flags", "gates", "in_tree", "notes", "plugins", "releases", "sources"),
+    *("addon_compatibility", "checksums", "corefile"),
 )
 BUILT_IN: Mapping[str, Path] = {name: DATA / f"{name}.json" for name in _TABLES}
 """The file in the package for each table."""

@@ -37,10 +37,10 @@ class ReleaseChecksums(Row, frozen=True, kw_only=True):
 
 @functools.cache
 def _checksums_by_release() -> dict[tuple[str, str, str], ReleaseChecksums]:
-    rows = table("sums", ReleaseChecksums)
+    rows = table("checksums", ReleaseChecksums)
     if bundle.installed():  # a bundle can add checksums, but cannot override built-in ones
         rows += msgspec.json.decode(
-            bundle.BUILT_IN["sums"].read_bytes(), type=tuple[ReleaseChecksums, ...]
+            bundle.BUILT_IN["checksums"].read_bytes(), type=tuple[ReleaseChecksums, ...]
         )
     return {(row.project, row.version, row.platform): row for row in rows}
 

@@ -44,7 +44,7 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
         snapshot = await ctx.tools.etcd.snapshot(host, directory, cluster)
     version = version_of("etcd", member, state) if (member := state.member(host)) else None
     if version and ctx.tools.runtime.delivery("etcd") in ("image", "file"):
-        for each in state.voters:  # its etcdutl lies elsewhere; each member may need it
+        for each in state.voters:  # any member may need etcdutl, which is staged separately
             await staging.stage(
                 ctx, HostComponent(host=each.host, component="etcd", version=str(version))
             )

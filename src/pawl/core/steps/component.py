@@ -335,7 +335,7 @@ async def _wait_for_package_manager(ctx: Context, host: str) -> None:
 
 
 async def _wait_until_stopped(ctx: Context, host: str, component: str) -> None:
-    """Wait for a stop that is already in progress, whoever requested it."""
+    """Wait for a stop that is already in progress, even if pawl did not request it."""
 
     def has_stopped(state: ClusterState) -> str | None:
         stopping = state.installed(host, component).state == "stopping"

@@ -381,7 +381,7 @@ def test_urgent_note_blocks_until_it_is_acknowledged_by_name() -> None:
     items = tuple(notes().values())
     facts = Facts(state("--v=2"), ())
     blocked = Checklist(
-        source="1.36", target="1.37", judged=evaluate_notes(items, facts, default_release_data())
+        source="1.36", target="1.37", notes=evaluate_notes(items, facts, default_release_data())
     )
     assert [j.item.prs for j in blocked.open] == [(11,)]
     (finding,) = note_findings(blocked.open)
@@ -391,7 +391,7 @@ def test_urgent_note_blocks_until_it_is_acknowledged_by_name() -> None:
     free = Checklist(
         source="1.36",
         target="1.37",
-        judged=evaluate_notes(items, facts, default_release_data(), [ack]),
+        notes=evaluate_notes(items, facts, default_release_data(), [ack]),
     )
     assert not free.open
     assert "acknowledged by Ada on 2026-11-24: done" in markdown(free)

@@ -30,7 +30,7 @@ def test_every_etcd_minor_has_a_checksum_for_a_release_without_known_bugs() -> N
     minors = {r.minor for r in default_release_data().releases if r.project == "etcd"}
     versions = [
         Version.parse(row.version)
-        for row in table("sums", ReleaseChecksums)
+        for row in table("checksums", ReleaseChecksums)
         if row.project == "etcd"
     ]
     assert minors - {str(v.minor_line) for v in versions if not etcd.known_bugs(v)} == {"3.4"}

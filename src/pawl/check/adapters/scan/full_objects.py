@@ -55,7 +55,7 @@ class _Page(msgspec.Struct):
     metadata: ListMeta = ListMeta()
 
 
-async def read(client: KubeClient, judge: ManifestChecker) -> AsyncIterator[tuple[ScanFact, ...]]:
+async def read(client: KubeClient, checker: ManifestChecker) -> AsyncIterator[tuple[ScanFact, ...]]:
     """Yield the lint findings for each page of objects, or a `UnavailableSource` fact if a list
     fails."""
     for path, rules in RULES.items():
@@ -63,7 +63,7 @@ async def read(client: KubeClient, judge: ManifestChecker) -> AsyncIterator[tupl
         while True:
             try:
                 body = await client.raw(path, query)
-                findings = tuple(f for f in _lint_page(body, judge) if f.rule in rules)
+                findings = tuple(f for f in _lint_page(body, checker) if f.rule in rules)
                 yield (LintedObjects(findings=findings),)
                 token = msgspec.json.decode(body, type=_Page).metadata.more
             except (PawlError, Unparsable, msgspec.DecodeError) as error:
@@ -75,14 +75,14 @@ async def read(client: KubeClient, judge: ManifestChecker) -> AsyncIterator[tupl
             query["continue"] = token
 
 
-def _lint_page(body: bytes, judge: ManifestChecker) -> Iterator[LintFinding]:
+def _lint_page(body: bytes, checker: ManifestChecker) -> Iterator[LintFinding]:
     for _, api, kind, raw in from_json(body):
-        if judge.needs_parsing(api, kind, raw):
+        if checker.needs_parsing(api, kind, raw):
             node = parse_json_object(raw, api, kind, 0)
             segments = (node.text("metadata", "namespace"), kind, node.text("metadata", "name"))
             path = "/".join(("live", *filter(None, segments)))
-            if not _LEGACY_KUBELET_CONFIG.fullmatch(path) or minor_sort_key(judge.target) <= (
+            if not _LEGACY_KUBELET_CONFIG.fullmatch(path) or minor_sort_key(checker.target) <= (
                 1,
                 25,
             ):
-                yield from judge.check(node, path, read=documents_in)
+                yield from checker.check(node, path, read=documents_in)

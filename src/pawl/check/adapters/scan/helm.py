@@ -46,7 +46,7 @@ async def read_revisions(
                     yield UnavailableSource(where=where, why=str(error))
 
 
-async def read(client: KubeClient, judge: ManifestChecker) -> AsyncIterator[tuple[ScanFact, ...]]:
+async def read(client: KubeClient, checker: ManifestChecker) -> AsyncIterator[tuple[ScanFact, ...]]:
     """Lint each Helm release and yield its scan facts. Errors are yielded as facts, not raised."""
     async for result in read_revisions(client, fetch):
         if not isinstance(result, tuple):
@@ -54,9 +54,9 @@ async def read(client: KubeClient, judge: ManifestChecker) -> AsyncIterator[tupl
             continue
         revision, release = result
         where, chart = f"helm/{revision.namespace}/{revision.release}", release.chart
-        findings, unread = _lint_manifest(judge, release.manifest, where)
+        findings, unread = _lint_manifest(checker, release.manifest, where)
         hooks = "\n---\n".join(h.manifest for h in release.hooks or ())
-        hook_findings, hooks_unread = _lint_manifest(judge, hooks, where)
+        hook_findings, hooks_unread = _lint_manifest(checker, hooks, where)
         fact = ScannedHelmRelease(
             namespace=revision.namespace,
             name=revision.release,
@@ -74,10 +74,10 @@ async def read(client: KubeClient, judge: ManifestChecker) -> AsyncIterator[tupl
 
 
 def _lint_manifest(
-    judge: ManifestChecker, manifest: str, where: str
+    checker: ManifestChecker, manifest: str, where: str
 ) -> tuple[tuple[LintFinding, ...], tuple[NotRead, ...]]:
     if any(len(text) > MAX_OBJECT_BYTES for text in manifest.split("\n---")):
         return (), (NotRead(path=where, why="contains an object too large for the API server"),)
-    linter = Linter(judge, helm="")
+    linter = Linter(checker, helm="")
     linter.data(manifest.encode(), where)
     return tuple(linter.findings), tuple(linter.not_read)

@@ -85,8 +85,8 @@ class LiveScan:
             take([UnavailableSource(where="live", why=str(error))])
         parts = (
             self._read_objects(resources, running, take),
-            _forward_batches(helm.read(self._client, self._verdicts.judge), take),
-            _forward_batches(full_objects.read(self._client, self._verdicts.judge), take),
+            _forward_batches(helm.read(self._client, self._verdicts.checker), take),
+            _forward_batches(full_objects.read(self._client, self._verdicts.checker), take),
             self._read_metrics(take),
             _forward_batches(self._logs.read(search_patterns(self._verdicts, running)), take),
             self._read_extensions(take),
@@ -102,16 +102,16 @@ class LiveScan:
     async def _check_storage_versions(
         self, resources: tuple[Resource, ...], take: FactSink
     ) -> None:
-        judge = self._verdicts.judge
+        checker = self._verdicts.checker
         served = {(r.group, r.resource) for r in resources}
-        candidates = at_risk_resources(judge.knowledge, judge.target, served)
+        candidates = at_risk_resources(checker.knowledge, checker.target, served)
         if not candidates:
             return
         if self._read_storage_versions is None:
             names = ", ".join(s.name for s in candidates)
             text = (
                 "etcd was not checked, because that needs the etcd certificates from pawl.yaml; "
-                f"these resources may be stored in a version that {judge.target} cannot read: "
+                f"these resources may be stored in a version that {checker.target} cannot read: "
                 f"{names}"
             )
             take([ScanNote(text=text)])
@@ -127,7 +127,7 @@ class LiveScan:
             take(facts)
         except PawlError as error:
             take([UnavailableSource(where="live/customresourcedefinitions", why=str(error))])
-        known = self._verdicts.judge.knowledge.by_api
+        known = self._verdicts.checker.knowledge.by_api
 
         def is_deprecated(r: Resource) -> bool:
             if (r.api_version, r.kind) in deprecated_crds:

@@ -156,10 +156,10 @@ def _jump_host(host: InventoryHost) -> str:
         if key.lower() == "proxyjump":
             return command
         if key.lower() == "proxycommand":
-            program, _, arguments = command.partition(" ")
+            executable, _, arguments = command.partition(" ")
             options, names = _options(arguments)
             flags = dict(options)
-            if PurePath(program).name != "ssh" or "-W" not in flags or not names:
+            if PurePath(executable).name != "ssh" or "-W" not in flags or not names:
                 return command
             user = f"{flags['-l']}@" if "-l" in flags else ""
             return user + names[0] + (f":{flags['-p']}" if "-p" in flags else "")

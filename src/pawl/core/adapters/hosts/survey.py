@@ -35,17 +35,17 @@ async def survey(
         )
     seen, reader = parse(host, result.out), EtcdSettingsReader(connections, seconds)
 
-    async def with_settings(program: SurveyedComponent) -> SurveyedComponent:
-        if program.component != "etcd":
-            return program
-        if program.unit:
-            settings = await reader.of_unit(host, program.unit)
+    async def with_settings(instance: SurveyedComponent) -> SurveyedComponent:
+        if instance.component != "etcd":
+            return instance
+        if instance.unit:
+            settings = await reader.of_unit(host, instance.unit)
         else:
             settings = await reader.of_pod(host, f"{seen.manifests}/etcd.yaml")
-        return msgspec.structs.replace(program, settings=settings)
+        return msgspec.structs.replace(instance, settings=settings)
 
-    programs = tuple([await with_settings(running) for running in seen.programs])
-    return msgspec.structs.replace(seen, programs=programs)
+    components = tuple([await with_settings(running) for running in seen.components])
+    return msgspec.structs.replace(seen, components=components)
 
 
 def parse(host: str, out: str) -> SurveyedHost:
@@ -57,7 +57,7 @@ def parse(host: str, out: str) -> SurveyedHost:
 def _parse_lines(out: str) -> SurveyedHost:
     single: dict[str, str] = {}
     addresses: list[str] = []
-    programs: dict[str, dict[str, SurveyedComponent]] = defaultdict(dict)  # by component and unit
+    components: dict[str, dict[str, SurveyedComponent]] = defaultdict(dict)  # by component and unit
     balancer, file = "", ""
     read_only: set[str] = set()
     for line in out.split("\n"):
@@ -67,7 +67,7 @@ def _parse_lines(out: str) -> SurveyedHost:
             case ["program", component, unit, words, encoded_properties]:
                 properties = _text(encoded_properties)
                 start = _START.search(properties)
-                programs[component].setdefault(
+                components[component].setdefault(
                     unit,
                     SurveyedComponent(
                         component=component,
@@ -79,7 +79,7 @@ def _parse_lines(out: str) -> SurveyedHost:
                 )
             case ["pod", component, manifest]:
                 flags = _flags(_text(manifest), component)
-                programs[component] = {"": SurveyedComponent(component=component, flags=flags)}
+                components[component] = {"": SurveyedComponent(component=component, flags=flags)}
             case ["read-only", component]:
                 read_only.add(component)
             case ["haproxy", path, text]:
@@ -92,9 +92,9 @@ def _parse_lines(out: str) -> SurveyedHost:
         manifests=single.get("manifests", "").rstrip("/"),
         api_server_url=single.get("asks", ""),
         mover=single.get("mover", ""),
-        programs=tuple(
+        components=tuple(
             msgspec.structs.replace(p, read_only=p.component in read_only)
-            for units in programs.values()
+            for units in components.values()
             for p in units.values()
         ),
         balancer=balancer,

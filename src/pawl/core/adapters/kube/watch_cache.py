@@ -9,7 +9,7 @@ each list is requested only once. Readers query the API directly while a list is
 before they modify an object.
 
 Objects are stored as compressed raw JSON, because each reader decodes different fields. 5,000 pods
-of 7 kB each take 5 MB (bench/emptying.py).
+of 7 kB each take 5 MB (bench/drain_api_load.py).
 """
 
 from __future__ import annotations

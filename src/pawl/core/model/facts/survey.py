@@ -76,7 +76,7 @@ class SurveyedHost(Fact, frozen=True, kw_only=True):
     manifests: str = ""
     api_server_url: str = ""
     mover: str = ""
-    programs: tuple[SurveyedComponent, ...] = ()
+    components: tuple[SurveyedComponent, ...] = ()
     balancer: str = ""
     balancer_file: str = ""
     socat: bool = False
@@ -85,7 +85,7 @@ class SurveyedHost(Fact, frozen=True, kw_only=True):
 
     def component(self, component: str) -> SurveyedComponent | None:
         """Return the component if it runs on this host, and otherwise None."""
-        return next((p for p in self.programs if p.component == component), None)
+        return next((p for p in self.components if p.component == component), None)
 
 
 class Survey(Fact, frozen=True, kw_only=True):

@@ -46,7 +46,7 @@ class Silencer:
     Args:
         by: The author recorded on each silence.
         machines: Returns the hosts being changed, each with all names that alerts may use for it.
-        tell: Called with a message when silencing fails.
+        on_error: Called with a message when silencing fails.
     """
 
     def __init__(

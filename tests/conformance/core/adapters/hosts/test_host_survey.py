@@ -113,7 +113,7 @@ async def test_units_static_pods_and_haproxy_are_detected(
         await connections.aclose()
         subprocess.run(["rm", "-rf", proc], check=True)
     etcd, events = sorted(
-        (p for p in seen.programs if p.component == "etcd"), key=lambda p: p.unit, reverse=True
+        (p for p in seen.components if p.component == "etcd"), key=lambda p: p.unit, reverse=True
     )
     assert events.unit == "etcd-events.service"
     assert events.flags == ("--listen-client-urls=https://a:2383", "--data-dir=/e")
@@ -152,7 +152,7 @@ async def test_only_processes_that_systemd_started_are_components(
         seen = await survey(connections, "h1", 30, str(proc))
     finally:
         await connections.aclose()
-    assert {(p.component, p.unit, p.flags) for p in seen.programs} == {
+    assert {(p.component, p.unit, p.flags) for p in seen.components} == {
         ("etcd", "store.service", ("--name=a",)),
         ("kubelet", "kubelet.service", ("--v=2",)),
     }

@@ -1,12 +1,12 @@
 """Compare the pod and user impact of replacing all nodes with pawl and with manual methods.
 
-    python bench/move.py                       # each method once; about 12 min, needs root
-    python bench/move.py --rolls 3
-    python bench/move.py --ways pawl
-    python bench/move.py --table results.jsonl # print the table of earlier results
+    python bench/node_replacement.py                        # about 12 min; needs root
+    python bench/node_replacement.py --runs 3
+    python bench/node_replacement.py --methods pawl
+    python bench/node_replacement.py --table results.jsonl  # print earlier results
 
 Each upgrade uses a new lab with one API server, one etcd member and two old workers, and is
-observed externally (_movewatch.py).
+observed externally (_measurement.py).
 
 `pawl` plans (`--only nodes --strategy nodes=replace`), approves and runs the upgrade.
 
@@ -34,7 +34,7 @@ from pathlib import Path
 from typing import Any
 
 import httpx2
-from _movewatch import NAMESPACE, Api, Measurement, fixtures
+from _measurement import NAMESPACE, Api, Measurement, fixtures
 
 from lab.artifacts import FETCH
 from lab.cluster import Lab
@@ -48,25 +48,25 @@ from pawl.core.model.settings.pace import Pace
 PAWL = (sys.executable, "-m", "pawl")
 OLD, NEW, ETCD = resolve("kubernetes", "1.36"), resolve("kubernetes", "1.37"), "3.6"
 SURGING = ("web", "backend", "solo")
-AFTER = 8.0
+COOLDOWN_SECONDS = 8.0
 """Seconds to keep measuring after the last old machine is removed."""
-FIGURES: dict[str, str] = {
-    "pod starts / pods that had to move": "1.00",
-    "missing pod-seconds of what can surge": "0",
-    "http failed": "0",
-    "redis-backed failed": "0",
-    "single replica failed": "0",
-    "websocket failed": "0",
-    "budget breaches": "0",
-    "moves onto an old node": "0",
-    "peak starts in flight / cap": "≤ 1",
-    "redis: peak new connections a second": "well under half",
+TARGETS: dict[str, str] = {
+    "starts per moved pod": "1.00",
+    "lost pod-seconds, apps that can surge": "0",
+    "failed requests, web": "0",
+    "failed requests, backend": "0",
+    "failed requests, single replica": "0",
+    "failed WebSocket messages": "0",
+    "PDB violations": "0",
+    "pods moved to an old node": "0",
+    "peak concurrent starts / limit": "≤ 1",
+    "peak new Redis connections per second": "well under half",
     "seconds": "-",
     "requests and messages sent": "-",
-    "missing pod-seconds of redis": "-",
+    "lost pod-seconds, Redis": "-",
 }
-"""Figure -> target, in the order of the table."""
-Way = Callable[["Roll"], None]
+"""The target value of each metric, in table order."""
+Method = Callable[["NodeReplacement"], None]
 
 
 def call(*argv: str, quiet: bool = False) -> str:
@@ -79,7 +79,7 @@ def call(*argv: str, quiet: bool = False) -> str:
     ).stdout
 
 
-class Roll:
+class NodeReplacement:
     """A context manager that creates a lab for one measured upgrade and then destroys it."""
 
     def __init__(self, lab: Lab, workers: int = 2) -> None:
@@ -87,26 +87,26 @@ class Roll:
         self.old = [f"worker-{i + 1}" for i in range(workers)]
         self.events: list[dict[str, Any]] = []
         """The events that `pawl run` printed. Empty for the manual methods."""
-        self.cap = 0
+        self.max_starts = 0
         """pawl's limit on concurrent pod starts, or 0 for the manual methods."""
 
-    def __enter__(self) -> Roll:
+    def __enter__(self) -> NodeReplacement:
         up(self.lab, self.old)
         self.api = Api(self.lab)
         self.api.apply(fixtures())
-        self.api.settled()
+        self.api.wait_for_rollouts()
         self.api.wait_for_node_ports()
-        self.redis_is_known()
+        self.warm_up_backends()
         return self
 
     def __exit__(self, *error: object) -> None:
         self.lab.down()
 
-    def redis_is_known(self) -> None:
+    def warm_up_backends(self) -> None:
         """Send requests so that each backend has a Redis connection, as in steady state."""
         address = f"{self.lab.spec.network.load_balancer}:{NODE_PORTS['backend']}"
 
-        def asked() -> bool:
+        def try_requests() -> bool:
             try:
                 for _ in range(6):
                     url = f"http://{address}/"
@@ -115,31 +115,31 @@ class Roll:
                 raise NotReady(str(error)) from error
             return True
 
-        wait("the backend to answer", asked)
+        wait("the backend to respond", try_requests)
 
     @property
     def config(self) -> str:
         return str(self.lab.dir.config)
 
-    def measure(self, way: Way) -> Measurement:
-        found = Measurement(self.lab, self.api, self.old, SURGING)
-        found.start()
+    def measure(self, method: Method) -> Measurement:
+        measurement = Measurement(self.lab, self.api, self.old, SURGING)
+        measurement.start()
         try:
             time.sleep(3)
-            self.began = time.time()
-            way(self)
-            self.ended = time.time()
-            time.sleep(AFTER)
+            self.started_at = time.time()
+            method(self)
+            self.ended_at = time.time()
+            time.sleep(COOLDOWN_SECONDS)
         finally:
-            found.stop()
-        return found
+            measurement.stop()
+        return measurement
 
-    # -- the ways
+    # -- upgrade methods
 
     def pawl(self) -> None:
         plan = self.lab.dir.path / "move-plan.json"
         config = ("--config", self.config)
-        self.cap = json.loads(
+        self.max_starts = json.loads(
             subprocess.run(
                 [*PAWL, "workloads", "--surge", "all", "-o", "json", *config],
                 text=True,
@@ -147,12 +147,12 @@ class Roll:
             ).stdout
         )["max_concurrent_starts"]
         only = ("--only", "nodes", "--strategy", "nodes=replace")
-        words = (*PAWL, "plan", "--to", NEW, *only, *config, "--out", str(plan))
+        command = (*PAWL, "plan", "--to", NEW, *only, *config, "--out", str(plan))
         # A new lab may not be healthy yet on the first attempt.
-        wait("a plan", lambda: subprocess.run(words, stdout=subprocess.PIPE).returncode == 0)
+        wait("a plan", lambda: subprocess.run(command, stdout=subprocess.PIPE).returncode == 0)
         digest = json.loads(plan.read_text())["digest"]
         call(*PAWL, "approve", digest, "plan", *config)
-        self.began = time.time()
+        self.started_at = time.time()
         out = subprocess.run(
             [*PAWL, "run", digest, "--no-probe", "-o", "json", *config],
             text=True,
@@ -160,45 +160,45 @@ class Roll:
         )
         self.events = [json.loads(line) for line in out.stdout.splitlines()]
         if out.returncode:
-            raise RuntimeError(f"pawl run ended with {out.returncode}: {self.events[-3:]}")
+            raise RuntimeError(f"pawl run exited with {out.returncode}: {self.events[-3:]}")
 
     def drain(self) -> None:
-        self._unbudget()
+        self._delete_solo_pdb()
         for name in self.old:
-            self._new(name)
+            self._add_replacement(name)
             flags = ("--ignore-daemonsets", "--delete-emptydir-data", "--timeout=300s")
             self.kubectl("drain", name, *flags)
-            self._gone(name)
+            self._remove_node(name)
 
     def restart(self) -> None:
-        self._unbudget()
+        self._delete_solo_pdb()
         for name in self.old:
-            self._new(name)
+            self._add_replacement(name)
         self.kubectl("cordon", *self.old)
         everything = ("deployment,statefulset", "-n", NAMESPACE)
         self.kubectl("rollout", "restart", *everything)
         for kind in ("deployment", "statefulset"):
             self.kubectl("rollout", "status", kind, "-n", NAMESPACE, "--timeout=300s")
         for name in self.old:
-            self._gone(name)
+            self._remove_node(name)
 
-    def _unbudget(self) -> None:
+    def _delete_solo_pdb(self) -> None:
         """Delete the `solo` PDB, which would otherwise block every drain."""
         self.kubectl("delete", "pdb", "solo", "-n", NAMESPACE)
 
     def kubectl(self, *argv: str) -> str:
-        program = self.lab.dir.path / "bin" / "kubectl"
-        if not program.exists():
-            into = ("--into", str(program.parent))
+        binary = self.lab.dir.path / "bin" / "kubectl"
+        if not binary.exists():
+            into = ("--into", str(binary.parent))
             call(*PAWL, *FETCH, "kubectl", NEW, *into, quiet=True)
-        return call(str(program), f"--kubeconfig={self.lab.dir.kubeconfig}", *argv)
+        return call(str(binary), f"--kubeconfig={self.lab.dir.kubeconfig}", *argv)
 
-    def _new(self, name: str) -> None:
+    def _add_replacement(self, name: str) -> None:
         self.lab.add(f"{name}-new", "worker", versions={"kubernetes": NEW})
         self.kubectl("wait", "--for=create", f"node/{name}-new", "--timeout=60s")
         self.kubectl("wait", "--for=condition=Ready", f"node/{name}-new", "--timeout=60s")
 
-    def _gone(self, name: str) -> None:
+    def _remove_node(self, name: str) -> None:
         self.kubectl("delete", "node", name)
         self.lab.remove(name)
 
@@ -213,79 +213,87 @@ def up(lab: Lab, old: list[str]) -> None:
     )
     for name in old:
         lab.add(name, "worker", versions={"kubernetes": OLD})
-    lab.up()  # the workloads follow the workers
+    lab.up()  # deploys the workloads now that there are workers
 
 
-# -- figures -----------------------------------------------------------------------------------
+# -- metrics -----------------------------------------------------------------------------------
 
 
-def figures(roll: Roll, m: Measurement) -> dict[str, Any]:
-    move, lanes = m.movement, m.lanes
-    cap = roll.cap or Pace().starts(move.moving)
-    actual = roll.ended - roll.began - _soaked(roll.events)
+def metrics_of(replacement: NodeReplacement, m: Measurement) -> dict[str, Any]:
+    pods, probes = m.availability, m.probes
+    max_starts = replacement.max_starts or Pace().starts(pods.pods_to_move)
+    actual = replacement.ended_at - replacement.started_at - _soak_seconds(replacement.events)
     return {
-        "pod starts / pods that had to move": round(move.amplification, 2),
-        "missing pod-seconds of what can surge": round(move.dip, 1),
-        "http failed": lanes["web"].failed,
-        "redis-backed failed": lanes["backend"].failed,
-        "single replica failed": lanes["solo"].failed,
-        "websocket failed": lanes["websocket"].failed,
-        "budget breaches": len(move.breaches),
-        "moves onto an old node": len(move.back),
-        "peak starts in flight / cap": round(move.peak / cap, 2),
-        "redis: peak new connections a second": m.redis.peak,
+        "starts per moved pod": round(pods.amplification, 2),
+        "lost pod-seconds, apps that can surge": round(pods.lost_pod_seconds, 1),
+        "failed requests, web": probes["web"].failed,
+        "failed requests, backend": probes["backend"].failed,
+        "failed requests, single replica": probes["solo"].failed,
+        "failed WebSocket messages": probes["websocket"].failed,
+        "PDB violations": len(pods.pdb_violations),
+        "pods moved to an old node": len(pods.moved_to_old_nodes),
+        "peak concurrent starts / limit": round(pods.peak_starts / max_starts, 2),
+        "peak new Redis connections per second": m.redis.peak,
         "seconds": round(actual, 1),
-        "requests and messages sent": sum(lane.sent for lane in lanes.values()),
-        "missing pod-seconds of redis": round(move.missing["redis"], 1),
+        "requests and messages sent": sum(probe.sent for probe in probes.values()),
+        "lost pod-seconds, Redis": round(pods.missing["redis"], 1),
     }
 
 
-def told(m: Measurement) -> dict[str, Any]:
+def details(m: Measurement) -> dict[str, Any]:
     """Return the detailed measurements behind the summary metrics."""
     return {
-        "moving": m.movement.moving,
-        "starts": m.movement.starts,
-        "peak": m.movement.peak,
-        "breaches": m.movement.breaches,
-        "back": m.movement.back,
-        "missing": {k: round(v, 1) for k, v in m.movement.missing.items()},
-        "seconds": {k: [round(s, 1) for s in v] for k, v in m.movement.seconds.items()},
-        "ends": {k: [round(s, 1) for s in v] for k, v in m.movement.ends.items()},
-        "errors": {k: dict(v.errors) for k, v in m.lanes.items() if v.errors},
+        "pods to move": m.availability.pods_to_move,
+        "starts": m.availability.starts,
+        "peak concurrent starts": m.availability.peak_starts,
+        "PDB violations": m.availability.pdb_violations,
+        "moved to old nodes": m.availability.moved_to_old_nodes,
+        "lost pod-seconds": {k: round(v, 1) for k, v in m.availability.missing.items()},
+        "startup seconds": {
+            k: [round(s, 1) for s in v] for k, v in m.availability.startup_seconds.items()
+        },
+        "shutdown seconds": {
+            k: [round(s, 1) for s in v] for k, v in m.availability.shutdown_seconds.items()
+        },
+        "errors": {k: dict(v.errors) for k, v in m.probes.items() if v.errors},
         "redis samples": len(m.redis.samples),
-        "watches that had to go on": m.holes,
-        "seconds in which this machine stood still": round(sum(b - a for a, b in m.still), 1),
+        "watch restarts": m.watch_restarts,
+        "host stall seconds": round(sum(b - a for a, b in m.stalls), 1),
     }
 
 
-def _soaked(events: list[dict[str, Any]]) -> float:
+def _soak_seconds(events: list[dict[str, Any]]) -> float:
     """Return the total seconds spent in soak steps."""
-    began: dict[str, float] = {}
+    started_at: dict[str, float] = {}
     total = 0.0
     for e in events:
         if e["event"] == "step-started" and e["step"].endswith("/soak"):
-            began[e["step"]] = e["at"]
-        elif e["event"] == "step-done" and e["step"] in began:
-            total += e["at"] - began.pop(e["step"])
+            started_at[e["step"]] = e["at"]
+        elif e["event"] == "step-done" and e["step"] in started_at:
+            total += e["at"] - started_at.pop(e["step"])
     return total
 
 
 # -- the table ---------------------------------------------------------------------------------
 
-WAYS: dict[str, Way] = {"pawl": Roll.pawl, "drain": Roll.drain, "restart": Roll.restart}
+METHODS: dict[str, Method] = {
+    "pawl": NodeReplacement.pawl,
+    "drain": NodeReplacement.drain,
+    "restart": NodeReplacement.restart,
+}
 
 
 def table(results: list[dict[str, Any]]) -> str:
-    by_way = {w: [r["figures"] for r in results if r["way"] == w] for w in WAYS}
-    heads = [f"{w}, {len(rs)}" for w, rs in by_way.items()]
-    lines = [f"| median / worst | target | {' | '.join(heads)} |", "|---|---|---|---|---|"]
-    for name, target in FIGURES.items():
-        cells = [_cell([f[name] for f in rs]) for rs in by_way.values()]
+    by_method = {w: [r["metrics"] for r in results if r["method"] == w] for w in METHODS}
+    headings = [f"{w}, {len(rs)}" for w, rs in by_method.items()]
+    lines = [f"| median / worst | target | {' | '.join(headings)} |", "|---|---|---|---|---|"]
+    for name, target in TARGETS.items():
+        cells = [_format_cell([f[name] for f in rs]) for rs in by_method.values()]
         lines.append(f"| {name} | {target} | {' | '.join(cells)} |")
     return "\n".join(lines)
 
 
-def _cell(values: list[float]) -> str:
+def _format_cell(values: list[float]) -> str:
     if not values:
         return "not measured"
     worst = max(values)
@@ -297,25 +305,29 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--lab", default="move", help="name of the lab that is raised")
-    parser.add_argument("--ways", default=",".join(WAYS))
-    parser.add_argument("--rolls", type=int, default=1)
-    parser.add_argument("--results", type=Path, default=Path("move-results.jsonl"))
-    parser.add_argument("--table", type=Path, help="print the table of these results and end")
-    given = parser.parse_args()
-    if given.table:
-        print(table([json.loads(line) for line in given.table.read_text().splitlines()]))
+    parser.add_argument("--lab", default="move", help="name of the lab to create")
+    parser.add_argument("--methods", default=",".join(METHODS))
+    parser.add_argument("--runs", type=int, default=1)
+    parser.add_argument("--results", type=Path, default=Path("node-replacement-results.jsonl"))
+    parser.add_argument("--table", type=Path, help="only print the table of this results file")
+    args = parser.parse_args()
+    if args.table:
+        print(table([json.loads(line) for line in args.table.read_text().splitlines()]))
         return
     if os.geteuid() != 0:
-        sys.exit("bench/move.py raises labs, and that needs root")
+        sys.exit("creating a lab requires root")
     results = []
-    with given.results.open("a") as out:
-        for number in range(given.rollout_seconds):
-            for way in given.paths.split(","):
-                print(f"roll {number + 1} of {given.rollout_seconds}: {way}", file=sys.stderr)
-                with Roll(open_lab(given.lab)) as roll:
-                    seen = roll.measure(WAYS[way])
-                    result = {"way": way, "figures": figures(roll, seen), "told": told(seen)}
+    with args.results.open("a") as out:
+        for number in range(args.runs):
+            for method in args.methods.split(","):
+                print(f"run {number + 1} of {args.runs}: {method}", file=sys.stderr)
+                with NodeReplacement(open_lab(args.lab)) as replacement:
+                    measurement = replacement.measure(METHODS[method])
+                    result = {
+                        "method": method,
+                        "metrics": metrics_of(replacement, measurement),
+                        "details": details(measurement),
+                    }
                 results.append(result)
                 out.write(json.dumps(result) + "\n")
                 out.flush()

@@ -1,4 +1,4 @@
-"""Measures a lab externally: pod availability with watches, and user impact with requests.
+"""Measure a lab externally: pod availability with watches, and user impact with requests.
 
 `Measurement` runs in its own thread with its own connections, and does not depend on pawl's
 reports.
@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any
 
 import httpx2
-from _movement import Movement, Pod
-from _traffic import Lane, Redis, http, websocket
+from _pod_availability import Pod, PodAvailability
+from _traffic import ProbeStats, RedisConnections, send_messages, send_requests
 
 from lab import workloads
 from lab.cluster import Lab
@@ -29,11 +29,11 @@ NAMESPACE = workloads.NAMESPACE
 SOLO, ECHO, REDIS = 30090, 30091, 30092
 """NodePorts of the Services that are added for the measurement."""
 RATE = 8.0
-"""Requests per second in each lane. The rate is low because the lab shares the same CPU cores."""
+"""Requests per second for each probe. The rate is low because the lab shares the same CPU cores."""
 SOCKETS = 3
-BEAT, STILL = 0.1, 1.0
+HEARTBEAT_SECONDS, STALL_SECONDS = 0.1, 1.0
 """The heartbeat interval, and the heartbeat delay that indicates CPU starvation, in seconds."""
-AFTERMATH = 5.0
+STALL_RECOVERY_SECONDS = 5.0
 """Seconds for which a stall can still have effects: three readiness probes, 1 s apart."""
 PODS = f"/api/v1/namespaces/{NAMESPACE}/pods"
 
@@ -42,13 +42,13 @@ def fixtures() -> list[workloads.Object]:
     """Return a single-replica app whose PDB blocks all evictions, and direct NodePort Services."""
     solo = workloads._deployment("solo", 1, {})
     solo["spec"]["template"]["spec"]["containers"][0]["image"] = "pawl.lab/web:1"
-    budget = workloads._pdb("solo")
-    budget["spec"] = {"minAvailable": 1, "selector": {"matchLabels": {"app": "solo"}}}
+    pdb = workloads._pdb("solo")
+    pdb["spec"] = {"minAvailable": 1, "selector": {"matchLabels": {"app": "solo"}}}
     return [
-        budget,
+        pdb,
         _node_port_service("solo", "solo", SOLO, 8080),
         _node_port_service("echo", "web", ECHO, 8080),
-        _node_port_service("redis-door", "redis", REDIS, 6379),
+        _node_port_service("redis-direct", "redis", REDIS, 6379),
         solo,
     ]
 
@@ -61,8 +61,7 @@ def _node_port_service(name: str, app: str, port: int, target: int) -> workloads
 
 
 class Api:
-    """A blocking admin client for the lab's API that retries while the API server is
-    unavailable."""
+    """A blocking admin client that retries while the lab's API server is unavailable."""
 
     def __init__(self, lab: Lab) -> None:
         pki: Path = lab.pki.directory
@@ -72,37 +71,37 @@ class Api:
         self._client = httpx2.Client(verify=self.context, trust_env=False, timeout=15)
 
     def __call__(self, method: str, path: str, body: Any = None) -> Any:
-        kind = "application/apply-patch+yaml" if method == "PATCH" else "application/json"
-        asked = f"{path}?fieldManager=bench&force=true" if method == "PATCH" else path
-        found: list[Any] = []
+        content_type = "application/apply-patch+yaml" if method == "PATCH" else "application/json"
+        target = f"{path}?fieldManager=bench&force=true" if method == "PATCH" else path
+        results: list[Any] = []
 
-        def answered() -> bool:
+        def try_request() -> bool:
             try:
-                answer = self._client.request(
-                    method, self.url + asked, json=body, headers={"content-type": kind}
+                response = self._client.request(
+                    method, self.url + target, json=body, headers={"content-type": content_type}
                 )
-                found.append(answer.raise_for_status().json())
+                results.append(response.raise_for_status().json())
             except httpx2.HTTPError as error:
                 raise NotReady(str(error)) from error
             return True
 
-        wait(f"{method} {path}", answered)
-        return found[0]
+        wait(f"{method} {path}", try_request)
+        return results[0]
 
     def apply(self, items: Sequence[workloads.Object]) -> None:
         for item in items:
             self("PATCH", workloads.api_path(item), item)
 
-    def settled(self, seconds: float = READY_TIMEOUT) -> None:
+    def wait_for_rollouts(self, seconds: float = READY_TIMEOUT) -> None:
         """Wait until all pods of the namespace's Deployments and StatefulSets are Ready."""
         end = time.monotonic() + seconds
         while True:
-            found = [
+            items = [
                 item
                 for kind in ("deployments", "statefulsets")
                 for item in self("GET", f"/apis/apps/v1/namespaces/{NAMESPACE}/{kind}")["items"]
             ]
-            waiting = [i["metadata"]["name"] for i in found if not _rolled(i)]
+            waiting = [i["metadata"]["name"] for i in items if not _is_rolled_out(i)]
             if not waiting:
                 return
             assert time.monotonic() < end, f"not Ready: {waiting}"
@@ -117,46 +116,46 @@ class Api:
         end = time.monotonic() + seconds
         for app, port in (("solo", SOLO), ("web", ECHO), ("redis", REDIS)):
             for pod in self("GET", f"{PODS}?labelSelector=app={app}")["items"]:
-                door = (pod["status"]["hostIP"], port)
-                while not _accepts_connections(door):
-                    assert time.monotonic() < end, f"{app}: cannot connect to {door}"
+                address = (pod["status"]["hostIP"], port)
+                while not _accepts_connections(address):
+                    assert time.monotonic() < end, f"{app}: cannot connect to {address}"
                     time.sleep(0.1)
 
 
-def _accepts_connections(door: tuple[str, int]) -> bool:
+def _accepts_connections(address: tuple[str, int]) -> bool:
     try:
-        socket.create_connection(door, timeout=1).close()
+        socket.create_connection(address, timeout=1).close()
     except OSError:
         return False
     return True
 
 
-def _rolled(item: dict[str, Any]) -> bool:
-    status, wanted = item.get("status", {}), item["spec"]["replicas"]
+def _is_rolled_out(item: dict[str, Any]) -> bool:
+    status, desired = item.get("status", {}), item["spec"]["replicas"]
     return bool(
         status.get("observedGeneration", 0) >= item["metadata"]["generation"]
-        and status.get("readyReplicas", 0) == status.get("replicas", 0) == wanted
-        and status.get("updatedReplicas", wanted) == wanted
+        and status.get("readyReplicas", 0) == status.get("replicas", 0) == desired
+        and status.get("updatedReplicas", desired) == desired
     )
 
 
 class Measurement:
-    """Observes the lab from `start` to `stop`. Results are in `movement`, `lanes` and `redis`."""
+    """Measures pod availability, request failures and Redis connections until it is stopped."""
 
     def __init__(self, lab: Lab, api: Api, old: Sequence[str], surging: Sequence[str]) -> None:
         self._lab, self._api = lab, api
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._run, daemon=True)
-        self._over = asyncio.Event()
+        self._stop_requested = asyncio.Event()
         self._ready = threading.Event()
         self._error: BaseException | None = None
         self.nodes: dict[str, str] = {}
-        """node -> address."""
-        self.lanes = {n: Lane(n) for n in ("web", "backend", "solo", "websocket")}
-        self.redis = Redis()
-        self.holes = 0
+        """The address of each node, by node name."""
+        self.probes = {n: ProbeStats(n) for n in ("web", "backend", "solo", "websocket")}
+        self.redis = RedisConnections()
+        self.watch_restarts = 0
         """The number of times that a watch ended and was resumed. No events are lost."""
-        self.still: list[tuple[float, float]] = []
+        self.stalls: list[tuple[float, float]] = []
         """(start, end) of each interval in which the host, and therefore the lab, was stalled."""
         items = [
             i
@@ -164,32 +163,32 @@ class Measurement:
             for i in api("GET", f"/apis/apps/v1/namespaces/{NAMESPACE}/{kind}")["items"]
         ]
         desired = {i["metadata"]["name"]: int(i["spec"]["replicas"]) for i in items}
-        budgets = {}
+        min_healthy = {}
         for b in api("GET", f"/apis/policy/v1/namespaces/{NAMESPACE}/poddisruptionbudgets")[
             "items"
         ]:
             app, spec = b["spec"]["selector"]["matchLabels"]["app"], b["spec"]
             if "minAvailable" in spec:
-                budgets[app] = int(spec["minAvailable"])
+                min_healthy[app] = int(spec["minAvailable"])
             else:
-                budgets[app] = desired[app] - int(spec["maxUnavailable"])
-        self.movement = Movement(
-            old=frozenset(old),
+                min_healthy[app] = desired[app] - int(spec["maxUnavailable"])
+        self.availability = PodAvailability(
+            old_nodes=frozenset(old),
             desired=desired,
-            budgets=budgets,
+            min_healthy=min_healthy,
             surging=frozenset(surging),
-            began=time.monotonic(),
+            started_at=time.monotonic(),
         )
 
     def start(self) -> None:
         self._thread.start()
         if not self._ready.wait(30) or self._error is not None:
-            raise RuntimeError("the measurement did not begin") from self._error
+            raise RuntimeError("the measurement did not start") from self._error
 
     def stop(self) -> None:
-        self._loop.call_soon_threadsafe(self._over.set)
+        self._loop.call_soon_threadsafe(self._stop_requested.set)
         self._thread.join(30)
-        self.movement.until(time.monotonic())
+        self.availability.advance_to(time.monotonic())
         if self._error is not None:
             raise self._error
 
@@ -209,60 +208,61 @@ class Measurement:
             timeout=httpx2.Timeout(10, read=None),
         ) as client:
             listed = (await client.get(PODS)).json()
-            self.movement.began = time.monotonic()
-            self.movement.first(listed["items"])
+            self.availability.started_at = time.monotonic()
+            self.availability.record_initial_pods(listed["items"])
             nodes = (await client.get("/api/v1/nodes")).json()
             for n in nodes["items"]:
-                self._node("ADDED", n)
+                self._on_node_event("ADDED", n)
             tasks = [
-                self._events(client, PODS, listed, self._pod),
-                self._events(client, "/api/v1/nodes", nodes, self._node),
-                http(self.lanes["web"], self._balanced("web"), RATE),
-                http(self.lanes["backend"], self._balanced("backend"), RATE),
-                http(self.lanes["solo"], self._door("solo", SOLO), RATE),
+                self._stream_events(client, PODS, listed, self._on_pod_event),
+                self._stream_events(client, "/api/v1/nodes", nodes, self._on_node_event),
+                send_requests(self.probes["web"], self._load_balancer_targets("web"), RATE),
+                send_requests(self.probes["backend"], self._load_balancer_targets("backend"), RATE),
+                send_requests(self.probes["solo"], self._node_port_targets("solo", SOLO), RATE),
                 *(
-                    websocket(self.lanes["websocket"], self._door("web", ECHO, i), 2.0)
+                    send_messages(
+                        self.probes["websocket"], self._node_port_targets("web", ECHO, i), 2.0
+                    )
                     for i in range(SOCKETS)
                 ),
-                self.redis.watch(self._door("redis", REDIS)),
-                self._beat(),
+                self.redis.watch(self._node_port_targets("redis", REDIS)),
+                self._detect_stalls(),
             ]
             running = [asyncio.create_task(t) for t in tasks]
             self._ready.set()
-            over = asyncio.create_task(self._over.wait())
-            done, _ = await asyncio.wait([over, *running], return_when=asyncio.FIRST_COMPLETED)
-            for task in (over, *running):
+            stop_task = asyncio.create_task(self._stop_requested.wait())
+            done, _ = await asyncio.wait([stop_task, *running], return_when=asyncio.FIRST_COMPLETED)
+            for task in (stop_task, *running):
                 task.cancel()
-            await asyncio.gather(over, *running, return_exceptions=True)
-            for task in done - {over}:
+            await asyncio.gather(stop_task, *running, return_exceptions=True)
+            for task in done - {stop_task}:
                 task.result()
 
-    async def _beat(self) -> None:
+    async def _detect_stalls(self) -> None:
         last = time.monotonic()
         while True:
-            await asyncio.sleep(BEAT)
+            await asyncio.sleep(HEARTBEAT_SECONDS)
             now = time.monotonic()
-            if now - last - BEAT > STILL:
-                self.still.append((last, now))
+            if now - last - HEARTBEAT_SECONDS > STALL_SECONDS:
+                self.stalls.append((last, now))
             last = now
 
-    def stood_still(self, began: float, ended: float) -> bool:
-        """Return whether the interval overlaps or closely follows a host stall, which invalidates
-        it."""
-        return any(began < to + AFTERMATH and ended > at for at, to in self.still)
+    def overlaps_stall(self, start: float, end: float) -> bool:
+        """Return whether the interval overlaps or closely follows a stall of the host."""
+        return any(start < to + STALL_RECOVERY_SECONDS and end > at for at, to in self.stalls)
 
-    async def _events(
+    async def _stream_events(
         self,
         client: httpx2.AsyncClient,
         path: str,
         listed: dict[str, Any],
-        take: Callable[[str, dict[str, Any]], None],
+        on_event: Callable[[str, dict[str, Any]], None],
     ) -> None:
         version = listed["metadata"]["resourceVersion"]
         while True:
-            asked = {"watch": "1", "resourceVersion": version, "allowWatchBookmarks": "true"}
+            params = {"watch": "1", "resourceVersion": version, "allowWatchBookmarks": "true"}
             try:
-                async with client.stream("GET", path, params=asked) as stream:
+                async with client.stream("GET", path, params=params) as stream:
                     stream.raise_for_status()
                     async for line in stream.aiter_lines():
                         event = json.loads(line)
@@ -270,15 +270,15 @@ class Measurement:
                             raise RuntimeError(f"the watch of {path} was lost: {event['object']}")
                         version = event["object"]["metadata"]["resourceVersion"]
                         if event["type"] != "BOOKMARK":
-                            take(event["type"], event["object"])
+                            on_event(event["type"], event["object"])
             except httpx2.HTTPError:
                 await asyncio.sleep(0.1)
-            self.holes += 1
+            self.watch_restarts += 1
 
-    def _pod(self, kind: str, item: dict[str, Any]) -> None:
-        self.movement.event(time.monotonic(), kind, item)
+    def _on_pod_event(self, kind: str, item: dict[str, Any]) -> None:
+        self.availability.record_event(time.monotonic(), kind, item)
 
-    def _node(self, kind: str, item: dict[str, Any]) -> None:
+    def _on_node_event(self, kind: str, item: dict[str, Any]) -> None:
         if kind == "DELETED":
             self.nodes.pop(item["metadata"]["name"], None)
             return
@@ -286,22 +286,28 @@ class Measurement:
             if a["type"] == "InternalIP":
                 self.nodes[item["metadata"]["name"]] = a["address"]
 
-    def _balanced(self, name: str) -> Callable[[], Sequence[tuple[str, int]]]:
+    def _load_balancer_targets(self, name: str) -> Callable[[], Sequence[tuple[str, int]]]:
         address = str(self._lab.spec.network.load_balancer)
         return lambda: [(address, NODE_PORTS[name])]
 
-    def _door(self, app: str, port: int, cut: int = 0) -> Callable[[], Sequence[tuple[str, int]]]:
-        """Return a function that lists nodes with a serving pod, falling back to terminating
-        pods."""
+    def _node_port_targets(
+        self, app: str, port: int, offset: int = 0
+    ) -> Callable[[], Sequence[tuple[str, int]]]:
+        """Return a function that lists the NodePorts of an app's serving pods.
+
+        If no pod is serving, the function falls back to terminating pods.
+        """
 
         def targets() -> Sequence[tuple[str, int]]:
-            pods = [p for p in self.movement.pods.values() if p.app == app and p.ready]
-            found = self._places([p for p in pods if not p.leaving]) or self._places(pods)
-            turn = cut % len(found) if found else 0
-            return [(a, port) for a in [*found[turn:], *found[:turn]]]
+            pods = [p for p in self.availability.pods.values() if p.app == app and p.ready]
+            addresses = self._node_addresses(
+                [p for p in pods if not p.terminating]
+            ) or self._node_addresses(pods)
+            shift = offset % len(addresses) if addresses else 0
+            return [(a, port) for a in [*addresses[shift:], *addresses[:shift]]]
 
         return targets
 
-    def _places(self, pods: Sequence[Pod]) -> list[str]:
+    def _node_addresses(self, pods: Sequence[Pod]) -> list[str]:
         names = dict.fromkeys(p.node for p in pods)
         return [self.nodes[n] for n in names if n in self.nodes]

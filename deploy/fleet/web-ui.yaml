@@ -1,5 +1,6 @@
-# The page in a management cluster, beside the workers of workers.yaml, which begin the runs. Its namespace, ConfigMap and Secret are theirs.
-# oauth2-proxy signs people in, in the same pod: whoever may exec there, or forward a port to it, can approve in any name. fleet.yaml has:
+# The web UI in a management cluster. It shares the namespace, ConfigMap and Secret of workers.yaml,
+# whose workers execute the runs. An oauth2-proxy sidecar authenticates users. Anyone who can exec
+# into the pod or port-forward to it can approve as any user. Add this to fleet.yaml:
 #   web_ui:
 #     url: https://pawl.example.com
 #     trusted_proxies: [127.0.0.1]
@@ -10,31 +11,31 @@
 #
 #   kubectl -n pawl create secret generic sign-in --from-literal=OAUTH2_PROXY_CLIENT_ID=pawl \
 #     --from-literal=OAUTH2_PROXY_CLIENT_SECRET=… --from-literal=OAUTH2_PROXY_COOKIE_SECRET=$(openssl rand -hex 16)
-#   kubectl apply -f page.yaml
-# Then lead https://pawl.example.com to the Service `page`, by your Ingress or Gateway.
+#   kubectl apply -f web-ui.yaml
+# Then route https://pawl.example.com to the Service `web-ui` with your Ingress or Gateway.
 apiVersion: v1
 kind: Service
 metadata:
-  name: page
+  name: web-ui
   namespace: pawl
 spec:
-  selector: {app: page}
+  selector: {app: web-ui}
   ports:
     - {name: http, port: 80, targetPort: sign-in}
-    - {name: metrics, port: 8484, targetPort: page}
+    - {name: metrics, port: 8484, targetPort: web-ui}
 ---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: page
+  name: web-ui
   namespace: pawl
 spec:
   replicas: 1
   selector:
-    matchLabels: {app: page}
+    matchLabels: {app: web-ui}
   template:
     metadata:
-      labels: {app: page}
+      labels: {app: web-ui}
     spec:
       automountServiceAccountToken: false
       securityContext:
@@ -43,7 +44,7 @@ spec:
         fsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
       initContainers:
-        - name: keys  # a Secret's files are the group's to read, and PostgreSQL's library takes a password that is its user's alone
+        - name: keys  # copies the password file, because libpq rejects group-readable Secret files
           image: registry.example/pawl:0.2.0
           command: [sh, -c, "install -d -m 700 keys && install -m 600 /secret/* keys"]
           securityContext: &confined
@@ -58,9 +59,9 @@ spec:
           image: registry.example/pawl:0.2.0
           args: [serve, /etc/pawl/fleet.yaml, --listen, "0.0.0.0:8484"]
           ports:
-            - {name: page, containerPort: 8484}
+            - {name: web-ui, containerPort: 8484}
           readinessProbe:
-            tcpSocket: {port: page}
+            tcpSocket: {port: web-ui}
           resources:
             requests: {cpu: 100m, memory: 256Mi}
             limits: {memory: 1Gi}
@@ -92,7 +93,7 @@ spec:
       volumes:
         - name: fleet
           configMap: {name: fleet}
-        - name: secret  # none of the clusters' keys: the page reads the journals alone. Add here what your notifiers read
+        - name: secret  # the web UI needs no cluster credentials; add the secrets of your notifiers here
           secret:
             secretName: keys
             items:

@@ -2,8 +2,8 @@
 
 For Kubernetes, SHA-256 checksums of binaries come from the kops asset data. Releases that kops
 lacks use the SHA-512 of the server archive from the CHANGELOG files. Both are read from Go modules,
-which Go's checksum database authenticates. `curated/sums.json` adds etcd's archives and the newest
-minor version, which no module covers.
+which Go's checksum database authenticates. `curated/checksums.json` adds etcd's archives and the
+newest minor version, which no module covers.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ BINARIES = (
     "kubectl",
     "kubelet",
 )
-CURATED = Path(__file__).parent / "curated" / "sums.json"
+CURATED = Path(__file__).parent / "curated" / "checksums.json"
 _BINARY = re.compile(r"v(\d+\.\d+\.\d+)/bin/linux/(amd64|arm64)/([a-z-]+)")
 _ARCHIVE = re.compile(
     r"^\[kubernetes-server-linux-(amd64|arm64)\.tar\.gz\]\([^)]*\) \| `?([0-9a-f]{128})`?\s*$", re.M
@@ -40,7 +40,7 @@ _ARCHIVE = re.compile(
 
 
 def table(known: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Return the known rows with those of the Go modules and the curated file added."""
+    """Return the known rows merged with the checksums from Go modules and the curated file."""
     return merge(known, (*json.loads(CURATED.read_text()), *_binaries(), *_archives()))
 
 
@@ -52,12 +52,12 @@ def merge(known: Iterable[dict[str, Any]], new: Iterable[dict[str, Any]]) -> lis
     """
     rows = {_key(row): row for row in known}
     for row in new:
-        kept = rows.setdefault(_key(row), row)
-        for field in {"archive", "binaries"} & kept.keys() & row.keys():
-            if kept[field] != row[field]:
+        existing = rows.setdefault(_key(row), row)
+        for field in {"archive", "binaries"} & existing.keys() & row.keys():
+            if existing[field] != row[field]:
                 raise ValueError(
                     f"{row['project']} {row['version']} {row['platform']}: the checksums from "
-                    f"{kept['source']} and {row['source']} differ"
+                    f"{existing['source']} and {row['source']} differ"
                 )
     return [rows[key] for key in sorted(rows)]
 
@@ -87,9 +87,9 @@ def _archives() -> list[dict[str, Any]]:
 
 def _binaries() -> list[dict[str, Any]]:
     found: dict[tuple[str, str], dict[str, str]] = {}
-    # The module asks for a newer Go than reading it needs: its archive is there all the same.
-    answer = json.loads(sources.go("mod", "download", "-json", f"k8s.io/kops@{KOPS}"))
-    with zipfile.ZipFile(answer["Zip"]) as module:
+    # The module requires a newer Go version, but its archive is downloaded regardless.
+    download = json.loads(sources.go("mod", "download", "-json", f"k8s.io/kops@{KOPS}"))
+    with zipfile.ZipFile(download["Zip"]) as module:
         for name in module.namelist():
             if not re.search(r"/pkg/assets/assetdata/k8s-1\.\d+\.yaml$", name):
                 continue

@@ -23,12 +23,12 @@ def toolchain() -> str:
     return sources.go("version").strip()
 
 
-def kept(
-    made_of: object, answer: Callable[[], str], *, cache: Path | None = None, go: str = ""
+def cached(
+    key: object, compute: Callable[[], str], *, cache: Path | None = None, go: str = ""
 ) -> str:
-    """Return the cached result for the JSON key `made_of`, calling `answer` on a cache miss."""
-    digest = hashlib.sha256(json.dumps([go or toolchain(), made_of]).encode()).hexdigest()
-    place = (cache or cache_home() / "derived") / f"{digest}.json"
-    if not place.exists():
-        write_atomic(place, answer().encode())
-    return place.read_text()
+    """Return the cached result for the JSON key `key`, calling `compute` on a cache miss."""
+    digest = hashlib.sha256(json.dumps([go or toolchain(), key]).encode()).hexdigest()
+    path = (cache or cache_home() / "derived") / f"{digest}.json"
+    if not path.exists():
+        write_atomic(path, compute().encode())
+    return path.read_text()

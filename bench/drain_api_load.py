@@ -1,6 +1,6 @@
 """Measure the Kubernetes API load of draining a node in a cluster with 5,000 pods.
 
-    python bench/emptying.py [--pods 5000] [--nodes 3]
+    python bench/drain_api_load.py [--pods 5000] [--nodes 3]
 
 A simulated run upgrades the nodes of a small cluster and moves their pods. All reads go through
 pawl's real client, which also sees 5,000 static pods of 400 workloads. Comparing two runs, one with
@@ -30,13 +30,13 @@ APPS = 400
 NEW = "1.37.0"
 
 
-def others(pods: int) -> dict[str, list[bytes]]:
+def static_objects(pods: int) -> dict[str, list[bytes]]:
     """Return static pods and their related objects, with realistic sizes."""
     managed = pod(0)["metadata"]["managedFields"]  # type: ignore[index]
 
-    def encoded(number: int, **more: object) -> bytes:
+    def encoded(number: int, **fields: object) -> bytes:
         meta = {"name": f"app-{number}", "namespace": f"ns-{number % 50}", "managedFields": managed}
-        return json.dumps({"metadata": meta, **more}, separators=(",", ":")).encode()
+        return json.dumps({"metadata": meta, **fields}, separators=(",", ":")).encode()
 
     labels = {"app": "x"}
     spec = {
@@ -53,9 +53,8 @@ def others(pods: int) -> dict[str, list[bytes]]:
     }
 
 
-async def measure_api_load(nodes: int, around: dict[str, list[bytes]]) -> tuple[int, int, int]:
-    """Return the requests, response bytes and full list calls of a run that drains `nodes`
-    nodes."""
+async def measure_api_load(nodes: int, background: dict[str, list[bytes]]) -> tuple[int, int, int]:
+    """Drain `nodes` nodes, and return the number of requests, bytes and full list requests."""
     policy = PolicyConfig(approvals=(), soak=SoakConfig(etcd=1.0, control_plane=1.0, node=1.0))
     cluster = SimCluster(workers=nodes, etcd=1, control_planes=1, policy=policy)
     for host in cluster.world.hosts.values():
@@ -67,16 +66,16 @@ async def measure_api_load(nodes: int, around: dict[str, list[bytes]]) -> tuple[
         cluster.state(), Target(kubernetes=NEW, only=("nodes",)), cluster.config
     )
     with tempfile.TemporaryDirectory() as directory:
-        session, api = session_over_api(cluster, Path(directory), around)
+        session, api = session_over_api(cluster, Path(directory), background)
         session.journal.save_plan(plan)
         runner = Runner(
             executor=pawl.core.steps,
             tools=session, plan=plan, run="r", holder="bench", known_dead=lambda _: True,
             lock=cluster.lock,
         )  # fmt: skip
-        ended = await runner.run()
-    if ended.outcome != "done":
-        raise SystemExit(ended.why)
+        result = await runner.run()
+    if result.outcome != "done":
+        raise SystemExit(result.why)
     return api.requests, api.bytes, sum(api.lists.values())
 
 
@@ -84,18 +83,18 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--pods", type=int, default=5000)
     parser.add_argument("--nodes", type=int, default=3)
-    given = parser.parse_args()
-    around = others(given.pods)
-    began = time.process_time()
-    few = run_virtual(measure_api_load(given.nodes, around))
-    many = run_virtual(measure_api_load(2 * given.nodes, around))
-    each = [(b - a) / given.nodes for a, b in zip(few, many, strict=True)]
-    once = [a - given.nodes * e for a, e in zip(few, each, strict=True)]
-    print(f"{given.pods} pods\n")
-    print("| | requests | MB | whole lists |\n| --- | --- | --- | --- |")
-    for what, (requests, size, lists) in (("one node more", each), ("the phase", once)):
-        print(f"| {what} | {requests:.0f} | {size / 1e6:.1f} | {lists:.1f} |")
-    print(f"\n{time.process_time() - began:.0f} s of CPU")
+    args = parser.parse_args()
+    background = static_objects(args.pods)
+    started_at = time.process_time()
+    small = run_virtual(measure_api_load(args.nodes, background))
+    large = run_virtual(measure_api_load(2 * args.nodes, background))
+    per_node = [(b - a) / args.nodes for a, b in zip(small, large, strict=True)]
+    fixed = [a - args.nodes * e for a, e in zip(small, per_node, strict=True)]
+    print(f"{args.pods} pods\n")
+    print("| | requests | MB | full list requests |\n| --- | --- | --- | --- |")
+    for label, (requests, size, lists) in (("per drained node", per_node), ("fixed cost", fixed)):
+        print(f"| {label} | {requests:.0f} | {size / 1e6:.1f} | {lists:.1f} |")
+    print(f"\n{time.process_time() - started_at:.0f} s of CPU")
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
 """Compare pawl's rolling upgrade of a lab under load with a manual upgrade.
 
-    python bench/roll.py                        # each method 3 times; about 60 min, needs root
-    python bench/roll.py --rolls 1 --ways pawl
-    python bench/roll.py --table results.jsonl  # print the table of earlier results
+    python bench/rolling_upgrade.py                        # about 60 min; needs root
+    python bench/rolling_upgrade.py --runs 1 --methods pawl
+    python bench/rolling_upgrade.py --table results.jsonl  # print earlier results
 
 Each upgrade uses a new lab of 3 + 3 + 3 machines and is measured by the prober. Results are
 appended to --results, so an interrupted benchmark can resume. The methods alternate so that host
@@ -10,12 +10,12 @@ load affects them equally.
 
 `pawl` upgrades etcd and the control plane in place, and replaces the nodes.
 
-`plain` copies the binaries, restarts each component with `systemctl restart` and a five-second
+`manual` copies the binaries, restarts each component with `systemctl restart` and a five-second
 pause, and replaces each node using `kubectl drain`.
 
-`still` does nothing for the same duration, to measure background noise.
+`idle` does nothing for the same duration, to measure background noise.
 
-After pawl's last upgrade, bench/_needs.py measures the minimum step durations on the same lab and
+After pawl's last upgrade, _step_baseline.py measures the minimum step durations on the same lab and
 load. Any additional time is pawl's overhead. Compare medians and ratios, not absolute times.
 """
 
@@ -34,7 +34,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import _needs
+import _step_baseline
 
 from lab.artifacts import FETCH
 from lab.labs import LAB_COMMAND
@@ -50,15 +50,15 @@ PAWL = (sys.executable, "-m", "pawl")
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 SETTLE = 5.0
 """Seconds that the manual method waits after each restart, as typical runbooks do."""
-STILL = 240.0
+IDLE_SECONDS = 240.0
 """Duration of the idle baseline in seconds, which is about as long as an upgrade."""
-WAYS = ("pawl", "plain", "still")
-COUNTS: dict[str, str] = {
+METHODS = ("pawl", "manual", "idle")
+TARGETS: dict[str, str] = {
     "acked etcd writes lost": "0",
-    "etcd writes failed by their deadline": "0",
-    "etcd write gap, worst of a roll (ms)": "≤ 60 median, ≤ 150 worst",
+    "etcd writes failed": "0",
+    "longest etcd write gap (ms)": "≤ 60 median, ≤ 150 worst",
     "leader changes": "1",
-    "etcd members down at once": "≤ 1",
+    "max etcd members down": "≤ 1",
     "member ids unchanged, HashKV equal": "yes",
     "api new: lost seconds": "0",
     "api reused: lost seconds": "0",
@@ -69,9 +69,9 @@ COUNTS: dict[str, str] = {
     "service web: failed": "0",
     "service backend: failed": "-",
     "seconds": "-",
-    "prober's own worst delay (ms)": "-",
+    "longest prober delay (ms)": "-",
 }
-"""Figure -> target, in the order of the table."""
+"""The target value of each metric, in table order."""
 
 
 def call(*argv: str, quiet: bool = False) -> str:
@@ -85,10 +85,10 @@ def call(*argv: str, quiet: bool = False) -> str:
     return out.stdout
 
 
-# -- the plain way -----------------------------------------------------------------------------
+# -- manual method -----------------------------------------------------------------------------
 
 
-class Plain:
+class ManualUpgrade:
     """A manual upgrade using SSH and kubectl."""
 
     def __init__(self, lab: str, path: Path, etcd: str, kubernetes: str, cache: Path) -> None:
@@ -164,15 +164,15 @@ class Plain:
         call(*LAB_COMMAND, "machine", "remove", host.name, *lab, quiet=True)
 
 
-# -- a roll ------------------------------------------------------------------------------------
+# -- one benchmark run --------------------------------------------------------------------------
 
 
-def pawl(path: Path, etcd: str, kubernetes: str) -> None:
+def upgrade_with_pawl(path: Path, etcd: str, kubernetes: str) -> None:
     config = ("--config", str(path))
     plan = path.parent / "plan.json"
-    way = ("--strategy", "nodes=replace")
+    strategy = ("--strategy", "nodes=replace")
     call(
-        *(*PAWL, "plan", *config, "--to", kubernetes, "--etcd", etcd, *way),
+        *(*PAWL, "plan", *config, "--to", kubernetes, "--etcd", etcd, *strategy),
         *intermediate_releases("3.5", etcd),
         *("--out", str(plan)),
     )
@@ -181,7 +181,7 @@ def pawl(path: Path, etcd: str, kubernetes: str) -> None:
     call(*PAWL, "run", digest, "--no-probe", *config)
 
 
-def report(path: Path) -> dict[str, Any]:
+def read_report(path: Path) -> dict[str, Any]:
     """Return the run's report, which contains predicted, actual and per-step durations."""
     out = subprocess.run(
         [*PAWL, "report", "-o", "json", "--config", str(path)], text=True, stdout=subprocess.PIPE
@@ -189,12 +189,14 @@ def report(path: Path) -> dict[str, Any]:
     return dict(json.loads(out.stdout))
 
 
-def roll(given: argparse.Namespace, way: str, last: bool, cache: Path) -> dict[str, Any]:
+def run_benchmark(
+    args: argparse.Namespace, method: str, is_last: bool, cache: Path
+) -> dict[str, Any]:
     """Upgrade a new lab and return its metrics. The lab is always destroyed afterward."""
-    lab = given.lab
+    lab = args.lab
     call(
         *(*LAB_COMMAND, "up", "--name", lab),
-        *("--kubernetes", given.from_kubernetes, "--etcd", given.from_etcd),
+        *("--kubernetes", args.from_kubernetes, "--etcd", args.from_etcd),
         quiet=True,
     )
     try:
@@ -203,34 +205,36 @@ def roll(given: argparse.Namespace, way: str, last: bool, cache: Path) -> dict[s
         handle = process.start(config, process.directory(Path(config.state)))
         try:
             time.sleep(10)
-            began = time.time()
-            if way == "still":
-                time.sleep(STILL)
-            elif way == "plain":
-                Plain(lab, path, given.etcd, given.kubernetes, cache).run()
+            started_at = time.time()
+            if method == "idle":
+                time.sleep(IDLE_SECONDS)
+            elif method == "manual":
+                ManualUpgrade(lab, path, args.etcd, args.kubernetes, cache).run()
             else:
-                pawl(path, given.etcd, given.kubernetes)
-            ended = time.time()
+                upgrade_with_pawl(path, args.etcd, args.kubernetes)
+            ended_at = time.time()
             time.sleep(5)
         finally:
             process.stop(handle)
-        result: dict[str, Any] = {"way": way}
-        start, end = began, ended
-        if way == "pawl":
-            told = report(path)
-            start, end = told["start"], told["end"]
-            result["phases"] = told["phases"]
-            result["steps"] = told["steps"]
-            result["settled"] = sum(e["settled"] for e in told["drained"])
+        result: dict[str, Any] = {"method": method}
+        start, end = started_at, ended_at
+        if method == "pawl":
+            report = read_report(path)
+            start, end = report["start"], report["end"]
+            result["phases"] = report["phases"]
+            result["steps"] = report["steps"]
+            result["settled"] = sum(e["settled"] for e in report["drained"])
         records = evidence.parse(handle.path.read_bytes().splitlines())
         measured = measure(records, start, end)
         if measured is None:
-            raise RuntimeError(f"{handle.path} holds nothing of the roll")
-        result["figures"] = figures(measured)
-        if way == "pawl" and last:
+            raise RuntimeError(f"{handle.path} contains no probe results for the upgrade")
+        result["metrics"] = metrics_of(measured)
+        if method == "pawl" and is_last:
             handle = process.start(config, process.directory(Path(config.state)))
             try:
-                result["needs"] = _needs.measure(config, given.kubernetes, ssh_of(config), lab)
+                result["baseline"] = _step_baseline.measure(
+                    config, args.kubernetes, ssh_of(config), lab
+                )
             finally:
                 process.stop(handle)
         return result
@@ -252,41 +256,41 @@ def ssh_of(config: Config) -> Callable[[HostConfig, str], list[str]]:
     return command
 
 
-def figures(m: ProbeResults) -> dict[str, Any]:
+def metrics_of(m: ProbeResults) -> dict[str, Any]:
     e, probes = m.etcd, {probe.name: probe for probe in m.probes}
-    found: dict[str, Any] = {
+    metrics: dict[str, Any] = {
         "seconds": round(m.end - m.start, 1),
         "seconds not measured": round(sum(h.seconds for h in m.gaps), 1),
         "acked etcd writes": e.acked if e else None,
         "acked etcd writes lost": e.lost if e else None,
-        "etcd writes failed by their deadline": e.failed if e else None,
-        "etcd write gap, worst of a roll (ms)": e.worst_gap_ms if e else None,
+        "etcd writes failed": e.failed if e else None,
+        "longest etcd write gap (ms)": e.worst_gap_ms if e else None,
         "leader changes": e.leader_changes if e else None,
-        "etcd members down at once": e.max_members_down if e else None,
+        "max etcd members down": e.max_members_down if e else None,
         "member ids unchanged, HashKV equal": (e.ids_unchanged and e.hashes_equal) if e else None,
         "watch events missed": m.watch.missed if m.watch else None,
-        "prober's own worst delay (ms)": m.control_worst_ms,
+        "longest prober delay (ms)": m.control_worst_ms,
     }
     api = [probes[n] for n in ("api new", "api reused") if n in probes]
-    found["api requests failed"] = sum(probe.failed for probe in api) if len(api) == 2 else None
+    metrics["api requests failed"] = sum(probe.failed for probe in api) if len(api) == 2 else None
     for probe in api:
-        found[f"{probe.name}: requests"] = probe.requests
-        found[f"{probe.name}: lost seconds"] = probe.lost_seconds if probe.requests else None
-        found[f"{probe.name}: slowest (ms)"] = probe.worst_ms
-        found[f"{probe.name}: slow ones"] = [
+        metrics[f"{probe.name}: requests"] = probe.requests
+        metrics[f"{probe.name}: lost seconds"] = probe.lost_seconds if probe.requests else None
+        metrics[f"{probe.name}: slowest (ms)"] = probe.worst_ms
+        metrics[f"{probe.name}: slowest requests"] = [
             (round(s.at - m.start, 1), s.op, round(s.ms), s.control_ms) for s in probe.slowest[:5]
         ]
     for name, probe in probes.items():
         if name.startswith("service "):
-            found[f"{name}: failed"] = probe.failed if probe.requests else None
-            found[f"{name}: slowest (ms)"] = probe.worst_ms
-    return found
+            metrics[f"{name}: failed"] = probe.failed if probe.requests else None
+            metrics[f"{name}: slowest (ms)"] = probe.worst_ms
+    return metrics
 
 
 # -- the table ---------------------------------------------------------------------------------
 
 
-def cell(values: list[Any]) -> str:
+def format_cell(values: list[Any]) -> str:
     """Format values as "median / worst", or "not measured" if any value is missing."""
     if not values or any(v is None for v in values):
         return "not measured"
@@ -297,107 +301,111 @@ def cell(values: list[Any]) -> str:
 
 
 def table(results: list[dict[str, Any]]) -> str:
-    by_way = {w: [r for r in results if r["way"] == w] for w in WAYS}
-    by_way = {w: rs for w, rs in by_way.items() if rs or w == "pawl"}
-    heads = [f"{w}, {len(rs)} rolls" for w, rs in by_way.items()]
-    lines = [f"| median / worst | target | {' | '.join(heads)} |", "| --- | --- | --- | --- |"]
-    for name, target in COUNTS.items():
-        cells = [cell([r["figures"].get(name) for r in rs]) for rs in by_way.values()]
+    by_method = {w: [r for r in results if r["method"] == w] for w in METHODS}
+    by_method = {w: rs for w, rs in by_method.items() if rs or w == "pawl"}
+    headings = [f"{w}, {len(rs)} runs" for w, rs in by_method.items()]
+    lines = [f"| median / worst | target | {' | '.join(headings)} |", "| --- | --- | --- | --- |"]
+    for name, target in TARGETS.items():
+        cells = [format_cell([r["metrics"].get(name) for r in rs]) for rs in by_method.values()]
         lines.append(f"| {name} | {target} | {' | '.join(cells)} |")
-    return "\n".join([*lines, "", *predictions(by_way["pawl"]), "", *overhead(by_way["pawl"])])
+    return "\n".join(
+        [*lines, "", *predictions(by_method["pawl"]), "", *overhead(by_method["pawl"])]
+    )
 
 
-def predictions(rolls: list[dict[str, Any]]) -> list[str]:
+def predictions(runs: list[dict[str, Any]]) -> list[str]:
     """Return a table of predicted and actual seconds per phase, excluding approval waits."""
-    lines = ["| phase | predicted (s) | actual, median (s) | off by |", "| --- | --- | --- | --- |"]
-    if not rolls:
+    lines = ["| phase | predicted (s) | actual, median (s) | error |", "| --- | --- | --- | --- |"]
+    if not runs:
         return []
-    whole: list[tuple[float, float]] = []
-    for i, phase in enumerate(rolls[0]["phases"]):
-        actual = statistics.median(r["phases"][i]["actual"] for r in rolls)
-        whole.append((phase["predicted"], actual))
-        lines.append(_off(phase["name"], phase["predicted"], actual))
-    lines.append(_off("run", sum(p for p, _ in whole), sum(a for _, a in whole)))
+    totals: list[tuple[float, float]] = []
+    for i, phase in enumerate(runs[0]["phases"]):
+        actual = statistics.median(r["phases"][i]["actual"] for r in runs)
+        totals.append((phase["predicted"], actual))
+        lines.append(_prediction_row(phase["name"], phase["predicted"], actual))
+    lines.append(_prediction_row("run", sum(p for p, _ in totals), sum(a for _, a in totals)))
     return lines
 
 
-def _off(name: str, predicted: float, actual: float) -> str:
-    share = 100 * (actual - predicted) / predicted if predicted else 0.0
-    return f"| {name} | {predicted:.0f} | {actual:.0f} | {share:+.0f} % |"
+def _prediction_row(name: str, predicted: float, actual: float) -> str:
+    error = 100 * (actual - predicted) / predicted if predicted else 0.0
+    return f"| {name} | {predicted:.0f} | {actual:.0f} | {error:+.0f} % |"
 
 
-def overhead(rolls: list[dict[str, Any]]) -> list[str]:
+def overhead(runs: list[dict[str, Any]]) -> list[str]:
     """Return a table of pawl's overhead over the baseline by step type, excluding soaks."""
-    needs = next((r["needs"] for r in rolls if "needs" in r), None)
-    if needs is None:
+    baseline = next((r["baseline"] for r in runs if "baseline" in r), None)
+    if baseline is None:
         return []
-    lines = ["| kind of step | count | needed (s each) | took, median (s each) |"]
+    lines = ["| step type | count | baseline (s per step) | pawl, median (s per step) |"]
     lines.append("| --- | --- | --- | --- |")
     kinds: dict[str, list[float]] = {}
-    for r in rolls:
+    for r in runs:
         for step in r["steps"]:
             if step["start"] is not None and step["kind"] not in ("soak", "point-of-no-return"):
-                took = step["end"] - step["start"] - step["waited"]
-                kinds.setdefault(step["kind"], []).append(took)
-    needed = 0.0
-    for kind, took in kinds.items():
-        count = len(took) / len(rolls)
-        # Where the tight loop was slower than pawl, pawl's own time is what is needed.
-        each = min(needs.get(kind, 0.0), statistics.median(took))
-        needed += each * count
-        lines.append(f"| {kind} | {count:g} | {each:.1f} | {statistics.median(took):.1f} |")
-    busy = statistics.median(_busy(r) for r in rolls)
-    lines.append(f"| whole run, no soak | | {needed:.0f} in all | {busy:.0f} in all |")
-    lines += ["", f"pawl's overhead: {100 * (busy / needed - 1):+.0f} %"]
+                duration = step["end"] - step["start"] - step["waited"]
+                kinds.setdefault(step["kind"], []).append(duration)
+    baseline_total = 0.0
+    for kind, duration in kinds.items():
+        count = len(duration) / len(runs)
+        # If the tight loop was slower than pawl, use pawl's time as the baseline.
+        baseline_seconds = min(baseline.get(kind, 0.0), statistics.median(duration))
+        baseline_total += baseline_seconds * count
+        lines.append(
+            f"| {kind} | {count:g} | {baseline_seconds:.1f} | {statistics.median(duration):.1f} |"
+        )
+    busy = statistics.median(_active_seconds(r) for r in runs)
+    lines.append(f"| total, excluding soaks | | {baseline_total:.0f} | {busy:.0f} |")
+    lines += ["", f"pawl's overhead: {100 * (busy / baseline_total - 1):+.0f} %"]
     return lines
 
 
-def _busy(r: dict[str, Any]) -> float:
+def _active_seconds(r: dict[str, Any]) -> float:
     """Return the run's duration in seconds, excluding all soaks and approval waits."""
     idle = sum(
         s["end"] - s["start"]
         for s in r["steps"]
         if s["start"] is not None and s["kind"] in ("soak", "point-of-no-return")
     )
-    return float(r["figures"]["seconds"] - idle - r["settled"])
+    return float(r["metrics"]["seconds"] - idle - r["settled"])
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--lab", default="bench", help="name of the lab that is raised")
-    parser.add_argument("--ways", default=",".join(WAYS), help="of: %(default)s")
-    parser.add_argument("--rolls", type=int, default=3)
-    parser.add_argument("--results", type=Path, default=Path("roll-results.jsonl"))
-    parser.add_argument("--table", type=Path, help="print the table of these results, and end")
+    parser.add_argument("--lab", default="bench", help="name of the lab to create")
+    parser.add_argument("--methods", default=",".join(METHODS), help="default: %(default)s")
+    parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--results", type=Path, default=Path("rolling-upgrade-results.jsonl"))
+    parser.add_argument("--table", type=Path, help="only print the table of this results file")
     parser.add_argument("--from-kubernetes", default="1.36.0")
     parser.add_argument("--from-etcd", default="3.5.33")
     parser.add_argument("--kubernetes", default="1.37.0")
     parser.add_argument("--etcd", default="3.6.14")
-    given = parser.parse_args()
-    source = given.table or given.results
+    args = parser.parse_args()
+    source = args.table or args.results
     results = [json.loads(x) for x in source.read_text().splitlines()] if source.exists() else []
-    if given.table:
+    if args.table:
         print(table(results))
         return
     if os.geteuid() != 0:
-        parser.error("a lab needs root")
+        parser.error("creating a lab requires root")
     with tempfile.TemporaryDirectory() as directory:
         cache = Path(directory)
-        for product, version in (("etcd", given.etcd), ("kubernetes", given.kubernetes)):
+        for product, version in (("etcd", args.etcd), ("kubernetes", args.kubernetes)):
             into = ("--into", directory)
             call(*PAWL, *FETCH, product, version, *into, quiet=True)
-        for number in range(given.rollout_seconds):
-            for way in given.paths.split(","):
-                if sum(r["way"] == way for r in results) > number:
+        for number in range(args.runs):
+            for method in args.methods.split(","):
+                if sum(r["method"] == method for r in results) > number:
                     continue
-                found = roll(given, way, number == given.rollout_seconds - 1, cache)
-                results.append(found)
-                with given.results.open("a") as file:
-                    file.write(json.dumps(found) + "\n")
-                said = {"roll": number + 1, "way": way, **found["figures"]}
-                print(said, file=sys.stderr, flush=True)
+                metrics = run_benchmark(args, method, number == args.runs - 1, cache)
+                results.append(metrics)
+                with args.results.open("a") as file:
+                    file.write(json.dumps(metrics) + "\n")
+                summary = {"run": number + 1, "method": method, **metrics["metrics"]}
+                print(summary, file=sys.stderr, flush=True)
     print(table(results))
 
 

@@ -1,4 +1,4 @@
-"""Measures the minimum duration of each step type, as a baseline for pawl's overhead.
+"""Measure the minimum duration of each step type, as a baseline for pawl's overhead.
 
 Each operation runs on an upgraded lab in a tight loop, as fast as possible without failing a
 request. The stops, starts, drains and boots are the same as pawl's, but there is no plan, fencing,
@@ -26,42 +26,44 @@ from pawl.core.model.settings.machines import HostConfig
 from pawl.core.verify.prober import kubeconfig
 
 Command = Callable[[HostConfig, str], list[str]]
-POLL = 0.02
-MONITOR_TICK = 4.0
+POLL_SECONDS = 0.02
+VERSION_MONITOR_SECONDS = 4.0
 """The etcd leader checks its members' versions every 4 s, and this cannot be triggered earlier."""
-PROVIDER = "app=redis"
+BACKING_SERVICES = "app=redis"
 """Label selector for the pods that other pods depend on."""
-SETS = (
+WORKLOAD_TEMPLATE = (
     "go-template={{range .items}}-n {{.metadata.namespace}} {{.kind}}/{{.metadata.name}}\n{{end}}"
 )
 PORTS = {"kube-controller-manager": 10257, "kube-scheduler": 10259}
 
 
 def timed(action: Callable[[], object]) -> float:
-    began = time.monotonic()
+    started_at = time.monotonic()
     action()
-    return time.monotonic() - began
+    return time.monotonic() - started_at
 
 
 def shell(command: Command, host: HostConfig, line: str) -> str:
-    done = subprocess.run(command(host, line), check=True, text=True, stdout=subprocess.PIPE)
-    return done.stdout
+    result = subprocess.run(command(host, line), check=True, text=True, stdout=subprocess.PIPE)
+    return result.stdout
 
 
-class Needs:
+class StepBaseline:
+    """Times each type of step on a lab, without pawl."""
+
     def __init__(self, config: Config, kubernetes: str, command: Command, lab: str) -> None:
         self.config, self.kubernetes, self.command, self.lab = config, kubernetes, command, lab
         self.etcd = config.with_role("etcd")
         self.control = config.with_role("control-plane")
 
-    def answers(self, host: HostConfig, port: int, path: str) -> None:
+    def wait_until_ready(self, host: HostConfig, port: int, path: str) -> None:
         """Wait until the component returns HTTP 200 at its own address."""
         access = kubeconfig.load(Path(self.config.api.kubeconfig), f"https://{host.address}:{port}")
         access.context.set_alpn_protocols(["http/1.1"])
-        self.until_200(host, port, path, access.context)
+        self.wait_for_200(host, port, path, access.context)
 
     @staticmethod
-    def until_200(host: HostConfig, port: int, path: str, context: ssl.SSLContext) -> None:
+    def wait_for_200(host: HostConfig, port: int, path: str, context: ssl.SSLContext) -> None:
         while True:
             connection = http.client.HTTPSConnection(host.address, port, context=context, timeout=2)
             try:
@@ -72,66 +74,69 @@ class Needs:
                 pass
             finally:
                 connection.close()
-            time.sleep(POLL)
+            time.sleep(POLL_SECONDS)
 
-    def socket(self, line: str) -> str:
+    def haproxy_command(self, line: str) -> str:
         balancer = self.config.load_balancer
         assert balancer is not None
         [host] = (h for h in self.config.hosts if h.name == balancer.host)
         return shell(self.command, host, f"echo '{line}' | socat - {balancer.socket}")
 
-    def swap_etcd(self, host: HostConfig) -> None:
+    def restart_etcd(self, host: HostConfig) -> None:
         shell(self.command, host, "systemctl stop etcd; systemctl start etcd")
         e = self.config.etcd
         context = kubeconfig.etcd_context(Path(e.ca), Path(e.cert), Path(e.key))
-        self.until_200(host, e.client_port, "/health", context)
+        self.wait_for_200(host, e.client_port, "/health", context)
 
-    def swap_api_server(self, host: HostConfig) -> None:
+    def restart_api_server(self, host: HostConfig) -> None:
         backend = self.config.load_balancer.backend if self.config.load_balancer else ""
-        self.socket(f"set server {backend}/{host.name} state drain")
+        self.haproxy_command(f"set server {backend}/{host.name} state drain")
         time.sleep(1.0)
         shell(self.command, host, "systemctl stop kube-apiserver; systemctl start kube-apiserver")
-        self.answers(host, self.config.api.port, "/readyz")
-        self.socket(f"set server {backend}/{host.name} state ready")
+        self.wait_until_ready(host, self.config.api.port, "/readyz")
+        self.haproxy_command(f"set server {backend}/{host.name} state ready")
 
-    def swap_controller(self, host: HostConfig, component: str) -> None:
+    def restart_controller(self, host: HostConfig, component: str) -> None:
         shell(self.command, host, f"systemctl stop {component}; systemctl start {component}")
-        self.answers(host, PORTS[component], "/healthz")
+        self.wait_until_ready(host, PORTS[component], "/healthz")
 
     def stage(self, host: HostConfig, component: str) -> None:
-        """Time copying the component's binaries to the host over SSH and computing their
-        checksum."""
+        """Measure the time to copy a component's binaries to the host and checksum them."""
         directory = f"{self.config.layout.root}/{component}"
         with tempfile.NamedTemporaryFile() as file:
             read = self.command(host, f"cat {directory}/current/*")
             subprocess.run(read, check=True, stdout=file)
             file.seek(0)
-            target = f"{directory}/.needs"
+            target = f"{directory}/.baseline"
             line = f"cat > {target} && sha256sum {target} && rm {target}"
-            began = time.monotonic()
+            started_at = time.monotonic()
             subprocess.run(
                 self.command(host, line), check=True, stdin=file, stdout=subprocess.DEVNULL
             )
-            self.staged.append(time.monotonic() - began)
+            self.staging_seconds.append(time.monotonic() - started_at)
 
     def measure(self) -> dict[str, float]:
-        self.staged: list[float] = []
-        found = {"converge-etcd": MONITOR_TICK}
+        self.staging_seconds: list[float] = []
+        seconds = {"converge-etcd": VERSION_MONITOR_SECONDS}
         self.stage(self.etcd[0], "etcd")
         for component in ("kube-apiserver", "kube-controller-manager", "kube-scheduler"):
             self.stage(self.control[0], component)
-        found["stage-binaries"] = statistics.mean(self.staged)
-        found["upgrade-etcd-member"] = self.median([partial(self.swap_etcd, h) for h in self.etcd])
-        swap = self.median([partial(self.swap_api_server, h) for h in self.control])
-        found["upgrade-api-server"] = found["finalize-api-server"] = swap
-        found["upgrade-controller"] = self.median(
-            [partial(self.swap_controller, h, c) for h in self.control for c in PORTS]
+        seconds["stage-binaries"] = statistics.mean(self.staging_seconds)
+        seconds["upgrade-etcd-member"] = self.median(
+            [partial(self.restart_etcd, h) for h in self.etcd]
         )
-        found["add-node"], found["retire-node"] = self.nodes()
-        found["backup-etcd"] = self.backup()
-        return found
+        api_server_seconds = self.median(
+            [partial(self.restart_api_server, h) for h in self.control]
+        )
+        seconds["upgrade-api-server"] = seconds["finalize-api-server"] = api_server_seconds
+        seconds["upgrade-controller"] = self.median(
+            [partial(self.restart_controller, h, c) for h in self.control for c in PORTS]
+        )
+        seconds["add-node"], seconds["retire-node"] = self.time_node_replacement()
+        seconds["backup-etcd"] = self.time_backup()
+        return seconds
 
-    def backup(self) -> float:
+    def time_backup(self) -> float:
         host = self.etcd[0]
         root = f"{self.config.layout.root}/etcd/current"
         pki = "/etc/etcd/pki"
@@ -143,7 +148,7 @@ class Needs:
         )
         return timed(lambda: shell(self.command, host, line))
 
-    def nodes(self) -> tuple[float, float]:
+    def time_node_replacement(self) -> tuple[float, float]:
         """Return the seconds to add a Ready node, and to drain and remove an old node."""
         with tempfile.TemporaryDirectory() as directory:
             pawl = (sys.executable, "-m", "pawl")
@@ -151,7 +156,7 @@ class Needs:
             fetch = (*pawl, *FETCH, "kubectl", self.kubernetes, "--into", directory)
             run(fetch, check=True, capture_output=True)
             kubectl = (f"{directory}/kubectl", f"--kubeconfig={self.config.api.kubeconfig}")
-            name, lab = "worker-needs", ("--name", self.lab)
+            name, lab = "worker-baseline", ("--name", self.lab)
             image = ("--role", "worker", "--kubernetes", self.kubernetes)
             quiet: Any = {"check": True, "text": True, "capture_output": True}
 
@@ -161,23 +166,32 @@ class Needs:
                 while run((*kubectl, *wait), capture_output=True).returncode:
                     time.sleep(0.1)
                 # Services are reachable once kube-proxy has found its node.
-                asked = ("--", "ss", "-Hltn", "sport", "=", ":10256")
-                while not run((*LAB_COMMAND, "ssh", *lab, name, *asked), **quiet).stdout.strip():
+                list_sockets = ("--", "ss", "-Hltn", "sport", "=", ":10256")
+                while not run(
+                    (*LAB_COMMAND, "ssh", *lab, name, *list_sockets), **quiet
+                ).stdout.strip():
                     time.sleep(0.1)
 
             def retire() -> None:
-                """Drain dependencies first and wait until they are Ready elsewhere, with no soak
-                time."""
-                found = run((*kubectl, "get", "nodes", "-o", "name"), **quiet)
-                old = next(n for n in found.stdout.split() if name not in n).split("/")[1]
+                """Drain and remove a node, moving backing services first, with no soak time."""
+                nodes = run((*kubectl, "get", "nodes", "-o", "name"), **quiet)
+                old = next(n for n in nodes.stdout.split() if name not in n).split("/")[1]
                 drain = (*kubectl, "drain", old, "--ignore-daemonsets", "--delete-emptydir-data")
-                for pods in (("--pod-selector", PROVIDER), ()):
+                for pods in (("--pod-selector", BACKING_SERVICES), ()):
                     run((*drain, "--timeout=120s", *pods), **quiet)
-                    every = ("-A", *(("-l", PROVIDER) if pods else ()), "-o", SETS)
-                    sets = run((*kubectl, "get", "deployments,statefulsets", *every), **quiet)
-                    for each in sets.stdout.splitlines():
+                    selector = (
+                        "-A",
+                        *(("-l", BACKING_SERVICES) if pods else ()),
+                        "-o",
+                        WORKLOAD_TEMPLATE,
+                    )
+                    workloads = run(
+                        (*kubectl, "get", "deployments,statefulsets", *selector), **quiet
+                    )
+                    for workload in workloads.stdout.splitlines():
                         run(
-                            (*kubectl, "rollout", "status", *each.split(), "--timeout=60s"), **quiet
+                            (*kubectl, "rollout", "status", *workload.split(), "--timeout=60s"),
+                            **quiet,
                         )
                 run((*kubectl, "delete", "node", old), **quiet)
                 run((*LAB_COMMAND, "machine", "remove", old, *lab), check=True)
@@ -191,4 +205,4 @@ class Needs:
 
 def measure(config: Config, kubernetes: str, command: Command, lab: str) -> dict[str, float]:
     """Return the baseline seconds by step type, omitting steps that only read or decide."""
-    return Needs(config, kubernetes, command, lab).measure()
+    return StepBaseline(config, kubernetes, command, lab).measure()

@@ -1,4 +1,4 @@
-"""Attributes slow and failed requests to the operation that was in progress."""
+"""Attribute slow and failed requests to the operation that was in progress."""
 
 from __future__ import annotations
 
@@ -9,32 +9,38 @@ from typing import Any
 from pawl.core.report.evidence import AnyRecord, Request
 from pawl.core.report.measured import INTERNAL_PROBES
 
-SLOW = 300.0
+SLOW_MS = 300.0
 """Latency in milliseconds above which a request is reported as slow."""
 
 
-def late(records: Iterable[AnyRecord], begun: Sequence[tuple[float, str]]) -> list[dict[str, Any]]:
+def by_operation(
+    records: Iterable[AnyRecord], operations: Sequence[tuple[float, str]]
+) -> list[dict[str, Any]]:
     """Return a row of slow and failed user requests for each operation, probe and cause.
 
-    `begun` lists the start time and name of each operation, in chronological order.
+    `operations` lists the start time and name of each operation, in chronological order.
     """
-    times = [at for at, _ in begun]
-    found: dict[tuple[str, str, str], list[Request]] = {}
+    times = [at for at, _ in operations]
+    groups: dict[tuple[str, str, str], list[Request]] = {}
     for r in records:
-        if isinstance(r, Request) and r.probe not in INTERNAL_PROBES and (not r.ok or r.ms > SLOW):
-            before = bisect_right(times, r.at)
-            during = begun[before - 1][1] if before else "before"
-            found.setdefault((during, r.probe, r.error or ", ".join(r.rules)), []).append(r)
+        if (
+            isinstance(r, Request)
+            and r.probe not in INTERNAL_PROBES
+            and (not r.ok or r.ms > SLOW_MS)
+        ):
+            index = bisect_right(times, r.at)
+            operation = operations[index - 1][1] if index else "before"
+            groups.setdefault((operation, r.probe, r.error or ", ".join(r.rules)), []).append(r)
     return [
         {
-            "during": during,
+            "operation": operation,
             "probe": probe,
             "failed": sum(not r.ok for r in requests),
             "slow": sum(r.ok for r in requests),
             "slowest (ms)": round(max(r.ms for r in requests)),
-            "how": how,
+            "cause": cause,
         }
-        for (during, probe, how), requests in found.items()
+        for (operation, probe, cause), requests in groups.items()
     ]
 
 

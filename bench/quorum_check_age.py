@@ -5,7 +5,7 @@ the host's uptime, poll etcd, run a command under the host's lock), but sends th
 command, so nothing changes. The age is measured by reading the uptime again after the command, so
 it is slightly overestimated.
 
-    python bench/order.py --config pawl.yaml [--times 50]
+    python bench/quorum_check_age.py --config pawl.yaml [--times 50]
 """
 
 from __future__ import annotations
@@ -27,16 +27,17 @@ async def measure(config: Path, times: int) -> None:
         ages: list[float] = []
         for number in range(times):
             host = hosts[number % len(hosts)]
-            since = await session.hosts.uptime(host.name)
+            uptime_before = await session.hosts.uptime(host.name)
             await session.observer.refresh(state, parts=frozenset({"etcd"}))
             await session.hosts.claim(host.name, host.epoch)
-            ages.append(await session.hosts.uptime(host.name) - since)
+            ages.append(await session.hosts.uptime(host.name) - uptime_before)
         ages.sort()
         load = os.getloadavg()[0]
         print(
-            f"{time.strftime('%F')}: {times} orders to {len(hosts)} hosts, load {load:.1f}: median "
-            f"{statistics.median(ages):.2f} s, 95 % within {ages[int(times * 0.95)]:.2f} s, "
-            f"longest {ages[-1]:.2f} s"
+            f"{time.strftime('%F')}: {times} commands to {len(hosts)} hosts, load {load:.1f}: "
+            "median "
+            f"{statistics.median(ages):.2f} s, p95 {ages[int(times * 0.95)]:.2f} s, "
+            f"max {ages[-1]:.2f} s"
         )
 
 
@@ -44,5 +45,5 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")
     parser.add_argument("--config", type=Path, default=Path("pawl.yaml"))
     parser.add_argument("--times", type=int, default=50)
-    given = parser.parse_args()
-    asyncio.run(measure(given.config, given.times))
+    args = parser.parse_args()
+    asyncio.run(measure(args.config, args.times))
