@@ -70,10 +70,11 @@ TARGETS = {
 """The target value of each metric."""
 WRAPPER_SCRIPT = """#!/bin/sh
 case "$*" in
-"lab machine replace"*) {pawl} "$@" && echo "$4" >>{created_log} ;;
-*) exec {pawl} "$@" ;;
+"machine replace"*) {lab} "$@" && echo "$3" >>{created_log} ;;
+*) exec {lab} "$@" ;;
 esac
 """
+"""Replaces `pawl-lab`, and logs the name of each machine that it creates successfully."""
 
 
 class Bench:
@@ -81,10 +82,10 @@ class Bench:
 
     def __init__(self, lab: str, directory: Path) -> None:
         self.lab, self.forge, self.created_log = lab, Forge(directory), directory / "created"
-        wrapper = self.forge.at / "bin" / "pawl"
-        wrapper.rename(wrapper.with_name("pawl-real"))
+        wrapper = self.forge.at / "bin" / "pawl-lab"
+        wrapper.rename(wrapper.with_name("pawl-lab-real"))
         wrapper.write_text(
-            WRAPPER_SCRIPT.format(pawl=f"{wrapper}-real", created_log=self.created_log)
+            WRAPPER_SCRIPT.format(lab=f"{wrapper}-real", created_log=self.created_log)
         )
         wrapper.chmod(0o755)
         size = ("--control-planes", "2", "--workers", "0", "--etcd", RELEASES[0])
