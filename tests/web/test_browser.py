@@ -25,7 +25,7 @@ if not HAS_CHROMEDRIVER and not os.environ.get("CI"):
     pytest.skip("needs chromedriver: tools/setup installs it", allow_module_level=True)
 
 PHONE = {"width": 390, "height": 800}
-PICTURE_HEIGHTS = {"fleet": 660, "run": 1020, "plan": 920}
+PICTURE_HEIGHTS = {"fleet": 695, "run": 1036, "plan": 930}
 POINTS_OF_NO_RETURN = ("etcd-last-member", "control-plane-finalize")
 
 
