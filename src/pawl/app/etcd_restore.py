@@ -31,11 +31,13 @@ if TYPE_CHECKING:
 Report = Callable[[str], None]
 CHECKSUMS_SINCE = Version.parse("3.5.6")
 FALLBACK_RELEASE = Version.parse("3.5.33")
-"""The release whose etcdutl restores snapshots of an etcd that is too old for pawl's checksums."""
+"""The etcd release that provides etcdutl for a restore when the cluster runs an etcd version too
+old for pawl to have its checksums."""
 HEARTBEAT_SECONDS = 10.0
 POLL_SECONDS = 0.5
 RESUME_SECONDS = 24 * 3600
-"""After this time an interrupted restore starts over, because the cluster may be in use again."""
+"""Seconds for which an interrupted etcd restore can be resumed. After that it starts over, because
+the cluster may be in use again."""
 
 
 class PreparedRestore(msgspec.Struct, frozen=True, kw_only=True):
@@ -48,7 +50,11 @@ class PreparedRestore(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RestoreResult(msgspec.Struct, frozen=True, kw_only=True):
-    """A verified restore. `revisions` and `previous_data` (directories) are by host."""
+    """The result of a verified etcd restore.
+
+    `revisions` maps each host to its member's revision, and `previous_data` maps each host to the
+    directory that contains its data from before the restore.
+    """
 
     snapshot_revision: int
     revisions: dict[str, int]
@@ -269,7 +275,11 @@ async def _wait_for_api(session: Session, state: ClusterState) -> list[str]:
 
 @asynccontextmanager
 async def _exclusive(session: Session, state: ClusterState, report: Report) -> AsyncIterator[Fence]:
-    """Hold the local lock, the epoch on each host and, while the API is up, the Lease."""
+    """Lock out other pawl processes during an etcd restore.
+
+    This holds the local lock, the fencing epoch on each host and, while the Kubernetes API is up,
+    the Lease.
+    """
     previous = session.lock.acquire()
     try:
         guard = Fence(session.lease, session.hosts, session.clock, holder_identity(), known_dead)
@@ -358,7 +368,7 @@ def _pending_file(session: Session) -> Path:
 
 
 def _pending(session: Session) -> Restore | None:
-    """Return the interrupted restore, if any. Without its record a restore safely starts over."""
+    """Return the interrupted etcd restore, if any. Without this record, it safely starts over."""
     try:
         return msgspec.json.decode(_pending_file(session).read_bytes(), type=Restore)
     except (FileNotFoundError, msgspec.DecodeError):

@@ -1,4 +1,4 @@
-"""Keep a run observable: write its debug log, and report its current wait at short intervals."""
+"""Write a run's debug log, and periodically report what the run is waiting for."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ class _Monitor(Progress):
 
 
 def _describe(event: AnyEvent) -> str:
-    """Return an event as JSON for the log, without the bulky data of evidence."""
+    """Return an event as JSON for the log, omitting the large `data` field of evidence events."""
     fields = msgspec.to_builtins(event)
     for name in ("at", "data") if isinstance(event, Evidence) else ("at",):
         del fields[name]

@@ -7,7 +7,7 @@ from pawl.core.ports.clock import Clock
 from pawl.core.ports.observer import Observer
 
 RETRY_DELAY_SECONDS = 3.0
-"""Delay before observing again, long enough for a lost or slow response to recover."""
+"""Seconds to wait before reading the cluster state again after a lost or slow response."""
 
 
 async def observe_with_retry(observer: Observer, clock: Clock) -> ClusterState:

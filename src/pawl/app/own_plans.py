@@ -26,7 +26,7 @@ def forget(cluster: Cluster, plan: Plan) -> None:
 
 
 def is_own(cluster: Cluster, plan: Plan) -> bool:
-    """Return whether the plan was remembered, and its settings and release data are unchanged."""
+    """Return whether this machine created the plan with the current settings and release data."""
     return _key(cluster.config, plan) in cluster.own_plans
 
 

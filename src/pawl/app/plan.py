@@ -64,7 +64,7 @@ ChecksumPinner = Callable[
 
 
 class Goal(msgspec.Struct, frozen=True, kw_only=True):
-    """The requested versions: `kubernetes` and `etcd` as a minor ("1.37") or a release ("1.37.0").
+    """The requested Kubernetes and etcd versions: a minor version ("1.37") or a release ("1.37.0").
 
     An empty version leaves the product unchanged, except that an etcd that kubeadm manages is
     upgraded along with Kubernetes (`pawl.core.preflight.default_etcd`). `etcd="keep"` prevents
@@ -75,7 +75,7 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
         only: The parts to upgrade. The default is all of them.
         pool: Limits the node upgrade to this pool.
         single_step: Skips version emulation, and with it the rollback path that it provides.
-        allow_untested: Permits a minor that the release data does not cover.
+        allow_untested: Permits a minor version that the release data does not cover.
         releases_by_minor: The exact release to use for a target or intermediate minor version.
     """
 

@@ -85,7 +85,7 @@ async def verified_plan(
 
 
 def _data_mismatch(plan: Plan) -> list[str]:
-    """Return a further reason for a failed verification if the plan used other release data."""
+    """Return an error message if the plan was made with a different version of the release data."""
     if plan.data_version in (0, bundle.version()):
         return []
     return [

@@ -20,7 +20,8 @@ from pawl.core.release_data.checksums import ReleaseChecksums
 from pawl.core.release_data.store import MAX_AGE_DAYS, ReleaseData
 
 TRUSTED_KEY = "trusted-key.pem"
-"""The default public key, in the directory of the installed bundle."""
+"""File name of the default public key that verifies release data. The file is in the directory of
+the installed bundle."""
 _TYPES: dict[str, Any] = {
     "addon_compatibility": list[compat.Addon],
     "addons": list[rows.AddonApi],
@@ -43,7 +44,10 @@ _TYPES: dict[str, Any] = {
 
 
 class DataStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """The data in use. `as_of` is the date of its newest release, `source` a path or "built-in"."""
+    """The status of the release data in use.
+
+    `as_of` is the date of its newest release, and `source` is a path or "built-in".
+    """
 
     version: int
     source: str

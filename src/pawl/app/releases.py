@@ -40,7 +40,7 @@ def releases_by_minor(
 
     Args:
         pinned: The releases from `--release`, which take precedence.
-        newest: The newest known patch release of each minor.
+        newest: The newest known patch release of each minor version.
         running: The versions in the cluster. One that is newer than `newest` is used instead, so
             that a cluster ahead of pawl's tables is not downgraded.
     """

@@ -226,7 +226,9 @@ def _schedule_hold(cluster: Cluster, plan: Plan, view: RunState) -> scheduling.S
 
 
 def _record_window_wait(cluster: Cluster, view: RunState, ended: RunEnded, *, wait: bool) -> None:
-    """Record that a run is waiting for its maintenance window, even if resumed or interrupted.
+    """Record that a run is waiting for its maintenance window.
+
+    This also applies to a run that was resumed or interrupted.
 
     If this process will wait and continue the run, that is noted in the lock. Without these
     records, the fleet would treat the run as active or as abandoned. With a shared `store` the note

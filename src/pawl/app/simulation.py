@@ -34,7 +34,7 @@ SIMULATED_ATTRIBUTES = (
     "inventory_source", "kube", "kubeadm", "lease", "machines", "oracle", "prober",
     "read_host_usage", "runtime", "scan_source", "temporary_changes", "workloads",
 )  # fmt: skip
-"""The ports and methods of `Session` that those of `SimSession` replace."""
+"""The `Session` attributes that are replaced with their simulated versions from `SimSession`."""
 
 
 class SimulatedSession(Session):
@@ -103,7 +103,7 @@ class _SavingJournal(SqliteJournal):
 
 
 class _ReloadingObserver(SimObserver):
-    """Observes the changes of other processes, for `pawl status --watch`."""
+    """Reloads the simulated cluster on each poll, so that `pawl status --watch` stays current."""
 
     def __init__(self, process: PawlProcess, file: WorldFile) -> None:
         super().__init__(process)

@@ -31,7 +31,8 @@ DEADLINE_SECONDS = 60.0
 """Deadline for reading the cluster state, and for reading the logs of each host."""
 MAX_HOSTS = 20
 RECENT_LOGS = 3
-"""The newest debug logs are always included. They may belong to a rollback or a refused run."""
+"""Number of most recent debug logs that a support bundle always includes, because they may belong
+to a rollback or a refused run."""
 
 
 class SupportBundle:
@@ -49,7 +50,7 @@ class SupportBundle:
 
     @contextmanager
     def optional(self, part: str) -> Iterator[None]:
-        """Record any error in the block and continue, because the bundle may be about a bug."""
+        """Record any exception in the block and continue, so that a bug cannot break the bundle."""
         try:
             yield
         except Exception as error:

@@ -11,7 +11,8 @@ from pawl.infra.terraform.plan import OUTPUT, DeclaredMachine, TerraformPlan, pa
 from pawl.infra.terraform_cli.command import Terraform
 
 PLACEHOLDER_VERSION = "0.0.1"
-"""A version that no machine runs, so every resource that depends on it changes in a plan."""
+"""A placeholder version that no machine runs. A Terraform plan with this version reveals every
+resource that depends on the version."""
 
 
 async def check(terraform: Terraform) -> tuple[Advice, ...]:

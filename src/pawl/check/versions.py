@@ -2,13 +2,13 @@
 
   n+1   One minor version per quarter: small steps that stay close to the latest release.
   n+3   Three minor versions once a year, in one maintenance window. Workers are upgraded once,
-        because a kubelet can be three minors older than the API server (two before 1.25).
+        because a kubelet can be three minor versions older than the API server (two before 1.25).
   stay  Upgrade only to remain supported, as late as is safe.
 
 Every policy goes through each minor version, because the control plane cannot skip one. It uses
-the latest patch of each minor and excludes releases younger than the minimum age. Dates are
-YYYY-MM-DD in UTC. Dates of unreleased minors are estimated from the recent release cadence and are
-always marked as expected.
+the latest patch of each minor version and excludes releases younger than the minimum age. Dates are
+YYYY-MM-DD in UTC. Dates of unreleased minor versions are estimated from the recent release cadence
+and are always marked as expected.
 """
 
 from __future__ import annotations
@@ -218,7 +218,7 @@ class _PolicyContext(msgspec.Struct, frozen=True, kw_only=True):
     ages: MinimumAges
 
     def ready(self, row: Release) -> date:
-        """Return the first day on which both the minor and its latest patch are old enough."""
+        """Return the first day on which a minor version and its latest patch are old enough."""
         minor = date.fromisoformat(row.released) + timedelta(days=self.ages.minor)
         if not row.latest_released or row.latest.endswith(".0"):
             return minor

@@ -5,16 +5,17 @@ from __future__ import annotations
 
 DONE = 0
 FINDINGS = 1
-"""There are warnings, a failed check, a missed target or a missing approval."""
+"""Exit code for warnings, a failed check, a missed availability target or a missing approval."""
 REFUSED = 2
-"""The command found blockers and changed nothing."""
+"""Exit code of a command that found blockers and changed nothing."""
 INCOMPLETE = 3
-"""Some data could not be read, so the result may be missing problems."""
+"""Exit code when some data could not be read, so that the result may be missing problems."""
 ERROR = 4
-"""A usage error, an invalid configuration, a failed run, or a bug."""
+"""Exit code for a usage error, an invalid configuration, a failed run, or a bug."""
 BUSY = 75
-"""Another pawl process is running on this cluster; retry later (EX_TEMPFAIL in sysexits.h)."""
+"""Exit code when another pawl process is running on this cluster; retry later (EX_TEMPFAIL in
+sysexits.h)."""
 INTERRUPTED = 130
-"""The command was stopped safely by a signal."""
+"""Exit code of a command that was stopped safely by a signal."""
 BROKEN_PIPE = 141
-"""The reader closed the output pipe. This is the code of a process that SIGPIPE terminates."""
+"""Exit code when the reader closed the output pipe, as for a process that SIGPIPE terminates."""

@@ -28,15 +28,17 @@ if TYPE_CHECKING:
     from cyclopts import CycloptsError
 
 _DISK_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
-"""Error numbers that indicate a full or failing disk. On a stream they carry no file name."""
+"""The errno values that indicate a full or failing disk. They have no file name if the write was to
+a stream."""
 
 _STANDARD_ERROR = 2
 
 INTERRUPT_RETRY_SECONDS = 5.0
 """Time that an interrupted command gets to clean up before the interrupt is raised again."""
 RECURSION_LIMIT = 11_000
-"""Kubernetes API objects can be nested 10,000 levels deep (`maxNestingDepth` in Go's
-encoding/json). With Python's default limit of 1,000, any tenant's object could crash a command."""
+"""The Python recursion limit. Kubernetes API objects can be nested 10,000 levels deep
+(`maxNestingDepth` in Go's encoding/json), so with the default limit of 1,000, any tenant's object
+could crash a command."""
 
 _VERBOSE = re.compile("-v+")
 _UNINDENTED_LINE = re.compile(r"\n(?! )")

@@ -15,7 +15,8 @@ if TYPE_CHECKING:
     from pawl.cli.options import Format  # importing this at runtime would load cyclopts
 
 PROSE_COLUMN_WIDTH = 40
-"""A table column wider than this many characters is treated as prose."""
+"""If a table's last column is wider than this many characters and does not fit the terminal, its
+text is printed below each row."""
 
 
 def emit(rows: Sequence[object], columns: Sequence[str], output: Format) -> None:

@@ -52,9 +52,11 @@ from pawl.output import terminal
 from pawl.output.suggested import with_user_options
 
 QUIET_SECONDS = 10.0
-"""Idle time before a heartbeat is printed, and the minimum time between similar wait messages."""
+"""Seconds without output before a heartbeat line is printed. This is also the minimum interval
+between similar wait messages."""
 _DETAILS = re.compile(r"\d+|(?s:[;(].*)")
-"""The parts of a wait's reason that change while the same wait continues."""
+"""Matches the numbers and trailing details in a wait message. They are ignored when deciding
+whether a step is still waiting for the same reason."""
 
 
 class Screen(Protocol):
@@ -77,7 +79,11 @@ class Interval:
         self._last = now
 
     def is_due(self, now: float) -> bool:
-        """Return whether a line is due, which it also is at first and after a clock change."""
+        """Return whether to print a progress line now.
+
+        That is the case on the first call, after `QUIET_SECONDS` without output, and after a clock
+        change.
+        """
         if self._last is not None and 0 <= now - self._last < QUIET_SECONDS:
             return False
         self._last = now
@@ -241,7 +247,8 @@ class LiveView(RunListener):
         self._effect: dict[str, str] = {}
         self._wait = self._activity = self._checks = ""
         self._explained = ""
-        """The first line of the latest log excerpt, which a failure does not repeat."""
+        """The first line of the last log excerpt that was printed, so that a failure message does
+        not print the same excerpt again."""
         self._clock = (0.0, time.monotonic())
         """The run's latest timestamp, and the monotonic time at which it was received."""
         self._spinner = Spinner("dots", style="cyan")

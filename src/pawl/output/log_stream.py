@@ -10,7 +10,8 @@ import re
 from typing import Any, TextIO
 
 _BRACKET_COMMAND = re.compile(r"(##\w*)\[")
-"""GitHub's `##[set-output]`, Azure's `##vso[...]` and TeamCity's `##teamcity[...]`."""
+"""Matches CI log commands: GitHub's `##[set-output]`, Azure's `##vso[...]` and TeamCity's
+`##teamcity[...]`."""
 _COLON_COMMAND = re.compile(r"(\n[^\S\n]*:):(?=[A-Za-z-]+(?: |::)|[A-Za-z-]*:?\Z)")
 """Matches a GitHub command such as `::stop-commands::` at the start of a line (actions/runner,
 ActionCommand.cs), even if incomplete. Does not match IPv6 addresses such as ::1."""

@@ -56,11 +56,14 @@ class _PrivateFileHandler(RotatingFileHandler):
         return open(os.open(self.baseFilename, flags, 0o600), "a", encoding="utf-8")
 
     def handleError(self, record: logging.LogRecord) -> None:
-        """Drop the record. A full disk must not stop a run or flood its output."""
+        """Drop a log record that cannot be written.
+
+        A full disk must not stop a run or flood its output.
+        """
 
 
 def _update_level(logger: logging.Logger) -> None:
-    """Create only the records that one of pawl's handlers accepts."""
+    """Set the logger's level to the lowest level of pawl's handlers, to avoid unused records."""
     levels = (h.level for h in logger.handlers if isinstance(h.formatter, _Formatter))
     logger.setLevel(min(levels, default=logging.WARNING))
 

@@ -38,14 +38,16 @@ def shutdown_seconds(host: SimHost, component: str) -> float:
 
 @dataclass
 class HealthCheckBalancer:
-    """`detection_seconds` is the time in seconds to detect a change in a server's readiness.
+    """A simulated load balancer that detects API server failures only through health checks.
 
+    `detection_seconds` is the time that it needs to detect a change in a server's readiness.
     It is None if pawl drains the load balancer or there is none.
     """
 
     detection_seconds: float | None = None
     misses_shutdown: bool = False
-    """Whether its health check keeps passing during an API server's shutdown delay."""
+    """Whether the load balancer's health check keeps passing during an API server's shutdown
+    delay."""
     refused: list[tuple[str, float]] = field(default_factory=list)
     """One (API server, seconds) entry for each period in which new connections were refused."""
 

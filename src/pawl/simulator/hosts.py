@@ -178,7 +178,10 @@ class SimKubeadm(SimPort):
 
 class SimRuntime(SimPort):
     def __init__(self, process: PawlProcess, hosts: SimHosts, *, packages: bool = False) -> None:
-        """Deliver kubelets as packages if `packages` is true, and all other components as files."""
+        """Create the runtime. With `packages`, kubelets are installed from OS packages.
+
+        All other components are always installed as files.
+        """
         super().__init__(process)
         self._hosts = hosts
         self._packages = packages

@@ -1,4 +1,4 @@
-"""Convert the simulated world to the `ClusterState` that a real observer would return."""
+"""Convert the simulated cluster to the `ClusterState` that a real observer would return."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ports of one simulated pawl process.
+"""The simulated adapters through which one pawl process accesses the simulated cluster.
 
 Each call takes virtual time, processes the events that are due, fires the test's triggers, and then
 has the same effect as the real adapter.
@@ -52,7 +52,10 @@ class SimObserver(SimPort):
         return await self._observe_for(OBSERVE)
 
     async def _observe_for(self, seconds: float) -> ClusterState:
-        """Spend `seconds`, and return the state at the end (or at the start, if reads are slow)."""
+        """Simulate a read of the cluster state that takes `seconds`.
+
+        Returns the state at the end of that time, or at its start if `slow_reads` is set.
+        """
         process = self._process
         world = process.world
         if not world.slow_reads:
@@ -66,8 +69,7 @@ class SimObserver(SimPort):
     async def refresh(
         self, state: ClusterState, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS
     ) -> ClusterState:
-        """Refresh only the requested hosts, so that the rest is as stale as with a real
-        observer."""
+        """Refresh only the requested hosts, and leave the rest stale, as a real observer does."""
         fresh = await self._observe_for(REFRESH)
         world = self._process.world
         if parts & {"api", "nodes"}:
@@ -253,7 +255,7 @@ class SimBalancer(SimPort):
 
 
 def create_machine(world: World, name: str, role: str, pool: str, image: MachineImage) -> SimHost:
-    """Add a machine with this image to the world. The caller must boot it."""
+    """Add a machine with this image to the simulated cluster. The caller must boot it."""
     taken = {h.address for h in world.hosts.values()}
     free = (f"198.18.9.{n}" for n in itertools.count(len(taken) + 1))
     others = (

@@ -22,7 +22,7 @@ address that it tries."""
 
 
 class PawlProcess:
-    """The clock and the frozen state of one simulated pawl process."""
+    """A simulated pawl process, which has its own clock and can be suspended."""
 
     def __init__(self, world: World, name: str = "pawl") -> None:
         self.world = world
@@ -38,7 +38,7 @@ class PawlProcess:
         self._running.set()
 
     async def spend(self, seconds: float) -> World:
-        """Let `seconds` of virtual time pass, and return the world."""
+        """Let `seconds` of virtual time pass, and return the simulated cluster."""
         await self._running.wait()
         await asyncio.sleep(seconds)
         await self._running.wait()
@@ -58,7 +58,7 @@ class SimPort:
         self._process = process
 
     async def _call_api(self, *, hangs: bool = False) -> World:
-        """Simulate a Kubernetes API call and return the world. Raises `Unreachable`."""
+        """Simulate a Kubernetes API call and return the cluster model. May raise `Unreachable`."""
         world = await self._process.spend(API)
         if hangs:
             await self._process.hang()

@@ -105,7 +105,7 @@ class WorldFile:
         temporary.replace(self._path)
 
     def load(self) -> None:
-        """Update the world if another process has changed the file.
+        """Reload the simulated cluster if another process has changed its file.
 
         The world's clock moves forward to the saved time or the real time, whichever is later.
 

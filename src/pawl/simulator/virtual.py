@@ -20,7 +20,8 @@ T = TypeVar("T")
 EPOCH = 1_800_000_000.0
 """The Unix time at virtual time zero (2027-01-15)."""
 MAX_LAG_SECONDS = 0.5
-"""The real time that a paced loop catches up on after it has been busy."""
+"""Maximum lag, in real seconds, that the simulator makes up for after it falls behind the requested
+speed."""
 
 
 class Deadlock(RuntimeError):

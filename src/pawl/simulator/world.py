@@ -47,7 +47,7 @@ PROXY_HEALTH = 10256
 
 @dataclass(frozen=True)
 class Change:
-    """A change to the world. An idempotent command that has nothing to do records none."""
+    """A change to the simulated cluster. A command that has nothing to do records no change."""
 
     at: float
     verb: str
@@ -123,7 +123,7 @@ class World:
     triggers: dict[tuple[str, str, str], list[Trigger]] = field(default_factory=dict)
     """One-time callbacks of a test, by ("before" or "after", verb, target)."""
     settled: int = 0
-    """A change counter, which lets watches skip an unchanged world."""
+    """A counter of changes to the simulated cluster, which lets watches skip unnecessary work."""
     add_ons: dict[str, SimAddOn] = field(default_factory=dict)
     """The add-ons by workload name."""
     kubeadm_etcd: str = "{}"
@@ -173,7 +173,10 @@ class World:
         self._heap.clear()
 
     def complete_transitions(self) -> None:
-        """Apply the outcome of the scheduled events that were lost when the world was saved."""
+        """Complete the pending starts and stops of components.
+
+        Their scheduled events are lost when the simulated cluster is saved.
+        """
         for host in self.hosts.values():
             for component, unit in host.units.items():
                 if unit.state == "starting":  # in a crash loop
@@ -268,7 +271,7 @@ class World:
         return True
 
     def _restart_static_pods(self, host: SimHost, since: float) -> None:
-        """Restart the static pods that started before `since`, as a kubelet of a new minor does."""
+        """Restart the static pods started before `since`, as a kubelet minor upgrade does."""
         for component in host.pods:
             if host.units[component].up and host.units[component].since < since:
                 delay = shutdown_seconds(host, component)

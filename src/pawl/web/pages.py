@@ -73,8 +73,9 @@ NODE_LABELS: dict[progress.NodeState, str] = {
     "done": "done",
 }
 MAX_NODE_TILES = 12
-"""A group with more nodes is drawn as one small square per node, with tiles only for the nodes that
-are in progress or need attention."""
+"""Maximum number of nodes in a group for which the web UI shows a tile per node. A larger group is
+drawn as one small square per node, with tiles only for the nodes that are in progress or need
+attention."""
 
 
 class Page(msgspec.Struct, frozen=True, kw_only=True):

@@ -14,8 +14,9 @@ from pawl.core.report.tracks import GONE, versions_after
 NodeState = Literal["failed", "stopped", "running", "partial", "pending", "done"]
 API_SERVER = "kube-apiserver"
 ROLES = {**dict.fromkeys(CONTROL_PLANE, "Control plane"), "etcd": "etcd", "kubelet": "Workers"}
-"""The group of a node by component. The first component in this order that the plan changes on the
-node determines its group and the version that is shown."""
+"""Maps each component to the group, such as "Workers", in which the web UI shows its node. If a
+plan changes several components on a node, the first in this order determines the group and the
+version that is shown."""
 
 
 class Node(NamedTuple):

@@ -33,7 +33,7 @@ async def take_inventory(
 
     Args:
         state: Used to locate audit logs and binaries on the hosts. If None, hosts are skipped.
-        to: The target minor version. Defaults to the next minor.
+        to: The target minor version. Defaults to the next one.
         addons: Files with add-on compatibility data, in addition to those in pawl.yaml.
 
     Raises:

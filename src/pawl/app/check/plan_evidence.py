@@ -363,7 +363,10 @@ def oldest_running_version(state: ClusterState, target: Target) -> Version:
 def upgrade_path(
     state: ClusterState, target: Target, releases: Mapping[str, str]
 ) -> tuple[str, ...]:
-    """Return the releases that the control plane goes through: one per minor, then the target."""
+    """Return the releases that the control plane is upgraded through, one per minor version.
+
+    The last one is the target.
+    """
     to = Version.parse(target.kubernetes)
     minor = oldest_running_version(state, target).minor_line + 1
     intermediate: list[str] = []

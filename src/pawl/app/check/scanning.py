@@ -51,7 +51,7 @@ async def scan_live(
     """Observe the cluster, scan it for a target version, and apply waivers to the report.
 
     Args:
-        to: The target minor version. Defaults to the next minor.
+        to: The target minor version. Defaults to the next one.
         corrections: Files with corrections to the release data.
         waivers: The waivers file. Defaults to the file named in pawl.yaml, if it exists.
     """
@@ -93,7 +93,7 @@ async def scan_with_state(
     """Scan a cluster whose current state has already been observed.
 
     Args:
-        to: The target minor version. Defaults to the next minor.
+        to: The target minor version. Defaults to the next one.
         uses: The component configuration on each host, if the hosts were read.
 
     Raises:

@@ -38,7 +38,7 @@ def build_watcher(
     """Create a watcher that scans the cluster, records findings and notifies their owners.
 
     Args:
-        to: The target minor version. Defaults to `watch.to`, or else the next minor.
+        to: The target minor version. Defaults to `watch.to`, or else the next one.
         log: Receives log lines.
 
     Raises:
@@ -75,7 +75,7 @@ def make_scanner(cluster: Cluster, to: str) -> Callable[[], Awaitable[RoundResul
     """Return a function that runs one scan and one inventory, sharing their API list requests.
 
     Args:
-        to: The target minor version. If empty, the next minor is used, or the newest known minor if
+        to: The target minor version. If empty, the next one is used, or the newest known one if
             the next is unknown.
     """
 

@@ -30,7 +30,7 @@ INITIAL_BACKOFF, MAX_BACKOFF = 60.0, 3600.0
 """Seconds to wait before relaunching a plan whose process exited early. The delay doubles each
 time."""
 MAX_RECORDED_LAUNCHES = 8
-"""Number of launches that are recorded, which is enough to reach the maximum backoff."""
+"""Maximum number of launches to record per plan, enough to reach the longest retry backoff."""
 
 
 class Launcher:

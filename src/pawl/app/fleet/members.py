@@ -44,8 +44,8 @@ from pawl.fleet.scheduler import RolloutMember, StartDecision, StartNow, decide,
 DEFAULT_RUN_SECONDS = 3600.0
 """The assumed duration of a run when no cluster in the fleet has a plan yet."""
 PromotionBlockerCache = dict[str, dict[str, PromotionBlocker | None]]
-"""Promotion blockers by the ID of a cluster's latest run, then by component. The key "" holds the
-blocker for the run as a whole."""
+"""A cache of the problems that block later waves, keyed by the ID of a cluster's latest run and
+then by component. The key "" holds the problem for the run as a whole."""
 
 
 @asynccontextmanager
@@ -268,8 +268,10 @@ def _mark_canaries(
 def _build_member(
     cluster: TrackedCluster, wave: Wave, fleet: Fleet, now: float
 ) -> tuple[RolloutMember, Plan | None]:
-    """Return the scheduler's view of a cluster and the plan that makes it a canary candidate, or
-    None if it has no such plan."""
+    """Return the scheduler's view of a cluster, and its plan for canary selection.
+
+    The plan is None if the cluster is not a canary candidate.
+    """
     session, journal_summary = cluster.session, cluster.summary
     view = journal_summary.view
     member = RolloutMember(

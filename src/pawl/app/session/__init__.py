@@ -1,4 +1,5 @@
-"""The layers of a session: local state, then hosts, then the etcd and Kubernetes APIs.
+"""A session provides access to one cluster: its local state, its hosts, and its etcd and Kubernetes
+APIs.
 
 Each class extends the previous one, and `pawl.app.session.complete.Session` completes them.
 """

@@ -28,7 +28,7 @@ LIST_TIMEOUT_SECONDS = 30.0
 
 
 class ApiSession(HostSession):
-    """Adds the etcd and Kubernetes clients and the ports that use them."""
+    """A cluster session with etcd and Kubernetes clients, and the adapters that use them."""
 
     @property
     def _transport(self) -> TransportFactory:

@@ -1,4 +1,4 @@
-"""The last layer of a session, with the ports that need both the hosts and the APIs."""
+"""The complete cluster session, which adds the adapters that need both SSH and API access."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ def raise_open_file_limit() -> None:
 
 
 class HostSession(LocalSession):
-    """Adds the machine provider, the SSH connections and the ports that use them."""
+    """A cluster session with the machine provider, SSH connections and adapters that use them."""
 
     @cached_property
     def machines(self) -> Machines | None:

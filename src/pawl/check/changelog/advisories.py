@@ -19,14 +19,16 @@ _REVIEWED = {
     **dict.fromkeys((131845, 136399, 136483), MONITORING),
     **dict.fromkeys((128971, 139837), HARDENING),
 }
-"""The audience of each reviewed note from Kubernetes 1.32 onward, by pull request number."""
+"""Maps the pull request number of each manually reviewed release note, from Kubernetes 1.32 onward,
+to the audience that it concerns."""
 
 _FOR_DEVELOPERS = re.compile(
     r"\W*(?:client-go|k8s\.io/[\w./-]+)`?:"
     r"|.*\baction[ -]required\W+for (?:[\w-]+ ){0,4}(?:plugin|driver) (?:developers|authors)\b",
     re.I | re.S,
 )
-"""A note that was not reviewed is an advisory only if it explicitly addresses developers."""
+"""Matches release notes that explicitly address developers. A note that was not reviewed is treated
+as advisory only if it matches."""
 _FOR_OPERATORS = re.compile(r"\b(?:admins?|administrators?|operators?|before upgrading)\b", re.I)
 
 

@@ -47,7 +47,8 @@ _REMOVED_WORD = re.compile(r"\b(?:removed?|removal|dropped|locked to)\b", re.I)
 _REMOVABLE_FEATURE = re.compile(
     r"\bflags?\b|feature gate|/v\d|\bAPI\b|plugin|provider|\bmetrics?\b|\b[A-Za-z]+_[a-z]+_\w+"
 )
-"""A bug fix note counts as a removal only if it matches this. `a_b_c` matches metric names."""
+"""Matches the bug fix notes that count as a removal. Names such as `a_b_c` are treated as metric
+names."""
 
 _REST = r"(?:[^.;]|\.(?=\S))*"
 """Matches the rest of a sentence. A period inside "1.35" or "spec.name" does not end it."""

@@ -51,10 +51,10 @@ def urgent(knowledge: ReleaseData, since: Version, to: Version) -> UrgentNotes:
 
 
 def _reached(release: Version, since: Version, to: Version) -> bool:
-    """Return whether an upgrade brings in the changes of `release`.
+    """Return whether an upgrade includes the changes that were made in `release`.
 
-    A minor upgrade skips later patches of the running minor, which can be newer than the target. If
-    the target contains the same change, the notes of its own minor list it.
+    A minor upgrade skips later patches of the running minor version, which can be newer than the
+    target. If the target contains the same change, the notes of its own minor version list it.
     """
     skipped = release.minor_line == since.minor_line != to.minor_line
     return since < release <= to and not skipped

@@ -30,7 +30,8 @@ Verdict = Literal["supported", "unsupported", "untested", "breaks", "independent
 When = Literal["", "before", "with", "after"]
 
 MAX_KUBE_PROXY_SKEW = 3
-"""kube-proxy may be up to three minor versions older than the API server, but never newer.
+"""Maximum number of minor versions by which kube-proxy may be older than the API server. It must
+never be newer.
 
 Source: kubernetes.io/releases/version-skew-policy, since 1.28.
 """
@@ -271,7 +272,7 @@ def _by_rows(hop: functools.partial[Hop], addon: Addon, installed: Version, mino
 def _recommend_release(
     hop: Hop, addon: Addon, installed: Version, start: Minor, minor: Minor, ahead: Sequence[Minor]
 ) -> Hop:
-    """Recommend an add-on release for a hop that the installed release does not support.
+    """Recommend an add-on release for a Kubernetes version that the installed one does not support.
 
     A release that supports both Kubernetes versions is installed before the hop. Among such
     releases, the one that supports the most later hops is preferred, and then the oldest. If no

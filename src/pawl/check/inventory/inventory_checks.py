@@ -103,7 +103,10 @@ def _addons(api_clients: Sequence[Client], addons: Sequence[compat.Addon]) -> It
 
 
 def _group_hops(hops: Sequence[compat.Hop]) -> Iterator[list[compat.Hop]]:
-    """Group consecutive hops whose verdict is unknown for the same reason; yield others singly."""
+    """Group consecutive minor upgrades whose add-on compatibility is unknown for the same reason.
+
+    Every other upgrade is yielded on its own.
+    """
 
     def same(numbered: tuple[int, compat.Hop]) -> tuple[object, ...]:
         number, hop = numbered
@@ -115,7 +118,7 @@ def _group_hops(hops: Sequence[compat.Hop]) -> Iterator[list[compat.Hop]]:
 
 
 def _hop_finding(client: Client, hop: compat.Hop, until: str) -> Finding | None:
-    """Return the finding for a group of hops from `hop` to the minor version `until`, if any."""
+    """Return the add-on finding, if any, for the minor upgrades from `hop` to `until`."""
     source = f" ({hop.source}, {hop.as_of})" if hop.source else ""
     match hop.verdict:
         case "breaks":

@@ -42,7 +42,7 @@ def row(client: Client) -> dict[str, str]:
 
 
 def verdicts(client: Client) -> str:
-    """Format an add-on's verdict for each hop, as in "1.36 supported, 1.37 untested"."""
+    """Format an add-on's compatibility by Kubernetes version: "1.36 supported, 1.37 untested"."""
     return ", ".join(f"{hop.minor} {hop.verdict}" for hop in client.hops)
 
 

@@ -14,7 +14,7 @@ from pawl.core.release_data.rows import FieldChange, minor_sort_key
 from pawl.core.release_data.store import ReleaseData
 
 _SIBLINGS = {b"pathType": b"backend"}
-"""For each required field, a sibling key that every item of the same list has exactly once.
+"""Maps a required field to a sibling key that appears exactly once in every item of the same list.
 
 If the required field appears at least as often as its sibling, no item lacks it. This shortcut
 avoids parsing every Ingress.

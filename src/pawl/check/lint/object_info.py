@@ -10,7 +10,8 @@ from pawl.core.model.findings import Severity
 from pawl.core.model.yaml_node import Node
 
 DEFINITION = "CustomResourceDefinition"
-"""The CRD kind. Its schemas can describe pods at length, but it never contains a real pod."""
+"""The kind of a CustomResourceDefinition. A CRD's schema can describe pod fields, but a CRD never
+contains an actual pod."""
 
 
 @dataclass(slots=True)

@@ -1,4 +1,4 @@
-"""Interfaces for reading scan data from a live cluster as a stream of small facts."""
+"""Interfaces for streaming scan data from a live cluster as small records, called facts."""
 
 from __future__ import annotations
 

@@ -169,8 +169,10 @@ class Collector:
         )
 
     def report(self) -> Report:
-        """Return the scan report. Sources whose failure a finding explains are not listed as
-        unread."""
+        """Return the scan report.
+
+        A data source is not listed as unreadable if a finding already explains the failure.
+        """
         knowledge = self._checker.knowledge
         objects_read = self._counts.pop("objects", 0)
         scope = [f"{objects_read:,} live objects"]

@@ -23,7 +23,8 @@ from pawl.core.model.plural import counted
 from pawl.core.release_data.rows import minor_sort_key
 
 CERTIFICATE_DAYS = 30.0
-"""The default for `policy.limits.certificate_days`. The command passes in the configured value."""
+"""A CA bundle that expires within this many days is reported. This is the default for
+`policy.limits.certificate_days`; the command passes in the configured value."""
 
 _CRD = ("apiextensions.k8s.io/v1", "CustomResourceDefinition")
 

@@ -6,8 +6,9 @@ written again. A version can stay readable for years after it is no longer serve
 then on, a single such object makes listing the whole resource fail. Emulating an older version does
 not help, because the scheme is compiled into the binary.
 
-The release data records which versions each minor can read (`Api.unreadable`). The storage version
-must be read from etcd, because neither the object nor its managedFields reveal it.
+The release data records which versions each Kubernetes minor version can read (`Api.unreadable`).
+The storage version must be read from etcd, because neither the object nor its managedFields reveal
+it.
 """
 
 from __future__ import annotations

@@ -27,7 +27,8 @@ Scenario = Literal["upgrade", "crash", "bad-release", "blocked-drain", "sandbox"
 OLD, NEW, ETCD = "1.36.8", "1.37.4", "3.7.5"
 TARGET = ("--to", "1.37")
 READING_SECONDS = 90.0
-"""The simulated time for which a terminal shows a command's output before the demo continues."""
+"""Simulated seconds for which the demo pauses on a terminal, so that the user can read a command's
+output."""
 TEXT_WIDTH = 100
 
 

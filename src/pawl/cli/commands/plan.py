@@ -38,7 +38,7 @@ MAX_TEXT_WIDTH = 110
 _CODE_SPAN = re.compile(r"`[^`]*`")
 _NO_BREAK = "\N{NO-BREAK SPACE}"
 _LABEL = re.compile(r" +(?:\S+(?: \S+)? {2,}|- )?")
-"""Matches the indentation and the label of a line, under which its continuation is not printed."""
+"""Matches the indentation and label at the start of a line. Wrapped text is indented past them."""
 
 
 def format_plan(plan: Plan, output: Output, *, details: bool = False) -> str:

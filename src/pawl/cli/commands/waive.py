@@ -16,7 +16,8 @@ from pawl.core.model.dates import iso_date
 from pawl.core.model.waivers import Waiver
 
 DEFAULT_DAYS = 30
-"""Long enough to plan, approve and finish one upgrade; too short to cover the next one."""
+"""Default lifetime of a waiver in days. This is long enough to plan, approve and finish one
+upgrade, but too short to cover the next one."""
 
 
 def waive(

@@ -44,8 +44,7 @@ def roll_back_control_plane(draft: Draft, to: Versions, *, best_effort: bool = F
     if too_new and not best_effort:
         draft.refuse(
             f"API server {', '.join(too_new)} already serves the APIs of a minor version newer "
-            "than "
-            f"{min(to.values()).minor_line}, so the old binary might not be able to read all "
+            f"than {min(to.values()).minor_line}, so the old binary might not be able to read all "
             "stored data. Run `pawl rollback` to list the rollback paths of the upgrade run.",
             "P005",
         )

@@ -159,9 +159,8 @@ class Draft:
             part = "control-plane" if action.ON_CONTROL_PLANE else "nodes"
             self.refuse(
                 f"The replacement for {action.replaces} would be named {name}, but another "
-                "existing or planned machine has that name. Plan with `--strategy "
-                f"{part}=in-place`, or rename one of "
-                "the machines.",
+                "existing or planned machine has that name. Plan with "
+                f"`--strategy {part}=in-place`, or rename one of the machines.",
                 "P007",
             )
 

@@ -125,8 +125,9 @@ def delay_for(
 def _too_long(when: str, schedule: Schedule, seconds: float, what: str) -> str:
     window = "policy.window, or the fleet's" if schedule.outer else "policy.window"
     return (
-        f"No window {when} is long enough: {what} is predicted to take {format_duration(seconds)}. "
-        f"Extend {window}, plan a smaller upgrade (--only, --pool), {_OVERRIDE_HINT}"
+        f"No window {when} is long enough: {what} is predicted to take "
+        f"{format_duration(seconds)}. Extend {window}, plan a smaller upgrade (--only, --pool), "
+        f"{_OVERRIDE_HINT}"
     )
 
 

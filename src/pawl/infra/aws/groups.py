@@ -44,7 +44,8 @@ HEALTH_CHECK_PROCESS = "HealthCheck"
 """The Auto Scaling process that marks instances unhealthy. With ELB health checks, this includes
 instances that pawl has deregistered or not registered yet."""
 HEALTH_REPLACEMENT_PROCESSES = {HEALTH_CHECK_PROCESS, "ReplaceUnhealthy"}
-"""While either of these processes is suspended, a group does not terminate unhealthy instances."""
+"""The Auto Scaling processes that replace unhealthy instances. While either is suspended, a group
+does not terminate them."""
 FINAL_REFRESH_STATES = ("Successful", "Failed", "Cancelled", "RollbackFailed", "RollbackSuccessful")
 """States of an instance refresh that has ended."""
 INACTIVE_STATE_PREFIXES = ("Terminat", "Detach", "Warmed")

@@ -283,8 +283,8 @@ class AwsMachines:
                 status = f"is still {found.lifecycle}" if found else "has not been launched"
                 raise StepFailed(
                     f"{name} {status} {self._timeout_seconds:.0f} s after the group {group} was "
-                    "scaled up. "
-                    f"{await self._last_activity(group)}Fix the cause, then run `pawl resume`."
+                    f"scaled up. {await self._last_activity(group)}Fix the cause, then run "
+                    "`pawl resume`."
                 )
             await anyio.sleep(POLL_SECONDS)
 
@@ -326,8 +326,8 @@ class AwsMachines:
             if error.code == "ValidationError" and "min size" in str(error).lower():
                 raise StepFailed(
                     f"the group {group.name} is at its minimum size, so {instance.name} cannot be "
-                    "removed without a replacement: lower its min_size by one, then run `pawl "
-                    "resume`."
+                    "removed without a replacement: lower its min_size by one, then run "
+                    "`pawl resume`."
                 ) from error
             if (await groups.describe(self._aws, group.name)).named(instance.name) is not None:
                 raise
@@ -410,6 +410,6 @@ def _verify_launch_tags(instance: Instance, name: str, image: MachineImage) -> N
     ]
     if mismatches:
         raise StepFailed(
-            f"{name} was launched with the wrong tags ({', '.join(mismatches)}): terminate it with "
-            f"`{terminate_command(instance.id)}`, then run `pawl resume`."
+            f"{name} was launched with the wrong tags ({', '.join(mismatches)}): terminate it "
+            f"with `{terminate_command(instance.id)}`, then run `pawl resume`."
         )

@@ -21,7 +21,7 @@ from pawl.infra.terraform.policy import replacement_blockers
 from pawl.infra.terraform.resource_types import MACHINES
 
 MAP_ATTRIBUTES = ("labels", "metadata", "tags")
-"""Map attributes whose individual keys can be listed in `ignore_changes`."""
+"""Map-valued Terraform attributes whose individual keys can be listed in `ignore_changes`."""
 IMAGE_VARIABLE_SNIPPET = (
     f'variable "{IMAGE}" {{',
     "  type    = map(map(string))",
@@ -31,7 +31,7 @@ IMAGE_VARIABLE_SNIPPET = (
 
 
 class Advice(msgspec.Struct, frozen=True, kw_only=True):
-    """A problem in a Terraform module, with the HCL `snippet` that fix it and their `location`.
+    """A problem in a Terraform module, with an HCL `snippet` that fixes it and its `location`.
 
     If `is_blocking` is true, pawl does not replace any machine until the problem is fixed.
     """

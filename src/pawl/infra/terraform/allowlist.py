@@ -20,7 +20,8 @@ from pawl.infra.terraform.resource_types import (
 )
 
 _INTERNET = re.compile(r"[0-9A-Fa-f.:]+/[0-7]")
-"""Networks larger than 10.0.0.0/8, because a few of them add up to the whole internet."""
+"""Matches CIDR ranges larger than a /8. They are treated as open to the internet, because a few of
+them cover all addresses."""
 
 
 def allows(plan: TerraformPlan, resource: Resource) -> bool:
@@ -127,7 +128,11 @@ def _only_plain_group_tags_change(plan: TerraformPlan, change: Change) -> bool:
 
 
 def _is_plain_label(plan: TerraformPlan, key: object) -> bool:
-    """Return whether no controller acts on a label and no resource of the plan selects by it."""
+    """Return whether a cloud label is purely informational.
+
+    That is the case if no controller acts on it and no resource in the Terraform plan selects by
+    it.
+    """
     if not isinstance(key, str) or any(part in key for part in FUNCTIONAL_LABELS):
         return False
     return not any(

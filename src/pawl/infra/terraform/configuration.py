@@ -154,12 +154,18 @@ def _variable(reference: str) -> str:
 
 
 def _is_expression(node: object) -> bool:
-    """Return False for a nested block. An expression such as `timestamp()` has no fields."""
+    """Return whether a configuration node is a Terraform expression rather than a nested block.
+
+    An expression such as `timestamp()` has no fields.
+    """
     return isinstance(node, Mapping) and node.keys() <= {"references", "constant_value"}
 
 
 def _references(node: Any) -> list[str]:
-    """Return the references below a node, without the prefixes that Terraform lists after each."""
+    """Return the Terraform references in a configuration node and its children.
+
+    Terraform also lists the prefixes of each reference after it; these are omitted.
+    """
     if _is_expression(node):
         listed: list[str] = node.get("references", [])
         pairs = zip(["", *listed], listed, strict=False)

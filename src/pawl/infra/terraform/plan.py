@@ -18,7 +18,8 @@ OUTPUT = "pawl"
 IMAGE = "image"
 """Name of the Terraform variable that passes the versions of the machine being created."""
 ACKNOWLEDGED = "pawl_acknowledged"
-"""The output that lists the reviewed changes that are not on the allow-list."""
+"""Name of the Terraform output in which users acknowledge reviewed changes that are not on the
+allow-list."""
 
 AttributePath = tuple[str | int, ...]
 

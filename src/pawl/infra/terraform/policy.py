@@ -160,7 +160,8 @@ def _incomplete(plan: TerraformPlan) -> Iterator[str]:
 def _violations(
     plan: TerraformPlan, replaced: str | None = None, expected: Sequence[Resource] = ()
 ) -> Iterator[str]:
-    """Yield every change that is not expected, on the allow-list or acknowledged.
+    """Yield a violation for each Terraform change that is neither expected, allow-listed nor
+    acknowledged.
 
     `replaced` is the machine that is down during the apply, and `expected` are its own changes.
     """
@@ -199,7 +200,10 @@ def _violations(
 
 
 def _output_violations(plan: TerraformPlan, ignored: set[str | None]) -> Iterator[str]:
-    """Yield changes of the output `pawl`, which pawl would read as changes of machines."""
+    """Yield a violation for each unacknowledged change to a machine in the Terraform output `pawl`.
+
+    pawl would interpret such a change as a change to the machine itself.
+    """
     for name, machine in plan.machines().items():
         if name in ignored or plan.output_changes[OUTPUT].is_noop:
             continue
@@ -234,7 +238,10 @@ def _destroys_member(plan: TerraformPlan, resource: Resource, owner: str) -> boo
 def _unless_acknowledged(
     plan: TerraformPlan, what: str, subject: str, detail: Any
 ) -> Iterator[str]:
-    """Yield a refusal with the entry that would allow it. The digest covers `detail`."""
+    """Yield a policy violation unless the change is acknowledged in the Terraform module.
+
+    The message includes the entry that would acknowledge it, whose digest covers `detail`.
+    """
     digest = hashlib.sha256(json.dumps([subject, detail], sort_keys=True).encode()).hexdigest()
     entry = f"{subject} {digest[:12]}"
     if entry not in plan.acknowledged():

@@ -29,18 +29,23 @@ _FIREWALLS = ("firewall_ids", "security_groups", "vpc_security_group_ids")
 _ALLOCATED = ("fixed_ip_v4", "ip", "network_ip", "private_ip", "private_ip_address")
 """Attributes for which the cloud allocates a new address if they are not set."""
 _DESCRIPTIVE = (*LABELS, "metadata")
-"""Attributes that can mention a disk or an address without attaching it."""
+"""Terraform attributes that can mention a disk or an IP address without attaching it to the
+machine."""
 _CASCADING = ("auto_delete", "delete_on_termination")
 """Attributes that make the cloud delete a disk together with its machine."""
 _PROTECTION = (
     "delete_protection", "deletion_protection", "disable_api_stop", "disable_api_termination",
 )  # fmt: skip
-"""Attributes that make the deletion fail, after Terraform has already detached the disk."""
+"""Terraform attributes that protect a machine from deletion. They make a replacement fail after
+Terraform has already detached the disk."""
 
 
 def attaches_to(link: Resource, new: Resource) -> bool:
-    """Return whether a resource is a new attachment, or one of the old machine, with an unknown
-    target."""
+    """Return whether a Terraform resource may attach something to the replacement machine.
+
+    It must be a new attachment or belong to the old machine, and its target must be unknown until
+    the apply.
+    """
     if link.type not in LINKS or link.deposed or link.change.actions not in _REPLACED:
         return False
     end = LINKS[link.type][0]
@@ -199,7 +204,11 @@ def _deletes(value: object, disk: str) -> bool:
 def _address_blockers(
     plan: TerraformPlan, name: str, replaced: Sequence[Resource], attached: set[str]
 ) -> Iterator[str]:
-    """Check the output and the machine's own interface, because the output may be a constant."""
+    """Yield a violation unless the replacement machine keeps the old machine's IP address.
+
+    Both the Terraform output and the machine's own network interface are checked, because the
+    output may be a constant.
+    """
     address, planned = plan.machines()[name].address, plan.planned_output(name).get("address")
     if planned is None:
         yield (

@@ -24,8 +24,9 @@ LINKS: dict[str, tuple[str, ...]] = {
     "openstack_compute_interface_attach_v2": ("instance_id", "port_id"),
     "openstack_compute_volume_attach_v2": ("instance_id", "volume_id"),
 }
-"""Types that only attach something to a machine. The first attribute names the machine. The others
-name a disk or an address, which only one machine can use at a time."""
+"""Terraform resource types that only attach something to a machine, with their attributes. The
+first attribute names the machine. The others name a disk or an address, which only one machine can
+use at a time."""
 
 MACHINES = (
     "aws_instance",
@@ -55,7 +56,7 @@ MACHINES = (
     "vultr_instance",
     "xenorchestra_vm",
 )
-"""Types of machines, whether or not the output `pawl` lists them."""
+"""Terraform resource types that represent a machine, whether or not the output `pawl` lists it."""
 
 INTERFACES = (
     "aws_eip",
@@ -67,7 +68,7 @@ INTERFACES = (
     "hcloud_primary_ip",
     "openstack_networking_port_v2",
 )
-"""Types that reserve an IP address independently of a machine."""
+"""Terraform resource types that reserve an IP address independently of a machine."""
 
 CREATABLE: dict[str, tuple[str, ...]] = {
     "aws_acm_certificate": (),
@@ -120,7 +121,8 @@ CREATABLE: dict[str, tuple[str, ...]] = {
     "terraform_data": (),
     "tls_private_key": (),
 }
-"""Types whose creation affects no existing resource, unless one of the listed arguments is set."""
+"""Terraform resource types whose creation affects no existing resource, unless one of the listed
+arguments is set."""
 
 INGRESS_RULES = ("aws_security_group_rule", "aws_vpc_security_group_ingress_rule")
 
@@ -138,11 +140,12 @@ GROWABLE: dict[str, tuple[str, ...]] = {
     "linode_volume": ("size",),
     "openstack_blockstorage_volume_v3": ("size",),
 }
-"""Numbers that can increase without a restart. Azure disks are absent because the provider may
-stop the machine to resize one."""
+"""Numeric Terraform attributes that can be increased without restarting a machine. Azure disks are
+not listed, because the provider may stop the machine to resize one."""
 
 LABELS = ("effective_labels", "labels", "tags", "tags_all", "terraform_labels", "volume_tags")
-"""Maps of labels. A list named `tags` is different: it selects firewall rules."""
+"""Terraform attributes that contain a map of labels. If `tags` is a list instead, it selects
+firewall rules and is not treated as labels."""
 FUNCTIONAL_LABELS = (
     "pawl:",
     "pawl-cluster",

@@ -29,7 +29,8 @@ from pawl.simulator.world import World
 WATCH_DELAY_SECONDS = 0.05
 """The delay until a watch reports a change."""
 RESYNC_SECONDS = 1.0
-"""The interval for rechecking an unchanged world, because a node becomes NotReady by timeout."""
+"""Seconds between rechecks of a simulated cluster that has not changed. They are needed because a
+node can become NotReady through a timeout alone."""
 
 
 class SimKube(SimPort):
@@ -127,7 +128,7 @@ class SimKube(SimPort):
         return result
 
     async def watch(self, on_change: Callable[[WatchEvent], None]) -> None:
-        """Report the changes of the world, and list everything again after an outage of the API."""
+        """Report changes to the simulated cluster, and relist all objects after an API outage."""
         known: dict[WatchKind, dict[str, WatchedObject]] = {}
         is_disconnected = False
         settled, checked_at = -1, 0.0

@@ -39,7 +39,7 @@ class SimNode:
 
 @dataclass
 class OperatorBudget:
-    """A PDB over one pod that allows no eviction until the pod's operator opens it.
+    """A PDB for one pod that allows no eviction until the pod's Kubernetes operator relaxes it.
 
     `allows` is called for each eviction request. If `denial` is set, a webhook rejects the request
     with that message before the PDB is checked.

@@ -13,7 +13,8 @@ from pawl.core.model.errors import Unreachable
 OFFICIAL = "https://raw.githubusercontent.com/kubernetes/kubernetes/master/CHANGELOG"
 TIMEOUT_SECONDS = 20.0
 MAX_BYTES = 8_000_000
-"""The download size limit. The largest CHANGELOG so far (1.20) is about 0.5 MB."""
+"""Maximum size of a downloaded CHANGELOG file, in bytes. The largest so far (Kubernetes 1.20) is
+about 0.5 MB."""
 
 
 def cache_directory() -> Path:

@@ -47,8 +47,8 @@ RULES = {
 """
 PAGE_LIMIT = "200"
 _LEGACY_KUBELET_CONFIG = re.compile(r"live/kube-system/ConfigMap/kubelet-config-1\.\d+")
-"""kubeadm used to create one kubelet ConfigMap per minor version and never deletes them. Since 1.25
-it only reads `kubelet-config` (kubernetes/kubernetes#110327)."""
+"""Matches the obsolete kubelet ConfigMaps that kubeadm used to create for each minor version and
+never deletes. Since 1.25, kubeadm only reads `kubelet-config` (kubernetes/kubernetes#110327)."""
 
 
 class _Page(msgspec.Struct):

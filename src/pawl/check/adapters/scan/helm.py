@@ -19,7 +19,8 @@ from pawl.core.model.errors import PawlError
 
 T = TypeVar("T")
 MAX_OBJECT_BYTES = 3 << 20
-"""The largest object that an API server accepts. A release crafted by a tenant can decompress to
+"""The largest object that an API server accepts, in bytes. A Helm release that contains a larger
+object is reported as unreadable instead of parsed: a release crafted by a tenant can decompress to
 twenty times this size, and parsing it would take gigabytes of memory."""
 
 

@@ -21,8 +21,8 @@ from pawl.core.model.errors import Unreachable
 
 FIRST_PAGE_LIMIT, MAX_PAGE_LIMIT, MIN_PAGE_LIMIT = 100, 1000, 10
 PAGE_BYTES = 2_000_000
-"""Target size of a list response. The page limit adapts to the object size in the previous page, so
-that large annotations do not increase memory use."""
+"""Target size of a Kubernetes list response, in bytes. The page limit adapts to the object size in
+the previous page, so that large annotations do not increase memory use."""
 
 _LAST_APPLIED_FIELD_KEY = f'"f:{LAST_APPLIED}"'.encode()
 

@@ -90,8 +90,8 @@ def analyze_pdb(
             cause = "no scale"
             why = (
                 f"it selects pods of {scaleless[0].key}, but {format_requirement(budget)} needs a "
-                "scale subresource, which "
-                f"a {scaleless[0].kind} does not have. The disruption controller therefore fails."
+                f"scale subresource, which a {scaleless[0].kind} does not have. The disruption "
+                "controller therefore fails."
             )
         expected = sum(c.replicas for c in scaled)
         possible = expected + bare

@@ -109,9 +109,9 @@ def _preexisting_reason(comparison: MetricComparison, test: HypothesisResult) ->
         return None
     return (
         f"{check_label(comparison)} is {format_value(test.level, gate.unit)} vs. "
-        f"{format_value(test.base, gate.unit)}, "
-        f"and was {format_value(before, gate.unit)} vs. {format_value(base, gate.unit)} before "
-        "the upgrade, so it is not counted as a regression."
+        f"{format_value(test.base, gate.unit)}, and was {format_value(before, gate.unit)} vs. "
+        f"{format_value(base, gate.unit)} before the upgrade, so it is not counted as a "
+        "regression."
     )
 
 

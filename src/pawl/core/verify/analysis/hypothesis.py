@@ -97,8 +97,7 @@ def insufficient_samples(
         dependent = f" ({length} consecutive samples count as one)" if length > 1 else ""
         why = (
             f"{check_label(comparison)}: too few samples{dependent}: {counts[0]} on new nodes and "
-            f"{counts[1]} "
-            f"for {comparison.control_type}, but {MIN_SAMPLES} of each are needed."
+            f"{counts[1]} for {comparison.control_type}, but {MIN_SAMPLES} of each are needed."
         )
     return HypothesisResult(counts=counts, skip_reason=why)
 

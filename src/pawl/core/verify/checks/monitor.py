@@ -224,9 +224,8 @@ class MetricCheckMonitor:
             if outage >= self._max_outage_seconds:
                 self._pause(
                     f"Metrics have been unavailable for {format_duration(outage)}: "
-                    f"{evaluation.errors[0]}. "
-                    "This does not mean that the cluster is unhealthy. Run `pawl resume` when "
-                    "monitoring is back, or now to continue without it."
+                    f"{evaluation.errors[0]}. This does not mean that the cluster is unhealthy. "
+                    "Run `pawl resume` when monitoring is back, or now to continue without it."
                 )
 
     def _pause(self, why: str) -> None:
