@@ -1,1 +1,2 @@
-"""The use cases, and the wiring that connects the features to the core."""
+"""The application layer: operations such as plan, run and rollback, and the setup code that
+connects optional features to pawl's core."""

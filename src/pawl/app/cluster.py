@@ -1,4 +1,5 @@
-"""The interface through which use cases access a cluster. It exposes ports, never adapters.
+"""The interface through which operations such as plan and run access a cluster. It exposes only
+abstract interfaces, never their implementations.
 
 `pawl.app.session.complete.Session` implements it for a real cluster that a pawl.yaml describes, and
 `pawl.simulator.cluster.SimSession` implements it for the simulator.
@@ -28,7 +29,8 @@ class Cluster(PreflightCluster, Protocol):
 
     @property
     def prober(self) -> Prober | None:
-        """Return the availability prober, or None if probing is impossible (in the simulator)."""
+        """Return the prober, which measures the cluster's availability with test requests, or None
+        if the cluster is simulated and cannot be probed."""
         ...
 
     def read_schedule(self) -> None:
@@ -40,7 +42,8 @@ class Cluster(PreflightCluster, Protocol):
         ...
 
     def debug_log(self, run: str) -> AbstractContextManager[Path | None]:
-        """Write the run's debug log during the block. Yields its path, or None if simulated."""
+        """Write the upgrade run's debug log while the `with` block executes. Yield the log's path,
+        or None if the cluster is simulated."""
         ...
 
     def cached_lists(self) -> AbstractContextManager[None]:
@@ -52,5 +55,6 @@ class Cluster(PreflightCluster, Protocol):
 
     @property
     def pack_runners(self) -> tuple[PackRunner, ...]:
-        """Return a runner for each verification pack configured in `policy.packs`."""
+        """Return a runner for each verification pack (a file that lists user-defined checks)
+        configured in `policy.packs`."""
         ...

@@ -41,7 +41,8 @@ the cluster may be in use again."""
 
 
 class PreparedRestore(msgspec.Struct, frozen=True, kw_only=True):
-    """A restore that is ready to run. `resumed` is true if it continues an interrupted one."""
+    """An etcd snapshot restore that is ready to run. `resumed` is true if it continues an
+    interrupted restore."""
 
     file: Path
     restore: Restore
@@ -86,7 +87,8 @@ async def save(session: Session, directory: Path | None, report: Report) -> Snap
 
 
 async def prepare(session: Session, file: Path, report: Report) -> PreparedRestore:
-    """Check the snapshot and the hosts, and return the restore to run. Changes nothing.
+    """Check the etcd snapshot and the hosts, and return a description of the restore to perform.
+    This function changes nothing.
 
     Raises:
         Refused: The snapshot is damaged or too new, or a required host is unreachable.
@@ -119,7 +121,8 @@ async def prepare(session: Session, file: Path, report: Report) -> PreparedResto
 
 
 async def run(session: Session, prepared: PreparedRestore, report: Report) -> RestoreResult:
-    """Restore the snapshot on every member, and verify it before the API servers start.
+    """Restore the snapshot on every etcd member, and verify the result before the API servers
+    start.
 
     Raises:
         Busy: Another pawl process is changing the cluster.
@@ -170,7 +173,8 @@ async def run(session: Session, prepared: PreparedRestore, report: Report) -> Re
 
 
 async def verify(session: Session, revision: int, token: str, report: Report) -> dict[str, int]:
-    """Wait until every member has quorum and serves at least `revision`; return their revisions.
+    """Wait until every etcd member has quorum and serves at least `revision`, and return the
+    members' revisions.
 
     With a `token`, each member must also have the ID that a restore with this token assigns. This
     detects a member that started on other data, however high its revision is.
@@ -209,7 +213,7 @@ def _verification_error(answer: MemberRevision | str, revision: int, token: str)
 
 
 async def _revisions(session: Session) -> dict[str, MemberRevision | str]:
-    """Return each member's revision, or the error that the query raised, by host."""
+    """Return each etcd member's revision, or the error that the query raised, by host."""
 
     async def query(host: str) -> MemberRevision | str:
         try:
@@ -222,7 +226,8 @@ async def _revisions(session: Session) -> dict[str, MemberRevision | str]:
 
 
 async def _perform(session: Session, prepared: PreparedRestore, order: RestoreStep) -> str:
-    """Run the commands of one step, and return the output of the last one."""
+    """Run the commands of one step of an etcd restore on its host, and return the output of the
+    last command."""
     tools = (
         await _find_tools(session, prepared.state, order.host)
         if order.operation == "prepare"
@@ -245,7 +250,8 @@ async def _execute(session: Session, host: str, command: Command, file: Path) ->
 
 
 async def _find_tools(session: Session, state: ClusterState, host: str) -> str:
-    """Return a directory on the host with the member's snapshot tool; upload one if necessary."""
+    """Return a directory on the host that contains the tool for restoring an etcd snapshot. Upload
+    etcdutl if the host has no such tool for its etcd version."""
     layout, version = session.config.layout, _version(state, host)
     directories = (f"{layout.root}/etcd/{version}", "/usr/local/bin", "/usr/bin")
     for name, directory in product(snapshot_tools(version), directories):
@@ -299,7 +305,8 @@ async def _exclusive(session: Session, state: ClusterState, report: Report) -> A
 
 @asynccontextmanager
 async def _progress(message: str, report: Report) -> AsyncIterator[None]:
-    """Report the message, and repeat it periodically until the block ends."""
+    """Show a progress message, and repeat it periodically with the elapsed time until the `with`
+    block ends."""
 
     async def heartbeat() -> None:
         seconds = 0.0
@@ -337,7 +344,7 @@ def _checksum(file: Path) -> str:
 
 
 def _version(state: ClusterState, host: str) -> Version:
-    """Return the etcd release that the host starts next."""
+    """Return the etcd version that the host will run the next time that etcd starts."""
     installed, member = state.installed(host, "etcd"), state.member(host)
     try:
         return Version.parse(
@@ -368,7 +375,8 @@ def _pending_file(session: Session) -> Path:
 
 
 def _pending(session: Session) -> Restore | None:
-    """Return the interrupted etcd restore, if any. Without this record, it safely starts over."""
+    """Return the saved record of an interrupted etcd restore, or None. If the record is missing,
+    the restore starts from the beginning, which is safe."""
     try:
         return msgspec.json.decode(_pending_file(session).read_bytes(), type=Restore)
     except (FileNotFoundError, msgspec.DecodeError):

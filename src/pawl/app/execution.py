@@ -1,4 +1,5 @@
-"""Execute one run of a plan, with its verification packs, the prober and stop requests."""
+"""Execute an upgrade plan while running the user's verification checks, probing the cluster's
+availability and handling requests to stop."""
 
 from __future__ import annotations
 
@@ -31,7 +32,8 @@ the next safe point. Canceling the scope ends it immediately, which is also safe
 
 
 async def no_stop_listener(_: StopRequest, __: anyio.CancelScope) -> None:
-    """Ignore stop requests. `pawl pause` and `pawl abort` still work, through the journal."""
+    """Do not listen for requests to stop the run, such as Ctrl-C. `pawl pause` and `pawl abort`
+    still work, because the run reads them from its journal."""
 
 
 async def execute_plan(
@@ -113,7 +115,8 @@ async def run_with_prober(
     *,
     probe: bool = True,
 ) -> RunResult:
-    """Call `execute` while the prober measures availability, starting before the first step.
+    """Run an upgrade by calling `execute`, while a background prober measures the cluster's
+    availability from before the first step.
 
     The prober stops when the run finishes. If the run can be resumed, the prober keeps running and
     the next `pawl run` or `pawl resume` adopts it. Before a new run, a newly started prober
@@ -147,7 +150,8 @@ async def run_with_prober(
 async def _start_prober(
     cluster: Cluster, prober: Prober, plan: Plan, run: str, progress: Progress
 ) -> None:
-    """Start the prober, and measure a baseline if both the prober and the run are new."""
+    """Start the availability prober. If neither the prober nor the upgrade was running before, wait
+    for the prober to measure a baseline."""
     new = not prober.runs()
     try:
         await prober.start()
@@ -162,7 +166,8 @@ async def _start_prober(
 
 
 async def _stop_prober_unless_needed(cluster: Cluster, run: str, progress: Progress) -> None:
-    """Stop the prober if the run has finished, is waiting for a window, or has changed nothing.
+    """Stop the availability prober if the run has finished, is waiting for a maintenance window, or
+    has changed nothing.
 
     Otherwise, report that the prober is still sending traffic.
     """
@@ -180,7 +185,7 @@ async def _stop_prober_unless_needed(cluster: Cluster, run: str, progress: Progr
 
 
 async def stop_prober(cluster: Cluster) -> None:
-    """Stop the prober if it is running, even if the calling task has been canceled."""
+    """Stop the availability prober if it is running, even if the calling task has been canceled."""
     if cluster.prober is not None and cluster.prober.runs():
         with anyio.CancelScope(shield=True):
             await cluster.prober.stop()

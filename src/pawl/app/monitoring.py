@@ -30,7 +30,8 @@ _log = logging.getLogger("pawl.run")
 
 
 class _Monitor(Progress):
-    """Forwards progress, logs it, and tracks what the run is waiting for.
+    """Passes a run's progress updates on to the display, writes them to the debug log, and tracks
+    what the run is waiting for.
 
     `phase` describes the work that happens outside of the plan's steps.
     """
@@ -76,7 +77,8 @@ class _Monitor(Progress):
 
 
 def _describe(event: AnyEvent) -> str:
-    """Return an event as JSON for the log, omitting the large `data` field of evidence events."""
+    """Format a journal event as JSON for the debug log. The large `data` field of events that store
+    collected evidence is omitted."""
     fields = msgspec.to_builtins(event)
     for name in ("at", "data") if isinstance(event, Evidence) else ("at",):
         del fields[name]
@@ -86,7 +88,8 @@ def _describe(event: AnyEvent) -> str:
 async def with_heartbeat(
     cluster: Cluster, progress: Progress, phase: str, work: Callable[[Progress], Awaitable[T]]
 ) -> T:
-    """Run `work` and send heartbeats until it ends. `phase` describes how the work begins."""
+    """Run the function `work`, and periodically report the current activity until it ends. `phase`
+    describes the first activity."""
     if isinstance(progress, _Monitor):  # nested, as in an automatic rollback
         progress.enter(phase, cluster.clock.now())
         return await work(progress)
@@ -97,7 +100,8 @@ async def with_heartbeat(
 async def monitored(
     cluster: Cluster, run: str, progress: Progress, work: Callable[[Progress], Awaitable[RunResult]]
 ) -> RunResult:
-    """Execute a run with a heartbeat and a debug log. Print the log's path if it stops early.
+    """Execute an upgrade run while reporting its activity periodically and writing a debug log.
+    Print the log's path if the run stops early.
 
     A log that cannot be opened does not prevent the run, which may be an urgent rollback.
     """

@@ -25,7 +25,7 @@ if TYPE_CHECKING:  # importing these at runtime would load the whole upgrade eng
     from pawl.core.engine.cluster_ports import ClusterPorts
 
 PLAN_AUTHOR_EVIDENCE = "plan-author"
-"""Name of the journal evidence entry that records the author of a plan."""
+"""Name of the journal entry that records the author of an upgrade plan."""
 
 
 def approve(
@@ -61,7 +61,8 @@ def approve(
 
 
 def accept(cluster: Cluster, doubt: PromotionBlocker, *, by: str, why: str) -> Approved:
-    """Accept the problems of a completed run, so that they no longer block other clusters.
+    """Accept the problems that occurred in a completed upgrade, so that they no longer block the
+    upgrade of other clusters.
 
     Returns:
         The recorded approval.

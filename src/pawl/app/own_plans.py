@@ -31,7 +31,8 @@ def is_own(cluster: Cluster, plan: Plan) -> bool:
 
 
 def _key(config: Config, plan: Plan) -> str:
-    """Hash the plan with the planner's settings, except those that a fleet.yaml adds for a run."""
+    """Return a hash of an upgrade plan and the settings that it was planned with. Settings that a
+    fleet.yaml adds at run time are excluded."""
     policy = {name: getattr(config.policy, name) for name in PolicyConfig.__struct_fields__}
     policy |= {"window": (), "freeze": (), "approvals": sorted({"plan", *config.policy.approvals})}
     inputs = (

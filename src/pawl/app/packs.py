@@ -1,4 +1,5 @@
-"""Run verification packs before, during and after a run.
+"""Run the checks in the user's verification packs (lists of test scripts and load tests) before,
+during and after an upgrade run.
 
 A failed check blocks the run if it fails beforehand, pauses it if it fails during the run, and sets
 the exit code if it fails afterward. A check that cannot be executed is an error and never counts as
@@ -29,7 +30,8 @@ def record_outcomes(cluster: Cluster, run: str, outcomes: Sequence[Outcome]) -> 
 async def run_checks(
     cluster: Cluster, run: str, phase: Phase, notify: Callable[[str], None]
 ) -> tuple[Outcome, ...]:
-    """Run every pack's checks for a phase, record the outcomes in the journal, and return them."""
+    """Run the user-defined verification checks for one phase of an upgrade, record the outcomes in
+    the journal, and return them."""
     due = [
         (runner, check)
         for runner in cluster.pack_runners
@@ -49,7 +51,8 @@ async def run_checks(
 
 
 async def require_pre_run_checks(cluster: Cluster, run: str, notify: Callable[[str], None]) -> None:
-    """Run the pre-run checks and raise `Refused` unless all pass. Skipped for a resumed run."""
+    """Run the user-defined checks that precede an upgrade, and raise `Refused` unless all of them
+    pass. A resumed run skips these checks."""
     if read_run_state(cluster.journal, run).run:
         return
     outcomes = await run_checks(cluster, run, "before", notify)
@@ -66,8 +69,8 @@ class OutcomeRecorder:
         self._last: dict[str, str] = {}
 
     def record(self, outcome: Outcome) -> None:
-        """Record a check's outcome if its verdict changed, and pause the run if it started
-        failing."""
+        """Record a verification check's result if it differs from the previous one, and pause the
+        upgrade if the check has started to fail."""
         if self._last.get(outcome.check) == outcome.verdict:
             return
         self._last[outcome.check] = outcome.verdict

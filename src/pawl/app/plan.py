@@ -195,7 +195,7 @@ async def compute_plan(
     as_of: Source | None = None,
     kubeadm: KubeadmConfig | None = None,
 ) -> Plan:
-    """Return a plan for a cluster state.
+    """Create an upgrade plan from the given cluster state.
 
     `check_compatibility` runs the compatibility checks, and `pin` fetches the binaries and their
     checksums. A plan that was computed without them cannot be run.
@@ -284,7 +284,8 @@ def _opt_out_hint(target: Target) -> str:
 
 
 def resolve_target(goal: Goal, release_by_minor: Mapping[str, str]) -> Target:
-    """Convert a goal to a target by resolving each minor version to an exact release."""
+    """Convert the upgrade that the user requested to the planner's input, resolving each minor
+    version to an exact release."""
     return Target(
         kubernetes=resolve_release(goal.kubernetes, "Kubernetes", release_by_minor),
         etcd="" if goal.etcd == KEEP else resolve_release(goal.etcd, "etcd", release_by_minor),

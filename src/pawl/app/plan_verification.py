@@ -1,4 +1,5 @@
-"""Verify that this machine's planner and pawl.yaml produce a stored plan, before it is executed.
+"""Before a stored upgrade plan is executed, verify that planning again on this machine with its
+pawl.yaml produces the same plan.
 
 A digest proves that a plan is intact, but not who made it: anyone who can write to the journal or
 hand in a plan file can compute one. So pawl plans again for the same target and compares the two
@@ -36,7 +37,8 @@ MAX_LISTED_DIFFERENCES = 3
 async def verified_plan(
     cluster: Cluster, plan: Plan, progress: Progress, *, aborting: bool = False
 ) -> Plan:
-    """Return the plan to execute, after verifying it.
+    """Verify that this machine would produce the stored upgrade plan, and return the plan to
+    execute.
 
     Args:
         cluster: The cluster whose planner and configuration are trusted.
@@ -95,7 +97,8 @@ def _data_mismatch(plan: Plan) -> list[str]:
 
 
 async def _replan_upgrade(cluster: Cluster, stored: Plan) -> tuple[Plan, ClusterState]:
-    """Plan again for a stored plan's target, including any checks that the stored plan skipped."""
+    """Create a new upgrade plan for the same target versions as a stored plan, running even the
+    checks that the stored plan skipped."""
     target = stored.target
     empty_state = ClusterState(cluster=stored.cluster, taken_at=0.0)
     installed = {p.version for step in stored.steps for p in step.action.installs(empty_state)}
@@ -121,7 +124,8 @@ async def _replan_upgrade(cluster: Cluster, stored: Plan) -> tuple[Plan, Cluster
 
 
 async def _replan_rollback(cluster: Cluster, stored: Plan) -> tuple[Plan, ClusterState]:
-    """Plan the rollback of the same run to the same step."""
+    """Recreate a stored rollback plan for comparison: plan a new rollback of the same upgrade run,
+    back to the same step."""
     origin = stored.origin
     if origin is None or origin.run not in cluster.journal.runs():
         raise Refused(["It is a rollback, but not of a run in the journal."])

@@ -42,13 +42,15 @@ class Progress(RunListener):
     """
 
     def on_start(self, plan: Plan, done: frozenset[str]) -> None:
-        """Handle the start or resumption of a run. `done` holds the IDs of its completed steps."""
+        """Handle the start or resumption of an upgrade run. `done` holds the IDs of the steps that
+        are already complete."""
 
     def on_end(self, result: RunResult | None) -> None:
         """Handle the end of a run. `result` is None if an exception is about to be raised."""
 
     def on_message(self, line: str) -> None:
-        """Handle a status message that is not a journal event, such as one about the prober."""
+        """Handle a status message that is not recorded in the run's journal, such as a message
+        about the availability probes."""
 
     def heartbeat(self, now: float, activity: str) -> None:
         """Receive the current activity and its duration, every few seconds. `now` is Unix time."""

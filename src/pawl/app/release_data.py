@@ -81,7 +81,8 @@ def status(today: str) -> DataStatus:
 def update(
     source: str, path: Path, *, sha256: str = "", key: Path | None = None
 ) -> tuple[int, int]:
-    """Verify the bundle at `source` and install it at `path` if it is newer.
+    """Verify the bundle of Kubernetes release data at `source`, and install it at `path` if it is
+    newer than the data in use.
 
     Args:
         source: An HTTPS URL or a file.
@@ -120,7 +121,8 @@ def update(
 
 
 def _validate(content: bytes) -> int:
-    """Decode every table of a verified bundle and return its version, or raise ValueError."""
+    """Decode every table in a verified bundle of release data, and return the bundle's version.
+    Raises ValueError if a table is invalid."""
     schema = msgspec.json.decode(content, type=bundle.Manifest).schema
     if schema != bundle.SCHEMA:
         raise ValueError(

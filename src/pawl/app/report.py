@@ -1,4 +1,5 @@
-"""Build a report on a run and its user impact from the journal and the prober's records."""
+"""Build a report on an upgrade run and its user impact from the run's journal and the recorded
+availability probes."""
 
 from __future__ import annotations
 
@@ -27,7 +28,8 @@ if TYPE_CHECKING:  # importing this at runtime would load the whole upgrade engi
 MAX_RUNS_SEARCHED = 10
 """Number of recent runs to search for the run that installed a product's current release."""
 IMPACT_EVIDENCE = "user-impact"
-"""Name of the journal evidence entry in which a runner records the user impact it measured."""
+"""Name of the journal entry in which the machine that executed an upgrade records the user impact
+that it measured."""
 
 
 class PromotionBlocker(msgspec.Struct, frozen=True, kw_only=True):
@@ -97,7 +99,8 @@ def installing_runs(journal: Journal) -> dict[str, str]:
 
 
 async def record_user_impact(cluster: Cluster, run: str) -> None:
-    """Write a run's missed availability targets to the journal, where other runners can see them.
+    """Write the availability targets that an upgrade missed to the journal, so that pawl processes
+    on other machines can read them.
 
     Reading hours of prober records takes seconds. It runs in a thread because this process must
     keep renewing the Leases of other runs.

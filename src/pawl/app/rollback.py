@@ -32,7 +32,7 @@ AUTOMATIC_ROLLBACK_ACTOR = "policy.metric_checks.on_fail"
 
 
 class RollbackSelection(msgspec.Struct, frozen=True, kw_only=True):
-    """The rollback path selected for a run, and the other available paths."""
+    """The way of rolling back an upgrade run that was selected, and the available alternatives."""
 
     run: str
     selected: RollbackProcedure
@@ -84,7 +84,8 @@ async def run_rollback(
     stop_listener: StopListener = no_stop_listener,
     probe: bool = True,
 ) -> RunResult:
-    """Abort `run`, approve its rollback plan as `by`, execute that plan, and return the result.
+    """Abort an upgrade run, record the user `by` as the approver of its rollback plan, execute that
+    plan, and return the result.
 
     `rollback_plan` must come directly from `find_rollback`, never from the journal: it is not
     verified again.

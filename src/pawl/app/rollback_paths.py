@@ -26,7 +26,8 @@ from pawl.core.preflight import interrupted
 
 
 class RollbackOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """The available rollback paths of a run, nearest first.
+    """The available ways to roll back an upgrade run, starting with the one that reverts the fewest
+    steps.
 
     `snapshots` holds the run's etcd snapshots whose files still exist, keyed by the step that took
     them. `missing_snapshots` holds a message for each snapshot that a path needs but whose file is
@@ -109,7 +110,8 @@ async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOpti
 async def prepare_rollback(
     options: RollbackOptions, session: ClusterPorts, to_step: str = ""
 ) -> RollbackProcedure:
-    """Return the procedure for rolling back to `to_step`, by default along the nearest path.
+    """Return the procedure for rolling an upgrade back to the step `to_step`, by default to the
+    most recent point that can be restored.
 
     Raises:
         Refused: The requested path is unavailable, or there is no rollback path.

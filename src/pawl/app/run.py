@@ -106,7 +106,8 @@ async def _run(
     probe: bool,
     hook: EffectHook | None,
 ) -> RunResult:
-    """Execute a run within its maintenance windows, then apply `policy.metric_checks.on_fail`.
+    """Execute an upgrade run within its maintenance windows. If metric checks fail, take the action
+    that `policy.metric_checks.on_fail` configures.
 
     A step that an earlier process left incomplete is finished first, even outside a window.
     """

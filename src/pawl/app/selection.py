@@ -97,7 +97,8 @@ def run_or_latest(journal: Journal, run: str) -> str:
 
 
 def run_reference(journal: Journal, run: str, plan: str) -> str:
-    """Return the argument that selects a run: its ID, or its plan if it has not started yet."""
+    """Return the command-line argument that identifies a run: the run's ID, or its plan if the run
+    has not started yet."""
     return run if run in journal.runs() else plan
 
 

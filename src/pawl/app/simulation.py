@@ -1,4 +1,5 @@
-"""The session for a pawl.yaml that has a `simulator` section.
+"""Provide access to a simulated cluster instead of a real one if pawl.yaml has a `simulator`
+section.
 
 The journal, the lock and the debug logs are real files. All other ports are the simulator's, and
 the simulated cluster is stored in the state directory. Only the process that holds the lock writes

@@ -111,7 +111,8 @@ def _add_run(bundle: SupportBundle, cluster: Cluster, run: str) -> None:
 
 
 def _expand(event: AnyEvent) -> object:
-    """Decode the JSON text within an evidence event, so that its fields can be redacted."""
+    """Decode the JSON text that is embedded in a journal event, so that secrets in its fields can
+    be redacted."""
     if not isinstance(event, Evidence):
         return event
     try:
@@ -149,7 +150,8 @@ async def _add_live_data(bundle: SupportBundle, cluster: Cluster) -> None:
 
 
 def _components_by_host(cluster: Cluster, state: ClusterState | None) -> dict[str, list[str]]:
-    """Return the components of each host: unhealthy hosts first, healthy workers last."""
+    """Return the names of the cluster components on each host. Unhealthy hosts are listed first and
+    healthy workers last."""
     if state is None:
         return {host.name: list(COMPONENTS) for host in cluster.config.hosts}
     not_ready = {node.host for node in state.nodes if not node.ready}

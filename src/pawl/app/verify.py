@@ -30,7 +30,8 @@ if TYPE_CHECKING:
     from pawl.app.session.complete import Session
 
 DEFAULT_LOOKBACK_MINUTES = 30.0
-"""Length of the evaluated period when no run has recorded when the first node was upgraded."""
+"""Number of minutes of metrics to evaluate if no run has recorded the time at which the first node
+was upgraded."""
 
 
 class NodeGroups(NamedTuple):
@@ -89,7 +90,8 @@ def _groups_from_names(new: Sequence[str], nodes: set[str]) -> NodeGroups:
 
 
 async def split_nodes(observer: Observer, journal: Journal) -> NodeGroups:
-    """Split the nodes into upgraded and old, by the unfinished run's plan or by kubelet version.
+    """Divide the nodes into those that are upgraded and those that are not, using the plan of the
+    unfinished run if there is one, or else the kubelet versions.
 
     Raises:
         Unreachable: The nodes could not be listed.
@@ -137,7 +139,8 @@ async def run_backtest(
 
 
 def _run_periods(journal: Journal, warm_up: float) -> list[tuple[float, float]]:
-    """Return the (start, end) time of each pawl run, which a backtest must exclude."""
+    """Return the (start, end) time of each upgrade run. A test of the metric checks on past data
+    must exclude these periods."""
     spans = []
     for run in journal.runs():
         events = journal.events(run)

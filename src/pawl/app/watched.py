@@ -23,7 +23,8 @@ from pawl.core.verify.prober.kubeconfig import current_context
 async def open_watched(
     config: Path | None, kubeconfig: Path | None, evidence: Path, context: str = ""
 ) -> AsyncIterator[WatchedCluster]:
-    """Yield the prober and observer for a cluster that another tool is about to upgrade.
+    """Yield the availability prober and the cluster state reader for a cluster that another tool is
+    about to upgrade.
 
     With only a kubeconfig, the prober writes its records under the `evidence` directory.
 

@@ -1,1 +1,2 @@
-"""Find what an upgrade will break: lint, scan, inventory, changelog, versions and watch."""
+"""Find what an upgrade will break. This package implements the lint, scan, inventory, changelog,
+versions and watch commands."""

@@ -36,11 +36,12 @@ END_OF_LIFE_MARGIN = timedelta(days=30)
 _UNKNOWN_PATCH = "the latest patch on that date"
 _UNRELEASED, _UNCONFIRMED = "not released yet", "expected, release not confirmed"
 EXPECTED = "estimated from the recent release cadence"
-"""The `source` of a release that is estimated instead of taken from the release data."""
+"""The text shown as the data source of a future Kubernetes release whose date is an estimate."""
 
 
 class MinimumAges(msgspec.Struct, frozen=True, kw_only=True):
-    """The minimum age in days of a recommended minor version (since its .0) and patch release."""
+    """The minimum ages, in days, that a Kubernetes minor version (counted from its .0 release) and
+    a patch release must reach before they are recommended."""
 
     minor: int = 60
     patch: int = 7
@@ -182,7 +183,8 @@ def _as_of_date(today: str, row: Release) -> Release:
 
 
 def _with_estimated_releases(rows: list[Release], today: str) -> list[Release]:
-    """Append the minor versions expected within 15 months, based on the last three intervals."""
+    """Add estimates of the Kubernetes minor releases expected within 15 months, based on the last
+    three intervals between releases."""
     dates = [date.fromisoformat(r.released) for r in rows[-4:] if r.released]
     if len(dates) < 2:
         return rows
@@ -231,7 +233,8 @@ class _PolicyContext(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def eligible_minors(self, day: date) -> list[Release]:
-        """Return the consecutive newer minor versions that meet the minimum age on `day`."""
+        """Return the consecutive newer minor versions that are old enough to be recommended on
+        `day`."""
         return list(takewhile(lambda row: self.ready(row) <= day, self.newer_minors()))
 
     def recommend(

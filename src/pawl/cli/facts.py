@@ -18,7 +18,8 @@ from pawl.core.preflight.host_config.facts import HostUse
 
 @dataclass(frozen=True, slots=True)
 class ClusterFacts:
-    """A cluster state, plus host usage and API facts if they were read from a live cluster."""
+    """A cluster state. If it was read from a live cluster, it also has the flags and features in
+    use on the hosts and additional data from the Kubernetes API."""
 
     state: ClusterState | None = None
     in_use: tuple[HostUse, ...] | None = None
@@ -35,8 +36,8 @@ def load_state(saved: Path | None, config: Path | None) -> ClusterState | None:
 
 
 def load_facts(saved: Path | None, config: Path | None, *, deep: bool = True) -> ClusterFacts:
-    """Load the cluster state like `load_state`. With `deep`, also read a live cluster's host
-    usage."""
+    """Load the cluster state from a saved file or the live cluster. If `deep` is true, also read
+    the flags and features in use on a live cluster's hosts."""
     if saved is not None and config is not None:
         raise ConfigError("--state and --config", ["pass only one of these options"])
     if saved is not None:

@@ -23,7 +23,8 @@ def parse_goal(
     release: Sequence[str] = (),
     command: str = "pawl plan",
 ) -> Goal:
-    """Convert the options of `pawl plan` to a `Goal`. Raises ConfigError listing every problem."""
+    """Convert the options of `pawl plan` to a `Goal`, which describes the requested upgrade. Raises
+    ConfigError listing every problem."""
     problems: list[str] = []
     version = "" if etcd == KEEP else etcd
     if not to and not version:

@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from cyclopts import CycloptsError
 
 _DISK_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
-"""The errno values that indicate a full or failing disk. They have no file name if the write was to
-a stream."""
+"""The errno values that indicate a full or failing disk. Such an error includes no file name if it
+occurred while writing to a stream."""
 
 _STANDARD_ERROR = 2
 

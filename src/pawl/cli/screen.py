@@ -28,7 +28,8 @@ EXIT_CODE_BY_OUTCOME = {
 }
 """Exit code of each outcome of a run."""
 EXIT_CODE_BY_CHECK_VERDICT = {"fail": exit_codes.FINDINGS, "error": exit_codes.INCOMPLETE}
-"""Exit code of a completed run, by the worst verdict of its post-run verification checks."""
+"""Maps the worst result of the post-upgrade verification checks to the exit code of a completed
+run."""
 
 
 def exit_code(result: RunResult) -> int:
@@ -63,7 +64,8 @@ class RunScreen(Progress):
 
     @contextmanager
     def suspended(self) -> Iterator[None]:
-        """Hide the live view and the heartbeat during the block, to make room for a prompt."""
+        """Hide the live progress display and the periodic status messages during the `with` block,
+        to make room for a prompt."""
         self._is_suspended = True
         if self._view is not None:
             self._view.close()

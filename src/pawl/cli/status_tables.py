@@ -22,7 +22,8 @@ DAY = 86400.0
 
 
 def render(state: ClusterState, limits: LimitConfig, seconds: float) -> list[RenderableType]:
-    """Return the title, the problems, and a table for each layer that has something to show."""
+    """Render the cluster status as a title, a table of problems, and one table for each part of the
+    cluster, such as etcd or the nodes, that has data."""
     title = Text.assemble(
         (state.cluster, "bold"),
         f" read in {seconds:.1f} s, ",

@@ -17,7 +17,8 @@ STYLES = {"x": "red", "!": "yellow", "-": "dim"}
 
 
 def show(facts: Workloads, move_plan: MovePlan) -> None:
-    """Print the permanent blockers, the order of moves, other findings and the dependency graph."""
+    """Print the problems that permanently block a drain, the order in which workloads move off the
+    nodes, other findings, and the workloads' dependency graph."""
     console = terminal.console(soft_wrap=True)
     console.print(
         output.summary(facts, move_plan) if move_plan.workloads else "No workload was found."

@@ -1,4 +1,5 @@
-"""Select the canary clusters of a wave: a small set that covers the features of all its plans."""
+"""Select the canary clusters of a rollout wave: a small set of clusters whose upgrade plans
+together exercise the features of all plans in the wave."""
 
 from __future__ import annotations
 

@@ -167,8 +167,8 @@ def _predecessor(
 def _previous_wave_blocker(
     previous_wave: Wave | None, by_wave: Mapping[str, Sequence[RolloutMember]], now: float
 ) -> Wait | None:
-    """Return a decision to wait unless the previous wave has completed and soaked without promotion
-    blockers."""
+    """Return a decision to delay a cluster's upgrade unless the previous wave has completed and
+    passed its soak period without problems that block later waves."""
     if previous_wave is None:
         return None
     name, members = previous_wave.name, by_wave[previous_wave.name]
@@ -205,8 +205,8 @@ def _verified_releases(clusters: Sequence[RolloutMember]) -> dict[tuple[str, str
 def _version_blocker(
     member: RolloutMember, verified: Mapping[tuple[str, str], RolloutMember]
 ) -> Wait | None:
-    """Return a decision to wait if a cluster's plan targets a newer version than the preceding
-    clusters run.
+    """Return a decision to delay a cluster's upgrade if it targets a newer version than the
+    clusters earlier in the rollout run.
 
     This happens when the last upgrade of those clusters was part of an earlier rollout.
     """
@@ -261,7 +261,8 @@ def is_canary_candidate(member: RolloutMember, others: Sequence[RolloutMember], 
 
 
 def _cluster_blocker(member: RolloutMember, now: float) -> Wait | None:
-    """Return a decision to wait if the cluster needs operator action or a maintenance window."""
+    """Return a decision to delay a cluster's upgrade if it needs operator action or must wait for a
+    maintenance window."""
     if member.required_action:
         return Wait(member.required_action)
     held = scheduling.delay_for(member.schedule, member.seconds, now)

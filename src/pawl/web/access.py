@@ -18,7 +18,8 @@ from pawl.core.model.settings.web_ui import APPROVE, OPERATE, VIEW, WebUiConfig
 from pawl.core.model.text import single_line
 
 SHARED_ACCOUNT = "root"
-"""A shared account name that does not identify the author of a plan."""
+"""The name of an account that several people share, and that therefore does not identify the author
+of an upgrade plan."""
 
 
 class Forbidden(Exception):

@@ -95,8 +95,8 @@ def perform_action(
 
 
 def _launch(cluster: DashboardCluster, plan: Plan, launcher: Launcher) -> None:
-    """Launch the run unless a live process or the fleet workers will pick up the action from the
-    journal."""
+    """Start a process for the upgrade run, unless a running process or the fleet workers will read
+    the operator's action from the journal and carry it out."""
     if not cluster.alive and not cluster.session.config.store:
         launcher.run(cluster.path, cluster.session.state_dir, cluster.status.run or plan.digest)
         cluster.invalidate_status()

@@ -50,7 +50,7 @@ NOT_SCHEDULED_YET = Wait(
     "run `pawl fleet status` for details."
 )
 MAX_COMPARED_RUNS = 12
-"""Number of most recent runs with which a plan is compared."""
+"""Number of recently completed upgrade runs that the web UI compares with a plan."""
 NOTIFY_DELAY = 60.0
 """Seconds for which a cluster's status must persist before `pawl serve` sends a notification."""
 MAX_NOTIFY_AGE = 86_400.0

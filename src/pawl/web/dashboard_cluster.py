@@ -20,8 +20,8 @@ FORECASTABLE_KINDS = ("approval", "running", "waiting", "stopped")
 """The cluster statuses for which an end time can be predicted, assuming that a stopped run is
 resumed."""
 RECENTLY_VIEWED_SECONDS = 60.0
-"""Seconds for which the prober's output is read after a user views the cluster's page, even if no
-run is active."""
+"""Seconds for which the web UI keeps reading a cluster's availability measurements after a user
+views its page, even if no upgrade is running."""
 
 
 class DashboardCluster(TrackedCluster):
@@ -46,8 +46,8 @@ class DashboardCluster(TrackedCluster):
         self.user_impact = UserImpact(self.session.prober)
 
     async def poll(self, now: float) -> bool:
-        """Read new journal entries and prober output, and return whether the cluster's row in the
-        overview may have changed."""
+        """Read new journal entries and availability measurements, and return whether the cluster's
+        row in the overview may have changed."""
         changed = not self.is_unchanged(now) and await super().poll(now)
         self._forecast_is_current = self._forecast_is_current and not changed
         self.version += changed

@@ -341,7 +341,8 @@ def plan_page(
 
 
 def _impacts(plan: Plan) -> list[tuple[list[str], str, int]]:
-    """Return each expected user impact as (components or step kinds, text, step count)."""
+    """Return each user impact that an upgrade plan expects, as a tuple of the components or kinds
+    of step that cause it, its description, and the number of such steps."""
     components: dict[str, list[str]] = {}
     for step in plan.steps:
         if step.disruption not in ("", "none"):

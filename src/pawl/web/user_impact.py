@@ -1,4 +1,5 @@
-"""Measure the user impact of a run live, by tailing the prober's output."""
+"""Measure the user impact of an upgrade while it runs, by following the output of the availability
+probes."""
 
 from __future__ import annotations
 
@@ -16,9 +17,10 @@ POINT_SECONDS = 10
 MAX_POINTS = 720
 """Number of chart points that are kept per probe, which covers two hours."""
 CHUNK_BYTES = 1_000_000
-"""Bytes of prober output to read per call. Parsing them blocks the web UI for about 50 ms."""
+"""Bytes of availability probe output to read per call. Parsing them blocks the web UI for about 50
+ms."""
 MAX_BACKLOG_BYTES = 32 * CHUNK_BYTES
-"""Maximum amount of existing prober output, counted from the end, that the web UI reads
+"""Maximum amount of existing availability probe output, counted from the end, that the web UI reads
 initially."""
 
 
@@ -37,7 +39,8 @@ class Point(msgspec.Struct):
 
 
 class UserImpact:
-    """Incrementally aggregates the output of a cluster's most recent prober.
+    """Incrementally aggregates the measurements of the most recent process that probed a cluster's
+    availability.
 
     Attributes:
         probes: The totals for each probe since the prober started.
@@ -55,7 +58,7 @@ class UserImpact:
         self._caught_up = False
 
     def read(self) -> bool:
-        """Process the next chunk of prober output, and return whether there was any."""
+        """Process the next chunk of availability probe output, and return whether there was any."""
         try:
             data, caught_up = self._next_chunk()
         except (PawlError, OSError):  # The next poll retries.
@@ -69,8 +72,8 @@ class UserImpact:
         return bool(data)
 
     def _next_chunk(self) -> tuple[bytes, bool]:
-        """Return the next complete lines of prober output, and whether the end of the output was
-        reached."""
+        """Return the next complete lines of availability probe output, and whether the end of the
+        output was reached."""
         newest = self._prober.newest() if self._prober else None
         if self._prober is None or newest is None:
             return b"", False

@@ -42,7 +42,8 @@ class KubeconfigCluster:
         return await state_of(self.client, self.config.cluster, self.clock)
 
     async def uses(self) -> tuple[HostUse, ...]:
-        """Return no host configuration, because host access requires a pawl.yaml."""
+        """Return the flags and configuration files in use on each host. The result is always empty
+        here, because SSH access to the hosts requires a pawl.yaml."""
         return ()
 
     def scan_source(

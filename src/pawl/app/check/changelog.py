@@ -18,7 +18,7 @@ class LoadedNotes(NamedTuple):
 
     items: tuple[ReleaseNote, ...]
     read: tuple[str, ...]
-    """The files or URLs that were read."""
+    """The changelog files or URLs from which the release notes were read."""
     unread: tuple[str, ...]
     """An error for each changelog that is missing or outdated. Only the urgent notes in the release
     data are available for those minor versions."""

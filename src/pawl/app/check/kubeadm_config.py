@@ -23,7 +23,8 @@ from pawl.core.release_data.store import ReleaseData
 
 KIND = "ClusterConfiguration"
 KUBEADM_KEYS = ("apiVersion", "kind", "featureGates")
-"""The keys that kubeadm itself validates. The scan checks the flags of other components."""
+"""The top-level ClusterConfiguration keys that kubeadm itself validates. The cluster scan checks
+the flags of the other components separately."""
 
 _EXTRA_ARGS_PATHS = {
     "kube-apiserver": ("apiServer",),
@@ -63,7 +64,8 @@ def _config(document: Node) -> KubeadmConfig:
 
 
 def _arguments(node: Node | None) -> tuple[str, ...]:
-    """Convert `extraArgs` to flags. It is a map up to v1beta3, and a name/value list afterward."""
+    """Convert kubeadm's `extraArgs` field to command-line flags. The field is a map up to kubeadm
+    API version v1beta3, and a list of names and values in later versions."""
     if node is None:
         return ()
     if isinstance(node.value, dict):

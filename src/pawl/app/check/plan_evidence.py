@@ -62,7 +62,8 @@ class PreflightResult:
 
 
 class PreflightCluster(ClusterPorts, ScannableCluster, InventoryCluster, Protocol):
-    """The cluster access that preflight checks need in addition to the engine's adapters."""
+    """The interface through which preflight checks read a cluster. It adds scan, inventory and host
+    configuration data to the access that an upgrade itself needs."""
 
     @property
     def oracle(self) -> FlagValidator: ...
@@ -78,13 +79,14 @@ class PreflightCluster(ClusterPorts, ScannableCluster, InventoryCluster, Protoco
 
 @dataclass
 class PreflightCollector:
-    """Collects the preflight data for one plan. `skipped_checks` maps each name to a reason."""
+    """Collects the preflight data for one upgrade plan. `skipped_checks` maps the name of each
+    skipped check to the reason for skipping it."""
 
     session: PreflightCluster
     knowledge: ReleaseData
     skipped_checks: Mapping[str, str] = field(default_factory=dict)
     lint_waivers: tuple[LintWaiver, ...] = ()
-    """Rule-based waivers, which apply to scan findings."""
+    """The waivers that accept findings of the cluster scan by the name of their lint rule."""
     _cached: tuple[tuple[HostConfigSnapshot, ...], PlanEvidence] | None = field(
         default=None, init=False
     )
@@ -313,7 +315,8 @@ class PreflightCollector:
 def with_upgraded_addons(
     facts: InventoryFacts, state: ClusterState, target: Target, config: Config
 ) -> InventoryFacts:
-    """Return the inventory facts as they will be after the plan's initial add-on upgrades.
+    """Return the cluster's workload inventory as it will be after the add-on upgrades at the start
+    of the plan.
 
     These are the add-on upgrades that run before the first Kubernetes minor upgrade.
     """

@@ -1,4 +1,5 @@
-"""Load the release data and apply the user's corrections, in the same way for every command."""
+"""Load pawl's data about Kubernetes releases and apply the user's corrections to it, in the same
+way for every command."""
 
 from __future__ import annotations
 

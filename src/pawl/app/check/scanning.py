@@ -27,12 +27,13 @@ from pawl.core.release_data.store import ReleaseData
 
 DEFAULT_LOGS = AuditLogs()
 IGNORED_SOURCES = ("etcd", "load balancer", "machines")
-"""Cluster state sources that a scan does not need, so it does not report when they are unavailable.
-"""
+"""The parts of the cluster state that a compatibility scan does not need. The scan reports no error
+if they cannot be read."""
 
 
 class LiveCluster(ScannableCluster, Protocol):
-    """The additional cluster access that a standalone scan needs."""
+    """The interface to a live cluster for a scan that runs outside of planning and must therefore
+    read the cluster state and host configuration itself."""
 
     @property
     def clock(self) -> Clock: ...
@@ -68,7 +69,8 @@ async def scan_live(
 
 
 def load_rule_waivers(path: Path | None, default_path: Path) -> tuple[Waiver, ...]:
-    """Load the rule-based waivers from `path`, or else from `default_path` if that file exists."""
+    """Load the waivers that accept findings by lint rule name, from `path` or else from
+    `default_path` if that file exists."""
     from pawl.core.adapters.yaml_file import read
 
     file = path or (default_path if default_path.is_file() else None)
@@ -76,7 +78,8 @@ def load_rule_waivers(path: Path | None, default_path: Path) -> tuple[Waiver, ..
 
 
 async def scan(source: ScanSource, collector: Collector) -> Report:
-    """Read and evaluate all scan facts. The report lists unavailable sources in `not_read`."""
+    """Read the scan data from a cluster, evaluate it and return the scan report. The report lists
+    the sources that could not be read in `not_read`."""
     await source.read(collector.add)
     return collector.report()
 

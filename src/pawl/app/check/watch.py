@@ -72,7 +72,8 @@ def build_watcher(
 
 
 def make_scanner(cluster: Cluster, to: str) -> Callable[[], Awaitable[RoundResult]]:
-    """Return a function that runs one scan and one inventory, sharing their API list requests.
+    """Return a function that scans the cluster once for upgrade problems and lists its API clients
+    and add-ons. Both tasks share the same Kubernetes API list responses.
 
     Args:
         to: The target minor version. If empty, the next one is used, or the newest known one if

@@ -28,7 +28,8 @@ from pawl.core.ports.clock import Clock
 
 @dataclass(frozen=True, slots=True)
 class WatcherSettings:
-    """Settings for a watcher. `mail` maps each email notifier to its allowed recipient domains."""
+    """Settings for the periodic cluster scan of `pawl watch`. `mail` maps each email notifier to
+    its allowed recipient domains."""
 
     cluster: str
     target: str = ""
@@ -63,8 +64,8 @@ class Watcher:
         self.state: WatchState = replay_history(history.events())
 
     async def run(self, interval_seconds: float, stop: anyio.Event) -> None:
-        """Run a round every `interval_seconds` seconds until `stop` is set. A failed round does not
-        end the loop."""
+        """Scan the cluster and send notifications every `interval_seconds` seconds until `stop` is
+        set. A failed scan does not end the loop."""
         while not stop.is_set():
             async with anyio.create_task_group() as group:
                 group.start_soon(_cancel_on, stop, group.cancel_scope)

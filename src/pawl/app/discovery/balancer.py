@@ -185,7 +185,8 @@ def detect_load_balancer(
 def _health_check(
     surveyed: SurveyedHost | None, planes: Sequence[DiscoveredHost], port: int
 ) -> tuple[dict[str, Any], list[str]]:
-    """Return the settings and notes for the health check of an HAProxy that pawl cannot drain."""
+    """Return the pawl.yaml settings that describe an HAProxy's health check, and notes for the
+    operator. This applies to an HAProxy in which pawl cannot drain servers."""
     backend = _socket_and_backend(surveyed, planes, port)[1] if surveyed else ""
     if surveyed is None or not backend:
         return {}, [UNKNOWN_CHECK]
@@ -221,7 +222,8 @@ def _uses_local_proxies(survey: Survey, planes: Sequence[DiscoveredHost]) -> boo
 def _haproxy_settings(
     surveyed: SurveyedHost, planes: Sequence[DiscoveredHost], port: int
 ) -> tuple[dict[str, str], str]:
-    """Return the non-default `load_balancer` settings for a host's HAProxy, and a blocker.
+    """Return the non-default `load_balancer` settings for the HAProxy on a host, and any problem
+    that prevents pawl from using it.
 
     The blocker explains why pawl cannot control this HAProxy. It is empty if pawl can.
     """

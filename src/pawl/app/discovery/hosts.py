@@ -102,7 +102,8 @@ def non_node_addresses(survey: Survey) -> tuple[str, ...]:
 
 
 def _matches_node_name(surveyed: SurveyedHost, node: str) -> bool:
-    """Return whether the hostname or the kubelet's override matches a node name.
+    """Return whether a host's hostname or its kubelet's `--hostname-override` flag matches a
+    Kubernetes node name.
 
     Either name may have a domain suffix, which cloud providers often add.
     """

@@ -160,7 +160,8 @@ async def _inspect_hosts(
     optional: bool = False,
     extra_address: str = "",
 ) -> Survey:
-    """Inspect hosts over SSH and return the survey with their results added.
+    """Inspect hosts over SSH, and return the cluster information collected so far with the results
+    for these hosts added.
 
     Args:
         connections: The SSH connection pool.

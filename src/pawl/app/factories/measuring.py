@@ -1,4 +1,5 @@
-"""Build the metrics client, the metric checks and their backtest store from pawl.yaml."""
+"""Build the metrics client, the metric checks, and the store for the results of testing those
+checks on past data, as configured in pawl.yaml."""
 
 from __future__ import annotations
 
@@ -40,7 +41,7 @@ class MetricsWiring:
 
     @cached_property
     def metrics(self) -> Metrics | None:
-        """Return the metrics server, None if `metrics` is not configured."""
+        """Return a client for the metrics server, or None if pawl.yaml has no `metrics` section."""
         config = self._config
         if config is None:
             return None
@@ -70,8 +71,8 @@ class MetricsWiring:
         return MetricsCollector(metrics, config, self.gates, self.rules)
 
     def require_collector(self, only: Sequence[str] = ()) -> MetricsCollector:
-        """Return a measurer for the metric checks named in `only`, or for all checks if it is
-        empty.
+        """Return a collector that queries the data for the metric checks named in `only`, or for
+        all metric checks if `only` is empty.
 
         Raises:
             ConfigError: No metrics server is configured, or a check name is unknown.
@@ -98,7 +99,8 @@ class MetricsWiring:
 
     @property
     def digest(self) -> str:
-        """Return a digest of the metric check settings. A backtest is valid for one digest only."""
+        """Return a hash of the metric check settings. A test of the checks on past data (a
+        backtest) is valid only while this hash is unchanged."""
         config = self._config
         query_settings = config and [
             config.step,

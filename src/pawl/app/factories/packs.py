@@ -1,4 +1,5 @@
-"""Build the runner for a verification pack."""
+"""Build the object that runs a verification pack, which is a file that lists the user's test
+scripts and load tests."""
 
 from __future__ import annotations
 
@@ -14,7 +15,8 @@ from pawl.core.verify.checks.pack_runner import PackRunner
 
 
 def pack_runner(path: Path, config: Config) -> PackRunner:
-    """Load a verification pack and return its runner.
+    """Load a verification pack (a file that lists user-defined checks), and return the object that
+    runs its checks.
 
     Chaos experiments need a machine provider that has an `inject_fault` method.
     """

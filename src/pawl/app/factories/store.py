@@ -1,4 +1,5 @@
-"""Build a cluster's journal, lock and prober, backed by local files or the fleet database."""
+"""Build a cluster's event journal, lock and availability prober, which store their data in local
+files or in the fleet's database."""
 
 from __future__ import annotations
 
@@ -38,7 +39,7 @@ def create_lock(config: Config, journal: Journal) -> LocalLock:
 
 
 def create_prober(config: Config) -> Prober:
-    """Return the prober of a cluster."""
+    """Return the prober that measures a cluster's availability with test requests."""
     from pawl.core.verify.prober.process import ProberProcess, directory
 
     records_dir = directory(Path(config.state))

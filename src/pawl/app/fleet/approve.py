@@ -46,7 +46,7 @@ class PendingApproval(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class WaveApprovals(msgspec.Struct, frozen=True, kw_only=True):
-    """The pending approvals of a wave.
+    """The upgrade plans in one wave of a fleet rollout that are waiting for approval.
 
     Attributes:
         plans: The plans that can be approved together.
@@ -104,7 +104,8 @@ async def pending_approvals(fleet: Fleet, wave: Wave, names: Sequence[str]) -> W
 
 
 def _plan_to_approve(cluster: TrackedCluster, names: Sequence[str]) -> tuple[Plan, RunState] | None:
-    """Return the plan to which the named approvals apply, with its run state.
+    """Return the cluster's upgrade plan that the requested approvals would apply to, together with
+    the state of that plan's run.
 
     An approval for a point of no return alone applies to the plan that runs next, not to a newer
     plan that is still unapproved.

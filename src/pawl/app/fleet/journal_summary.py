@@ -22,8 +22,8 @@ from pawl.core.scheduling.predict import wall_seconds
 NOTIFIED_EVIDENCE = "notified"
 """Name of the journal entry that records the ID of a delivered notification."""
 TAIL_EVENTS = 20
-"""Number of events to read from the end of a run to find its outcome. Verification packs write
-further events after the run ends."""
+"""Number of journal events to read from the end of a run to find its outcome. The outcome is not
+always the last event, because post-upgrade checks write further events."""
 
 
 class JournalSummary:

@@ -117,7 +117,8 @@ def was_launched(state_dir: Path, run: str, operator: str) -> bool:
 
 
 def _recorded_launches(state_dir: Path, plan: str) -> list[str]:
-    """Return the lines of the launch file that belong to this plan."""
+    """Return the records of earlier attempts to start this plan as a background process, one line
+    per attempt."""
     try:
         lines = (state_dir / LAUNCH_FILE).read_text().splitlines()
     except (OSError, UnicodeDecodeError):

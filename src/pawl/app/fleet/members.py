@@ -44,8 +44,9 @@ from pawl.fleet.scheduler import RolloutMember, StartDecision, StartNow, decide,
 DEFAULT_RUN_SECONDS = 3600.0
 """The assumed duration of a run when no cluster in the fleet has a plan yet."""
 PromotionBlockerCache = dict[str, dict[str, PromotionBlocker | None]]
-"""A cache of the problems that block later waves, keyed by the ID of a cluster's latest run and
-then by component. The key "" holds the problem for the run as a whole."""
+"""A cache of the problems in completed upgrades that block later waves of a rollout, keyed by the
+ID of a cluster's latest run and then by component. The key "" holds the problem for the run as a
+whole."""
 
 
 @asynccontextmanager
@@ -234,7 +235,8 @@ def resume_orphaned_runs(
 
 
 def _promotion_blockers(path: Path, run: str) -> dict[str, PromotionBlocker | None]:
-    """Return the promotion blockers in the reports of a cluster's completed runs, by component."""
+    """Return the problems in a cluster's completed upgrade runs that block the same upgrade on
+    other clusters, by component."""
 
     async def read() -> dict[str, PromotionBlocker | None]:
         async with AsyncExitStack() as stack:
@@ -268,7 +270,8 @@ def _mark_canaries(
 def _build_member(
     cluster: TrackedCluster, wave: Wave, fleet: Fleet, now: float
 ) -> tuple[RolloutMember, Plan | None]:
-    """Return the scheduler's view of a cluster, and its plan for canary selection.
+    """Return the data that the fleet scheduler needs about a cluster, and the cluster's upgrade
+    plan, which is used to select canary clusters.
 
     The plan is None if the cluster is not a canary candidate.
     """

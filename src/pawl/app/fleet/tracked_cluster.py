@@ -177,15 +177,16 @@ class TrackedCluster:
             self.invalidate_status()
 
     def acceptable_blocker(self) -> PromotionBlocker | None:
-        """Return the first promotion blocker that an operator can still accept, or None. Data loss
-        cannot be accepted."""
+        """Return the first problem in the cluster's upgrade that blocks later rollout waves and
+        that an operator can still accept, or None. Data loss cannot be accepted."""
         return next(
             (d for d in self._promotion_blockers if not (d.is_data_loss or self.is_accepted(d))),
             None,
         )
 
     def is_accepted(self, doubt: PromotionBlocker) -> bool:
-        """Return whether an operator has accepted this promotion blocker."""
+        """Return whether an operator has accepted this problem in the cluster's upgrade, so that it
+        no longer blocks later rollout waves."""
         return self.summary.plan_approvals.approved(doubt.plan, doubt.run)
 
     def set_may_start(self, *, allowed: bool) -> None:

@@ -239,7 +239,8 @@ class Worker:
         )
 
     def _adopt_orphaned_prober(self, cluster: TrackedCluster) -> None:
-        """Keep copying the measurements of a local prober that has no active run in this worker.
+        """Keep copying the measurements of a local availability prober to the fleet's database if
+        this worker is not executing an upgrade of the probed cluster.
 
         Such a prober belongs to a worker that was killed, or to a run that is waiting for an
         operator.
@@ -290,7 +291,8 @@ class Worker:
 async def execute_run(
     fleet: Path, cluster: Path, plan_or_run: str, orders: StopListener
 ) -> RunResult:
-    """Execute a run like `pawl run`, also applying the fleet's maintenance windows and freezes.
+    """Execute an upgrade in the same way as `pawl run`, and also apply the fleet's maintenance
+    windows and change freezes.
 
     An interrupted run is handed over to other workers.
     """

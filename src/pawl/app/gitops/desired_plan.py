@@ -44,7 +44,8 @@ async def plan_for_versions(cluster: Cluster, versions: DesiredVersions) -> Plan
 def out_of_band_upgrade_errors(
     repository: Repository, file: Path, desired: DesiredVersions, plan: Plan
 ) -> tuple[str, ...]:
-    """Return an error for each product that was upgraded past the merged version outside of Git.
+    """Return an error for each product (Kubernetes or etcd) that someone upgraded outside of Git to
+    a newer version than the one merged in Git.
 
     Any merge or schedule can trigger a CI job, and that job must not undo a manual upgrade.
     Downgrading from a version that was merged earlier is allowed.

@@ -1,4 +1,4 @@
-"""Query an environment's journal for the runs that earlier merges started."""
+"""Query an environment's journal for the upgrade runs that earlier Git merges started."""
 
 from __future__ import annotations
 
@@ -48,7 +48,8 @@ def approval_reason(merge: Commit) -> str:
 
 
 def cancellation_reason(journal: Journal, merge: Commit) -> str | None:
-    """Describe how the run for a merge was aborted or rolled back; return None if it was not.
+    """Describe how the upgrade that a Git merge started was aborted or rolled back. Return None if
+    it was neither.
 
     Such a merge no longer counts as an approval. Otherwise the next CI job, triggered by another
     merge or a schedule, would restart an upgrade that an operator stopped.

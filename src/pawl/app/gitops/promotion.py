@@ -54,7 +54,8 @@ def promote(
     to_name: str,
     accepted: AcceptedFailures,
 ) -> ProposedChange:
-    """Commit the versions that `source` runs to a new branch for the next environment.
+    """Promote the versions that the `source` cluster runs to the next environment, by committing
+    them to a new Git branch.
 
     The commit message includes the run report as evidence.
 
@@ -132,7 +133,8 @@ async def revert(
 def _previous_versions(
     repository: Repository, file: Path, current: DesiredVersions
 ) -> DesiredVersions:
-    """Return the most recent valid committed versions that differ from the current ones."""
+    """Return the most recent valid Kubernetes and etcd versions in the Git history that differ from
+    the current ones."""
     for found in versions_file.committed_versions(repository, file):
         if found != current:
             return found

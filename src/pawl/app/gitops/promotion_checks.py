@@ -77,7 +77,8 @@ def require_promotable(
 
 
 def _promotion_blockers(reports: Sequence[Report], accepted: AcceptedFailures) -> Iterator[str]:
-    """Yield an error for each unaccepted failed metric or check, and for each unused `--accept`."""
+    """Yield an error for each failed metric or check that the operator has not accepted, and for
+    each `--accept` option that matches no failure."""
     missed = [(f.name, f"{f.description} (target: {f.target})")
               for report in reports for f in report.indicators if f.ok is False]  # fmt: skip
     missed += [(check.check, check.why) for r in reports for check in not_passed(r.packs)]

@@ -68,7 +68,8 @@ def describe_checkout(repository: Repository, *folders: Path) -> str:
 
 
 def policy_violations(declared: TerraformPlan) -> tuple[str, ...]:
-    """Return the policy violations of a plan. Raises StepFailed if its output is malformed."""
+    """Return the policy violations in a Terraform plan. Raises StepFailed if the module's output is
+    malformed."""
     try:
         return apply_blockers(declared)
     except ValueError as error:

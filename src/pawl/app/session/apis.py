@@ -136,7 +136,8 @@ class ApiSession(HostSession):
         return ApiWorkloads(self.kube_client)
 
     async def api_facts(self) -> ApiFacts:
-        """Return the facts from the Kubernetes API that determine which release notes apply."""
+        """Read the cluster settings that determine which Kubernetes release notes apply from the
+        Kubernetes API."""
         from pawl.check.adapters.api_facts import api_facts
 
         return await api_facts(self.kube_client)

@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 
 
 class Session(ApiSession):
-    """All ports of one cluster, including those that combine hosts and APIs."""
+    """Provides all clients for one cluster, including those that need both SSH access to hosts and
+    API access."""
 
     @cached_property
     def balancer(self) -> Balancer | None:

@@ -97,8 +97,8 @@ class HostSession(LocalSession):
         return kind(self.hosts, self.config.layout, self.config.policy.timeouts)
 
     async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
-        """Return the features in use on each host, with the config files for testing new
-        binaries."""
+        """Return the flags and features in use on each host, together with the configuration files
+        that are needed to test new binaries against them."""
         from pawl.core.adapters.hosts.inuse import UseReader
 
         # Reading systemd units, files and processes takes longer than reading basic host facts.

@@ -35,7 +35,8 @@ class LocalSession:
 
     @property
     def state_dir(self) -> Path:
-        """Return the directory with this cluster's journal and evidence."""
+        """Return the state directory, which contains this cluster's journal and the records of its
+        upgrade runs."""
         return Path(self.config.state)
 
     def read_schedule(self) -> None:

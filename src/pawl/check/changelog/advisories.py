@@ -1,4 +1,5 @@
-"""Urgent release notes that cannot harm a cluster during its upgrade.
+"""Identify the Kubernetes release notes that are marked as urgent but cannot harm a cluster during
+its upgrade.
 
 Kubernetes marks notes as "action required" for many readers other than cluster operators. Such a
 note is a warning in the plan and needs no acknowledgement.
@@ -33,7 +34,8 @@ _FOR_OPERATORS = re.compile(r"\b(?:admins?|administrators?|operators?|before upg
 
 
 def audience(item: ReleaseNote) -> str | None:
-    """Return what an advisory note concerns, or None if the note may require operator action."""
+    """Return the audience that a purely informational release note concerns, such as developers, or
+    None if the note may require operator action."""
     reviewed = next((_REVIEWED[pr] for pr in item.prs if pr in _REVIEWED), None)
     only_developers = _FOR_DEVELOPERS.match(item.text) and not _FOR_OPERATORS.search(item.text)
     return reviewed or (DEVELOPERS if only_developers else None)

@@ -31,7 +31,8 @@ _FLAG_OR_GATE_REMOVAL = re.compile(
     r"|(?:\bgates?\b|\bflags?\b|--[a-z][\w-]+`?)[^.]{0,100}\b(?:remov|drop|lock|deprecat|delet)\w*\b",
     re.I,
 )
-"""Matches notes about removing a flag or feature gate, which only affect clusters that set it."""
+"""Matches release notes about removing a flag or feature gate, which only affect clusters that set
+it."""
 _DEFAULT = re.compile(r"\bby default\b|\bdefault-o(?:n|ff)\b|\bflipped\b", re.I)
 _GATE = re.compile(r"(?<!--)\b(?:feature[ -]?)?gates?\b|\bfeature[ -]flags?\b", re.I)
 """Matches an explicit mention of a feature gate.
@@ -41,7 +42,7 @@ sets the gate.
 """
 
 _KUBEADM = re.compile(r"\W*(?:(?:the|in|removed?) )*\W*kubeadm\b", re.I)
-"""Matches notes that start with "kubeadm" and are therefore specific to kubeadm.
+"""Matches release notes that start with "kubeadm" and are therefore specific to kubeadm.
 
 A note that mentions kubeadm later may be about software that other installers also deploy (CoreDNS,
 #92651).
@@ -54,7 +55,8 @@ _NOT_ONLY_WINDOWS = re.compile(
     r"|time|maintenance|sliding|rate|congestion)[ -](?:(?:on|for|to) )?windows\b",
     re.I,
 )
-"""Phrases in which "windows" does not limit a note to Windows nodes."""
+"""Phrases that contain the word "windows" but do not mean that a release note applies only to
+Windows nodes."""
 
 _CLIENT_GO = re.compile(
     r"^(?:\[?go\]?[: ]|`?(?:client-go|k8s\.io/[\w./-]+|apimachinery|code-generator|component-base|"
@@ -64,7 +66,8 @@ _CLIENT_GO = re.compile(
 
 
 MAX_EVIDENCE = 10
-"""The maximum evidence lines per note, so that a flag set on 500 nodes is not listed 500 times."""
+"""The maximum number of evidence lines to show for one release note, so that a flag set on 500
+nodes is not listed 500 times."""
 
 
 def evaluate_note(
@@ -106,7 +109,8 @@ def _evaluate(
 
 
 def _irrelevance_reason(item: ReleaseNote, facts: Facts) -> str | None:
-    """Return a reason if the note is about software that this cluster does not use, else None."""
+    """Return the reason to dismiss a release note if it is about software that this cluster does
+    not use, or None otherwise."""
     text, state = item.text, facts.state
     if _KUBEADM.match(text) and (why := _without_kubeadm(facts)):
         return why
@@ -137,7 +141,8 @@ def _without_kubeadm(facts: Facts) -> str | None:
 
 
 def _runtime_evidence(text: str, facts: Facts) -> list[str]:
-    """Return the nodes that use cgroup v1, containerd 1.x or IPVS, if the note mentions them."""
+    """Return the nodes that use cgroup v1, containerd 1.x or IPVS, if the release note mentions
+    that technology."""
     state, out = facts.state, []
     if state is None:
         return []
@@ -159,7 +164,8 @@ def _runtime_evidence(text: str, facts: Facts) -> list[str]:
 def _review_reason(
     item: ReleaseNote, mentions: Mentions, gone: set[str], facts: Facts, knowledge: ReleaseData
 ) -> str | None:
-    """Return the reason why a note may apply even though no evidence was found.
+    """Return the reason why a release note needs manual review even though nothing in the cluster
+    was found to match it.
 
     Return None if everything that the note mentions was checked, so that the note can be dismissed.
     """
@@ -207,7 +213,8 @@ def _review_reason(
 
 
 def _affected_components(mentions: Mentions, knowledge: ReleaseData) -> set[str]:
-    """Return the components that accept the flags and feature gates in a note.
+    """Return the Kubernetes components that accept the flags and feature gates that a release note
+    mentions.
 
     A removed gate prevents every component that supported it from starting, including components
     that the note does not mention.
@@ -220,7 +227,8 @@ def _affected_components(mentions: Mentions, knowledge: ReleaseData) -> set[str]
 
 
 def _default_changes(gate: FeatureGate, item: ReleaseNote) -> bool:
-    """Return whether the feature gate's default changes in the note's minor version."""
+    """Return whether a feature gate's default changes in the Kubernetes minor version that the
+    release note belongs to."""
     major, minor = minor_sort_key(item.version)
     before, now = gate.at((major, minor - 1)), gate.at((major, minor))
     return bool(before and now and before.default != now.default)

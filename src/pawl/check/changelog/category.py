@@ -47,7 +47,8 @@ _REMOVED_WORD = re.compile(r"\b(?:removed?|removal|dropped|locked to)\b", re.I)
 _REMOVABLE_FEATURE = re.compile(
     r"\bflags?\b|feature gate|/v\d|\bAPI\b|plugin|provider|\bmetrics?\b|\b[A-Za-z]+_[a-z]+_\w+"
 )
-"""Matches the bug fix notes that count as a removal. Names such as `a_b_c` are treated as metric
+"""Matches mentions of a flag, feature gate, API, plugin, provider or metric, which let a release
+note in the bug fix section count as a removal. Names such as `a_b_c` are treated as metric
 names."""
 
 _REST = r"(?:[^.;]|\.(?=\S))*"
@@ -61,7 +62,7 @@ _PREVIOUS_BEHAVIOR = re.compile(
     r"|\b(?:when|if) (?:\w+ ){1,4}(?:is|are) (?:rejected|refused|forbidden)",
     re.I,
 )
-"""Matches the part of a bug fix note that describes the old, incorrect behavior."""
+"""Matches the part of a bug fix's release note that describes the old, incorrect behavior."""
 
 _EXPLICITLY_BREAKING = re.compile(
     r"\bbreaking\b|\b(?:may|might|can|could|will|would) (?:\w+ )?break\b"
@@ -70,7 +71,7 @@ _EXPLICITLY_BREAKING = re.compile(
     r"|\b(?:before|prior to|when) (?:upgrading|updating|the upgrade|you upgrade)\b",
     re.I,
 )
-"""Matches notes that explicitly describe a breaking change or a required action."""
+"""Matches release notes that explicitly describe a breaking change or a required action."""
 _POSSIBLY_BREAKING = re.compile(
     r"\b(?:backwards?[- ])?incompatible (?:with|change)|\bbackwards?[- ]incompatib"
     r"|\bnot (?:backwards? )?compatible with (?:the )?(?:previous|older|earlier|existing)"
@@ -101,7 +102,8 @@ _POSSIBLY_BREAKING = re.compile(
 
 
 def is_prose(heading: str) -> bool:
-    """Return whether paragraphs under this heading count as notes, in addition to list items."""
+    """Return whether plain paragraphs under this CHANGELOG heading count as release notes, in
+    addition to list items."""
     return bool(_SECURITY.search(heading) or _URGENT.search(heading))
 
 

@@ -18,13 +18,15 @@ from pawl.core.preflight.host_config.facts import HostUse, place
 Decision = tuple[Verdict, tuple[str, ...]]
 Rule = Callable[[Facts], Decision | None]
 RULES: dict[int, Rule] = {}
-"""The rule for each release note, by pull request number."""
+"""Maps the pull request number of a Kubernetes release note to the function that decides whether
+the note applies to a cluster."""
 
 _ENFORCED = {
     **dict.fromkeys((122082, 130161, 133779), "PAWL-U003"),
     **dict.fromkeys((134298, 134744), "PAWL-U009"),
 }
-"""The preflight check that detects and locates the same problem, by pull request number."""
+"""Maps the pull request number of a Kubernetes release note to the code of the preflight check that
+detects and locates the problem that the note describes."""
 
 TRUSTED = (
     "Group system:masters",
@@ -37,7 +39,8 @@ TRUSTED = (
 
 
 def decide(item: ReleaseNote, facts: Facts) -> Decision | None:
-    """Return the verdict of the rule for this release note, or None if no rule can decide."""
+    """Return whether this release note applies to the cluster according to its handwritten rule, or
+    None if no rule can decide."""
     for pr in item.prs:
         if rule := RULES.get(pr):
             return rule(facts)
@@ -45,7 +48,8 @@ def decide(item: ReleaseNote, facts: Facts) -> Decision | None:
 
 
 def enforcing_check(item: ReleaseNote, facts: Facts) -> str | None:
-    """Return the code of the preflight check that detects the problem in this note, if any.
+    """Return the code of the preflight check that detects the problem described in this release
+    note, if there is one.
 
     These checks need the configuration of every host, so the result is None if any of it could not
     be read.
@@ -55,7 +59,8 @@ def enforcing_check(item: ReleaseNote, facts: Facts) -> str | None:
 
 
 def rule(*prs: int) -> Callable[[Rule], Rule]:
-    """Return a decorator that registers a rule for the notes of the given pull requests."""
+    """Return a decorator that registers a function as the rule that decides whether the release
+    notes of the given pull requests apply to a cluster."""
 
     def register(function: Rule) -> Rule:
         RULES.update(dict.fromkeys(prs, function))
@@ -74,7 +79,8 @@ def _kubelets(facts: Facts) -> Iterator[HostUse]:
 
 @rule(139956)
 def selinux_mount(facts: Facts) -> Decision | None:
-    """Evaluate the 1.37 SELinuxMount note, which clusters without SELinux can ignore."""
+    """Decide whether the Kubernetes 1.37 release note about SELinuxMount applies. Clusters without
+    SELinux can ignore it."""
     kubelets = list(_kubelets(facts))
     if not facts.files_read or not kubelets or any(not u.selinux for u in kubelets):
         return None
@@ -84,7 +90,8 @@ def selinux_mount(facts: Facts) -> Decision | None:
 
 @rule(143214, 143215)
 def subordinate_ids(facts: Facts) -> Decision | None:
-    """Evaluate the 1.35.11 and 1.36.7 note: the kubelet fails if its ID range reaches 2^32-1.
+    """Decide whether the cluster is affected by the release note in Kubernetes 1.35.11 and 1.36.7
+    that the kubelet fails if its ID range reaches 2^32-1.
 
     The note's other case, a pod that was assigned that ID, is resolved by draining the node.
     """
@@ -100,7 +107,8 @@ def subordinate_ids(facts: Facts) -> Decision | None:
 
 
 def _off_by_default(api: str) -> Rule:
-    """Return a rule for an API that is only served if --runtime-config enables it."""
+    """Return a function that decides whether a release note applies, for a note about an API that
+    is only served if --runtime-config enables it."""
     group, _, version = api.partition("/")
 
     def evaluate(facts: Facts) -> Decision | None:
@@ -135,7 +143,8 @@ RULES[134784] = _off_by_default("storagemigration.k8s.io/v1alpha1")
 
 @rule(117119)
 def event_record_qps(facts: Facts) -> Decision | None:
-    """Evaluate the 1.37 note that eventRecordQPS 0 now means unlimited.
+    """Decide whether the cluster is affected by the Kubernetes 1.37 release note that an
+    eventRecordQPS of 0 now means unlimited.
 
     Other values keep their meaning.
     """
@@ -159,7 +168,8 @@ def event_record_qps(facts: Facts) -> Decision | None:
 
 @rule(139837)
 def kubelet_logs(facts: Facts) -> Decision | None:
-    """Evaluate the 1.37 note that kubelets log their configuration.
+    """Decide whether the cluster is affected by the Kubernetes 1.37 release note that kubelets log
+    their configuration.
 
     Anyone with access to `nodes/log` can then read the configuration.
     """
@@ -209,7 +219,8 @@ RULES[130161] = _removed_flag_rule("kubelet", "cloud-config")
 
 @rule(133779)
 def pause_image_flag(facts: Facts) -> Decision | None:
-    """Evaluate the removal of the kubelet flag --pod-infra-container-image in 1.35.
+    """Decide whether the cluster is affected by the removal of the kubelet flag
+    --pod-infra-container-image in Kubernetes 1.35.
 
     pawl removes the flag from kubeadm's flags file, but not from any other file.
     """
@@ -228,7 +239,8 @@ def pause_image_flag(facts: Facts) -> Decision | None:
 
 @rule(131837)
 def static_pod_references(facts: Facts) -> Decision | None:
-    """Evaluate the 1.34 note that the kubelet rejects static pods that reference API objects."""
+    """Decide whether the cluster is affected by the Kubernetes 1.34 release note that the kubelet
+    rejects static pods that reference API objects."""
     if not facts.files_read:
         return None
     rejected = [
@@ -246,7 +258,8 @@ RULES[136423] = _removed_flag_rule("kube-controller-manager", "flex-volume-plugi
 
 
 def _opt_in(gate: str) -> Rule:
-    """Return a rule for a note that only applies if a default-off feature gate is set."""
+    """Return a function that decides whether a release note applies, for a note that only matters
+    if a feature gate that is off by default is set."""
 
     def evaluate(facts: Facts) -> Decision | None:
         if not facts.files_read:
@@ -264,7 +277,8 @@ RULES[130711] = _opt_in("ReduceDefaultCrashLoopBackOffDecay")
 
 @rule(134298, 134744)
 def cgroup_v1(facts: Facts) -> Decision | None:
-    """Evaluate the 1.35 note that the kubelet rejects cgroup v1 unless failCgroupV1 is false.
+    """Decide whether the cluster is affected by the Kubernetes 1.35 release note that the kubelet
+    rejects cgroup v1 unless failCgroupV1 is false.
 
     The preflight check PAWL-U009 inspects the failCgroupV1 setting.
     """
@@ -279,7 +293,8 @@ def cgroup_v1(facts: Facts) -> Decision | None:
 
 @rule(125163, 124316, 134947)
 def dynamic_resources(facts: Facts) -> Decision | None:
-    """Evaluate the 1.31 and 1.36 notes about Dynamic Resource Allocation drivers."""
+    """Decide whether the cluster is affected by the Kubernetes 1.31 and 1.36 release notes about
+    Dynamic Resource Allocation drivers."""
     if facts.api.dynamic_resources is None:
         return None
     evidence = ["the cluster has DeviceClasses or ResourceSlices"] * facts.api.dynamic_resources
@@ -288,7 +303,8 @@ def dynamic_resources(facts: Facts) -> Decision | None:
 
 @rule(130401)
 def nftables_kernel_check(facts: Facts) -> Decision | None:
-    """Evaluate the 1.33 note about the kube-proxy kernel version check in nftables mode.
+    """Decide whether the cluster is affected by the Kubernetes 1.33 release note about the
+    kube-proxy kernel version check in nftables mode.
 
     An empty KUBE_PROXY_NFTABLES_SKIP_KERNEL_VERSION_CHECK no longer skips the check.
     """
@@ -326,7 +342,8 @@ def _api_server_flags(facts: Facts) -> dict[str, dict[str, str]]:
 
 @rule(131411)
 def one_ca_for_clients_and_proxy(facts: Facts) -> Decision | None:
-    """Evaluate the 1.35 note about using the same CA for clients and for the front proxy.
+    """Decide whether the cluster is affected by the Kubernetes 1.35 release note about using the
+    same CA for clients and for the front proxy.
 
     The API server exits if both CA files contain the same certificate and
     --requestheader-allowed-names is not set (pkg/kubeapiserver/options/authentication.go).
@@ -354,7 +371,8 @@ def one_ca_for_clients_and_proxy(facts: Facts) -> Decision | None:
 
 @rule(136478)
 def audit_logs_are_deleted(facts: Facts) -> Decision | None:
-    """Evaluate the 1.36 note that audit logs are kept for 366 days or 100 files by default."""
+    """Decide whether the cluster is affected by the Kubernetes 1.36 release note that audit logs
+    are kept for 366 days or 100 files by default."""
     if not facts.files_read:
         return None
     evidence = [
@@ -372,7 +390,8 @@ _LIMITS = ("audit-log-maxage", "audit-log-maxbackup")
 
 @rule(132617)
 def token_cache_type(facts: Facts) -> Decision | None:
-    """Evaluate the 1.34 note that adds a field to the credential provider configuration."""
+    """Decide whether the cluster is affected by the Kubernetes 1.34 release note that adds a field
+    to the credential provider configuration."""
     name = "image-credential-provider-config"
     if not facts.files_read or facts.flag(name, {"kubelet"}):
         return None

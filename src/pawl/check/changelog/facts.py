@@ -21,7 +21,8 @@ class Use:
 
 @dataclass(frozen=True)
 class ApiFacts:
-    """Facts from the Kubernetes API that only a few release notes need. None means unavailable.
+    """Data from the Kubernetes API that is needed to evaluate only a few release notes. A field is
+    None if it could not be read.
 
     Attributes:
         log_readers: RBAC subjects with cluster-wide access to `nodes/log`, such as "User ana",
@@ -104,7 +105,8 @@ class Facts:
         return (*(self.in_use or ()), *(self.api.proxies or ()))
 
     def unread_components(self, components: Iterable[str]) -> list[str]:
-        """Return the components whose configuration was not read, regardless of `files_read`.
+        """Return those of the given Kubernetes components whose flags and configuration were not
+        read. The result does not depend on the overall `files_read` status.
 
         A component that was not found on any host is assumed to run somewhere else. The exception
         is kube-proxy, which is optional.

@@ -30,9 +30,11 @@ _BARE = re.compile(r"(?<![\w/.-])(v\d+(?:alpha|beta)\d+)\b(?![\w-])")
 """Matches an API version without a group, as in "remove all `v1alpha2` objects"."""
 _QUOTED = re.compile(r"`([^`\s]+)`")
 _IDENTIFIER = re.compile(r"\b(?:\w*[a-z0-9][A-Z]\w*|[A-Za-z]\w*_\w+)\b")
-"""Matches identifiers, which unlike ordinary words contain a capital letter or an underscore."""
+"""Matches code identifiers in a release note, which unlike ordinary words contain a capital letter
+or an underscore."""
 _PLAIN = re.compile(r"v?\d+(\.\d+)*|true|false|feature-gates|runtime-config|[a-z]+")
-"""Matches quoted words that are too generic to look up, such as versions and booleans."""
+"""Matches quoted words in a release note that are too generic to look up in a cluster, such as
+versions and booleans."""
 _GENERAL = ("feature-gates", "runtime-config")
 
 
@@ -103,7 +105,7 @@ def _resolve_bare_versions(
 def retiring_apis(
     item: ReleaseNote, mentions: Mentions, knowledge: ReleaseData
 ) -> frozenset[tuple[str, str]]:
-    """Return the (apiVersion, kind) of the APIs in a note that are deprecated or removed.
+    """Return the (apiVersion, kind) of each deprecated or removed API that a release note mentions.
 
     The status comes from the release data for the note's version, because a note usually mentions
     the replacement API too. If the note mentions only a kind, the result is the version of that

@@ -47,7 +47,8 @@ def releases(text: str) -> Iterator[tuple[Version, str]]:
 
 
 def between(texts: Iterable[str], since: Version, to: Version) -> tuple[ReleaseNote, ...]:
-    """Return the deduplicated notes after `since`, up to and including `to`, oldest first."""
+    """Return the release notes after version `since`, up to and including version `to`, oldest
+    first and without duplicates."""
     found: dict[str, ReleaseNote] = {}
     all_releases = [release for text in texts for release in releases(text)]
     sections = [(v, notes) for v, notes in all_releases if not v.pre and since < v <= to]
@@ -92,7 +93,8 @@ def missing_release(text: str, since: Version, to: Version, minor: Minor) -> str
 
 
 def _is_duplicate(a: ReleaseNote, b: ReleaseNote) -> bool:
-    """Return whether two notes have the same text or come from a cherry-picked pull request."""
+    """Return whether two release notes are duplicates: they have the same text, or they start alike
+    and cite the same pull requests, as happens when a change is cherry-picked."""
     return a.id == b.id or (bool(a.prs) and a.prs == b.prs and a.text[:60] == b.text[:60])
 
 
@@ -124,7 +126,8 @@ def _sigs(body: str) -> tuple[str, ...]:
 
 
 def _sigs_by_pr(release_notes: Iterable[str]) -> dict[int, tuple[str, ...]]:
-    """Map each pull request to its SIGs, using any release whose notes list them."""
+    """Map each pull request to its Kubernetes special interest groups (SIGs), using any release
+    whose release notes list them."""
     return {
         pr: sigs
         for notes in release_notes
@@ -139,7 +142,8 @@ def _sigs_of(item: ReleaseNote, pr_sigs: Mapping[int, tuple[str, ...]]) -> tuple
 
 
 def _entries(notes: str) -> Iterator[tuple[str, str, str]]:
-    """Yield (nearest heading, all enclosing headings, text) for each top-level list item."""
+    """Yield (nearest heading, all enclosing headings, text) for each top-level list item in a
+    Markdown changelog."""
     headings: list[tuple[int, str]] = []
     current: list[str] = []
 

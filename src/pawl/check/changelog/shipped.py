@@ -1,4 +1,5 @@
-"""Look up the urgent notes for an upgrade in the release data, and report gaps in that data.
+"""Look up the urgent release notes for an upgrade in pawl's data about Kubernetes releases, and
+report the releases that this data does not cover.
 
 Patch releases rarely contain urgent notes, so a missing patch release is a smaller gap than a
 missing minor release.
@@ -27,7 +28,8 @@ class UrgentNotes(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def urgent(knowledge: ReleaseData, since: Version, to: Version) -> UrgentNotes:
-    """Return the urgent notes after `since`, up to and including `to`; none for a downgrade."""
+    """Return the urgent release notes after version `since`, up to and including version `to`. The
+    result is empty for a downgrade."""
     if not since < to:
         return UrgentNotes()
     items = tuple(

@@ -32,7 +32,7 @@ def clients(
 
 
 class _ClusterIndex:
-    """Cluster facts, indexed for lookups by workload."""
+    """The cluster data for the inventory of API clients, indexed for lookups by workload."""
 
     def __init__(
         self,
@@ -196,7 +196,7 @@ def _crd_owners(facts: InventoryFacts) -> dict[str, tuple[str, ...]]:
 
 
 def _likely_controllers(workloads: Sequence[WorkloadFact], release: str) -> list[WorkloadFact]:
-    """Return the workloads of a release that are likely to use its CRDs."""
+    """Return the workloads of a Helm release that are likely to be the controllers for its CRDs."""
     name = release.partition("/")[2]
     exact = [w for w in workloads if w.name == name]
     if exact or len(workloads) <= 1:

@@ -63,7 +63,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
 
     @property
     def first(self) -> Version:
-        """The lowest add-on release that this row covers."""
+        """The lowest add-on release that this row of the compatibility matrix covers."""
         return _lowest(self.line)
 
     def covers(self, version: Version) -> bool:
@@ -112,7 +112,8 @@ class Addon(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     rows: tuple[Row, ...] = ()
 
     def row(self, version: Version) -> Row | None:
-        """Return the most specific matrix row for a release, preferring an exact version."""
+        """Return the most specific row of the add-on's compatibility matrix that covers a release,
+        preferring a row for the exact version."""
         found = [r for r in self.rows if r.covers(version)]
         return max(found, key=lambda r: (not r.line.endswith("+"), r.parts), default=None)
 
@@ -145,7 +146,8 @@ def shipped() -> tuple[Addon, ...]:
 
 
 def merged(data: object, where: str, base: Sequence[Addon] = ()) -> tuple[Addon, ...]:
-    """Merge user-defined add-ons into the built-in matrix. Raises `ConfigError` if invalid."""
+    """Merge user-defined add-ons into the built-in compatibility matrix. Raises `ConfigError` if a
+    definition is invalid."""
     try:
         user_addons = msgspec.convert(data or [], type=tuple[Addon, ...])
         for addon in user_addons:

@@ -26,7 +26,8 @@ _RANGE = re.compile(rf"\s*{_VERSION}\s+-\s+{_VERSION}\s*")
 
 @dataclass(frozen=True)
 class _Comparison:
-    """A single version comparison. `parts` counts the version components before a wildcard."""
+    """One comparison in a Helm version constraint, such as ">=1.25". `parts` is the number of
+    version components before a wildcard."""
 
     operator: str
     version: Version
@@ -68,7 +69,8 @@ class _Comparison:
         return Version(v.major, v.minor, v.patch + 1)
 
     def _caret(self) -> Version:
-        """Return the exclusive upper bound for ^: the leftmost nonzero component plus one."""
+        """Return the exclusive upper bound of a caret (^) version constraint, by incrementing the
+        leftmost nonzero component of its version."""
         v = self.version
         if v.major > 0 or self.parts == 1:
             return Version(v.major + 1, 0, 0)
@@ -81,7 +83,7 @@ class Constraint:
     """A Helm version constraint, such as ">=1.25.0-0 <1.36"."""
 
     def __init__(self, text: str) -> None:
-        """Parse the constraint. Raises `ValueError` if it is invalid."""
+        """Parse a Helm version constraint. Raises `ValueError` if it is invalid."""
         self.text = text
         self._alternatives = [self._parse_group(part) for part in text.split("||")]
 

@@ -66,7 +66,8 @@ def next_minor(facts: InventoryFacts, tables: ReleaseData) -> str:
 
 
 def plan_findings(found: Inventory) -> tuple[Finding, ...]:
-    """Return the add-on and Helm chart findings to include in a plan, including unknown results.
+    """Return the add-on and Helm chart findings to include in an upgrade plan, including those that
+    report unknown compatibility.
 
     Findings about clients of removed APIs are excluded. The inventory only has hints about those,
     whereas the scan reports them with a confidence grade (PAWL-S001, S004).

@@ -118,7 +118,8 @@ def _group_hops(hops: Sequence[compat.Hop]) -> Iterator[list[compat.Hop]]:
 
 
 def _hop_finding(client: Client, hop: compat.Hop, until: str) -> Finding | None:
-    """Return the add-on finding, if any, for the minor upgrades from `hop` to `until`."""
+    """Return the finding, if any, about an add-on's compatibility with a range of consecutive
+    Kubernetes minor upgrades that ends at version `until`."""
     source = f" ({hop.source}, {hop.as_of})" if hop.source else ""
     match hop.verdict:
         case "breaks":
@@ -266,7 +267,8 @@ def _roles(
     knowledge: ReleaseData,
     path: Sequence[str],
 ) -> Iterator[Finding]:
-    """Report RBAC rules for resources that the target no longer serves in that API group.
+    """Report RBAC rules for resources that the target Kubernetes version no longer serves in the
+    API group that the rule names.
 
     Obsolete rules often remain after a client has migrated, so this finding is only informational.
     """

@@ -104,7 +104,8 @@ def _ref(binding: Binding) -> str:
 
 
 def _rules(binding: Binding, roles: dict[tuple[str, str], Role]) -> tuple[Rule, ...] | None:
-    """Return the rules of the bound role, None if there is no such role."""
+    """Return the RBAC rules of the role that a binding refers to, or None if that role does not
+    exist."""
     namespace = binding.namespace if binding.role_kind == "Role" else ""
     role = roles.get((namespace, binding.role))
     if role is None:

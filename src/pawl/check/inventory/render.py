@@ -28,7 +28,8 @@ CSV_COLUMNS = (
 
 
 def row(client: Client) -> dict[str, str]:
-    """Return a client's row in the terminal table, by column name."""
+    """Return the table row that describes one API client in the terminal output, keyed by column
+    name."""
     return {
         "workload": client.ref,
         "owner": client.owner or "?",

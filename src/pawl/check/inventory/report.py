@@ -84,7 +84,8 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def exit_code(self) -> int:
-        """The exit code, by precedence: 2 blockers, 3 unreadable sources, 1 warnings, 0 clean."""
+        """The command's exit code: 2 if there are blockers, else 3 if a source could not be read,
+        else 1 if there are warnings, else 0."""
         found = {f.effective_severity for f in self.findings}
         if Severity.BLOCKER in found:
             return 2

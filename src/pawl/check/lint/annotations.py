@@ -51,7 +51,7 @@ _POD_ANNOTATIONS = (
         "the sysctls are not set",
     ),
 )
-"""Ignored pod annotations.
+"""The pod annotations that newer Kubernetes versions ignore.
 
 Source: pkg/api/pod/warnings.go in v1.37.0, and kubernetes/kubernetes#114947 for seccomp.
 """
@@ -67,7 +67,7 @@ _SERVICE_ANNOTATIONS = (
         "pods that are not ready get no connections",
     ),
 )
-"""Ignored Service annotations.
+"""The Service annotations that newer Kubernetes versions ignore.
 
 pkg/controller/endpoint/endpoints_controller.go reads this annotation in v1.23.0, but no code reads
 it in v1.24.0.
@@ -131,7 +131,8 @@ class Annotations:
 
 
 def _each_container(spec: Node) -> Iterator[_IgnoredAnnotation]:
-    """Yield a seccomp annotation entry for each container that does not set seccompProfile."""
+    """Yield the obsolete per-container seccomp annotation to look for, for each container that does
+    not set seccompProfile."""
     for container in (found for path in _CONTAINERS for found in nodes_at(spec, path)):
         if not container.get("securityContext", "seccompProfile"):
             name = container.text("name")

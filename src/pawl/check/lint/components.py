@@ -24,7 +24,8 @@ _CONFIGURES = {
     "AdmissionConfiguration": ("kube-apiserver", "admission"),
     "ClusterConfiguration": ("kubeadm", "config"),
 }
-"""The (component, role) for each configuration kind that can set feature gates or plugins."""
+"""Maps each kind of configuration file that can set feature gates or plugins to the Kubernetes
+component that reads it and the file's purpose."""
 
 _EXTRA = {
     "apiServer.extraArgs": "kube-apiserver",
@@ -49,7 +50,8 @@ RULES = {
     "PAWL-U004": "plugin-removed",
     "PAWL-U006": "flag-removed",
 }
-"""The lint rule name that corresponds to each plan finding code."""
+"""Maps the code of each preflight finding to the name of the lint rule that reports the same
+problem."""
 
 
 class Components:

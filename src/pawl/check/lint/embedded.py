@@ -15,10 +15,12 @@ from dataclasses import dataclass
 from pawl.core.model.yaml_node import Node
 
 Read = Callable[[Node], Iterable[Node]]
-"""A function that parses a string node into YAML documents, or returns none if it is not YAML."""
+"""A function that parses a string value in a manifest as YAML documents. It returns no documents if
+the string is not YAML."""
 
 _SKIPPED_FIELDS = frozenset(("metadata", "status", "apiVersion", "kind"))
-"""Fields that are not searched. managedFields and last-applied copies are not real API usage."""
+"""Fields that are not searched for embedded Kubernetes objects. The apiVersions in managedFields
+and in last-applied annotations are not real API usage."""
 _MAX_DEPTH = 3
 """The nesting limit for embedded YAML, such as a ConfigMap in Helm values in a ConfigMap."""
 _OWN_KEY = re.compile(rb"""^[ \t]*["']?apiVersion|"apiVersion\"""", re.M)
@@ -40,7 +42,7 @@ class EmbeddedObject:
 
 
 def api_versions_in(kind: str, text: bytes) -> frozenset[bytes]:
-    """Return the apiVersions that appear anywhere in an object's bytes.
+    """Return the apiVersions that appear anywhere in the raw text of a manifest.
 
     The result is empty if the only apiVersion is the object's own. An item of a typed List has no
     apiVersion of its own.
@@ -94,7 +96,8 @@ def _is_object(node: Node) -> bool:
 
 
 def _parts(node: Node) -> list[tuple[str, Node]]:
-    """Return a node's (key, child) pairs in reverse order, with the key "[]" for list items."""
+    """Return the (key, child) pairs of a YAML node in reverse order, with the key "[]" for list
+    items."""
     if isinstance(node.value, dict):
         return list(node.value.items())[::-1]
     return [("[]", item) for item in node.items()[::-1]]

@@ -14,7 +14,8 @@ from pawl.core.release_data.rows import FieldChange, minor_sort_key
 from pawl.core.release_data.store import ReleaseData
 
 _SIBLINGS = {b"pathType": b"backend"}
-"""Maps a required field to a sibling key that appears exactly once in every item of the same list.
+"""Maps a required field of a list item, such as `pathType` in an Ingress path, to another key that
+every item of that list has exactly once.
 
 If the required field appears at least as often as its sibling, no item lacks it. This shortcut
 avoids parsing every Ingress.
@@ -46,7 +47,8 @@ class Fields:
                     self._by_kind[f"{group}/{version}" if group else version, name].append(row)
 
     def may_match(self, api_version: str, kind: str, text: bytes) -> bool:
-        """Return whether the bytes may contain a removed field or lack a required field."""
+        """Return whether a manifest's raw text may contain a removed field or lack a required
+        field."""
         for word, path, change in self._by_kind.get((api_version, kind), ()):
             gone = change.change == "removed"
             if _may_have(path, word, text) if gone else _may_lack(path, word, text):
@@ -56,7 +58,9 @@ class Fields:
         )
 
     def findings(self, info: ObjectInfo) -> Iterator[LintFinding]:
-        """Yield field findings. Embedded objects are skipped, as their consumer may add fields."""
+        """Yield a finding for each removed field that an object sets and each required field that
+        it lacks. Objects embedded in other objects are skipped, because the software that uses them
+        may add fields."""
         if info.embedded_in:
             return
         of_kind = self._by_kind.get((info.api_version, info.kind), [])
@@ -70,7 +74,8 @@ class Fields:
 def _removed_field_findings(
     info: ObjectInfo, path: str, change: FieldChange
 ) -> Iterator[LintFinding]:
-    """Report a removed field even if it is null, as strict validation does (sigs.k8s.io/json)."""
+    """Yield a finding for each use of a removed field, even if its value is null. Strict field
+    validation in Kubernetes does the same (sigs.k8s.io/json)."""
     for node in nodes_at(info.node, path):
         yield info.finding(
             "field-removed",
@@ -101,7 +106,8 @@ def _missing(info: ObjectInfo, path: str, change: FieldChange) -> Iterator[LintF
 
 
 def contains_key(word: bytes, text: bytes) -> bool:
-    """Return whether the bytes may contain a key: unquoted, quoted or followed by " :"."""
+    """Return whether raw YAML or JSON text may contain a key, whether the key is unquoted, quoted,
+    or has a space before its colon."""
     return word in text and (
         word + b":" in text
         or word + b'"' in text
@@ -112,7 +118,8 @@ def contains_key(word: bytes, text: bytes) -> bool:
 
 
 def _may_have(path: str, word: bytes, text: bytes) -> bool:
-    """Return whether the bytes contain the keys of a field and of all its parents."""
+    """Return whether a manifest's raw text contains the key of a field and the keys of all its
+    parent fields."""
     return contains_key(word, text) and all(contains_key(part, text) for part in _parents(path))
 
 

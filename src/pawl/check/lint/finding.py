@@ -59,7 +59,8 @@ class LintFinding(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def counts(self) -> Severity:
-        """Return the severity that counts for the exit code."""
+        """Return the severity of this finding that determines the exit code. It is lower than the
+        original severity if the finding was fixed or waived."""
         if self.fixed:
             return Severity.INFO
         return self.severity.lowered if self.waived else self.severity
@@ -101,7 +102,8 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def exit_code(self) -> int:
-        """The exit code, by precedence: 2 blockers, 3 unreadable input, 1 warnings, 0 clean."""
+        """The command's exit code: 2 if there are blockers, else 3 if an input could not be read,
+        else 1 if there are warnings, else 0."""
         counted = [f.counts for f in self.findings if not f.fixed]
         if Severity.BLOCKER in counted:
             return 2

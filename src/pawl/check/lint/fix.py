@@ -13,7 +13,8 @@ Place = tuple[int, str]
 
 
 def rewrite(data: bytes, findings: Iterable[LintFinding]) -> tuple[bytes, frozenset[Place]]:
-    """Apply the fixable findings to `data`; return the new content and the fixed locations.
+    """Apply the automatic fixes for lint findings to the manifest text `data`. Return the new text
+    and the locations that were fixed.
 
     A line is changed only if the number of matching apiVersions equals the number of findings, and
     all of those findings have the same fix. This protects a file that has changed since it was

@@ -25,14 +25,16 @@ from pawl.core.model.yaml_node import Node
 from pawl.core.release_data.store import ReleaseData
 
 _TOP_LEVEL_ONLY_RULES = ("api-deprecated", "api-off-by-default", "api-unknown")
-"""Rules that are skipped for embedded objects, because it is unknown when and how they are used."""
+"""Lint rules that are skipped for Kubernetes objects embedded in other objects, because it is
+unknown when and how those objects are used."""
 
 
 class Rule(Protocol):
     """A lint rule that detects one class of problem in Kubernetes objects."""
 
     def may_match(self, api_version: str, kind: str, text: bytes) -> bool:
-        """Return whether an object with these bytes may have a finding and must be parsed."""
+        """Return whether a manifest's raw text may violate this lint rule, so that the manifest
+        must be parsed."""
 
     def findings(self, info: ObjectInfo) -> Iterator[LintFinding]: ...
 
@@ -114,7 +116,7 @@ class ManifestChecker:
 
 
 def flatten_list(node: Node) -> Iterator[Node]:
-    """Yield the object itself, or the items of a List.
+    """Yield the items of a Kubernetes List, or the object itself if it is not a List.
 
     The items of a typed List such as PodList get their missing apiVersion and kind from the List.
     """

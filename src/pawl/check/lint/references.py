@@ -48,7 +48,8 @@ REFERRING_KINDS = frozenset((*_TARGETS, *_RULES))
 """The kinds whose objects refer to other APIs."""
 
 Rule = tuple[Sequence[str], Sequence[str], Sequence[str]]
-"""An admission rule's (groups, versions, resources). It matches every combination; "*" is any."""
+"""The (API groups, versions, resources) of an admission rule. The rule matches every combination of
+them, and "*" matches any value."""
 
 
 def referenced_apis(node: Node, versions: Versions) -> Iterator[tuple[str, str, int]]:
@@ -87,7 +88,8 @@ def _served(rows: Sequence[Api], versions: Versions) -> set[str]:
 
 
 class UnmatchedResources(NamedTuple):
-    """Resources that a webhook's or policy's rules match only in removed API versions.
+    """The resources that an admission webhook or policy will no longer intercept, because its rules
+    name only API versions that have been removed.
 
     Attributes:
         first: The index of the first affected rule.
@@ -100,7 +102,8 @@ class UnmatchedResources(NamedTuple):
     matches_nothing: bool
 
     def describe(self, subject: str, target: str) -> str:
-        """Return the finding message for the webhook or admission policy named by `subject`."""
+        """Return the message that explains which resources the admission webhook or policy named
+        `subject` will no longer intercept."""
         names = ", ".join(f"{row.api_version} {row.resource}" for row in self.rows)
         if self.matches_nothing:
             return (
@@ -115,7 +118,8 @@ class UnmatchedResources(NamedTuple):
 
 
 def unmatched_resources(rules: Sequence[Rule], versions: Versions) -> UnmatchedResources | None:
-    """Return the resources that a webhook's or policy's rules no longer match, or None.
+    """Return the resources that an admission webhook or policy will no longer intercept because its
+    rules name only removed API versions, or None if there are none.
 
     `matchPolicy: Equivalent` does not help, because it only considers served versions
     (k8s.io/apiserver, admission/plugin/webhook/generic/webhook.go). If other rules still work, a

@@ -49,7 +49,8 @@ def applies(node: Node, difference: Difference) -> bool:
 
 
 def _values_at(node: Node, path: str) -> Iterator[Node | None]:
-    """Yield the value at a path for each possible parent; None if it is not set."""
+    """Yield the value of a manifest field once for each parent object that could contain it, or
+    None for a parent in which the field is not set."""
     above, _, name = _node_path(path).rpartition(".")
     for parent in nodes_at(node, above) if above else (node,):
         if isinstance(parent.value, dict):
@@ -71,7 +72,8 @@ def _meets_condition(found: Node | None, difference: Difference) -> bool:
 
 
 def _node_path(path: str) -> str:
-    """Convert a `conversions` table path to the syntax of `nodes_at`: "a.{}.b" becomes "a{}.b"."""
+    """Convert a field path from the notation of the API conversion table to the notation that
+    `nodes_at` uses to search a manifest: "a.{}.b" becomes "a{}.b"."""
     return path.replace(".{}", "{}")
 
 

@@ -27,7 +27,8 @@ _SERVED_RULES = ("api-deprecated",)
 
 
 class Versions:
-    """The status of each built-in API in one target minor version, and the lint rule for it."""
+    """Determines whether each built-in API is served, deprecated or removed in one Kubernetes minor
+    version, and which lint rule reports it."""
 
     def __init__(self, knowledge: ReleaseData, target: str) -> None:
         self._knowledge, self.target, self._target_key = knowledge, target, minor_sort_key(target)
@@ -50,7 +51,8 @@ class Versions:
 
     @functools.cached_property
     def served(self) -> tuple[str, ...]:
-        """The APIs that the target serves by default, in the format of Helm capabilities.
+        """The APIs that the target Kubernetes version serves by default, in the format of Helm's
+        `Capabilities.APIVersions`.
 
         Examples are "apps/v1" and "apps/v1/Deployment".
         """
@@ -73,7 +75,8 @@ class Versions:
         )
 
     def removed(self, api_version: str, kind: str) -> str:
-        """Return the minor version that removed an API, or "" if the target predates that."""
+        """Return the Kubernetes minor version that removed an API, or "" if the upgrade's target
+        version is older than that."""
         problem = self._problems.get((api_version, kind))
         return (
             self._rows[api_version, kind].removed if problem and problem[1] == "api-removed" else ""
@@ -93,7 +96,8 @@ class Versions:
 
     @functools.cached_property
     def _by_group(self) -> dict[tuple[str, str], list[Api]]:
-        """The API rows, indexed by both (group, kind) and (group, resource)."""
+        """The entries in the table of built-in Kubernetes APIs, indexed by both (group, kind) and
+        (group, resource)."""
         found: dict[tuple[str, str], list[Api]] = {}
         for row in self._rows.values():
             if row.what == "object":
@@ -103,7 +107,8 @@ class Versions:
 
     @functools.cached_property
     def _by_lowercase_kind(self) -> dict[str, Api]:
-        """The newest API that the target version serves for each kind, by lowercase kind."""
+        """The newest API that the target Kubernetes version serves for each kind, keyed by the
+        lowercase kind."""
         rows = [r for r in self._rows.values() if r.what == "object" and self._classify(r) is None]
         return {
             r.kind.lower(): r
@@ -241,7 +246,8 @@ class Versions:
         )
 
     def _changes(self, info: ObjectInfo, row: Api, best: ReplacementApi) -> tuple[str, ...] | None:
-        """Return the field changes for an object, or None if its versions cannot be compared."""
+        """Describe the fields of an object that are affected by moving it to the replacement API
+        version, or return None if the two API versions cannot be compared."""
         if " " in best.api or (info.is_patch and len(info.node.children()) == 2):
             return None  # a different kind, or only a template's apiVersion and kind
         name = f"{row.group}/{row.version}/{row.kind}"

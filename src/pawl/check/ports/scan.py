@@ -16,7 +16,8 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.config import Config
 
 FactSink = Callable[[Iterable[ScanFact]], None]
-"""A callback that receives scan facts in batches. Each batch is freed before the next is read."""
+"""A callback that receives the records of a cluster scan in batches. Each batch is freed before the
+next is read."""
 
 
 class AuditLogs(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,11 +37,12 @@ class AuditLogs(msgspec.Struct, frozen=True, kw_only=True):
 
 class ScanSource(Protocol):
     async def read(self, take: FactSink) -> None:
-        """Read all scan facts and pass them to `take`. `Served` facts precede those that need them.
+        """Read all scan records from the cluster and pass them to the callback `take`. Records
+        about the served APIs are passed before any records that depend on them.
 
         The scan is read-only and never calls a deprecated API version, so it does not appear in the
-        metrics and audit logs that it reads. A source that fails produces a `Missed` fact instead
-        of an exception.
+        metrics and audit logs that it reads. A source that fails produces an `UnavailableSource`
+        record instead of an exception.
         """
         ...
 

@@ -1,4 +1,5 @@
-"""Evaluate each API version against the target release once, and cache the verdict.
+"""Check each API version once for compatibility with the target Kubernetes release, and cache the
+result.
 
 A cluster has many objects but few kinds. Only the lint rules that depend solely on apiVersion and
 kind are applied. Deprecations without a scheduled removal are ignored, because they need no action
@@ -66,11 +67,13 @@ class ApiVerdicts:
         return self._verdicts[cache_key]
 
     def is_unaffected(self, api_version: str, kind: str) -> bool:
-        """Return whether this apiVersion and kind causes no finding at the target version."""
+        """Return whether the upgrade to the target Kubernetes version causes no problem for this
+        apiVersion and kind."""
         return self.verdict(api_version, kind) is None
 
     def is_removed_by_upgrade(self, api_version: str, resource: str) -> bool:
-        """Return whether the cluster serves this resource version but the target does not."""
+        """Return whether the cluster serves this version of a resource now but the target
+        Kubernetes release does not."""
         kind = self.kind(api_version, resource)
         verdict = self.verdict(api_version, kind)
         is_removed = verdict is not None and verdict.rule == "api-removed"

@@ -1,4 +1,4 @@
-"""Aggregate audit records into one fact per client and API.
+"""Aggregate API server audit records into one summary per client and API.
 
 Since Kubernetes 1.19, the API server annotates requests for deprecated APIs with
 `k8s.io/deprecated` and `k8s.io/removed-release`. Relevant records can therefore be found with a

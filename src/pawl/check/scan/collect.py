@@ -1,4 +1,5 @@
-"""Turn a stream of scan facts into findings. Memory use grows only with the number of findings."""
+"""Convert the stream of records from a cluster scan to findings. Memory use grows only with the
+number of findings."""
 
 from __future__ import annotations
 
@@ -33,14 +34,16 @@ from pawl.check.scan.facts import (
 from pawl.core.model.findings import Severity
 
 MAX_LISTED_OBJECTS = 100
-"""The number of objects to list individually per rule, API, grade and evidence type. A Kubernetes
-operator can create thousands of similar objects, so the rest are only counted."""
+"""The number of objects that a scan report lists individually for each combination of rule, API,
+confidence level and type of evidence. A Kubernetes operator can create thousands of similar
+objects, so the rest are only counted."""
 
 _GRADES = {"proven": 0, "": 0, "likely": 1, "stale": 2}
 
 
 class Collector:
-    """Builds a scan report. Call `add` for all facts, then `report`.
+    """Builds a scan report. Call `add` with all records that were read from the cluster, then call
+    `report`.
 
     `now` is the time of the scan, in seconds since the epoch.
     """
@@ -192,7 +195,8 @@ class Collector:
 
 
 def _unreadable_path(finding: LintFinding) -> str | None:
-    """Return the source that cannot be read because of this finding, or None."""
+    """Return the API or custom resource that the scan cannot read because of the problem in this
+    finding, such as an unavailable aggregated API. Return None if there is none."""
     if finding.rule == "apiservice-unavailable":
         version, _, group = finding.name.partition(".")
         return f"live/{group}/{version}"

@@ -104,7 +104,8 @@ def check_admission_webhook(
 
 
 def check_removed_kind(fact: StoredObjectCount, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
-    """Yield a blocker if objects exist of a kind that the target does not serve in any version."""
+    """Yield a blocking finding if the cluster has objects of a kind that the target Kubernetes
+    release does not serve in any API version."""
     rows = [
         r
         for r in verdicts.checker.knowledge.apis

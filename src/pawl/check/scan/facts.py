@@ -37,7 +37,8 @@ class ServedResource(ScanFact, frozen=True, kw_only=True):
 
 
 class ManagedFieldsEntry(msgspec.Struct, frozen=True, kw_only=True):
-    """A managedFields entry. `applied` is true if the manager owns the last-applied annotation."""
+    """An entry in an object's managedFields. `applied` is true if the entry's field manager owns
+    the last-applied-configuration annotation."""
 
     manager: str
     operation: str

@@ -1,4 +1,5 @@
-"""Determine which API versions clients use to write a live object, and grade the evidence.
+"""Determine which API versions clients use to write a live object, and rate how reliable the
+evidence is.
 
 The API server converts objects on read, so the returned apiVersion is not evidence. Two other
 sources are: managedFields, which records the version and time of each manager's last write, and the
@@ -50,7 +51,8 @@ class _VersionEvidence:
 
 
 def findings(obj: ScannedObject, verdicts: ApiVerdicts, now: float) -> Iterator[LintFinding]:
-    """Yield the findings that an object's metadata indicates for the target version."""
+    """Yield the upgrade problems that a live object's metadata reveals, such as writes through an
+    API version that the target release removes."""
     by_version: dict[str, _VersionEvidence] = {}
     for write in obj.writes:
         verdict = verdicts.verdict(write.api_version, obj.kind)
@@ -86,7 +88,8 @@ def is_kubernetes_manager(manager: str) -> bool:
 def _newer_supported_write(
     obj: ScannedObject, write: ManagedFieldsEntry, verdicts: ApiVerdicts
 ) -> ManagedFieldsEntry | None:
-    """Return a later write by the same manager with a still supported API version, or None."""
+    """Return a later managedFields entry from the same field manager that uses an API version that
+    is still supported, or None."""
     for other in obj.writes:
         if (
             other.manager == write.manager
@@ -124,7 +127,8 @@ def _from_annotations(
 
 
 def _is_annotation_outdated(obj: ScannedObject, verdicts: ApiVerdicts) -> bool:
-    """Return whether the last-applied annotation's writer has since used a supported API version.
+    """Return whether an object's last-applied annotation is outdated, because the client that wrote
+    it has since used a supported API version.
 
     `kubectl apply` rewrites the annotation every time, so its latest managedFields entry takes
     precedence over an old annotation. Other tools, such as a restore, can copy the annotation. For
@@ -194,7 +198,8 @@ def _object_finding(
 
 
 def grade_full_object_finding(finding: LintFinding, verdicts: ApiVerdicts) -> LintFinding:
-    """Grade a finding for an object that was read in full.
+    """Set the confidence level of a lint finding for a live object whose full content, not only its
+    metadata, was read.
 
     If the removal already affects the cluster, the object is probably unused, so the finding is
     graded as stale.

@@ -101,7 +101,8 @@ def _locate(finding: Finding) -> tuple[str, int, str, str, str]:
 
 
 def unavailable_host_sources(uses: Sequence[HostUse]) -> Iterator[UnavailableSource]:
-    """Yield a fact for each component configuration source that could not be read on a host."""
+    """Yield an error record for each source of component configuration that could not be read on a
+    host."""
     for use in uses:
         for unread in use.unread:
             yield UnavailableSource(

@@ -20,7 +20,8 @@ _HELM_BREAKING_RULES = ("api-removed", "api-too-new")
 
 
 def findings(release: ScannedHelmRelease, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
-    """Yield a Helm release's findings, with lower severity for hooks and existing failures."""
+    """Yield the findings for a Helm release's stored manifests. The severity is lower for Helm
+    hooks and for problems that already exist before the upgrade."""
     revision = f"revision {release.revision} ({release.status})"
     if release.updated:
         revision += f" from {release.updated[:10]}"

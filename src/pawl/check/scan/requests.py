@@ -23,8 +23,9 @@ from pawl.check.scan.objects import KUBERNETES_MANAGERS, epoch_seconds
 from pawl.core.model.plural import abbreviate, counted
 
 AUDIT_DAYS = 7.0
-"""Calls older than this many days are graded as stale, because the client may have been fixed. A
-common complaint about other tools is that old records block a cluster for 30 days."""
+"""API calls older than this many days are marked as stale evidence, because the client may have
+been fixed since. A common complaint about other tools is that old records block a cluster for 30
+days."""
 
 OWN_USER_AGENT_PREFIX = "pawl/"
 
@@ -63,7 +64,8 @@ class RequestCorrelator:
         self._audit_logs[fact.host].append(fact)
 
     def findings(self) -> Iterator[LintFinding]:
-        """Yield a finding for each identified API client and for each unexplained metric."""
+        """Yield a finding for each client that audit logs show calling a deprecated API, and for
+        each deprecated API request in the metrics whose client is unknown."""
         for (_, _, api_version, resource), calls in sorted(self._calls.items()):
             hosts = self._metrics.get((api_version, resource), {})
             if finding := self._client_finding(calls, sorted(hosts)):

@@ -74,7 +74,8 @@ def at_risk_resources(
 
 
 def findings(fact: UnreadableObjects, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
-    """Yield a blocker for objects that are stored in a version that the target cannot read."""
+    """Yield a blocking finding for objects that etcd stores in an API version that the target
+    Kubernetes release cannot read."""
     row = verdicts.checker.knowledge.by_api[fact.api_version, fact.kind]
     name = f"{fact.resource}.{row.group}" if row.group else fact.resource
     subject = "1 object is" if fact.count == 1 else f"{fact.count} objects are"

@@ -14,7 +14,7 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, tag=True, tag_field="even
 
 
 class RoundCompleted(Event, frozen=True, kw_only=True):
-    """A scan round completed. `unread` lists the sources that could not be read."""
+    """A periodic cluster scan completed. `unread` lists the sources that could not be read."""
 
     seconds: float
     server: str
@@ -24,7 +24,7 @@ class RoundCompleted(Event, frozen=True, kw_only=True):
 
 
 class RoundFailed(Event, frozen=True, kw_only=True):
-    """A scan round failed without producing any results."""
+    """A periodic cluster scan failed without producing any results."""
 
     why: str
 
@@ -48,7 +48,8 @@ class Resolved(Event, frozen=True, kw_only=True):
 
 
 class Notified(Event, frozen=True, kw_only=True):
-    """A notification was delivered to `route`.
+    """A notification was delivered. `route` names the notification channel and the recipient, if
+    any.
 
     `keys` identifies the new findings in the notification, and is empty for a digest.
     """
@@ -60,7 +61,7 @@ class Notified(Event, frozen=True, kw_only=True):
 
 
 class NotificationFailed(Event, frozen=True, kw_only=True):
-    """A notification could not be delivered and will be retried in the next round."""
+    """A notification could not be delivered and will be retried after the next scan."""
 
     notification: str = ""
     route: str

@@ -31,7 +31,8 @@ recipients."""
 
 
 class FindingsNotification(Notification, frozen=True, kw_only=True):
-    """A notification about findings, of kind "new" or "digest".
+    """A notification about scan findings. It either announces new findings ("new") or summarizes
+    the open ones ("digest").
 
     Attributes:
         new: The findings that have not been sent to this route before.

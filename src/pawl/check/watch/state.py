@@ -20,8 +20,8 @@ from pawl.check.watch.tracked_finding import RoundResult, TrackedFinding
 
 @dataclass(slots=True)
 class OpenFinding:
-    """An unresolved finding. `notified_routes` contains the routes that have been notified about
-    it."""
+    """An unresolved scan finding. `notified_routes` contains the notification channels and
+    recipients that have already been notified about it."""
 
     finding: TrackedFinding
     since: float
@@ -85,7 +85,8 @@ def replay_history(events: Iterable[AnyEvent]) -> WatchState:
 
 
 def notifier_of(route: str) -> str:
-    """Return the notifier name from a route, which has the form "name" or "name address"."""
+    """Return the notifier name from a notification destination, which has the form "name" or "name
+    address"."""
     return route.partition(" ")[0]
 
 

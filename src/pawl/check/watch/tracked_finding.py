@@ -42,7 +42,8 @@ class TrackedFinding(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RoundResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of one scan round. If `unread` is not empty, some findings may be missing."""
+    """The result of one periodic cluster scan. If `unread` lists sources that could not be read,
+    some findings may be missing."""
 
     findings: tuple[TrackedFinding, ...] = ()
     unread: tuple[Unread, ...] = ()

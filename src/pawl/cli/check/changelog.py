@@ -148,8 +148,8 @@ def _build_acknowledgments(
 def _open_acknowledgment_store(
     path: Path | None, config: Path | None
 ) -> FileAcknowledgements | JournalAcknowledgements:
-    """Open the acknowledgment store: the --acks file, the journal, or a file in the current
-    directory."""
+    """Open the store that records which release notes the operator has acknowledged: the --acks
+    file, the cluster's journal, or a file in the current directory."""
     from pawl.app.factories.store import open_journal
     from pawl.core.adapters.config import find_config_if_any, load_config
     from pawl.core.adapters.store.acknowledgements import (

@@ -154,7 +154,7 @@ def _log(line: str) -> None:
 
 
 class _ReadOnlyHistory:
-    """Wraps the watch history and discards writes, for --dry-run."""
+    """A wrapper around the history of `pawl watch` that discards all writes, for --dry-run."""
 
     def __init__(self, history: object) -> None:
         self.events = history.events  # type: ignore[attr-defined]

@@ -112,7 +112,8 @@ def _describe_plans(plans: Sequence[PendingApproval]) -> Iterator[str]:
 
 
 def _describe_schedule(entries: Sequence[CalendarEntry]) -> Iterator[str]:
-    """Yield the time span of the scheduled runs, and the reason for each that will never start."""
+    """Yield the overall start and end time of the scheduled cluster upgrades, and the reason for
+    each upgrade that will never start."""
     begins = [(e.starts_at, e.zone) for e in entries if e.starts_at is not None]
     done = [(e.ends_at, e.zone) for e in entries if e.ends_at is not None]
     if begins and done:

@@ -268,7 +268,8 @@ def _draft_from_host_list(hosts: Path, kubeconfig: Path, cluster: str) -> str:
 
 
 def _save_context(kubeconfig: Path, context: str, output: Path, *, force: bool) -> Path:
-    """Copy a context to its own kubeconfig in pki/ next to `output`, and return that file."""
+    """Copy a kubeconfig context to a separate kubeconfig file in the pki/ directory next to
+    `output`, and return that file's path."""
     if str(output) == "-":
         raise ConfigError("--context", ["saves a kubeconfig next to pawl.yaml; pass -o FILE"])
     content, path = extract_context(kubeconfig, context), output.parent / "pki" / "kubeconfig"

@@ -55,7 +55,8 @@ def format_plan(plan: Plan, output: Output, *, details: bool = False) -> str:
 
 
 def refusal_code(refused: Refused) -> int:
-    """Return exit code 2, or 3 if the only reason is that something could not be read."""
+    """Return the exit code for an upgrade that pawl refused to plan: 3 if it was refused only
+    because some data could not be read, and 2 otherwise."""
     codes = {reason.split(" ", 1)[0] for reason in refused.reasons} - {waivers.EXPIRED}
     codes.update(re.findall(r"\((PAWL-\w+)\)[;.]", " ".join(refused.reasons)))  # merged symptoms
     return exit_codes.INCOMPLETE if codes <= UNAVAILABLE_DATA_CODES else exit_codes.REFUSED
@@ -269,7 +270,7 @@ def plan(
 
 
 def print_refusal(refused: Refused, output: Output) -> int:
-    """Print the reasons why no plan exists, and return the exit code."""
+    """Print the reasons why no upgrade plan could be created, and return the exit code."""
     if output in ("json", "yaml"):
         print(json.dumps({"refused": list(refused.reasons)}, indent=2))
     else:

@@ -1,4 +1,5 @@
-"""`pawl probe`: control the prober manually. `pawl run` starts and stops it automatically."""
+"""`pawl probe`: manually control the process that probes the cluster's availability. `pawl run`
+starts and stops that process automatically."""
 
 from __future__ import annotations
 
@@ -29,7 +30,8 @@ app = App(
 
 
 def _load_cluster(given: Path | None) -> tuple[Config, Path]:
-    """Load pawl.yaml and return it with the directory for the prober's records."""
+    """Load pawl.yaml, and return it with the directory in which availability probe results are
+    stored."""
     config = load_config(find_config(given), offline=True)
     return config, process.directory(Path(config.state))
 

@@ -374,7 +374,8 @@ async def abort(run: str = "", /, *, reason: str = "", config: ConfigFile = None
 
 
 def _report_delegated(locked: Locked, run_id: str, action: str) -> None:
-    """Report that the process executing the run will pick up the command from the journal.
+    """Print that the operator's command was recorded in the journal, and that the pawl process that
+    is executing the run will carry it out.
 
     If the lock holder is executing a different run, the `Locked` error is raised again.
     """

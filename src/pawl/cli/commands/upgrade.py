@@ -124,7 +124,8 @@ async def _approve(config: Path | None, plan: Plan, *names: str) -> None:
 
 
 class PromptingScreen(RunScreen):
-    """Shows a run, and asks the operator when the run waits at a point of no return."""
+    """Displays the progress of an upgrade, and prompts the operator for approval when the upgrade
+    reaches a point of no return."""
 
     def __init__(self, plan: Plan, config: Path | None) -> None:
         super().__init__("table")

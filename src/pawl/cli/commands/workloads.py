@@ -65,8 +65,8 @@ def preview(
     surge: str = "",
     output: Output = "table",
 ) -> int:
-    """Validate the options, print the moves of the workloads from `read`, and return the exit
-    code."""
+    """Validate the options, call `read` to load the cluster's workloads, print how their pods would
+    be moved off the nodes, and return the exit code."""
     from pawl.app.workloads import plan_moves
     from pawl.core.model.errors import ConfigError
 

@@ -1,1 +1,2 @@
-"""The PostgreSQL journal, lock and prober records that the machines of a fleet share."""
+"""The upgrade journal, cluster locks and availability measurements that the machines of a fleet
+share in PostgreSQL."""

@@ -1,4 +1,4 @@
-"""A per-cluster lock that is shared by all runners of a fleet."""
+"""A per-cluster lock that is shared by all machines that run pawl for a fleet."""
 
 from __future__ import annotations
 

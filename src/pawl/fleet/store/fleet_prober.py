@@ -1,4 +1,4 @@
-"""A prober that also copies its measurements to the fleet's PostgreSQL database.
+"""An availability prober that also copies its measurements to the fleet's PostgreSQL database.
 
 Reports can then use the measurements from any runner, even if that runner is lost.
 """
@@ -22,18 +22,21 @@ from pawl.core.verify.prober.process import ProberProcess
 from pawl.fleet.store.postgres import Database
 
 COPY_INTERVAL = 10.0
-"""Seconds between copies to the database. At most this much data is lost if the runner fails."""
+"""Seconds between copies of probe measurements to the database. At most this much data is lost if
+the machine that runs pawl fails."""
 CHUNK_BYTES = 1_000_000
 """Maximum uncompressed size of the measurements in one database row."""
 RETENTION_SECONDS = 90 * 86_400.0
-"""Retention period of measurements in the database. One hour of a run takes about 4 MB."""
+"""Retention period of availability measurements in the database. One hour of an upgrade takes about
+4 MB."""
 DELETE_BATCH_ROWS = 5_000
 """Rows deleted per statement (about 55 MB). Deleting all expired rows of a fleet at once would
 exceed the statement timeout."""
 
 
 class FleetProber(ProberProcess):
-    """Runs the prober for one cluster and replicates its output files to PostgreSQL."""
+    """Runs the availability prober for one cluster and replicates its output files to
+    PostgreSQL."""
 
     def __init__(
         self, config: Config, out_dir: Path, database: Database, cluster: str, holder: str = ""
@@ -90,7 +93,7 @@ class FleetProber(ProberProcess):
         return evidence.parse(line for (source,) in sources for line in self._lines(source))
 
     def _lines(self, source: str) -> Iterator[bytes]:
-        """Yield all lines that one prober process wrote.
+        """Yield all lines of measurements that one availability prober process wrote.
 
         The lines are fetched in batches, because runs in this process share the database connection
         and would be blocked while hours of measurements are transferred.
@@ -145,7 +148,8 @@ class FleetProber(ProberProcess):
                     pass
 
     def _copy_next_chunk(self, path: Path) -> bool:
-        """Copy the next complete lines of a prober file, and return whether there were any.
+        """Copy the next complete lines of a file of probe measurements to the database, and return
+        whether there were any.
 
         A file is identified by a hash of its first line, which is unique to the prober process. The
         hostname would not work: a recreated pod sees the same file under a new hostname, and its

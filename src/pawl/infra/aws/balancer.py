@@ -1,4 +1,4 @@
-"""Implements the `Balancer` port for AWS load balancers.
+"""Implements pawl's load balancer interface for AWS load balancers.
 
 AWS cannot check pawl's fencing epoch, so each change is first recorded on the API server's host.
 The host rejects a stale pawl process, and its record shows the next process which servers were left
@@ -119,10 +119,12 @@ class AwsBalancer:
         await self._records.record_drain_state(name, epoch, "ready", name)
 
     async def add(self, name: str, address: str, epoch: int) -> None:
-        """Do nothing: every control plane host is already a member, and `enable` registers it."""
+        """Add a control plane host to the load balancer's pool. On AWS this does nothing, because
+        every control plane host already counts as a member and `enable` registers it."""
 
     async def remove(self, name: str, epoch: int) -> None:
-        """Deregister a host permanently. If its instance is gone, AWS has already removed it."""
+        """Deregister a host from the load balancer permanently. If its EC2 instance is gone, AWS
+        has already deregistered it."""
         host = next((h for h in self._hosts() if h.name == name), None)
         target = (await self._targets.named([host])).get(name) if host else None
         if target is not None:

@@ -30,8 +30,8 @@ SHA256_TAG_PREFIX = "pawl:sha256:"
 """The prefix of the tags `pawl:sha256:VERSION:COMPONENT:FILE`, which the first boot verifies its
 downloads against. The version is in the key because a group has two releases during an upgrade."""
 TARGET_SIZE_TAG, SUSPENDED_TAG = "pawl:target-size", "pawl:suspended"
-"""Group-only tags that record the target size including the new instance, and the Auto Scaling
-processes that pawl suspended."""
+"""Tags on the Auto Scaling group, not its instances, that record the group's target size including
+the new instance, and the Auto Scaling processes that pawl suspended."""
 SCALING_PROCESSES = ("AlarmNotification", "ScheduledActions")
 """Auto Scaling processes that resize a group based on load or on a schedule."""
 INTERFERING_PROCESSES = ("AZRebalance", "InstanceRefresh", *SCALING_PROCESSES)
@@ -139,7 +139,8 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
         return found[0] if found else None
 
     def version_tag_update(self, runs: Mapping[str, str]) -> str:
-        """Return the new value of the group's version tag, or "" if it is current or absent.
+        """Return the new value for the Auto Scaling group's Kubernetes version tag, or "" if the
+        tag is up to date or absent.
 
         The tag applies to instances that the group launches on its own, so it must name the oldest
         version that runs in the group. `runs` maps machine names to running versions. If `runs`
@@ -153,7 +154,8 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
         return oldest if tagged and oldest != tagged else ""
 
     def default_tags(self) -> dict[str, str]:
-        """Return the tags for instances that the group launches on its own to replace failed ones.
+        """Return the tags for instances that the Auto Scaling group launches on its own to replace
+        failed ones.
 
         The tags come from the instance with the oldest version, which is compatible with all
         others. Flag tags are included only while all instances have that version. An instance that
@@ -271,7 +273,8 @@ def _template(group: Mapping[str, Any]) -> str:
 
 
 async def write_tags(aws: Aws, group: str, tags: Mapping[str, str], *, propagate: bool) -> None:
-    """Set tags on the group. With `propagate`, they also propagate to new instances."""
+    """Set tags on the Auto Scaling group. With `propagate`, they also propagate to new
+    instances."""
     if tags:
         await aws(
             "autoscaling",
@@ -281,7 +284,7 @@ async def write_tags(aws: Aws, group: str, tags: Mapping[str, str], *, propagate
 
 
 async def delete_tags(aws: Aws, group: Group, *keys: str) -> None:
-    """Delete these tags from the group, skipping any that are not set."""
+    """Delete these tags from the Auto Scaling group, skipping any that are not set."""
     present = {k: group.tags[k] for k in keys if k in group.tags}
     if present:
         await aws(

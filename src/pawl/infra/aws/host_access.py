@@ -26,7 +26,8 @@ class ConsoleKeys:
         host_keys: Literal["console", "certificate"],
         timeout_seconds: float,
     ) -> None:
-        """Set up the verifier. `timeout_seconds` is the timeout for one SSH login."""
+        """Set up SSH host key verification for new EC2 instances. `timeout_seconds` is the timeout
+        for one SSH login."""
         self._aws = aws
         self._known = known
         self._connections = connections

@@ -34,7 +34,8 @@ class KnownHosts:
         self._port = port
 
     def has_key(self, address: str, machine: str) -> bool:
-        """Return whether `put` has stored a key for this machine at exactly this address."""
+        """Return whether pawl has stored an SSH host key for this machine at exactly this address
+        in the known_hosts file."""
         lines = (line for line in self._lines() if self._matches_address(address, line))
         return any(line.endswith(f" {machine}") for line in lines)
 

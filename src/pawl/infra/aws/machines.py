@@ -1,4 +1,5 @@
-"""Implements the machine provider port (core/ports/machines.py) with Auto Scaling groups.
+"""Implements the interface for creating and deleting machines (core/ports/machines.py) with AWS
+Auto Scaling groups.
 
 To replace a machine, pawl grows the group by one, verifies the new instance, drains an old
 instance, and terminates it, which shrinks the group again.
@@ -76,7 +77,8 @@ class AwsMachines:
         self._timeout_seconds = timeout_seconds
         self._balancer = balancer
         self._scale_up_locks: Mapping[str, asyncio.Lock] = defaultdict(asyncio.Lock)
-        """One lock per group. Adding one instance at a time makes the new instance identifiable."""
+        """One lock per Auto Scaling group. Adding one instance at a time lets pawl identify the new
+        instance."""
 
     async def list(self) -> tuple[Machine, ...]:
         found: list[Machine] = []
@@ -195,7 +197,8 @@ class AwsMachines:
     async def _set_release(
         self, group: Group, runs: Mapping[str, str], checksums: Mapping[str, Checksums]
     ) -> None:
-        """Set the version and checksums for machines that the group launches on its own."""
+        """Set the Kubernetes version and binary checksums for instances that the Auto Scaling group
+        launches on its own."""
         release = group.version_tag_update(runs) or group.tags.get(groups.VERSION_TAG)
         if not release:
             return
@@ -335,7 +338,7 @@ class AwsMachines:
     # -- suspending Auto Scaling processes -------------------------------------------------------
 
     async def _suspend_processes(self, group: Group) -> None:
-        """Suspend the Auto Scaling processes that would interfere with a replacement.
+        """Suspend the Auto Scaling processes that would interfere with replacing an instance.
 
         The processes are recorded in a tag first. A stale tag is cleaned up later, whereas an
         unrecorded process would stay suspended forever. Processes that someone else suspended are
@@ -357,7 +360,8 @@ class AwsMachines:
             )
 
     async def _reset_launch_tags(self, name: str) -> None:
-        """Reset the group's launch tags to match its oldest instance, and remove the name tag."""
+        """Reset the tags that an Auto Scaling group gives to new instances so that they match its
+        oldest instance, and remove the tag that names the next instance."""
         group = await groups.describe(self._aws, name)
         defaults = {k: v for k, v in group.default_tags().items() if group.tags.get(k) != v}
         await groups.write_tags(self._aws, name, defaults, propagate=True)
@@ -371,7 +375,7 @@ class AwsMachines:
         )
 
     def _to_machine(self, config: AwsGroupConfig, instance: Instance) -> Machine:
-        """Convert an instance to a `Machine`.
+        """Convert an EC2 instance to pawl's provider-independent `Machine` type.
 
         An instance that pawl launched counts as running only after its SSH host key is trusted.
         """

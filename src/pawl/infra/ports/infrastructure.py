@@ -1,4 +1,5 @@
-"""The port for infrastructure as code, which GitOps applies after a merge."""
+"""The interface to the Terraform configuration that pawl's GitOps workflow applies after a
+merge."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The port for the Git repository that declares the environments."""
+"""The interface to the Git repository that declares the environments."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ class Commit(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Repository(Protocol):
-    """Reads commits and creates proposal branches, without fetching, pushing or changing the
-    working tree."""
+    """Reads Git commits and creates branches for proposed changes, without fetching, pushing or
+    changing the working tree."""
 
     def head(self) -> Commit:
         """Return the commit that is checked out."""
@@ -36,7 +36,8 @@ class Repository(Protocol):
         ...
 
     def newer_commit(self, branch: str, path: Path) -> Commit | None:
-        """Return the branch's latest commit for `path` if the path differs from HEAD, else None."""
+        """Return the latest commit on `branch` that changed `path` if the content of `path` on that
+        branch differs from HEAD, or None otherwise."""
         ...
 
     def changes(self, path: Path) -> tuple[Commit, ...]:

@@ -43,7 +43,8 @@ class Advice(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def missing_image_variable() -> Advice:
-    """Return the advice for a module that does not declare the `image` variable."""
+    """Return the recommended fix for a Terraform module that does not declare the `image`
+    variable."""
     return Advice(
         description=f"the module has no variable `{IMAGE}`, which pawl uses to pass the "
         "versions of a new machine",
@@ -54,7 +55,8 @@ def missing_image_variable() -> Advice:
 
 
 def missing_output(plan: TerraformPlan) -> Advice:
-    """Return the advice for a module without the output `pawl`, including a template for it."""
+    """Return the recommended fix for a Terraform module that has no output named `pawl`, including
+    a template for that output."""
     found = next((r for r in plan.resource_changes if r.type in MACHINES), None)
     kind, name = (found.type, found.name) if found else ("aws_instance", "member")
     return Advice(
@@ -78,7 +80,8 @@ def missing_output(plan: TerraformPlan) -> Advice:
 def missing_ignore_changes(
     plan: TerraformPlan, machines: Mapping[str, DeclaredMachine]
 ) -> Iterator[Advice]:
-    """Yield advice for each machine that lacks the necessary `ignore_changes` entries.
+    """Yield a recommended fix for each machine in a Terraform module that lacks the necessary
+    `ignore_changes` entries.
 
     `plan` changes the image without -replace, so it should not change any machine.
     """
@@ -96,7 +99,8 @@ def missing_ignore_changes(
 def policy_violations(
     plan: TerraformPlan, name: str, versions: Mapping[str, str]
 ) -> Iterator[Advice]:
-    """Yield advice for each reason why the policy rejects the plan to replace a machine."""
+    """Yield a recommended fix for each reason why pawl's safety policy rejects the Terraform plan
+    that replaces a machine."""
     for problem in replacement_blockers(plan, name, versions):
         yield Advice(description=f"cannot replace {name}: {problem}")
 
@@ -104,7 +108,9 @@ def policy_violations(
 def unused_epoch(
     first: TerraformPlan, second: TerraformPlan, machine: DeclaredMachine
 ) -> Iterator[Advice]:
-    """Yield advice if two plans that differ only in the fencing epoch create the same machine."""
+    """Yield a recommended fix if a Terraform module does not pass pawl's fencing token (the epoch)
+    to new machines. This is the case if two Terraform plans with different tokens create the same
+    machine."""
     planned = [
         next((r.change.after for r in plan.resource_changes if r.address == machine.resource), None)
         for plan in (first, second)
@@ -133,7 +139,8 @@ def disk_of(plan: TerraformPlan, machine: DeclaredMachine) -> Resource | None:
 
 
 def unprotected_disk(disk: Resource) -> Advice:
-    """Return the advice for a data disk that is not protected by `prevent_destroy`."""
+    """Return the recommended fix for a data disk that is not protected by Terraform's
+    `prevent_destroy`."""
     return Advice(
         description=f"{_block(disk)} is not protected from being destroyed by Terraform",
         location=_block(disk),
@@ -143,7 +150,7 @@ def unprotected_disk(disk: Resource) -> Advice:
 
 
 def deduplicate(found: Iterable[Advice]) -> tuple[Advice, ...]:
-    """Remove duplicate advice and sort blocking problems first."""
+    """Remove duplicates from the recommended fixes, and sort those for blocking problems first."""
     return tuple(sorted(dict.fromkeys(found), key=lambda a: not a.is_blocking))
 
 

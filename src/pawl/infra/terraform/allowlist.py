@@ -25,7 +25,8 @@ them cover all addresses."""
 
 
 def allows(plan: TerraformPlan, resource: Resource) -> bool:
-    """Return whether the change of one resource is harmless, apart from its provisioners."""
+    """Return whether the planned change to one Terraform resource is harmless. Its provisioners are
+    not considered."""
     match resource.change.actions:
         case ("no-op",):  # includes `moved` and `import` blocks, which only change the state
             return True
@@ -40,7 +41,8 @@ def allows(plan: TerraformPlan, resource: Resource) -> bool:
 
 
 def owner(plan: TerraformPlan, resource: Resource) -> str | None:
-    """Return the name of the machine that a resource represents or is attached to, if any."""
+    """Return the name of the machine that a Terraform resource represents or is attached to, if
+    any."""
     change = resource.change
     states = {r.address: r.change.before for r in plan.resource_changes}
     attributes = change.before or change.after or {}
@@ -119,7 +121,8 @@ def _is_harmless(plan: TerraformPlan, resource: Resource, difference: Difference
 
 
 def _only_plain_group_tags_change(plan: TerraformPlan, change: Change) -> bool:
-    """Compare the `tag` blocks of an Auto Scaling group, which has no map of tags."""
+    """Return whether a Terraform change to the `tag` blocks of an Auto Scaling group affects only
+    informational tags. Unlike other resources, such a group has no map of tags."""
     old, new = change.old_value("tag") or [], change.new_value("tag") or []
     changed = [tag for tag in (*old, *new) if tag not in old or tag not in new]
     return not change.is_unknown("tag") and all(

@@ -28,7 +28,8 @@ class Block(msgspec.Struct, frozen=True, kw_only=True):
     for_each_expression: Any = None
 
     def may_be_unknown(self, path: Sequence[str | int]) -> bool:
-        """Return whether the configuration, and not the provider, makes this value unknown.
+        """Return whether a value in a Terraform plan is unknown until the apply because of an
+        expression in the configuration, rather than because the provider computes it.
 
         A provider also plans an unknown value for an optional argument that is null. Reusable
         modules pass many null variables, so an expression that only reads variables is ignored.
@@ -47,7 +48,7 @@ class Block(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Module(msgspec.Struct, frozen=True, kw_only=True):
-    """The blocks of one module."""
+    """The resource, data and module blocks of one Terraform module."""
 
     resources: tuple[Block, ...] = ()
     module_calls: dict[str, ModuleCall] = {}
@@ -62,18 +63,19 @@ class ModuleCall(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Configuration(msgspec.Struct, frozen=True, kw_only=True):
-    """The module tree of a plan."""
+    """The tree of modules in a Terraform plan."""
 
     root_module: Module = Module()
 
     def block(self, address: str) -> Block:
-        """Return the block of a resource instance, or an empty block if it was removed."""
+        """Return the Terraform configuration block that declares a resource instance, or an empty
+        block if the declaration was removed."""
         calls, local = self._locate(address)
         module = calls[-1][1].module if calls else self.root_module
         return next((b for b in module.resources if b.address == local), Block())
 
     def references(self, address: str) -> set[str]:
-        """Return the absolute addresses that a resource's arguments refer to.
+        """Return the absolute Terraform addresses that a resource's arguments refer to.
 
         Module variables are followed to the calling module. Local values cannot be followed.
         """
@@ -97,7 +99,8 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
         return _leads_to(block.expressions.get(attribute), block.for_each_expression, calls, target)
 
     def _locate(self, address: str) -> tuple[list[tuple[str, ModuleCall]], str]:
-        """Return each enclosing module call with its address prefix, and the block's address."""
+        """Split a Terraform resource address into the enclosing module calls, each with its address
+        prefix, and the resource's address within the innermost module."""
         segments, module, prefix = _SEGMENT.findall(address), self.root_module, ""
         calls = []
         while len(segments) > 2 and segments[0][0] == "module":
@@ -109,12 +112,13 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def block_address(address: str) -> str:
-    """Return an address without its instance keys."""
+    """Return a Terraform resource address without its `count` or `for_each` instance keys."""
     return re.sub(_KEY, "", address)
 
 
 def covers(reference: str, address: str) -> bool:
-    """Return whether a reference can denote the resource instance, its module or its attributes."""
+    """Return whether a Terraform reference can refer to the given resource instance, to its module
+    or to its attributes."""
     used, target = _SEGMENT.findall(reference), _SEGMENT.findall(address)
     for position, ((name, key), (wanted, wanted_key)) in enumerate(zip(used, target, strict=False)):
         if name != wanted:

@@ -43,7 +43,8 @@ class DeclaredMachine(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Difference(msgspec.Struct, frozen=True):
-    """One changed value. `after` is None if the value is removed or unknown until the apply."""
+    """One value that a Terraform plan changes. `after` is None if the value is removed or unknown
+    until the apply."""
 
     path: AttributePath
     before: Any
@@ -70,11 +71,13 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
         return self.actions in (("no-op",), ("read",))
 
     def old_value(self, name: str) -> Any:
-        """Return an attribute's value before the change, or None if it had none."""
+        """Return a Terraform attribute's value before the planned change, or None if it had
+        none."""
         return _value(self.before, name)
 
     def new_value(self, name: str) -> Any:
-        """Return an attribute's value after the change, or None if it is not known yet."""
+        """Return a Terraform attribute's value after the planned change, or None if it is not known
+        yet."""
         return _value(self.after, name)
 
     def is_unknown(self, name: str) -> bool:
@@ -125,19 +128,21 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
         return tuple(r for r in self.resource_changes if not r.change.is_noop or r.deposed)
 
     def machines(self) -> dict[str, DeclaredMachine]:
-        """Return the machines in the output `pawl` before the apply. Raise `ValueError` if
-        invalid."""
+        """Return the machines that the Terraform output named `pawl` lists before the plan is
+        applied. Raise `ValueError` if the output is invalid."""
         output = self.output_changes.get(OUTPUT)
         return parse_machines(output.before if output else None)
 
     def planned_output(self, name: str) -> Mapping[str, Any]:
-        """Return the known fields of a machine's entry in the output `pawl` after the apply."""
+        """Return the fields that a machine's entry in the Terraform output named `pawl` will have
+        after the apply, omitting those that are not known yet."""
         output = self.output_changes.get(OUTPUT)
         entry = output.new_value(name) if output else None
         return entry if isinstance(entry, Mapping) else {}
 
     def acknowledged(self) -> set[str]:
-        """Return the entries of the output `pawl_acknowledged` in the planned configuration."""
+        """Return the reviewed changes that the user has listed in the Terraform output
+        `pawl_acknowledged` in the planned configuration."""
         output = self.output_changes.get(ACKNOWLEDGED)
         return set(texts(output.after)) if output else set()
 
@@ -157,7 +162,8 @@ def parse_plan(text: str | bytes) -> TerraformPlan:
 
 
 def parse_machines(value: object) -> dict[str, DeclaredMachine]:
-    """Parse the output `pawl` into machines by name. Raise `ValueError` if it is invalid."""
+    """Parse the Terraform output named `pawl` into machines, keyed by name. Raise `ValueError` if
+    it is invalid."""
     try:
         return msgspec.convert(value or {}, dict[str, DeclaredMachine])
     except msgspec.ValidationError as error:
@@ -199,7 +205,8 @@ def leaves(value: object, path: AttributePath = ()) -> Iterator[tuple[AttributeP
 
 
 def marked(mask: object) -> list[AttributePath]:
-    """Return the paths that are true in a mask such as `after_unknown` or `after_sensitive`."""
+    """Return the attribute paths that are marked true in a Terraform plan field such as
+    `after_unknown` or `after_sensitive`."""
     return [path for path, value in leaves(mask) if value is True]
 
 

@@ -57,7 +57,8 @@ _REASONS = {
 
 
 def apply_blockers(plan: TerraformPlan) -> tuple[str, ...]:
-    """Return the reasons not to apply a plan after a merge, or nothing if it is allowed.
+    """Return the reasons why a Terraform plan must not be applied after a Git merge. The result is
+    empty if the plan is allowed.
 
     Raises:
         ValueError: The output `pawl` is malformed.
@@ -73,7 +74,8 @@ def apply_blockers(plan: TerraformPlan) -> tuple[str, ...]:
 def replacement_blockers(
     plan: TerraformPlan, name: str, versions: Mapping[str, str]
 ) -> tuple[str, ...]:
-    """Return the reasons not to apply a plan that replaces a machine, or nothing if it is allowed.
+    """Return the reasons why a Terraform plan that replaces a machine must not be applied. The
+    result is empty if the plan is allowed.
 
     Args:
         plan: The result of `terraform plan -replace=...`.
@@ -107,7 +109,8 @@ def replacement_blockers(
 
 
 def only_completes_replacement(plan: TerraformPlan, name: str) -> bool:
-    """Return whether a plan only adds the attachments that an interrupted replacement missed."""
+    """Return whether a Terraform plan only creates the attachments, such as those of disks and
+    addresses, that are missing after an interrupted machine replacement."""
     machine = plan.machines().get(name)
     new = next(
         (r for r in plan.resource_changes if machine and r.address == machine.resource), None
@@ -250,7 +253,8 @@ def _unless_acknowledged(
 
 
 def _planned_values(plan: TerraformPlan, resource: Resource, attributes: Sequence[str]) -> Any:
-    """Return the data that identifies a change. Secrets are omitted, because digests are public."""
+    """Return the values that identify a planned Terraform change, from which its digest is
+    computed. Secrets are omitted, because digests are public."""
     change, block = resource.change, plan.configuration.block(resource.address)
     if change.after is None:
         return change.old_value("id")

@@ -57,7 +57,8 @@ def attaches_to(link: Resource, new: Resource) -> bool:
 def is_safe_link(
     plan: TerraformPlan, link: Resource, new: Resource, machine: DeclaredMachine
 ) -> bool:
-    """Return whether an attachment targets the new machine and is otherwise unchanged."""
+    """Return whether a Terraform attachment resource, such as a disk attachment, points to the
+    replacement machine and is otherwise unchanged."""
     configuration, change = plan.configuration, link.change
     if not configuration.refers_only_to(link.address, LINKS[link.type][0], new.address):
         return False
@@ -76,7 +77,8 @@ def is_safe_link(
 def is_available(
     plan: TerraformPlan, link: Resource, new: Resource, machine: DeclaredMachine
 ) -> bool:
-    """Return whether a new attachment takes no disk or address from anything else."""
+    """Return whether a new Terraform attachment resource can be created without taking a disk or an
+    IP address away from another resource."""
     exclusive = LINKS[link.type][1:]
     wanted = {link.change.new_value(name) for name in exclusive} - {None, ""}
     if not exclusive or wanted == {machine.disk}:
@@ -91,7 +93,8 @@ def is_available(
 
 
 def unverified_arguments(plan: TerraformPlan, new: Resource) -> list[str]:
-    """Return the new machine's arguments that are unknown, or that change its firewall rules."""
+    """Return the Terraform arguments of a replacement machine that are unknown until the apply, or
+    that change its firewall rules."""
     block, change = plan.configuration.block(new.address), new.change
     unknown = {str(p[0]) for p in marked(change.after_unknown) if block.may_be_unknown(p)}
     firewalls = {
@@ -109,7 +112,8 @@ def blockers(
     links: Sequence[Resource],
     versions: Mapping[str, str],
 ) -> Iterator[str]:
-    """Yield the reasons why a replacement would fail or lose data. None can be acknowledged."""
+    """Yield the reasons why replacing a machine with Terraform would fail or lose data. The user
+    cannot override any of them."""
     machine = plan.machines()[name]
     attached = {
         str(value)
@@ -193,7 +197,8 @@ def _disk_blockers(
 
 
 def _deletes(value: object, disk: str) -> bool:
-    """Return whether a nested block names the disk and enables its cascading deletion."""
+    """Return whether a nested block of a machine's Terraform resource refers to the disk and causes
+    it to be deleted together with the machine."""
     if isinstance(value, Mapping):
         if any(value.get(name) is True for name in _CASCADING) and disk in texts(value):
             return True

@@ -50,7 +50,7 @@ FIXED_ENVIRONMENT = {
 LOCK_SECONDS = 900
 """Seconds that Terraform waits for the state lock, about the time to replace one machine."""
 GRACE_SECONDS = 10.0
-"""Seconds that an interrupted read-only command gets to release the state lock."""
+"""Seconds that an interrupted read-only Terraform command gets to release the state lock."""
 PLAN_FILE_PREFIX = "pawl-plan-"
 """File name prefix that identifies pawl's saved plans. The `state` directory may also contain other
 files, such as a Terraform module."""
@@ -81,7 +81,7 @@ class Terraform:
         self.name = Path(config.command[0]).name
         self._work_dir, self._grace = work_dir, grace
         self._saved: tuple[int, Path] | None = None
-        """The locked file descriptor and the path of the latest saved plan."""
+        """The locked file descriptor and the path of the most recently saved Terraform plan."""
 
     async def output(self, name: str) -> Any:
         """Return the value of a Terraform output, or None if the state has no such output."""
@@ -140,7 +140,8 @@ class Terraform:
             raise StepFailed(str(error)) from error
 
     def discard(self) -> None:
-        """Delete the saved plan, because it contains the state, including secrets."""
+        """Delete the saved Terraform plan, because it contains the Terraform state, including
+        secrets."""
         if self._saved is not None:
             handle, file = self._saved
             file.unlink(missing_ok=True)
@@ -193,11 +194,13 @@ class Terraform:
         )  # fmt: skip
 
     def pending_machine(self) -> str | None:
-        """Return the machine whose apply is still running, was interrupted or failed, if any."""
+        """Return the name of the machine for which `terraform apply` is still running, was
+        interrupted or failed, or None if there is none."""
         return self._marker_file.read_text() if self._marker_file.exists() else None
 
     async def wait_for_apply(self) -> None:
-        """Wait until no apply is running, including one started by an earlier pawl process."""
+        """Wait until no `terraform apply` is running, including one started by an earlier pawl
+        process."""
         (await self._lock_log()).close()
 
     @property
@@ -219,7 +222,7 @@ class Terraform:
         return open(os.open(self._log_file, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600), "a+")
 
     async def _lock_log(self) -> IO[str]:
-        """Open the apply log and wait for an exclusive lock on it.
+        """Open the log file of `terraform apply` and wait for an exclusive lock on it.
 
         The lock belongs to the open file, so it lasts until every process that inherited it exits.
         """

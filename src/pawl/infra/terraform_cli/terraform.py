@@ -27,7 +27,8 @@ class TerraformMachines:
         self._cache: dict[str, DeclaredMachine] = {}
 
     async def list(self) -> tuple[Machine, ...]:
-        """Return all machines in the Terraform output. A pending machine is listed as not running.
+        """Return all machines in the Terraform output. A machine whose `terraform apply` has not
+        completed is listed as not running.
 
         The output is cached until the next apply, because this method is called on every tick and
         each read starts a Terraform process.
@@ -37,7 +38,8 @@ class TerraformMachines:
         return tuple(_to_machine(n, m, running=n != pending) for n, m in sorted(known.items()))
 
     async def check_replaceable(self, name: str, image: MachineImage) -> None:
-        """Plan the replacement and check it against the policy, without applying it.
+        """Create the Terraform plan that replaces a machine, and check it against pawl's safety
+        policy without applying it.
 
         This waits for the Terraform state lock before the machine is taken out of service. If an
         earlier apply is unfinished, the check is skipped and `replace` completes that apply.
@@ -92,7 +94,8 @@ class TerraformMachines:
         return _to_machine(name, machine)
 
     async def add(self, name: str, role: str, pool: str, image: MachineImage) -> Machine:
-        """Raise `Refused`: new machines must be declared in the Terraform configuration."""
+        """Reject a request to create a machine by raising `Refused`, because new machines must be
+        declared in the Terraform configuration."""
         raise Refused(
             [
                 f"pawl cannot create {name}: add it to the Terraform configuration (role {role}, "
@@ -102,7 +105,8 @@ class TerraformMachines:
         )
 
     async def remove(self, name: str) -> None:
-        """Raise `Refused` if the machine is still declared in Terraform."""
+        """Reject a request to delete a machine by raising `Refused` if the machine is still
+        declared in Terraform."""
         if name in await self._declared():
             raise Refused(
                 [
@@ -128,7 +132,7 @@ class TerraformMachines:
     async def _complete_apply(
         self, name: str, image: MachineImage, images: dict[str, dict[str, str]]
     ) -> DeclaredMachine | None:
-        """Complete an interrupted apply and return the machine.
+        """Complete an interrupted `terraform apply`, and return the machine that it was replacing.
 
         Returns None if that apply did not create the machine from this image.
         """
@@ -156,7 +160,7 @@ class TerraformMachines:
         return self._cache
 
     async def _apply(self, name: str) -> DeclaredMachine:
-        """Apply the saved plan and return the updated machine."""
+        """Apply the saved Terraform plan and return the updated machine."""
         try:
             await self._terraform.apply(name)
         finally:
@@ -165,7 +169,8 @@ class TerraformMachines:
 
 
 def _variable(image: MachineImage) -> dict[str, str]:
-    """Return one machine's entry in the module's variable `image`."""
+    """Return one machine's entry in the Terraform variable `image`: its versions, fencing token and
+    binary checksums."""
     files = (file for files in image.checksums.values() for file in sorted(files.items()))
     lines = "\n".join(f"{sha256}  {name}" for name, sha256 in files)
     checksums = {"sha256sums": lines} if lines else {}
@@ -173,7 +178,8 @@ def _variable(image: MachineImage) -> dict[str, str]:
 
 
 def _check_policy(plan: TerraformPlan, name: str, image: MachineImage) -> None:
-    """Raise `StepFailed` unless the policy allows the plan that replaces this machine."""
+    """Raise `StepFailed` unless pawl's safety policy allows the Terraform plan that replaces this
+    machine."""
     if violations := replacement_blockers(plan, name, image.versions):
         raise StepFailed(
             f"Terraform's plan to replace {name} is not allowed, so nothing was applied: "

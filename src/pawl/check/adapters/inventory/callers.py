@@ -57,7 +57,8 @@ async def read(
 
 
 def summarize_calls(found: Sequence[ScanFact]) -> CallerSummary:
-    """Aggregate the facts from an API usage scan into the summary that the inventory needs."""
+    """Summarize the API calls found in audit logs and API server metrics, for the inventory of API
+    clients."""
     calls = [f for f in found if isinstance(f, ClientCalls)]
     return CallerSummary(
         calls=_by_client(calls),

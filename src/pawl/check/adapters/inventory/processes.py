@@ -119,7 +119,8 @@ async def _read_binaries(
 async def _read_build_info(
     reader: asyncssh.SSHClientProcess[bytes], pid: str
 ) -> go_build_info.BuildInfo:
-    """Read the Go build information of a process through the remote range reader.
+    """Read the Go build information of a process on a node, by requesting byte ranges of its binary
+    over SSH.
 
     Raises:
         ProcessLookupError: The process has exited.

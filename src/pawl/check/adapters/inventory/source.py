@@ -42,7 +42,7 @@ DEFAULT_RBAC_LABEL = ("kubernetes.io/bootstrapping", "rbac-defaults")
 
 
 class LiveInventory:
-    """Collects inventory facts from a live cluster.
+    """Reads the data for the inventory of API clients and add-ons from a live cluster.
 
     Args:
         servers: The URL of each API server. If empty, the version is read from the shared endpoint.

@@ -104,7 +104,8 @@ def _fact(
     labels: dict[str, str] | None,
     annotations: dict[str, str] | None,
 ) -> WorkloadFact:
-    """Build a workload fact, using the pod template's labels and annotations as a fallback."""
+    """Build the inventory record of a workload. Information that the workload's own labels and
+    annotations lack is taken from its pod template."""
     object_labels = meta.labels or {}
     containers = (*spec.containers, *(spec.init_containers or ()))
     return WorkloadFact(

@@ -12,7 +12,8 @@ PACKAGE_SUFFIX = ".tgz"
 CHART_ENTRIES = re.compile(
     r"templates|charts|crds|files|tests|ci|(?:Chart|requirements|.*values.*)\.ya?ml"
 )
-"""Directory entries that belong to a chart, in the layouts of Helm, helm-unittest and ct."""
+"""Matches the files and directories that belong to a Helm chart, including those that the
+helm-unittest and chart-testing tools use."""
 _CAPABILITY_CHECK = re.compile(rb"""Capabilities\.APIVersions\.Has\s+["`]([^"`]+)["`]""")
 MAY_DIFFER = (
     "the chart checks which APIs the cluster serves, and offline helm reports removed APIs as "

@@ -29,7 +29,8 @@ SKIPPED = (".git", "node_modules", ".terraform", "__pycache__", ".venv", "vendor
 
 
 class ManifestFinder(ABC):
-    """Finds manifest files and passes their content to `data`, which a subclass implements.
+    """Finds Kubernetes manifest files and passes their content to the `data` method, which a
+    subclass implements.
 
     Paths are reported as the user specified them. Helm charts are rendered for the target version
     of `versions`. Paths that match an `exclude` pattern are skipped.
@@ -107,7 +108,8 @@ class ManifestFinder(ABC):
         return Renderer(self._helm, self._versions.target, self._versions.served)
 
     def _walk(self, path: str) -> Iterator[tuple[Callable[[str], object], str]]:
-        """Yield a (handler, path) pair for each input at or below `path`, in order."""
+        """Yield each manifest file or Helm chart at or below `path`, in order, as a pair of the
+        function that reads it and its path."""
         if any(matches(pattern, display_path(path)) for pattern in self._exclude):
             self._excluded += 1
         elif charts.is_chart(path):
@@ -130,7 +132,8 @@ class ManifestFinder(ABC):
     def _directory(
         self, directory: str, skip: re.Pattern[str] | None = None
     ) -> Iterator[tuple[Callable[[str], object], str]]:
-        """Yield (handler, path) pairs for a directory, skipping names that match `skip`."""
+        """Yield each manifest file or Helm chart in a directory, as a pair of the function that
+        reads it and its path. Names that match `skip` are omitted."""
         try:
             entries = sorted(os.scandir(directory), key=lambda e: e.name)
         except OSError as error:

@@ -78,7 +78,8 @@ class ManifestFixer:
         return _EXTERNAL_SYMLINK if is_external and self._roots else None
 
     def _by_file(self, findings: Sequence[LintFinding]) -> list[tuple[str, list[int]]]:
-        """Return each file that has a fixable finding, with the indexes of all its findings."""
+        """Return each file that has a fixable lint finding, with the list indexes of all findings
+        in that file."""
         indexes_by_path: dict[str, list[int]] = defaultdict(list)
         for number, finding in enumerate(findings):
             indexes_by_path[finding.path].append(number)
@@ -87,7 +88,8 @@ class ManifestFixer:
     def _fix_file(
         self, path: str, numbers: list[int], findings: list[LintFinding], write: bool = False
     ) -> None:
-        """Rewrite a file, or do a dry run unless `write` is set, and update its findings."""
+        """Fix the apiVersions in a manifest file, and update the fix status of its lint findings.
+        The file is written only if `write` is set."""
         places: frozenset[fix.Place] = frozenset()
         why = _NOT_PLAIN
         real = os.path.realpath(self._files[path])
@@ -198,7 +200,8 @@ def _repository(directory: str) -> str:
 
 
 def mark_unfixable(finding: LintFinding, why: str) -> LintFinding:
-    """Return the finding marked as not fixable, with `why` as its note."""
+    """Return a copy of a lint finding that is marked as not automatically fixable, with the reason
+    given in `why`."""
     if not finding.fixable:
         return finding
     return msgspec.structs.replace(finding, fixable=False, note=why)

@@ -35,7 +35,8 @@ def requires_build(path: str, data: bytes) -> bool:
 
 
 def first_unread_source(path: str, read: frozenset[str]) -> str:
-    """Return the first source of objects in a kustomization that was not read, or "" if none.
+    """Describe the first input of a kustomization that provides objects but was not linted. Return
+    "" if all inputs were linted.
 
     The source can be a Helm chart, a remote resource or another directory.
 

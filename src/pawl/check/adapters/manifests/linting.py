@@ -54,7 +54,8 @@ class Linter(ManifestReader):
         self._file = ""
 
     def fix(self) -> None:
-        """Fix the files that were read, and note the reason on findings that cannot be fixed."""
+        """Apply the automatic fixes to the manifest files that were linted. For each finding that
+        cannot be fixed, record the reason."""
         from pawl.check.adapters.manifests.fixes import ManifestFixer
 
         self.findings = ManifestFixer(

@@ -51,7 +51,8 @@ class Renderer:
     """Renders Helm charts in parallel, with one helm process per CPU, and caches the output."""
 
     def __init__(self, helm: str, target: str, served: Sequence[str]) -> None:
-        """Create a renderer for the minor version `target`, which serves the APIs in `served`."""
+        """Create a Helm chart renderer for the Kubernetes minor version `target`, which serves the
+        APIs in `served`."""
         self._helm, self._cache = helm, ChartCache()
         self._options = ["--include-crds", "--kube-version", f"{target}.0"]
         self._options += [word for name in served for word in ("--api-versions", name)]
@@ -207,7 +208,8 @@ def _release_name(chart: str) -> str:
 
 
 def _reason(stderr: bytes) -> str:
-    """Return the text after "Error:", which may span several lines and follow warnings."""
+    """Extract the error message from helm's standard error: the text after "Error:", which may span
+    several lines and follow warnings."""
     text = stderr.decode(errors="replace")
     _, error, after = text.rpartition("Error: ")
     lines = (after if error else text).splitlines()

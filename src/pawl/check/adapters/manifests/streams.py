@@ -26,7 +26,8 @@ _TEMPLATE = re.compile(rb"\{\{")
 _CHART_INSTALLERS = {
     "HelmRelease": b"", "HelmChart": b"", "Application": b"chart:", "ApplicationSet": b"chart:",
 }  # fmt: skip
-"""Kinds that Flux, k3s and Argo CD use to install charts, with the text that marks a chart."""
+"""Maps each kind that Flux, k3s or Argo CD uses to install Helm charts to the text that its
+manifest must contain to count as a chart installation."""
 _MAY_CONTAIN_OBJECT = re.compile(rb"""^\{\{|apiVersion(?!["']?\s*:\s*["']?[0-9]{4}-)""", re.M)
 
 
@@ -39,14 +40,16 @@ class ManifestReader(ManifestFinder):
 
     @abstractmethod
     def _should_parse(self, api_version: str, kind: str, text: bytes) -> bool:
-        """Return whether to parse an object, or the items of a List, given its kind and bytes."""
+        """Return whether a Kubernetes object, or the items of a List, must be fully parsed, based
+        on the kind and the raw manifest text."""
 
     @abstractmethod
     def _handle_object(self, node: Node, path: str) -> None:
-        """Process a parsed object or List. May raise `Unparsable`."""
+        """Process a parsed Kubernetes object or List. May raise `Unparsable`."""
 
     def _handle_unparsed(self, api_version: str, kind: str, path: str, line: int) -> None:
-        """Process the apiVersion and kind of an object that was not selected for parsing."""
+        """Process a Kubernetes object that was not fully parsed, of which only the apiVersion and
+        kind are known."""
 
     def data(self, data: bytes, path: str) -> None:
         """Read all objects in the content of one file.

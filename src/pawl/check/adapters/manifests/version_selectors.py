@@ -33,7 +33,8 @@ _TARGET_KEYS = frozenset(
 )
 """The keys of a kustomize patch target (kustomize, api/types/selector.go)."""
 _COMMON_LABEL_KINDS = (("apps", "Deployment"), ("networking.k8s.io", "NetworkPolicy"))
-"""Kinds whose selectors get commonLabels in their new API group, but not in `extensions`.
+"""Kinds for which kustomize adds commonLabels to the label selector only in their new API group,
+and not in the old `extensions` group.
 
 Source: kustomize, api/internal/konfig/builtinpluginconsts/commonlabels.go.
 """
@@ -64,7 +65,8 @@ class Selection:
     renames: bool = False
 
     def matches_type(self, api_version: str, kind: str) -> bool | None:
-        """Return whether the selector matches this type, or None if its pattern is too complex."""
+        """Return whether the kustomize selector matches this apiVersion and kind, or None if the
+        selector's pattern is too complex to evaluate."""
         group, _, version = api_version.rpartition("/")
         if self.patch:
             return (self.group, self.version, self.kind) == (group, version, kind)
@@ -73,14 +75,15 @@ class Selection:
         return False if False in fits else None if None in fits else True
 
     def loses(self, api_version: str, kind: str, new: str) -> bool:
-        """Return whether the selector may match this type now, but not with apiVersion `new`."""
+        """Return whether the kustomize selector may match an object now but would stop matching it
+        if its apiVersion changed to `new`."""
         group, _, version = new.rpartition("/")
         pairs = ((self.group, group), (self.version, version))
         after = all(not pattern or _full_match(pattern, text) for pattern, text in pairs)
         return self.matches_type(api_version, kind) is not False and (self.patch or not after)
 
     def may_match_name(self, name: str, *, affixed: bool) -> bool:
-        """Return whether the selector may match an object name.
+        """Return whether the kustomize selector may match an object with this name.
 
         Set `affixed` if kustomize may have added a prefix or suffix to the name.
         """
@@ -103,7 +106,8 @@ def _full_match(pattern: str, text: str) -> bool | None:
 
 
 class Selections:
-    """All kustomize selectors in a set of directories, with their real paths.
+    """All kustomize selectors in a set of directories, each with the resolved path of the file that
+    defines it.
 
     References between kustomizations are not followed, so any selector may apply to any object.
 
@@ -126,7 +130,8 @@ class Selections:
             self._directory(os.path.realpath(directory), os.listdir(directory))
 
     def matching_name(self, api_version: str, kind: str, name: str) -> list[Selection]:
-        """Return the selectors that may match an object's name; all if a patch may rename it."""
+        """Return the kustomize selectors that may match an object's name. If a patch may rename the
+        object, return all selectors."""
         found = [s for s in self.selectors if s.may_match_name(name, affixed=self._affixed)]
         renamed = any(s.renames and s.matches_type(api_version, kind) is not False for s in found)
         return self.selectors if renamed else found
@@ -175,7 +180,8 @@ def _is_target(node: Node | None) -> bool:
 
 
 def _selections(here: Node, path: str) -> Iterator[Selection]:
-    """Yield the selectors that a mapping defines directly, ignoring nested mappings."""
+    """Yield the kustomize selectors that a YAML mapping defines directly, ignoring nested
+    mappings."""
     target, directory = here.get("target"), os.path.dirname(path)
     file = os.path.join(directory, here.text("path")) if here.text("path").isprintable() else ""
     if target and _is_target(target):
@@ -213,7 +219,8 @@ def _selection(node: Node, path: str, *, writes: bool = False, renames: bool = F
 
 
 def _renames(patch: Node, file: str) -> bool:
-    """Return whether a patch may rename its target. `file` is the path of the patch file."""
+    """Return whether a kustomize patch may rename the object that it modifies. `file` is the path
+    of the patch file."""
     texts = [patch.text("patch"), patch.text("jsonOp")]
     texts += (n.text() for n in nodes_at(patch, "patch[].path"))
     patch_text = b"\n".join((*(text.encode() for text in texts), kustomize.content(file)))

@@ -139,7 +139,8 @@ async def read_remote_log(
 
 
 class _OutputParser:
-    """Parses the output of audit.sh from one host."""
+    """Parses the output of audit.sh, the script that reads the API server audit logs on one
+    host."""
 
     def __init__(self, host: str) -> None:
         self.host, self.ended = host, False

@@ -173,7 +173,8 @@ def _discovery_failure(group: str, version: str, why: str) -> UnavailableSource:
 
 
 def to_served_facts(resources: Iterable[Resource]) -> list[ServedResource]:
-    """Convert discovered API resources to scan facts, marking the preferred version of each."""
+    """Convert the API resources from Kubernetes API discovery to scan records, marking the
+    preferred version of each resource."""
     listed = list(resources)
     best_order: dict[tuple[str, str], int] = {}
     for r in listed:

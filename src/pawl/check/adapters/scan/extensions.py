@@ -178,8 +178,8 @@ FactReader = Callable[[], Awaitable[tuple[ScanFact, ...]]]
 
 
 async def read_or_report(where: str, part: FactReader) -> tuple[ScanFact, ...]:
-    """Read one data source and return its facts, or a `UnavailableSource` fact if the read
-    fails."""
+    """Read one data source of a cluster scan and return its records. If the read fails, return an
+    `UnavailableSource` record instead."""
     try:
         return await part()
     except PawlError as error:
@@ -187,7 +187,7 @@ async def read_or_report(where: str, part: FactReader) -> tuple[ScanFact, ...]:
 
 
 async def read(client: KubeClient) -> tuple[ScanFact, ...]:
-    """Read the scan facts for aggregated APIs and admission webhooks."""
+    """Read the cluster's aggregated APIs and admission webhooks for a scan."""
     parts = await asyncio.gather(
         read_or_report(
             "live/apiservices.apiregistration.k8s.io", lambda: read_api_services(client)

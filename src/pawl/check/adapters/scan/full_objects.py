@@ -56,8 +56,8 @@ class _Page(msgspec.Struct):
 
 
 async def read(client: KubeClient, checker: ManifestChecker) -> AsyncIterator[tuple[ScanFact, ...]]:
-    """Yield the lint findings for each page of objects, or a `UnavailableSource` fact if a list
-    fails."""
+    """List objects from the cluster and yield the lint findings for each page. If a list request
+    fails, yield an `UnavailableSource` record."""
     for path, rules in RULES.items():
         query = {"limit": PAGE_LIMIT}
         while True:

@@ -27,7 +27,8 @@ twenty times this size, and parsing it would take gigabytes of memory."""
 async def read_revisions(
     client: KubeClient, read: Callable[[KubeClient, Revision], Awaitable[T]]
 ) -> AsyncIterator[tuple[Revision, T] | UnavailableSource | ScanNote]:
-    """Call `read` for each Helm revision in use, and yield the result or the reason it failed."""
+    """Call the function `read` for each Helm release revision in use, and yield its result or the
+    reason why it failed."""
     for storage in STORAGES:
         try:
             active = in_use(await revisions(client, storage))
@@ -48,7 +49,8 @@ async def read_revisions(
 
 
 async def read(client: KubeClient, checker: ManifestChecker) -> AsyncIterator[tuple[ScanFact, ...]]:
-    """Lint each Helm release and yield its scan facts. Errors are yielded as facts, not raised."""
+    """Lint each Helm release in the cluster and yield the results. Errors are also yielded as
+    results instead of being raised."""
     async for result in read_revisions(client, fetch):
         if not isinstance(result, tuple):
             yield (result,)

@@ -38,8 +38,8 @@ MAX_CONCURRENT_LISTS = 4
 """The number of concurrent list requests. It is low because each uses API server memory."""
 
 SILENTLY_SKIPPED = ("endpoints",)
-"""Resources that are skipped without a note. Endpoints are deprecated with no planned removal, and
-EndpointSlices mirror them."""
+"""API resources that the cluster scan skips without mentioning them in its report. Endpoints are
+deprecated with no planned removal, and EndpointSlices mirror them."""
 
 StorageVersionReader = Callable[[Sequence[AtRiskResource]], Awaitable[tuple[ScanFact, ...]]]
 
@@ -52,7 +52,7 @@ class ApiServerAddress(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LiveScan:
-    """Reads all scan facts from a live cluster.
+    """Reads all data for a compatibility scan from a live cluster.
 
     Args:
         verdicts: The collector's cache of API version verdicts.

@@ -119,7 +119,8 @@ async def list_pages(
 
 
 def _to_fact(meta: _Meta, resource: Resource, verdicts: ApiVerdicts) -> ScannedObject | None:
-    """Convert object metadata to a scan fact, or return None if it cannot cause a finding.
+    """Convert a Kubernetes object's metadata to a record for the scan to evaluate, or return None
+    if the metadata cannot indicate an upgrade problem.
 
     Almost all objects return None.
     """

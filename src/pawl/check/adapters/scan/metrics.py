@@ -28,8 +28,8 @@ _LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 
 
 async def read(client: KubeClient, host: str, url: str) -> tuple[ScanFact, ...]:
-    """Read the scan facts from one API server's metrics, or a `UnavailableSource` fact if that
-    fails."""
+    """Read the deprecated API requests and object counts from one API server's metrics. If that
+    fails, return an `UnavailableSource` record."""
     facts: dict[tuple[str, ...], ScanFact] = {}
     try:
         async with aclosing(client.lines("/metrics", url)) as lines:

@@ -94,7 +94,8 @@ async def read(
 async def _scan_resource(
     gateway: Gateway, urls: Sequence[str], store: StorageLayout, suspect: AtRiskResource, limit: int
 ) -> tuple[list[ScanFact], str]:
-    """Return the facts for one resource, and the reason if any value could not be decoded."""
+    """Read the objects of one resource from etcd, and return the scan results for the API versions
+    in which they are stored. Also return an error message if a value could not be decoded."""
     root = f"{store.prefix}/{suspect.resource}/".encode()
     start, end = root, root[:-1] + bytes([root[-1] + 1])
     counts: dict[str, int] = {}
