@@ -209,7 +209,7 @@ async def test_stored_rollback_plan_is_verified() -> None:
     assert versions(cluster)["etcd"] == {"3.5.33"}
 
 
-@pytest.mark.parametrize("end", ["abort", "rollback", "done"])
+@pytest.mark.parametrize("end", ["abort", "rollback", "approved rollback plan", "done"])
 @virtual
 async def test_approvals_end_with_their_run(end: str) -> None:
     cluster = new_cluster()
@@ -222,7 +222,11 @@ async def test_approvals_end_with_their_run(end: str) -> None:
     else:
         back = (await find_rollback(session)).selected.plan
         assert back is not None
-        assert (await run_rollback(session, run_id, back, by="ana")).done
+        if end == "rollback":
+            assert (await run_rollback(session, run_id, back, by="ana")).done
+        else:
+            approve(session, back, by="ana")
+            assert (await run(session, back.digest)).done
     runs = cluster.journal.runs()
     again = (await run(session, original.digest, wait=False)).ended
     assert again is not None

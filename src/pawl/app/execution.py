@@ -17,10 +17,10 @@ from pawl.app.selection import require_same_cluster
 from pawl.core.engine.concurrent import first_exception, with_background_task
 from pawl.core.engine.effects import EffectHook
 from pawl.core.engine.identity import holder_identity, known_dead
-from pawl.core.engine.run_journal import read_run_state
+from pawl.core.engine.run_journal import expired_approvals, read_run_state
 from pawl.core.engine.runner import Runner, StopRequest
 from pawl.core.model.errors import PawlError
-from pawl.core.model.events import RunEnded
+from pawl.core.model.events import Aborted, RunEnded
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, WAITING
 from pawl.core.ports.lock import Locked, check_free
@@ -65,6 +65,9 @@ async def execute_plan(
     require_same_cluster(plan, cluster.config.cluster)
     aborting = bool(read_run_state(cluster.journal, run).aborted)
     plan = await verified_plan(cluster, plan, progress, aborting=aborting)
+    if plan.origin is not None and not aborting:
+        check_free(cluster.lock)
+        abort_upgrade_run(cluster, plan.origin.run, by="pawl")
     if run_packs:
         await packs.require_pre_run_checks(cluster, run, progress.on_message)
     stop = StopRequest()
@@ -104,6 +107,18 @@ async def execute_plan(
         checks = await packs.run_checks(cluster, run, "after", progress.on_message)
         return RunResult(run=run, ended=ended, aborted=aborted, checks=checks)
     return result
+
+
+def abort_upgrade_run(cluster: Cluster, run: str, by: str) -> None:
+    """Mark the upgrade run as aborted in the journal, which stops any process still running it."""
+    view = read_run_state(cluster.journal, run)
+    if view.outcome in ENDED:
+        return
+    why = "The run was rolled back."
+    now, epoch = cluster.clock.now(), view.epoch
+    cluster.journal.append(Aborted(at=now, run=run, epoch=epoch, why=why, by=by))
+    cluster.journal.append(expired_approvals(view.plan, now))
+    cluster.journal.append(RunEnded(at=now, run=run, epoch=epoch, outcome="aborted", why=why))
 
 
 async def run_with_prober(

@@ -8,7 +8,13 @@ import msgspec
 
 from pawl.app import own_plans
 from pawl.app.cluster import Cluster
-from pawl.app.execution import StopListener, execute_plan, no_stop_listener, run_with_prober
+from pawl.app.execution import (
+    StopListener,
+    abort_upgrade_run,
+    execute_plan,
+    no_stop_listener,
+    run_with_prober,
+)
 from pawl.app.monitoring import monitored
 from pawl.app.operator_commands import approve
 from pawl.app.progress import SILENT, Progress, RunResult
@@ -19,9 +25,8 @@ from pawl.app.rollback_paths import (
     prepare_rollback,
 )
 from pawl.app.selection import new_run_id, run_or_latest
-from pawl.core.engine.run_journal import expired_approvals, read_run_state
+from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
-from pawl.core.model.events import Aborted, RunEnded
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED
 from pawl.core.planning.rollback.paths import RollbackOption
@@ -90,7 +95,7 @@ async def run_rollback(
     `rollback_plan` must come directly from `find_rollback`, never from the journal: it is not
     verified again.
     """
-    _abort_upgrade_run(cluster, run, by)
+    abort_upgrade_run(cluster, run, by)
     own_plans.remember(cluster, rollback_plan)
     approve(cluster, rollback_plan, by=by)
     rollback_run = f"{new_run_id(rollback_plan, cluster.clock.now())}-rollback"
@@ -175,15 +180,3 @@ def _already_rollback_error(run: str, outcome: str) -> str:
         f"the latest run, {run}, is already a rollback and has not finished. Continue it with "
         f"pawl resume {run}, or specify another run (see `pawl runs`)."
     )
-
-
-def _abort_upgrade_run(cluster: Cluster, run: str, by: str) -> None:
-    """Mark the upgrade run as aborted in the journal, which stops any process still running it."""
-    view = read_run_state(cluster.journal, run)
-    if view.outcome in ENDED:
-        return
-    why = "The run was rolled back."
-    now, epoch = cluster.clock.now(), view.epoch
-    cluster.journal.append(Aborted(at=now, run=run, epoch=epoch, why=why, by=by))
-    cluster.journal.append(expired_approvals(view.plan, now))
-    cluster.journal.append(RunEnded(at=now, run=run, epoch=epoch, outcome="aborted", why=why))

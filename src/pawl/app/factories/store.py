@@ -57,6 +57,6 @@ def shared_database(store: str) -> Database:
         from pawl.fleet.store import postgres
     except ImportError as error:
         raise ConfigError(
-            "store", [f"requires {error.name}. Run pip install '.[fleet]' in pawl's checkout"]
+            "store", [f"requires {error.name}. Reinstall pawl with the extra: '.[fleet]'"]
         ) from error
     return postgres.shared_database(store)

@@ -164,7 +164,7 @@ def render_text(advice: VersionAdvice) -> str:
         )
     latest, is_minor_only = advice.latest_patch, advice.current.count(".") < 2
     if latest and (is_minor_only or Version.parse(latest) > Version.parse(advice.current)):
-        out.append(f"  latest patch of this minor: {latest}")
+        out.append(f"  latest patch of this minor version: {latest}")
     for choice in advice.choices:
         when = f" on {choice.when}" if choice.when > advice.today else " now" if choice.when else ""
         head = f"{choice.target}{when}" if choice.target else "nothing to do"

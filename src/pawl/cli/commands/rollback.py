@@ -80,9 +80,10 @@ async def rollback(
         if not yes:
             for line in describe_rollback_paths(selection.alternatives, selection.run):
                 _print_stderr(line)
+            selected = " ".join(filter(None, (run, to_step and f"--to-step {to_step}", "--yes")))
             print(
                 f"to run this rollback: pawl approve {rollback_plan.digest[:12]} && pawl run "
-                f"{rollback_plan.digest[:12]}   (or pawl rollback --yes)",
+                f"{rollback_plan.digest[:12]}   (or pawl rollback {selected})",
                 file=sys.stderr if output == "json" else sys.stdout,
             )
             return 0

@@ -24,7 +24,7 @@ def serve(*files: Path, listen: str = "", run: Annotated[bool, SWITCH] = False) 
 
     By default it shows ./fleet.yaml, or else the cluster in pawl.yaml, listens only on localhost,
     and is read-only. fleet.yaml defines who may approve and start runs. Runs are separate processes
-    that outlive the server. Requires `pip install '.[web]'` in the checkout.
+    that outlive the server. Requires pawl's `web` extra.
 
     For example:
 
@@ -52,7 +52,7 @@ def serve(*files: Path, listen: str = "", run: Annotated[bool, SWITCH] = False) 
         from pawl.web.server import application
     except ImportError as error:
         raise ConfigError(
-            "pawl serve", [f"requires {error.name}. Run pip install '.[web]' in pawl's checkout"]
+            "pawl serve", [f"requires {error.name}. Reinstall pawl with the extra: '.[web]'"]
         ) from error
     if not files:
         files = (FLEET if FLEET.exists() else find_config(None),)

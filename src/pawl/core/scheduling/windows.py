@@ -28,7 +28,6 @@ LOOKAHEAD = 13 * MONTH
 _RULE = re.compile(r"FREQ=(YEARLY|MONTHLY|WEEKLY|DAILY)(;[A-Z]+=[-+0-9A-Z,]+)*")
 _NO_INTERVAL = re.compile(r";INTERVAL=(?!0*[1-9]\d*(;|$))")
 _UNTIL = re.compile(r"(?<=;UNTIL=)(\d{8})(T\d{6}Z)?(?=;|$)")
-_LIBRARY = "pip install '.[schedule]'"
 FOREVER = float("inf")
 MAX_TIMESTAMP = datetime(9999, 12, 31, 9, tzinfo=UTC).timestamp()
 """The latest Unix time that is still before the year 10000 in every time zone."""
@@ -128,7 +127,7 @@ def window_errors(window: Window) -> Iterator[str]:
     try:
         happens = _matches_any_date(window) and next(_occurrences(window, 0.0, FOREVER), None)
     except ImportError:
-        yield f"rule: needs the library python-dateutil; run {_LIBRARY} in pawl's checkout"
+        yield "rule: requires python-dateutil. Reinstall pawl with the extra: '.[schedule]'"
     except ValueError as error:
         yield f"rule: `{window.rule}` cannot be parsed: {error}; see RFC 5545 for the syntax"
     else:

@@ -137,7 +137,7 @@ class BotoClient:
                     import boto3
                     from botocore.config import Config
                 except ImportError as error:
-                    problem = "boto3 is not installed: run pip install '.[aws]' in pawl's checkout"
+                    problem = "boto3 is missing. Reinstall pawl with the extra: '.[aws]'"
                     raise ConfigError("AWS", [problem]) from error
                 self._clients[service] = boto3.Session().client(
                     service,
