@@ -15,7 +15,8 @@ LOG_INTERVAL_SECONDS = 30.0
 
 
 class ProgressLines:
-    """A download progress callback that prints milestones and overwrites transient updates."""
+    """A callback that shows download progress. Milestones are printed as permanent lines, while
+    intermediate updates overwrite each other."""
 
     def __init__(self) -> None:
         self._console = terminal.console(stderr=True, soft_wrap=True)

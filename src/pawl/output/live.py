@@ -272,7 +272,8 @@ class LiveView(RunListener):
         self._why[step] = why
 
     def heartbeat(self, now: float, activity: str) -> None:
-        """Show the activity when no step is active. An active step has its own timer."""
+        """Show what the run is doing while no step is active. An active step has its own line with
+        a timer."""
         self._clock = (now, time.monotonic())
         self._activity = "" if self._started else activity
 
@@ -319,7 +320,8 @@ class LiveView(RunListener):
             self._print(Text.assemble(("✓ ", "green"), event.step, (f"  {took}", "dim")))
 
     def _print(self, *permanent: RenderableType) -> None:
-        """Redraw the live lines and print above them. A closed terminal does not stop the run."""
+        """Redraw the updating progress lines, and print permanent output above them. A closed
+        terminal does not stop the run."""
         try:
             if self._live is not None and self._live.is_started:
                 self._live.refresh()
@@ -329,7 +331,8 @@ class LiveView(RunListener):
             redirect_to_devnull(sys.stdout)
 
     def render(self) -> RenderableType:
-        """Return the updating part of the view. The refresh thread also calls this."""
+        """Return the part of the terminal progress display that is redrawn. The refresh thread also
+        calls this."""
         at, received = self._clock
         now = at + time.monotonic() - received
         lines = [self._step_line(s, now - started) for s, started in list(self._started.items())]
@@ -343,7 +346,8 @@ class LiveView(RunListener):
         return Group(*lines, footer, *(note for note in notes if note))
 
     def _step_line(self, step: str, seconds: float) -> Text:
-        """Return a step's line. The status comes last, so that a narrow terminal cuts only that."""
+        """Return the progress line for one step. The step's status comes last, so that a narrow
+        terminal truncates only the status."""
         status = (self._why.get(step) or self._effect.get(step, "")).partition("\n")[0]
         return Text.assemble(
             cast(Text, self._spinner.render(time.monotonic())),
@@ -356,7 +360,8 @@ class LiveView(RunListener):
 
 
 def screen_for(output: str, plan: Plan, done: set[str]) -> JsonLines | PlainLines | LiveView:
-    """Return NDJSON for `-o json`, a live view on a terminal, and plain lines elsewhere."""
+    """Return the display for a run's progress: NDJSON for `-o json`, a live view on a terminal, and
+    plain lines elsewhere."""
     choices: dict[str, Callable[[], JsonLines | PlainLines | LiveView]] = {
         "json": lambda: JsonLines(sys.stdout),
         "live": lambda: LiveView(plan, done, terminal.console()),

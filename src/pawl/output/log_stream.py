@@ -28,7 +28,8 @@ class LogStream:
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream
         self._tail = "\n"
-        """The end of the previous write, if the next write could complete it into a command."""
+        """The last characters of the previous write, kept if the next write could complete them
+        into a CI log command."""
 
     def write(self, text: str) -> int:
         tail = self._tail  # read once, because another thread draws the live status line

@@ -25,11 +25,13 @@ ROTATED_FILES = 3
 MAX_RECORD_LENGTH = 16_000
 
 _CURRENT_LOG: ContextVar[logging.Handler | None] = ContextVar("current_log", default=None)
-"""The debug log of the current task. A fleet worker executes many runs in one process."""
+"""The debug log of the current async task. It is stored per task, because one worker process can
+upgrade many clusters."""
 
 
 class _Formatter(logging.Formatter):
-    """Redacts and escapes a record. Only its first line starts with a timestamp."""
+    """Formats a log record, redacting secrets and escaping control characters. Only the record's
+    first line starts with a timestamp."""
 
     def format(self, record: logging.LogRecord) -> str:
         timestamp = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created))
@@ -63,7 +65,8 @@ class _PrivateFileHandler(RotatingFileHandler):
 
 
 def _update_level(logger: logging.Logger) -> None:
-    """Set the logger's level to the lowest level of pawl's handlers, to avoid unused records."""
+    """Set the logger's level to the lowest level of pawl's handlers, so that no log records are
+    created that every handler would discard."""
     levels = (h.level for h in logger.handlers if isinstance(h.formatter, _Formatter))
     logger.setLevel(min(levels, default=logging.WARNING))
 
@@ -86,7 +89,8 @@ def _attached(handler: logging.Handler) -> Iterator[None]:
 
 @contextmanager
 def log_to_stderr(verbosity: int) -> Iterator[None]:
-    """Print changes (verbosity 1) or all calls (verbosity 2 and above) on standard error."""
+    """Log to standard error the changes that pawl makes (verbosity 1), or all its calls to external
+    systems (verbosity 2 and above)."""
     with _attached(_StderrHandler(CHANGE if verbosity == 1 else POLL)):
         yield
 
@@ -98,7 +102,8 @@ def log_path(state: Path, run: str) -> Path:
 
 @contextmanager
 def log_to_file(state: Path, run: str, max_bytes: int = MAX_FILE_BYTES) -> Iterator[Path]:
-    """Append the records of the current task and its children to the debug log of a run.
+    """Append the log records of the current async task and its child tasks to the debug log of a
+    run.
 
     Args:
         state: The state directory of the cluster.

@@ -27,7 +27,8 @@ COMMANDS_BY_OPTION = {
     ),
     "--no-probe": ("gitops apply", "resume", "rollback", "run", "upgrade"),
 }  # fmt: skip
-"""Options to carry over to suggested commands, each with the commands that accept it."""
+"""The command-line options that are copied from the user's command to the commands that pawl
+suggests, each with the commands that accept it."""
 _NAMES = sorted(
     {name for names in COMMANDS_BY_OPTION.values() for name in names}, key=len, reverse=True
 )
@@ -36,12 +37,14 @@ _CURRENT_OPTIONS: ContextVar[dict[str, str]] = ContextVar("given")
 
 
 def reset_options() -> None:
-    """Clear the remembered options at the start or end of a command."""
+    """Forget the command-line options that were saved for adding to suggested commands. Called at
+    the start and end of a command."""
     _CURRENT_OPTIONS.set({})
 
 
 def remember_options(options: dict[str, str]) -> None:
-    """Remember the current command's options, as values by option name ("" for a boolean flag)."""
+    """Save the current command's options, so that they can be added to the commands that pawl
+    suggests. Values are keyed by option name, and are "" for a boolean flag."""
     _CURRENT_OPTIONS.set(
         _CURRENT_OPTIONS.get({})
         | {name: options[name] for name in COMMANDS_BY_OPTION if name in options}
@@ -49,7 +52,8 @@ def remember_options(options: dict[str, str]) -> None:
 
 
 def with_user_options(text: str, options: Mapping[str, str] = MappingProxyType({})) -> str:
-    """Add the given and remembered options to each pawl command in the text that accepts them."""
+    """Add the user's command-line options, and those in `options`, to each pawl command in the text
+    that accepts them."""
     all_options = {**_CURRENT_OPTIONS.get({}), **options}
     if not all_options or "pawl " not in text:
         return text

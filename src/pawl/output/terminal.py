@@ -61,7 +61,8 @@ def safe_output() -> Iterator[None]:
 
 
 def use_verbatim_stdout() -> None:
-    """Mark stdout as machine-readable, so that pawl commands in it are not rewritten."""
+    """Mark stdout as machine-readable, so that the user's options are not added to pawl commands
+    that appear in the output."""
     if isinstance(sys.stdout, SafeStream):
         sys.stdout.verbatim = True
 

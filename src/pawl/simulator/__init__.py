@@ -1,1 +1,2 @@
-"""An implementation of every port over one simulated cluster, in virtual time."""
+"""A cluster simulator that implements pawl's interfaces to all external systems, in virtual
+time."""

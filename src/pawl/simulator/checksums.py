@@ -15,8 +15,8 @@ from pawl.simulator.machine import release_checksums
 def plan_with_checksums(
     state: ClusterState, target: Target, config: Config, **options: Any
 ) -> Plan:
-    """Call `planner.plan_pod_moves` with simulated checksums. Raises `Refused` in the same
-    cases."""
+    """Plan an upgrade with `planner.plan`, using simulated checksums for the binaries. Raises
+    `Refused` in the same cases as the planner."""
     first = planner.plan(state, target, config, **options)
     releases = {(p.component, p.version) for s in first.steps for p in s.action.installs(state)}
     rows = [

@@ -66,7 +66,8 @@ class SimLock:
 
 
 class SimSession(CompatibleCluster):
-    """The simulated `pawl.app.cluster.Cluster` of one pawl process."""
+    """One pawl process's connection to a simulated cluster. It implements
+    `pawl.app.cluster.Cluster`."""
 
     prober = None
     pack_runners: tuple[PackRunner, ...] = ()
@@ -106,15 +107,18 @@ class SimSession(CompatibleCluster):
         self.silencing: SilenceSetup | None = None
 
     def debug_log(self, run: str) -> AbstractContextManager[Path | None]:
-        """Write no debug log: a simulation has no state directory."""
+        """Return a context manager that does nothing instead of opening a debug log, because a
+        simulation has no state directory."""
         return nullcontext()
 
     def read_schedule(self) -> None:
-        """Keep the schedule in `config`, because a simulation has no files to reload."""
+        """Do nothing instead of reloading the maintenance windows, because a simulation has no
+        files. The schedule in `config` stays in effect."""
 
 
 class SimCluster:
-    """A simulated cluster. Create it inside a virtual loop, and call `session()` per process."""
+    """A simulated cluster. Create it inside a virtual-time event loop, and call `session()` once
+    for each simulated pawl process."""
 
     def __init__(
         self,
@@ -131,7 +135,7 @@ class SimCluster:
         kubeadm: bool = False,
         created_at: float = EPOCH,
     ) -> None:
-        """Create a healthy cluster.
+        """Create a healthy simulated cluster.
 
         Args:
             elections: The random seed for spontaneous etcd leader elections, or None to disable

@@ -1,4 +1,5 @@
-"""Data sources for the compatibility checks that report no incompatibilities."""
+"""Simulated data sources for the upgrade compatibility checks. They never report an
+incompatibility."""
 
 from __future__ import annotations
 
@@ -20,7 +21,8 @@ VALIDATED_COMPONENTS = ("kube-apiserver", "kubelet")
 
 
 class EmptyScanSource:
-    """The `ScanSource` of a cluster that uses no removed APIs."""
+    """A simulated data source for the scan for removed Kubernetes APIs. It reports a cluster that
+    uses none of them."""
 
     def __init__(self, release: str) -> None:
         self._release = release
@@ -38,7 +40,8 @@ class EmptyInventorySource:
 
 
 class CompatibleCluster:
-    """The part of `pawl.app.cluster.Cluster` that the compatibility checks use."""
+    """A simulated cluster in which the upgrade compatibility checks find no problems. It implements
+    only the part of `pawl.app.cluster.Cluster` that they use."""
 
     def __init__(self, world: World) -> None:
         self._world = world

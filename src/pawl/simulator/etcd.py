@@ -14,10 +14,11 @@ if TYPE_CHECKING:
     from pawl.simulator.world import World
 
 VERSION_MONITOR_SECONDS = 4.0
-"""The delay of etcd's version monitor, measured as 3.4 to 4.1 s after the last member starts."""
+"""The seconds until simulated etcd updates its cluster version. Real etcd's version monitor was
+measured at 3.4 to 4.1 s after the last member starts."""
 MEAN_ELECTION_INTERVAL = 40.0
-"""The mean time in seconds between spontaneous elections. It is much shorter than in a healthy
-cluster, so that every run encounters some at unplanned moments."""
+"""The mean time in seconds between spontaneous leader elections in simulated etcd. It is much
+shorter than in a healthy cluster, so that every run encounters some at unplanned moments."""
 ELECTION_SECONDS = 1.0
 """etcd's election timeout. No member serves linearizable reads during an election."""
 ENTRIES_PER_SECOND = 150
@@ -43,9 +44,11 @@ class SimEtcd:
     corrupt: set[str] = field(default_factory=set)
     lagging: dict[str, int] = field(default_factory=dict)
     stalled: set[str] = field(default_factory=set)
-    """The members whose disk is stalled, so that their linearizable reads time out."""
+    """The simulated etcd members whose disk is stalled, so that their linearizable reads time
+    out."""
     snapshots: dict[str, tuple[str, Minor]] = field(default_factory=dict)
-    """The SHA-256 checksum and cluster version of each snapshot, by its path on the workstation."""
+    """The SHA-256 checksum and cluster version of each etcd snapshot, by its path on the
+    workstation."""
     _advancing: bool = False
 
     def alive(self, host: str) -> bool:
@@ -77,7 +80,8 @@ class SimEtcd:
         return self.downgrade is not None and binary < self.downgrade
 
     def settle(self) -> None:
-        """Update the leader and the cluster version according to the running members."""
+        """Update the simulated etcd leader and cluster version according to the members that are
+        running."""
         if not self.members:
             return
         up = self.up()
@@ -110,7 +114,7 @@ class SimEtcd:
         self.leader_changes += 1
 
     def enable_random_elections(self, seed: int) -> None:
-        """Schedule leader elections at random intervals from now on."""
+        """Schedule simulated etcd leader elections at random intervals from now on."""
         generator = random.Random(seed)
 
         def elect() -> None:
@@ -141,15 +145,15 @@ class SimEtcd:
         return 10_000 + int((self.world.now - self.world.created_at) * ENTRIES_PER_SECOND)
 
     def applied(self, host: str) -> int:
-        """Return the member's applied index. A restarted member catches up at ten times the write
-        rate."""
+        """Return a simulated etcd member's applied Raft index. A restarted member catches up at ten
+        times the write rate."""
         unit = self.world.hosts[host].units["etcd"]
         missed = self.lagging.get(host, 400)
         since = max(0.0, self.world.now - unit.ready_at)
         return self.index() - max(0, missed - int(since * ENTRIES_PER_SECOND * 10))
 
     def restore(self, path: str) -> None:
-        """Restore this snapshot on all members, which must be stopped."""
+        """Restore an etcd snapshot on all simulated members, which must be stopped."""
         _, self.cluster = self.snapshots[path]
         self.storage, self.downgrade = self.cluster, None
 

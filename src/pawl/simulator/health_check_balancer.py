@@ -60,8 +60,8 @@ class HealthCheckBalancer:
         self.misses_shutdown = balancer is not None and balancer.misses_shutdown
 
     def stopped(self, world: World, host: str, serves: float) -> None:
-        """Record refused connections for a server that was stopped and keeps serving for `serves`
-        seconds."""
+        """Record how long the load balancer sends connections to a stopped API server that refuses
+        them. The server keeps serving for `serves` seconds after the stop."""
         others = [n for n, h in world.hosts.items() if "kube-apiserver" in h.units and n != host]
         if self.detection_seconds is None or not others:
             return

@@ -1,4 +1,5 @@
-"""The simulated `Hosts`, `Runtime` and `Kubeadm` ports."""
+"""Simulated implementations of the interfaces for accessing hosts (`Hosts`), installing and
+restarting components (`Runtime`) and running kubeadm (`Kubeadm`)."""
 
 from __future__ import annotations
 
@@ -26,7 +27,8 @@ from pawl.simulator.process import SSH, PawlProcess, SimPort
 from pawl.simulator.world import World
 
 BALANCER, POD = "198.18.200.1", "198.18.201.1"
-"""The addresses of API server clients: the load balancer, and a pod that uses the Service."""
+"""The IP addresses of the simulated API server clients: the load balancer, and a pod that connects
+through the Kubernetes Service."""
 
 
 class SimHosts(SimPort):
@@ -35,7 +37,8 @@ class SimHosts(SimPort):
         return world, world.host(host)
 
     async def guarded(self, host: str, epoch: int) -> tuple[World, SimHost]:
-        """Return the host after acquiring its lock and checking the epoch."""
+        """Return a simulated host after acquiring its lock and checking the caller's fencing token
+        (epoch)."""
         world, found = await self.reach(host)
         if seconds := world.slow_locks.get(host):
             await self._process.spend(seconds)
@@ -75,7 +78,8 @@ class SimHosts(SimPort):
             world.balancer[server].drained_by = epoch if state == "drain" else 0
 
     async def connected_peers(self, host: str, port: int) -> frozenset[str]:
-        """Return the current client connections.
+        """Return the addresses of the clients that are currently connected to a simulated API
+        server.
 
         The load balancer opens a new one every seven seconds until the server is drained, and a pod
         reconnects every five seconds.
@@ -126,7 +130,8 @@ def coredns_of(kubernetes: str) -> str:
 
 
 def _start_rollout(world: World, part: KubeadmPart, version: str) -> bool:
-    """Set an add-on's image to this kubeadm's version, and return whether it changed.
+    """Set a simulated add-on's image to the one that this kubeadm version installs, and return
+    whether the image changed.
 
     The pods on all control plane nodes are replaced at once.
     """
@@ -178,7 +183,8 @@ class SimKubeadm(SimPort):
 
 class SimRuntime(SimPort):
     def __init__(self, process: PawlProcess, hosts: SimHosts, *, packages: bool = False) -> None:
-        """Create the runtime. With `packages`, kubelets are installed from OS packages.
+        """Create the simulated interface for installing and restarting components. With `packages`,
+        kubelets are installed from OS packages.
 
         All other components are always installed as files.
         """

@@ -73,9 +73,11 @@ class SimHost:
     hostname: str = ""
     """The hostname, or "" if it is the same as `name`."""
     epochs: dict[str, int] = field(default_factory=dict)
-    """The accepted epochs by epoch file. Each cluster that uses this host has its own file."""
+    """The highest fencing token (epoch) that this host has accepted, by the file that stores it.
+    Each cluster that uses this host has its own file."""
     plans: dict[tuple[str, str], PlanStatus] = field(default_factory=dict)
-    """The status of each started plan, by epoch file and digest."""
+    """The status that this host has recorded for each started plan, keyed by the cluster's fencing
+    token file and the plan's digest."""
     staged: dict[str, dict[str, FileChecksums]] = field(default_factory=dict)
     current: dict[str, str] = field(default_factory=dict)
     flags: dict[str, tuple[str, ...]] = field(default_factory=dict)
@@ -95,7 +97,8 @@ class SimHost:
     """The temporarily stopped components. An entry is removed when its component starts."""
 
     def fence(self, file: str, epoch: int) -> None:
-        """Check and store the epoch, as the guard script on a real host does before each change."""
+        """Reject a fencing token (epoch) that is older than the stored one, and otherwise store it,
+        as a real host does before each change."""
         seen = self.epochs.get(file, 0)
         if epoch < seen:
             raise Fenced(
@@ -108,7 +111,8 @@ class SimHost:
         self.epochs[file] = epoch
 
     def record(self, component: str, epoch: int, version: str) -> None:
-        """Record a stop. `version` is the version to restart, or "" if the stop is permanent."""
+        """Record on the simulated host that pawl stopped a component. `version` is the version to
+        restart, or "" if the stop is permanent."""
         self.stopped.pop(component, None)
         if version:
             flags = self.flags.get(component, ())

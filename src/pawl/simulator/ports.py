@@ -69,7 +69,8 @@ class SimObserver(SimPort):
     async def refresh(
         self, state: ClusterState, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS
     ) -> ClusterState:
-        """Refresh only the requested hosts, and leave the rest stale, as a real observer does."""
+        """Update the cluster state from the simulated cluster for the requested hosts only. The
+        other hosts keep their stale values, as they do with a real cluster."""
         fresh = await self._observe_for(REFRESH)
         world = self._process.world
         if parts & {"api", "nodes"}:
@@ -102,7 +103,8 @@ class SimObserver(SimPort):
 
 
 def require_recent_check(world: World, host: SimHost, since: float | None) -> None:
-    """Raise `CheckExpired` if the safety check has expired, as the guard script on a host does."""
+    """Raise `CheckExpired` if the safety check that preceded a command is too old, as a real host
+    does before it runs the command."""
     if since is not None and not 0 <= world.now - host.booted - since <= CHECK_TTL_SECONDS:
         raise CheckExpired(f"{host.name}: the safety check has expired.", 1.0)
 
@@ -178,7 +180,8 @@ class SimEtcdPort(SimPort):
 
 
 class SimWorkloads(SimPort):
-    """The simulated `WorkloadReader`: Deployments with their pods and PDBs."""
+    """The simulated interface for reading a cluster's workloads, which are Deployments with their
+    pods and PDBs."""
 
     async def read(self) -> Workloads:
         world = await self._call_api()

@@ -1,4 +1,4 @@
-"""A simulated pawl process, and the base class of its ports.
+"""A simulated pawl process, and the base class of its simulated clients for external systems.
 
 A process can be frozen, as with SIGSTOP. Its calls and sleeps then block while the world continues,
 which lets tests create a fenced process.
@@ -46,13 +46,15 @@ class PawlProcess:
         return self.world
 
     async def hang(self) -> None:
-        """Wait for the API timeout if etcd has no quorum."""
+        """Simulate a Kubernetes API request that hangs until it times out, if etcd has no
+        quorum."""
         if self.world.etcd.members and not self.world.etcd.has_quorum():
             await self.spend(API_TIMEOUT_SECONDS)
 
 
 class SimPort:
-    """The base class of a simulated port."""
+    """The base class of the simulated clients through which a pawl process accesses external
+    systems."""
 
     def __init__(self, process: PawlProcess) -> None:
         self._process = process

@@ -27,7 +27,7 @@ FILE_NAME = "simulator.msgpack"
 
 
 class _World(msgspec.Struct):
-    """The attributes of `World` that are stored."""
+    """The attributes of the simulated cluster (`World`) that are saved to its state file."""
 
     cluster: str
     created_at: float
@@ -44,7 +44,8 @@ class _World(msgspec.Struct):
 
 
 class _Etcd(msgspec.Struct):
-    """The attributes of `SimEtcd` that are stored."""
+    """The attributes of the simulated etcd cluster (`SimEtcd`) that are saved to the simulator's
+    state file."""
 
     members: dict[str, Member]
     cluster: Minor
@@ -56,7 +57,8 @@ class _Etcd(msgspec.Struct):
 
 
 class _Pods(msgspec.Struct):
-    """The attributes of `SimPods` that are stored."""
+    """The attributes of the simulated pods and workloads (`SimPods`) that are saved to the
+    simulator's state file."""
 
     nodes: dict[str, SimNode]
     pods: dict[str, SimPod]
@@ -74,7 +76,7 @@ class _Saved(msgspec.Struct):
 
 
 class WorldFile:
-    """The file in a state directory that stores `world`.
+    """The file in a state directory that stores a simulated cluster.
 
     Attributes:
         kill_after_stop: A "host/component". The pawl process that stops it is killed, once.
@@ -87,7 +89,8 @@ class WorldFile:
         self._content = b""
 
     def save(self) -> None:
-        """Replace the file atomically. It is not synced, because a run saves hundreds of times."""
+        """Save the simulated cluster by replacing its file atomically. The file is not synced to
+        disk, because a run saves hundreds of times."""
         world = self.world
         saved = _Saved(
             now=world.now,

@@ -25,11 +25,12 @@ speed."""
 
 
 class Deadlock(RuntimeError):
-    """All tasks are waiting, and no timer is scheduled."""
+    """A deadlock in the simulation: all async tasks are waiting, and no timer is scheduled."""
 
 
 class _JumpingSelector(selectors.SelectSelector):
-    """A selector that never blocks. Waiting for `timeout` seconds advances the clock instead."""
+    """An I/O selector for the event loop that never blocks. Waiting for `timeout` seconds advances
+    the virtual clock instead."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -49,7 +50,8 @@ class _JumpingSelector(selectors.SelectSelector):
 
 
 class _PacedSelector(_JumpingSelector):
-    """A selector that advances the clock by at most `speed` seconds per real second."""
+    """An I/O selector for the event loop that advances the virtual clock by at most `speed` seconds
+    per real second."""
 
     def __init__(self, speed: float) -> None:
         super().__init__()
@@ -86,7 +88,8 @@ def run_virtual(main: Coroutine[Any, Any, T], speed: float = math.inf) -> T:
 
 
 class VirtualClock:
-    """A `pawl.core.ports.clock.Clock` for the running virtual loop.
+    """A clock (`pawl.core.ports.clock.Clock`) that returns the virtual time of the running
+    simulation.
 
     `offset` is the clock's error in seconds. Change it to simulate a clock jump. `epoch` is the
     Unix time at which the loop's clock is zero.

@@ -66,7 +66,8 @@ class BalancerEntry:
     admin: str = "ready"
     drained_at: float = 0.0
     drained_by: int = 0
-    """The epoch of the process that drained the server, or 0."""
+    """The fencing token (epoch) of the pawl process that drained this server from the load
+    balancer, or 0."""
 
 
 Trigger = Callable[["World"], None]
@@ -85,8 +86,8 @@ class World:
     balancer: dict[str, BalancerEntry] = field(default_factory=dict)
     has_balancer: bool = True
     balancer_host: str = LOAD_BALANCER
-    """The host that records drains. "" means each server's own host, as with a cloud load
-    balancer."""
+    """The host that records which API servers are drained from the load balancer. "" means that
+    each API server's own host records it, as with a cloud load balancer."""
     balancer_up: bool = True
     health_check_balancer: HealthCheckBalancer = field(default_factory=HealthCheckBalancer)
     """The model of a load balancer that pawl cannot drain."""
@@ -98,30 +99,35 @@ class World:
     changes: list[Change] = field(default_factory=list)
     violations: list[str] = field(default_factory=list)
     excused: set[str] = field(default_factory=set)
-    """The machines that a test has broken on purpose. Their downtime is not a violation."""
+    """The machines that a test has broken on purpose. The simulator does not count their downtime
+    as a safety violation by pawl."""
     crashing: set[tuple[str, str]] = field(default_factory=set)
     """The (component, version) pairs that exit right after starting. Use "component@host" to limit
     the fault to one host."""
     never_ready: set[tuple[str, str]] = field(default_factory=set)
     releases: dict[tuple[str, str, str], FileChecksums] = field(default_factory=dict)
-    """Overrides the files of a release, by (component, version, architecture or "" for any)."""
+    """Checksums that replace the default ones of a simulated release's files, by (component,
+    version, architecture or "" for any)."""
     bad_checksums: set[tuple[str, str]] = field(default_factory=set)
     lost_images: set[tuple[str, str, str]] = field(default_factory=set)
     """The (host, component, version) entries whose image was removed or replaced after staging."""
     refused_flags: dict[tuple[str, str], str] = field(default_factory=dict)
     blank_disks: set[str] = field(default_factory=set)
     silent: set[str] = field(default_factory=set)
-    """The sources that cannot be read: "nodes", "machines", "load balancer", "etcd member list"."""
+    """The data sources for which the simulator makes reads fail: "nodes", "machines", "load
+    balancer" or "etcd member list"."""
     installing: dict[str, str] = field(default_factory=dict)
     """The process that holds the package manager's lock, by host."""
     slow_locks: dict[str, float] = field(default_factory=dict)
     """The seconds that a command waits for the host's lock, by host."""
     slow_reads: bool = False
-    """Whether observations return the state from their start, which is the stalest possible."""
+    """Whether a simulated read of the cluster returns the state from the moment that the read
+    began, which is the stalest possible result."""
     unready: set[str] = field(default_factory=set)
     """The hosts whose API server is running but not ready."""
     triggers: dict[tuple[str, str, str], list[Trigger]] = field(default_factory=dict)
-    """One-time callbacks of a test, by ("before" or "after", verb, target)."""
+    """Callbacks that a test has registered to run once before or after a simulated operation, keyed
+    by ("before" or "after", operation, target)."""
     settled: int = 0
     """A counter of changes to the simulated cluster, which lets watches skip unnecessary work."""
     add_ons: dict[str, SimAddOn] = field(default_factory=dict)
@@ -158,7 +164,8 @@ class World:
 
     @contextmanager
     def instant(self) -> Iterator[None]:
-        """Freeze the clock during the block, which makes frequent reads of `now` cheap."""
+        """Freeze the simulated clock for the duration of the `with` block, which makes frequent
+        reads of `now` cheap."""
         before, self._at = self._at, self.now
         try:
             yield
@@ -169,7 +176,7 @@ class World:
         heapq.heappush(self._heap, (self.now + seconds, next(self._order), callback))
 
     def clear_schedule(self) -> None:
-        """Cancel all scheduled events."""
+        """Cancel all events that are scheduled in the simulation."""
         self._heap.clear()
 
     def complete_transitions(self) -> None:
@@ -211,7 +218,8 @@ class World:
             self._check()
 
     def briefly(self, seconds: float, fault: set[str], *names: str) -> None:
-        """Add `names` to a fault set, and remove them again after `seconds`."""
+        """Inject a temporary fault: add `names` to the set of failing objects `fault`, and remove
+        them again after `seconds`."""
         fault.update(names)
         self.later(seconds, lambda: fault.difference_update(names))
 

@@ -1,1 +1,1 @@
-"""Draining nodes: the workload inventory, the move plan, shared run state and execution."""
+"""Node drains: listing the workloads, planning how their pods move, and carrying out the moves."""

@@ -11,7 +11,7 @@ from pawl.core.model.plan import Step
 
 @dataclass
 class ActiveSteps:
-    """The running steps and their outcome so far.
+    """The steps of the plan that are currently running, and their outcome so far.
 
     `over` is set when a step ends, and is replaced when the next observation starts. While it is
     set, the cluster state does not yet reflect that step's result.

@@ -34,7 +34,7 @@ async def collect_checksums(
     runtime: Runtime,
     report: ProgressCallback = ignore_progress,
 ) -> tuple[ClusterState, tuple[Binaries, ...]]:
-    """Collect the checksums to pin in `plan`.
+    """Collect the checksums of the binaries that `plan` needs, so that they can be pinned in it.
 
     Returns:
         The cluster state with the checksums of the running binaries added, and the plan's
@@ -91,7 +91,8 @@ def _require_rollback_checksums(
 async def with_rollback_checksums(
     plan: Plan, state: ClusterState, artifacts: Artifacts, runtime: Runtime
 ) -> Plan:
-    """Return a rollback plan with the checksums that the original plan did not contain.
+    """Return the rollback plan with checksums added for the binaries that it needs and that the
+    original upgrade plan did not cover.
 
     The checksums come from the files on the host or, failing that, from the artifact source.
     Checksums that were approved with the original plan are kept. Raises the same errors as
@@ -112,7 +113,8 @@ async def with_rollback_checksums(
 
 
 def _versions_on_host(place: HostComponent, host: Host) -> set[str]:
-    """Return the versions of the component that are staged or selected on the host."""
+    """Return the versions of a component that are on the host, either staged for installation or
+    configured to run."""
     return {
         *host.component(place.component).staged,
         host.component(place.component).selected_version,
@@ -125,7 +127,8 @@ async def _release_checksums(
     state: ClusterState,
     report: ProgressCallback = ignore_progress,
 ) -> list[Binaries]:
-    """Return the checksums of releases from the artifact source, for each host's CPU architecture.
+    """Return the checksums of the binaries in component releases, as the artifact source provides
+    them for each host's CPU architecture.
 
     A new machine is assumed to have the architecture of the machine that it replaces.
 
@@ -174,7 +177,8 @@ async def _release_checksums(
 async def _with_etcdutl(
     row: Binaries, artifacts: Artifacts, state: ClusterState, report: ProgressCallback
 ) -> Binaries:
-    """Add the release's etcdutl to the files of an etcd image that cannot restore snapshots.
+    """Add the checksum of etcdutl from the matching etcd release to the checksums of an etcd
+    container image that has no tool for restoring snapshots.
 
     Kubernetes' images up to etcd 3.6.5 have no etcdutl. Before 3.6, their etcdctl is sufficient.
     """
@@ -187,8 +191,8 @@ async def _with_etcdutl(
 
 
 def _is_staged_downgrade(place: HostComponent, host: Host) -> bool:
-    """Return whether the release is older than the one selected on the host, and is still staged
-    there."""
+    """Return whether a component's version is older than the one that the host is configured to
+    run, and its binaries are still staged on the host."""
     installed = host.component(place.component)
     is_staged = place.version in installed.staged
     return (
@@ -201,7 +205,8 @@ def _is_staged_downgrade(place: HostComponent, host: Host) -> bool:
 def _current_releases(
     plan: Plan, state: ClusterState, places: Collection[HostComponent]
 ) -> Iterator[HostComponent]:
-    """Return the current releases of the components that the plan stops or uses.
+    """Return the currently installed versions of the components that the plan stops or uses, with
+    their hosts.
 
     A process that resumes an interrupted run may have to restart any of them, including those on
     machines that will be retired. All etcd members are included if the plan takes a snapshot,
@@ -240,7 +245,8 @@ def _pods_stopped_with_kubelets(plan: Plan, state: ClusterState) -> set[tuple[st
 def _running_releases(
     state: ClusterState, components: Collection[tuple[str, str]]
 ) -> Iterator[HostComponent]:
-    """Yield the running and the selected release of each (host, component) pair."""
+    """Yield, for each (host, component) pair, the version that is running and the version that is
+    configured to run."""
     for host in state.hosts:
         for installed in host.installed:
             if (host.name, installed.component) in components:

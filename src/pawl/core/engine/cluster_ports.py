@@ -1,4 +1,5 @@
-"""The ports of one cluster that the engine needs.
+"""The interfaces to one cluster's external systems, such as its hosts, etcd and the Kubernetes API,
+that are needed to execute a plan.
 
 `pawl.app.session.complete.Session` provides them for a real cluster. The simulator has its own.
 """
@@ -46,7 +47,8 @@ class ClusterPorts(Protocol):
     def runtime(self) -> Runtime: ...
     @property
     def kubeadm(self) -> Kubeadm | None:
-        """Return the kubeadm port, or None if the cluster was not created by kubeadm."""
+        """Return the interface for running kubeadm, or None if the cluster was not created by
+        kubeadm."""
         ...
 
     @property
@@ -71,8 +73,8 @@ class ClusterPorts(Protocol):
     def artifacts(self) -> Artifacts: ...
     @property
     def health_checks(self) -> MetricCheckSetup | None:
-        """Return the health check setup, or None if metrics are not configured or checks are
-        off."""
+        """Return the setup of the metric-based health checks, or None if no metrics server is
+        configured or the checks are disabled."""
         ...
 
     @property

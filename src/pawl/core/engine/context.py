@@ -1,4 +1,5 @@
-"""The engine's interface for step executors: cluster state, guarded side effects and waiting.
+"""The interface that the code of each upgrade step uses to read the cluster state, make fenced and
+journaled changes, and wait for conditions.
 
 An executor observes, acts and verifies. It never relies on state that it read before a side effect;
 `observe` reads the state again. Every wait polls a condition that returns the reason for waiting,
@@ -30,15 +31,15 @@ Condition = Callable[[ClusterState], str | None]
 waiting."""
 
 POLL_SECONDS = 0.2
-"""The default pause between polls. A poll itself takes 50-500 ms, depending on the parts that it
-reads, which limits the load on the cluster."""
+"""The default pause between polls of the cluster state. A poll itself takes 50-500 ms, depending on
+how much it reads, which limits the load on the cluster."""
 READ_ATTEMPTS, READ_RETRY_SECONDS = 3, 2.0
 """The maximum number of attempts to read all workloads, and the seconds between attempts."""
 CHECK_THEN_ACT_ATTEMPTS = 3
 """The maximum number of attempts for a command whose safety check expires before it reaches the
 host. Each attempt is allowed more time than the previous one."""
 HOSTS_ONLY: frozenset[StatePart] = frozenset()
-"""The `parts` argument for an observation that reads only the named hosts."""
+"""An empty selection of cluster state parts. Pass it as `parts` to poll only the named hosts."""
 
 
 class WaitTimeout(StepFailed):
@@ -50,7 +51,8 @@ class Interrupted(Exception):
 
 
 class Context:
-    """The state and services that an executor uses during one attempt of a step."""
+    """The state and services that the code of an upgrade step uses during one attempt of that
+    step."""
 
     def __init__(
         self,
@@ -69,8 +71,8 @@ class Context:
         self._readings, self._outages = run.cluster.readings, run.cluster.outages
         self._stopping = stopping
         self.gates = gates
-        """A function that takes a start time from `now`, and returns why the health checks since
-        that time block the run, or None if they do not."""
+        """A function that returns why the metric-based health checks since a given time block the
+        run, or None if they do not. The time is a value of `now`."""
 
     @property
     def policy(self) -> PolicyConfig:
@@ -87,7 +89,8 @@ class Context:
 
     @property
     def owner(self) -> str:
-        """Return the ownership marker that this run sets on the nodes that it cordons."""
+        """Return the owner ID that this run stores on the nodes that it cordons, to identify them
+        as its own."""
         return f"{OWNER_PREFIX}{self._record.run}"
 
     def now(self) -> float:
@@ -98,15 +101,15 @@ class Context:
         return anyio.current_time()
 
     async def observe(self, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS) -> ClusterState:
-        """Refresh `parts` of the cluster state and these hosts. The rest keeps its previous
-        values."""
+        """Poll the given hosts and the given `parts` of the cluster state again. The rest of the
+        cluster state keeps its previous values."""
         self.state = await self.tools.observer.refresh(self.state, *hosts, parts=parts)
         self._readings.note(self.now(), parts, self.state)
         self._outages.observe(self.state, hosts)
         return self.state
 
     async def observe_all(self) -> ClusterState:
-        """Observe the whole cluster."""
+        """Read the current state of the whole cluster."""
         self.state = await self.tools.observer.observe(self.state)
         self._readings.note(self.now(), ALL_PARTS, self.state)
         self._outages.observe(self.state)
@@ -133,12 +136,14 @@ class Context:
     def effect(
         self, name: str, target: str, *, on_host: bool = True
     ) -> AbstractAsyncContextManager[int]:
-        """Return a context manager that guards and journals one side effect. See
+        """Return a context manager for making one change to the cluster. It checks that this
+        process still controls the cluster, and records the change in the journal. See
         `Effects.effect`."""
         return self._effects.effect(self.step.id, name, target, on_host=on_host)
 
     async def check_then_act(self, operation: Callable[[], Awaitable[None]]) -> None:
-        """Run an operation that checks safety and then acts, and retry it if the check expires.
+        """Run an operation that makes a safety check and then changes the cluster, and retry it if
+        the check's result is too old by the time of the change.
 
         Retrying here avoids restarting the whole step, possibly while a component is stopped.
         """
@@ -165,8 +170,8 @@ class Context:
         return set(self._record.view().quarantined)
 
     def quarantine(self, node: str, why: str) -> bool:
-        """Quarantine a node, leaving it cordoned. Returns False if the policy's limit is
-        reached."""
+        """Quarantine a node: leave it cordoned and exclude it from the upgrade. Returns False if
+        the configured maximum of quarantined nodes is reached."""
         if len(self.quarantined | {node}) > self.policy.limits.max_quarantined:
             return False
         stamp = self._record.stamp()
@@ -174,7 +179,8 @@ class Context:
         return True
 
     def intended(self, owner: str, effect: str, target: str) -> bool:
-        """Return whether the run identified by `owner` journaled the intent to make this change."""
+        """Return whether the journal shows that the run identified by `owner` was about to make
+        this change to the cluster."""
         return self._record.intended(owner.removeprefix(OWNER_PREFIX), effect, target)
 
     def unhealthy_before(self) -> tuple[str, ...]:
@@ -186,7 +192,8 @@ class Context:
         return self._record.view().step(self.step.id).moved
 
     def rollback_advice(self) -> str:
-        """Return a sentence that describes the nearest available rollback."""
+        """Return a sentence that tells the operator how the upgrade can be rolled back from its
+        current state."""
         return paths.rollback_advice(self.plan, self._record.view(), self.state)
 
     def waiting(self, why: str) -> None:

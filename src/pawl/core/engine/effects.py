@@ -1,4 +1,5 @@
-"""Guard every side effect: check the fence, journal the intent, act, journal the result.
+"""Guard every change to the cluster: check that this process still has exclusive control, record
+the intended change in the journal, make it, and record the result.
 
     async with context.effect("stop", "etcd-1") as epoch:
         await runtime.stop("etcd-1", "etcd", 60, epoch)
@@ -32,7 +33,8 @@ process may take over the cluster."""
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):
-    """One side effect. `name` is a verb, such as "stop", and `target` is the affected object."""
+    """One change to the cluster. `name` is a verb, such as "stop", and `target` is the affected
+    object."""
 
     step: str
     name: str
@@ -40,7 +42,8 @@ class Effect(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class EffectHook(Protocol):
-    """Called before and after every side effect. Either method may raise or end the process."""
+    """A hook with one method that is called before every change to the cluster and one that is
+    called after it. Either method may raise or end the process."""
 
     async def before(self, effect: Effect) -> None: ...
 
@@ -56,7 +59,8 @@ class NoHook:
 
 
 class Effects:
-    """Guards and journals the side effects of one run."""
+    """Checks that a run still has exclusive control before each change to the cluster, and records
+    the change in the journal."""
 
     def __init__(self, guard: Fence, record: RunJournal, hook: EffectHook) -> None:
         self._guard = guard
@@ -67,7 +71,8 @@ class Effects:
     async def effect(
         self, step: str, name: str, target: str, *, on_host: bool = True
     ) -> AsyncIterator[int]:
-        """Guard and journal one change, and yield the fencing epoch to send with it.
+        """Check that this process still controls the cluster, record one change in the journal, and
+        yield the fencing token (epoch) to send with the change.
 
         See `Fence.check` for `on_host`.
         """

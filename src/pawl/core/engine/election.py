@@ -93,8 +93,8 @@ class Election:
             raise LeaseHeld(lease.holder, alive, _effective_duration(lease))
 
     async def renew(self, above: int = 0) -> int:
-        """Renew the Lease and return its fencing epoch, raising the epoch if necessary so that it
-        exceeds `above`.
+        """Renew the Lease and return its fencing token (epoch), first increasing the token if
+        necessary so that it exceeds `above`.
 
         A Lease that was deleted or cleared is written again, because no other process holds it.
 

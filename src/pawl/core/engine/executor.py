@@ -15,7 +15,8 @@ from pawl.core.model.settings.config import Config
 
 
 class OutOfService(NamedTuple):
-    """A component that is stopped, or an API server that is drained.
+    """A component that pawl has stopped, or an API server that it has drained from the load
+    balancer.
 
     `version` is the version that ran before the stop, or "" for a drained API server. `by`
     describes the responsible process.
@@ -40,20 +41,24 @@ class StepExecutor(Protocol):
         """Return the clock errors that prevent the run from starting."""
 
     async def perform(self, action: Action, ctx: Context, /) -> str:
-        """Execute an action, verify its end state, and return a note for the journal."""
+        """Execute a step's action, verify that the cluster reached the intended state, and return a
+        message to record in the journal."""
 
     async def restore_components(
         self, ctx: Context, outages: Sequence[OutOfService], /
     ) -> list[str]:
-        """Restart stopped components and re-enable drained API servers."""
+        """Restart the components that pawl stopped, and re-enable the API servers that it drained
+        from the load balancer."""
 
     async def uncordon_unchanged_nodes(self, ctx: Context, view: RunState, /) -> list[str]:
-        """Uncordon the nodes of failed steps that still run their old kubelet."""
+        """Uncordon each node whose upgrade step failed and that still runs its old kubelet."""
 
     async def resume_provider(self, ctx: Context, /, *, run_ended: bool) -> list[str]:
-        """Resume the machine provider's processes that a run has suspended."""
+        """Resume the machine provider's automatic processes, such as those of an Auto Scaling
+        group, that a run has suspended."""
 
     async def revert_all(
         self, ctx: Context, plan: Plan, view: RunState, notes: list[str], /
     ) -> str:
-        """Revert all temporary changes of an aborted run, adding one note per change."""
+        """Revert all temporary changes of an aborted run, and append a message about each one to
+        `notes`."""

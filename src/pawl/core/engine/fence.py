@@ -29,19 +29,21 @@ from pawl.core.ports.lock import LockRecord
 
 RENEW_INTERVAL_SECONDS = 3.0
 MAX_RENEWAL_AGE_SECONDS = 0.5
-"""The seconds for which a Lease renewal authorizes changes that no host fences, such as evictions.
-This lets concurrent evictions share one renewal."""
+"""The seconds after a Lease renewal during which pawl may make changes that no host checks against
+a fencing token, such as evictions. This lets concurrent evictions share one renewal."""
 HOST_RENEWAL_TIMEOUT_SECONDS = 2.0
 """The maximum seconds that a change on a host waits for the Lease to be renewed. Without etcd
 quorum every API request hangs, and the change may be the member start that restores quorum."""
 MAX_CONCURRENT_CLAIMS = 64
-"""The number of hosts that are claimed concurrently."""
+"""The number of hosts on which pawl stores its fencing token (epoch) concurrently when it takes
+control of a cluster."""
 MAX_EPOCH_INCREASES = 3
-"""The maximum number of times that pawl raises its fencing epoch above a host's epoch. If a host
-still rejects it, pawl concludes that another process is active."""
+"""The maximum number of times that pawl increases its fencing token (epoch) above the one stored on
+a host. If a host still rejects the token, pawl concludes that another process is active."""
 
 TRANSIENT_ERRORS = (Unreachable, Refused, StepFailed)
-"""Renewal errors that do not mean that another process holds the cluster, and are retried."""
+"""The errors from renewing the Lease that are retried, because they do not mean that another
+process controls the cluster."""
 
 
 class Fence:
@@ -62,8 +64,8 @@ class Fence:
         known_dead: Callable[[str], bool],
         random_below: Callable[[int], int] = secrets.randbelow,
     ) -> None:
-        """Create a fence that holds nothing yet. `random_below` returns a random integer below a
-        limit."""
+        """Initialize the fencing state, without taking control of the cluster yet. `random_below`
+        returns a random integer below a limit."""
         self.holder = holder
         self.epoch = 0
         self.lost: Fenced | None = None
@@ -95,7 +97,8 @@ class Fence:
         previous: LockRecord,
         on_wait: Callable[[str], None] = lambda cause: None,
     ) -> list[PawlError]:
-        """Acquire the Lease and claim the hosts.
+        """Take exclusive control of the cluster: acquire the Lease, and store this process's
+        fencing token (epoch) on the hosts.
 
         Args:
             hosts: The epoch that each host reports.
@@ -130,7 +133,8 @@ class Fence:
     async def _acquire_lease(
         self, epoch_floor: Callable[[int], int], dead_holder: str, on_wait: Callable[[str], None]
     ) -> int:
-        """Acquire the Lease once no live pawl process holds it, and return its epoch.
+        """Acquire the Lease once no live pawl process holds it, and return the new fencing token
+        (epoch).
 
         The API may be unreachable for a whole Lease duration, for example because a killed pawl
         process left an etcd member stopped. In that case, a random higher epoch is used. The hosts
@@ -170,8 +174,8 @@ class Fence:
             await self._clock.sleep(LEASE_POLL_SECONDS)
 
     async def claim(self, hosts: Collection[str]) -> list[PawlError]:
-        """Store this process's epoch on the hosts, and update `out_of_service` from their
-        responses.
+        """Store this process's fencing token (epoch) on the hosts, and update `out_of_service` with
+        the components that they report as stopped or drained by pawl.
 
         Returns:
             An error for each host that is unreachable or cannot store the epoch. These errors are
@@ -193,7 +197,8 @@ class Fence:
         return record.epoch in self._epochs
 
     async def _claim(self, hosts: Collection[str]) -> tuple[list[PawlError], Fenced | None]:
-        """Claim the hosts. Returns the errors, and the rejection with the highest epoch, if any."""
+        """Store this process's fencing token (epoch) on the hosts. Returns the errors and, if any
+        hosts rejected the token, the rejection from the host with the highest one."""
         epoch, limit = self.epoch, anyio.CapacityLimiter(MAX_CONCURRENT_CLAIMS)
         self._epochs.add(epoch)
         newer: list[Fenced] = []
@@ -218,8 +223,8 @@ class Fence:
         return errors, max(newer, key=lambda e: e.epoch, default=None)
 
     async def _raise_epoch(self, newer: Fenced) -> None:
-        """Raise this process's epoch above a host's, provided that this process still holds the
-        Lease.
+        """Increase this process's fencing token (epoch) above the one that a host stores, provided
+        that this process still holds the Lease.
 
         The host's epoch then came from a process that has exited or cannot reach the API. If the
         Lease is not held or cannot be renewed, `newer` is raised.
@@ -234,7 +239,8 @@ class Fence:
         self._renewed = requested_at
 
     async def check(self, *, on_host: bool) -> None:
-        """Raise `Fenced` if this process has lost the cluster. Called before every side effect.
+        """Raise `Fenced` if this process has lost exclusive control of the cluster. Called before
+        every change.
 
         Args:
             on_host: Whether the change is made on a host, which checks the epoch itself. Changes to
@@ -255,7 +261,8 @@ class Fence:
                 ) from error
 
     async def handle_rejection(self, epoch: int, rejection: Fenced) -> PawlError:
-        """Return the error to raise after a host rejected `epoch`.
+        """Return the error to raise after a host rejected a command because of its fencing token,
+        `epoch`.
 
         The error is temporary if this process's epoch has increased since, or could be increased
         now, or if the host stores an invalid epoch. Otherwise, another process has taken over, and
@@ -327,7 +334,8 @@ class Fence:
 
 
 def _invalid_epoch_error(rejection: Fenced) -> Temporary:
-    """Return the error for a host that stores an epoch that no pawl process can have used."""
+    """Return the error for a host that stores a fencing token (epoch) that no pawl process can have
+    used."""
     return Temporary(
         f"{rejection.host} rejects commands because it stores the epoch {rejection.epoch}, which "
         "no pawl "

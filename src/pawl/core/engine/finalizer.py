@@ -21,7 +21,8 @@ from pawl.core.planning.rollback import paths
 
 
 class RunFinalizer:
-    """Ends one run. It runs in the steps' task group, so that its cleanup is fenced as well."""
+    """Cleans up at the end of a run. It runs in the same task group as the run's steps, so that
+    fencing also protects the cleanup."""
 
     def __init__(
         self,
@@ -36,7 +37,8 @@ class RunFinalizer:
         self._steps, self._leftovers, self._watchers = steps, leftovers, watchers
 
     async def end(self, outcome: str, why: str) -> RunEnded:
-        """Restore components that are out of service, then journal and return the outcome."""
+        """End the run: restore the components that are out of service, then record the run's
+        outcome in the journal and return it."""
         if outcome != "done":
             ctx = self._steps.context(self._steps.internal_step(RECOVERY_STEP), self._cluster.state)
             why = _with_notes(why, *await self._leftovers.restore_all(ctx))
@@ -60,7 +62,8 @@ class RunFinalizer:
         return ended
 
     async def _resume_provider(self, *, run_ended: bool) -> list[str]:
-        """Resume the machine provider's suspended processes. A failure is returned as a note."""
+        """Resume the machine provider's automatic processes that the run suspended. A failure is
+        returned as a message instead of being raised."""
         try:
             return await self._steps.with_retries(
                 self._steps.internal_step(RECOVERY_STEP),
@@ -98,7 +101,8 @@ class RunFinalizer:
 
 
 def _with_notes(message: str, *notes: str) -> str:
-    """Add each note to a run's final message as a line. A next action remains the last line."""
+    """Add each of `notes` as a line to a run's final message. If the message ends with the
+    operator's next action, that remains the last line."""
     report, marker, action = message.rpartition(NEXT_ACTION)
     if not marker:
         return "\n".join(filter(None, (message, *notes)))

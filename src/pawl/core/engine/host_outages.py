@@ -22,7 +22,8 @@ class HostOutages:
         self._boot_ids: dict[str, str] = {}
 
     def observe(self, state: ClusterState, hosts: Collection[str] | None = None) -> None:
-        """Journal the changes on `hosts`, which were just polled. None means every host."""
+        """Record in the journal which of the `hosts` that were just polled have become unreachable,
+        returned or rebooted. None means every host."""
         for host in state.hosts:
             if hosts is not None and host.name not in hosts:
                 continue

@@ -39,7 +39,7 @@ def holder_identity(pid: int | None = None) -> str:
 
 
 def known_dead(name: str) -> bool:
-    """Return whether the holder was a process on this machine that has exited.
+    """Return whether the process that holds a lock or Lease ran on this machine and has exited.
 
     Only then can its Lease be taken before it expires.
     """
@@ -52,7 +52,7 @@ def known_dead(name: str) -> bool:
 
 
 def is_alive_locally(name: str) -> bool:
-    """Return whether the holder is a running process on this machine.
+    """Return whether the process that holds a lock or Lease is running on this machine.
 
     Returns False if that cannot be determined, for example for a process in another container.
     """
@@ -61,7 +61,8 @@ def is_alive_locally(name: str) -> bool:
 
 
 def _local_identity_parts(name: str) -> list[str]:
-    """Split a holder identity. Returns [] if it is malformed or belongs to another machine."""
+    """Split the identity string of a lock-holding process into its fields. Returns [] if it is
+    malformed or belongs to another machine."""
     parts = name.split(SEPARATOR)
     is_local = len(parts) == 5 and parts[0] == socket.gethostname() and parts[3].isdecimal()
     return parts if is_local else []

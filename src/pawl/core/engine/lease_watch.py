@@ -21,7 +21,8 @@ the API was available during the gap."""
 
 
 class LeaseWatch:
-    """A `Lease` port that tracks how long the Lease has been unchanged.
+    """A wrapper around the client for the cluster's Lease that tracks how long the Lease has been
+    unchanged.
 
     `since` is the time at which the current version was first read. The holder cannot renew the
     Lease while the API is unavailable, so `since` is moved forward by any period that included a
@@ -52,7 +53,8 @@ class LeaseWatch:
         return lease
 
     async def write(self, wanted: LeaseRecord, over: LeaseRecord | None) -> LeaseRecord | None:
-        """Replace the Lease record `over` with `wanted`. See `Lease.write`."""
+        """Write `wanted` to the Lease, replacing the previously read record `over`. See
+        `Lease.write`."""
         written = await self._lease.write(wanted, over)
         self._written = self._written or written is not None
         return written

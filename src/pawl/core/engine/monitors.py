@@ -12,8 +12,8 @@ from pawl.core.verify.checks.silencing import Silencer
 
 
 class Monitors:
-    """Starts each background task in `group`, if its metrics server or Alertmanager is
-    configured."""
+    """Starts a run's background tasks in `group`: metric checks if a metrics server is configured,
+    and alert silencing if an Alertmanager is."""
 
     def __init__(self, group: TaskGroup, run: RunScope) -> None:
         tools, record = run.tools, run.record
@@ -45,7 +45,8 @@ class Monitors:
             group.start_soon(self._silencer.keep)
 
     def health_check_blocker(self, since: float) -> str | None:
-        """Return why the health checks block progress for the period since `since`, or None."""
+        """Return why the metric-based health checks since the time `since` block the run, or None
+        if they do not."""
         return self._gates.soak_blocker(since) if self._gates is not None else None
 
     def on_step_started(self) -> None:

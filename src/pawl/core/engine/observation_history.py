@@ -13,7 +13,8 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.observer import StatePart
 
 HISTORY_SIZE = 24
-"""The number of observations to keep. At up to four polls per second, this covers at least 6 s."""
+"""The number of recent polls of the cluster state to keep. At up to four polls per second, this
+covers at least 6 s."""
 
 
 class ObservationHistory:
@@ -23,14 +24,15 @@ class ObservationHistory:
         )
 
     def note(self, at: float, parts: frozenset[StatePart], state: ClusterState) -> None:
-        """Add an observation of `parts`. `at` is the monotonic time in seconds."""
+        """Add a poll of the cluster state to the history. `parts` are the parts of the state that
+        it read, and `at` is the monotonic time in seconds."""
         self._history.append((at, parts, state))
 
     def satisfied_since(
         self, condition: Callable[[ClusterState], str | None], parts: frozenset[StatePart]
     ) -> float | None:
-        """Return the time since which the condition has held in all observations that include
-        `parts`.
+        """Return the time since which a condition has held in every poll that read the given
+        `parts` of the cluster state.
 
         Returns None if there is no such observation, or if the condition does not hold in the
         latest.

@@ -31,7 +31,8 @@ def trusted_hosts(state: ClusterState) -> list[str]:
 async def write(
     hosts: Hosts, names: Iterable[str], plan: Plan, status: PlanStatus, epoch: int
 ) -> None:
-    """Record the plan's status on these hosts. A host that fails is skipped: one record is enough.
+    """Record the plan's status on these hosts. A host on which the write fails is skipped, because
+    a record on one host is enough.
 
     A plan without steps is not recorded; `pawl abort` uses one in place of an unverified plan.
     """
@@ -45,7 +46,8 @@ async def write(
 
 
 async def end_origin(tools: ClusterPorts, names: Iterable[str], plan: Plan, epoch: int) -> None:
-    """If the plan is a rollback, record that the plan which it reverts has ended.
+    """If the plan is a rollback, record on the hosts that the upgrade plan which it reverts has
+    ended.
 
     Otherwise that plan would count as in progress forever, and could run again unverified.
     """
@@ -56,7 +58,7 @@ async def end_origin(tools: ClusterPorts, names: Iterable[str], plan: Plan, epoc
 
 
 async def read(tools: ClusterPorts, plan: Plan) -> set[PlanStatus]:
-    """Return the statuses that the trusted hosts have recorded for the plan.
+    """Return the statuses that the etcd and control plane hosts have recorded for the plan.
 
     Raises:
         Unreachable: None of these hosts responds.

@@ -31,7 +31,8 @@ API_SERVER = "kube-apiserver"
 
 
 class Recovery:
-    """Restores the components that the hosts have reported as out of service."""
+    """Restores the components that, according to their hosts, a pawl process stopped or drained
+    from the load balancer."""
 
     def __init__(
         self, guard: Fence, plan: Plan, balancer: LoadBalancerConfig | None, executor: StepExecutor
@@ -51,8 +52,8 @@ class Recovery:
         )
 
     def pending(self, view: RunState, state: ClusterState) -> list[OutOfService]:
-        """Return the components to restore now, except those whose upgrade this run will
-        complete."""
+        """Return the out-of-service components to bring back now, except those whose upgrade this
+        run will complete."""
         return [
             outage
             for outage in self._outages(state)
@@ -62,13 +63,15 @@ class Recovery:
         ]
 
     async def restore(self, ctx: Context, outages: Sequence[OutOfService]) -> None:
-        """Try once to restore each component. Failures are retried when the run ends."""
+        """Try once to bring each out-of-service component back into service. Failures are retried
+        when the run ends."""
         self._tried.update(outages)
         for note in await self._executor.restore_components(ctx, outages):
             ctx.waiting(note)
 
     async def restore_all(self, ctx: Context) -> list[str]:
-        """Restore all components when the run ends early, and return one sentence for each.
+        """Bring all out-of-service components back into service when the run ends early, and return
+        a message about each.
 
         This includes components whose upgrade this run was going to complete, those that it stopped
         itself, and those that a process without the Lease has stopped since the run began.
@@ -84,7 +87,7 @@ class Recovery:
         )
 
     def _outages(self, state: ClusterState, *, include_own: bool = False) -> list[OutOfService]:
-        """Return the components that are out of service, in the order in which to restore them.
+        """Return the components that are out of service, in the order in which to bring them back.
 
         A kubelet that runs static pods comes first, then etcd, then API servers. If `include_own`
         is true, the components that this run took out of service are included.

@@ -18,11 +18,12 @@ from pawl.core.ports.clock import Clock
 from pawl.core.ports.journal import Journal, Stamp
 
 APPROVALS = ""
-"""The journal stream for approvals, which refer to a plan and are given before a run exists."""
+"""The name under which the journal stores approvals. They are separate from the events of runs,
+because an approval refers to a plan and is given before a run exists."""
 
 
 class RunListener:
-    """Receives the progress of a run. The base class ignores it.
+    """Receives progress updates from a run. The methods of this base class do nothing.
 
     `event` is called for each journaled event, and `progress` with the current reason for waiting
     after each poll.
@@ -51,14 +52,15 @@ class RunJournal:
         self._cursor = 0
         self._intents: dict[str, tuple[set[tuple[str, str]], int]] = {}
         self.lost = False
-        """Set when the journal has failed. Later events only go to the listener."""
+        """Whether writing to the journal has failed. Later events then only go to the progress
+        display."""
 
     def stamp(self) -> Stamp:
         """Return the fields that every event of this run carries."""
         return Stamp(at=self._clock.now(), run=self.run, epoch=self._guard.epoch)
 
     def append(self, event: AnyEvent) -> None:
-        """Write the event to disk, then pass it to the listener.
+        """Write an event to the journal on disk, then pass it to the progress display.
 
         The end of a step also ends all waits, so that a later wait with the same reason is timed
         separately.
@@ -95,7 +97,7 @@ class RunJournal:
         return self._view
 
     def intended(self, run: str, effect: str, target: str) -> bool:
-        """Return whether a run journaled the intent to make this change.
+        """Return whether the journal shows that a run was about to make this change to the cluster.
 
         `run` comes from a label and is untrusted. It may contain characters that the database
         rejects.

@@ -15,7 +15,7 @@ from pawl.core.model.plan import Plan
 
 @dataclass(frozen=True)
 class RunScope:
-    """The plan, ports and mutable state of one run."""
+    """The plan, the interfaces to external systems, and the mutable state of one run."""
 
     plan: Plan
     tools: ClusterPorts

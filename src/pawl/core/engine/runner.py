@@ -174,7 +174,8 @@ class Runner:
         return ended
 
     async def _with_steps(self, operation: Callable[[StepRunner, Monitors], Awaitable[T]]) -> T:
-        """Run an operation with a step runner, while the Lease is renewed in the background."""
+        """Call `operation` with an object that executes the plan's steps, while the Lease is
+        renewed in the background."""
         try:
             async with anyio.create_task_group() as group:
                 group.start_soon(self._fence.keep)
@@ -187,13 +188,14 @@ class Runner:
         return result
 
     async def _restore_components(self, steps: StepRunner, _: Monitors) -> list[str]:
-        """Restart the components that this run stopped, and return one sentence for each."""
+        """Restart the components that this run stopped, and return a message about each."""
         return await self._recovery.restore_all(
             steps.context(steps.internal_step(RECOVERY_STEP), self._cluster.state)
         )
 
     def _report_wait(self, why: str) -> None:
-        """Report a wait that occurs before the run starts, without journaling it."""
+        """Show the operator why pawl is waiting before the run starts, without recording that in
+        the journal."""
         self._journal.listener.event(Waiting(step="", why=why, **self._journal.stamp()))
 
     async def _loop(self, state: ClusterState, steps: StepRunner, watchers: Monitors) -> RunEnded:
@@ -251,11 +253,12 @@ class Runner:
             state = await self._cluster.refresh(state, for_cluster=for_cluster)
 
     def _should_pause_for_approval(self, decision: Wait) -> bool:
-        """Return whether the run needs only an approval and is configured not to wait for it."""
+        """Return whether the run is blocked only by a missing approval, and is configured to exit
+        rather than wait for it."""
         return not self._wait_for_approval and not self._active.steps and decision.until is None
 
     async def _sleep(self, decision: object) -> None:
-        """Sleep until a step ends or the next observation is due."""
+        """Sleep until a step ends or the next poll of the cluster state is due."""
         seconds = BUSY_TICK_SECONDS if self._active.steps else TICK_SECONDS
         if isinstance(decision, Wait) and decision.until is not None:
             seconds = min(TICK_SECONDS, max(0.1, decision.until - self._tools.clock.now()))
@@ -263,7 +266,8 @@ class Runner:
             await self._active.over.wait()
 
     def _record_completed_steps(self, view: RunState, state: ClusterState) -> RunState:
-        """Journal the steps whose end state already holds, and return the updated run state.
+        """Record in the journal the steps whose intended result the cluster already has, and return
+        the updated run state.
 
         Such a step was completed manually, or by a process that died before journaling it.
         Recording it prevents the step from appearing incomplete while a later step changes the same

@@ -18,14 +18,14 @@ from pawl.core.ports.observer import ALL_PARTS, Observer
 FULL_INTERVAL_SECONDS = 30.0
 """The seconds between observations of the whole cluster while a step is running."""
 FULL_INTERVAL_WAITING_SECONDS = 5.0
-"""The seconds between observations of the whole cluster while the run waits for the cluster. The
-interval is short, because the awaited change may be on any host."""
+"""The seconds between polls of the whole cluster while the run waits for the cluster state to
+change. The interval is short, because the awaited change may be on any host."""
 FULL_INTERVAL_IDLE_SECONDS = 120.0
 """The seconds between observations of the whole cluster while no step is running. The interval is
 long, because such an observation delays the next step."""
 MACHINE_REMOVALS = (ReplaceEtcdMachine, RetireControlPlane, RetireNode)
-"""The actions that remove a machine. Observations of the whole cluster are postponed while one
-runs, because they would wait for the removed machine to time out."""
+"""The types of step that remove a machine. Polls of the whole cluster are postponed while one runs,
+because they would wait for the removed machine to time out."""
 
 
 class StateCache:
@@ -47,15 +47,16 @@ class StateCache:
 
     @property
     def age(self) -> float:
-        """Return the number of seconds since the latest observation."""
+        """Return the number of seconds since the cluster state was last polled."""
         return anyio.current_time() - self._observed_at
 
     def touch(self, hosts: tuple[str, ...]) -> None:
-        """Include these hosts in the next observation."""
+        """Include these hosts in the next poll of the cluster state."""
         self._touched |= set(hosts)
 
     async def observe_all(self, known: ClusterState | None = None) -> ClusterState:
-        """Observe the whole cluster. Values from `known` replace those that cannot be read."""
+        """Read the state of the whole cluster. Values that cannot be read are taken from the
+        earlier state `known`."""
         self._live.over = anyio.Event()
         state = await self._observer.observe(known)
         self._fully_observed_at = anyio.current_time()
@@ -64,7 +65,7 @@ class StateCache:
         return self._store(state)
 
     async def refresh(self, state: ClusterState, *, for_cluster: bool = False) -> ClusterState:
-        """Refresh the hosts that the steps affect, or everything if a full observation is due.
+        """Poll the hosts that the running steps affect, or the whole cluster if a full poll is due.
 
         Args:
             for_cluster: Whether the run is waiting for a change in the cluster rather than for a

@@ -52,8 +52,8 @@ TRANSIENT_ATTEMPTS = 6
 step's attempt counts as failed."""
 UNREACHABLE_DELAY = 2.0
 CANCELABLE_ACTIONS = (StageBinaries, StageImages, BackupEtcd)
-"""Steps that are canceled immediately when the run stops. Their transfers can take minutes, and
-canceling leaves only a temporary directory."""
+"""The types of step that are canceled immediately when the run stops. Their file transfers can take
+minutes, and canceling leaves only a temporary directory."""
 RECOVERY_STEP = "left-out"
 """The ID of the internal step that restores out-of-service components. It cannot be stopped."""
 ABORT_STEP = "abort"
@@ -61,7 +61,7 @@ ABORT_STEP = "abort"
 
 
 class StepRunner:
-    """Executes the steps of one run as tasks of `group`."""
+    """Executes the steps of one run as concurrent tasks in the task group `group`."""
 
     def __init__(
         self,
@@ -239,7 +239,8 @@ class StepRunner:
         return Step(id=name, phase="verify", action=VerifyUpgrade())
 
     def context(self, step: Step, state: ClusterState) -> Context:
-        """Create the context for one attempt of a step."""
+        """Create the object that gives one attempt of a step access to the cluster and the
+        journal."""
         stopping: dict[str, Callable[[], str | None]] = {
             ABORT_STEP: self._stop,
             RECOVERY_STEP: lambda: None,

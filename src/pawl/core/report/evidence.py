@@ -1,4 +1,5 @@
-"""The format of the prober's output (one JSON record per line), and statistics over the records.
+"""The output format of the prober, which sends synthetic traffic during an upgrade (one JSON record
+per line), and statistics over its records.
 
 A record is a JSON array whose first element is its type tag, because at 200 records per second
 field names would take up most of the file. Times are Unix times and durations are milliseconds.
@@ -21,7 +22,8 @@ STALL_MS = 100.0
 """Latency in milliseconds above which a request counts as stalled."""
 
 MAX_WRITE_GAPS = 40
-"""Number of gaps between etcd writes that a report shows, longest first."""
+"""The number of gaps between the prober's acknowledged etcd writes that a report shows, longest
+first."""
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag_field="k", gc=False):
@@ -107,7 +109,8 @@ class MemberStatus(Record, frozen=True, kw_only=True, tag="s"):
 
 
 class WatchSeen(Record, frozen=True, kw_only=True, tag="v"):
-    """A watch event for a probe write, which was either delivered or missed its deadline."""
+    """A record of whether the Kubernetes watch event for one of the prober's writes was delivered
+    or missed its deadline."""
 
     name: str
     version: str
@@ -116,8 +119,8 @@ class WatchSeen(Record, frozen=True, kw_only=True, tag="v"):
 
 
 class WatchOpened(Record, frozen=True, kw_only=True, tag="o"):
-    """The prober opened its watch. `how` is "list", "resume" (from the last resourceVersion) or
-    "relist" (after HTTP 410)."""
+    """A record that the prober opened its Kubernetes watch. `how` is "list", "resume" (from the
+    last resourceVersion) or "relist" (after HTTP 410)."""
 
     how: str
     why: str = ""
@@ -250,8 +253,8 @@ class Interval(msgspec.Struct, frozen=True):
 def unmeasured_intervals(
     ticks: Iterable[float], start: float, end: float, slack: float = 3.0
 ) -> tuple[Interval, ...]:
-    """Return the intervals within [start, end] in which no heartbeat occurred for more than `slack`
-    seconds."""
+    """Return the intervals within [start, end] that were not measured, because the prober wrote no
+    heartbeat for more than `slack` seconds."""
     if end <= start:
         return ()
     holes: list[Interval] = []

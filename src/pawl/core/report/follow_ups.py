@@ -28,7 +28,7 @@ def follow_ups(
     *,
     completed: bool,
 ) -> tuple[str, ...]:
-    """Return the remaining tasks, the most urgent first.
+    """Return what the operator still has to do after a run, the most urgent task first.
 
     Args:
         plan: The plan of the run.

@@ -32,7 +32,7 @@ HEALTH_WAIT = 30.0
 """The seconds that a run must wait for cluster health before the wait is reported as an incident.
 Shorter waits are routine after a component restarts."""
 MACHINE_EFFECTS = ("add-machine", "remove-machine", "replace-machine")
-"""The journaled side effects after which a host is expected to be unreachable."""
+"""The changes in a run's journal after which a host is expected to be unreachable."""
 
 
 class Incident(msgspec.Struct, frozen=True, kw_only=True):
@@ -66,7 +66,8 @@ def _next_event_time(
 
 
 def _step_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
-    """Yield failed attempts, automatic rollbacks, quarantined nodes and long waits for health."""
+    """Yield an incident for each failed step attempt, automatic rollback, quarantined node and long
+    wait for the cluster to become healthy."""
     waited_until = 0.0
     for index, event in enumerate(events):
         if isinstance(event, journal.StepFailed):
@@ -124,7 +125,8 @@ def _completion_time(events: Sequence[AnyEvent], index: int, step: str) -> float
 
 
 def _host_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
-    """Yield the hosts that were lost or rebooted, except for machines that the run replaces."""
+    """Yield an incident for each host that became unreachable or rebooted, except for machines that
+    the run replaces."""
     replacing: dict[str, str] = {}
     removed: set[str] = set()
     lost: dict[str, float] = {}
@@ -163,7 +165,8 @@ def _host_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
 
 
 def _run_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
-    """Yield pauses, aborts, halts, and the times when the pawl process was stopped or killed."""
+    """Yield an incident for each time that the run was paused, aborted or halted, or that the pawl
+    process was stopped or killed."""
     process: journal.RunStarted | None = None
     last_activity, step_failed = 0.0, False
 

@@ -35,7 +35,7 @@ MIN_BASELINE_FAILURES = 5
 """Number of failed requests before the run at which a probe counts as already failing."""
 WRITES_LOST, ETCD_CONSISTENCY = "acknowledged etcd writes lost", "etcd member ids and HashKV"
 DATA_INTEGRITY_INDICATORS = (WRITES_LOST, ETCD_CONSISTENCY)
-"""The indicators that detect lost or inconsistent etcd data."""
+"""The service level indicators of a run that detect lost or inconsistent etcd data."""
 INCONSISTENT_MESSAGE = "member ids changed, or HashKV differs between members"
 
 
@@ -54,8 +54,8 @@ class Indicator(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def is_data_integrity_failure(description: str) -> bool:
-    """Return whether the description of a missed target reports lost or inconsistent etcd data. An
-    operator cannot accept such a failure."""
+    """Return whether a message about a missed service level target reports lost or inconsistent
+    etcd data. An operator cannot override such a failure."""
     return WRITES_LOST in description or INCONSISTENT_MESSAGE in description
 
 
@@ -68,7 +68,8 @@ def _indicator(name: str, value: str, target: str, ok: bool | None, description:
 def evaluate_indicators(
     measured: ProbeResults | None, *, unreverted_changes: int | None
 ) -> tuple[Indicator, ...]:
-    """Return all indicators of a run in report order, including those that were not measured.
+    """Return all service level indicators of a run in the order that the report shows them,
+    including those that were not measured.
 
     Args:
         measured: The prober's results, or None if it did not run.
@@ -168,8 +169,8 @@ def _watch(watch: WatchStats) -> Indicator:
 
 
 def _failed_requests(probe: ProbeStats, label: str) -> Indicator:
-    """Evaluate the failed requests of a probe. The result is inconclusive if the failure rate
-    was at least as high before the run."""
+    """Return the service level indicator for the failed requests of a synthetic probe. It is
+    inconclusive if the failure rate was at least as high before the run."""
     value, name = f"{probe.failed} of {probe.requests:,}", f"{label}: requests failed"
     baseline = probe.before
     if (
@@ -198,8 +199,8 @@ def _failed_requests(probe: ProbeStats, label: str) -> Indicator:
 
 
 def _inconclusive_if_idle(figure: Indicator, idle_seconds: float) -> Indicator:
-    """Mark a passing indicator as inconclusive if its probe sent no requests for `idle_seconds`
-    seconds, because an idle probe cannot detect failures."""
+    """Mark a passing service level indicator as inconclusive if its probe sent no requests for
+    `idle_seconds` seconds, because an idle probe cannot detect failures."""
     if not figure.ok or not idle_seconds:
         return figure
     suffix = f", but nothing was sent for {idle_seconds:.0f} s"
@@ -209,7 +210,8 @@ def _inconclusive_if_idle(figure: Indicator, idle_seconds: float) -> Indicator:
 
 
 def _latency(probe: ProbeStats, label: str) -> Indicator:
-    """Evaluate the 99th percentile and the number of slow requests against the baseline."""
+    """Evaluate a probe's 99th percentile latency and its number of slow requests, against limits
+    that allow for its latency before the run."""
     baseline = (probe.before and probe.before.p90_ms) or 0.0
     limit, threshold = P99_MS + baseline, f"{(SLOW_MS + baseline) / 1000:.1f} s"
     target = f"p99 ≤ {limit:,.0f} ms, ≤ {SLOW_REQUESTS} over {threshold}"

@@ -40,7 +40,8 @@ def _incidents(report: Report) -> list[str]:
 
 
 def render(report: Report, *, summary: bool = False) -> str:
-    """Return the report. A `summary` has only the verdict, incidents and follow-up tasks."""
+    """Return the report of a run as Markdown. With `summary`, it has only the verdict, incidents
+    and follow-up tasks."""
     lines = [
         f"# {markdown(f'{report.cluster}: {report.goal}')}",
         "",

@@ -150,7 +150,8 @@ class _ProberRecords:
         self.overlaps_interval = False
         self.has_writes = False
         self.acked = array("q")
-        """A flat array of (writer, sequence number, revision) for each acknowledged write."""
+        """The (writer, sequence number, revision) of each probe write that etcd acknowledged, as a
+        flat array."""
         self.by_type: dict[type, list[Any]] = {}
 
     def only(self, kind: type[R]) -> list[R]:
@@ -361,7 +362,8 @@ def _etcd(
 
 
 def _read_back(prober: _ProberRecords, orphaned: Sequence[OrphanedWrites]) -> Sequence[ReadBack]:
-    """Return the results of verifying one prober's etcd writes on each member.
+    """Return, for each etcd member, the result of reading back the keys that one prober process
+    wrote.
 
     The writes were read back either by that prober or by a later prober of the same upgrade, which
     then deleted them. Writes made after that check cannot be verified.
@@ -395,7 +397,8 @@ def _read_back(prober: _ProberRecords, orphaned: Sequence[OrphanedWrites]) -> Se
 
 
 def _total_lost(lost_per_member: Sequence[Sequence[int]]) -> int | None:
-    """Return the total number of lost etcd writes, counting the worst member for each prober.
+    """Return the total number of acknowledged etcd writes that were lost. For each prober process,
+    this counts the etcd member that lacks the most of its writes.
 
     Returns None if no loss was found but at least one prober did not verify its writes.
     """

@@ -40,7 +40,8 @@ class PlanComparison(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def compare(plan: Plan, others: Sequence[tuple[Plan, RunState]]) -> PlanComparison:
-    """Compare a plan with the completed runs in `others` that had the same target."""
+    """Compare a plan with the completed runs in `others` that upgraded to the same target
+    versions."""
     comparable = [
         (other, view)
         for other, view in others

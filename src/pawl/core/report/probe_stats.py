@@ -41,8 +41,8 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RequestSample(msgspec.Struct, frozen=True, kw_only=True):
-    """A failed or slow probe request. `control_ms` is the prober's own longest delay at that
-    time."""
+    """A failed or slow probe request. `control_ms` is the longest delay inside the probing process
+    itself at that time, which the cluster did not cause."""
 
     at: float
     op: str
@@ -53,7 +53,8 @@ class RequestSample(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ProbeBaseline(msgspec.Struct, frozen=True, kw_only=True):
-    """The baseline of a probe, measured before the run changed anything.
+    """The request statistics of a probe before the run changed anything, which serve as its
+    baseline.
 
     `p90_ms` and `worst_ms` describe the successful requests, and are None if there were too few.
     """
@@ -187,7 +188,7 @@ class ProbeAggregator:
                 self._samples = self._slowest()
 
     def add_baseline(self, r: Request) -> None:
-        """Add a request from before the run to the baseline."""
+        """Add a probe request from before the run to the baseline for latency and failures."""
         if r.ok:
             self._baseline_ms.append(r.ms)
         else:
@@ -196,8 +197,8 @@ class ProbeAggregator:
     def probe(
         self, name: str, control: Mapping[int, float], holes: Sequence[Interval], rate: float
     ) -> ProbeStats:
-        """Return the statistics of the probe. `control` maps each second to the prober's own
-        longest delay in milliseconds."""
+        """Return the request statistics of the probe. `control` maps each second to the longest
+        delay inside the probing process itself, in milliseconds."""
         times, before = self._buckets.all_ms(), self._baseline()
         threshold = SLOW_MS + ((before and before.p90_ms) or 0.0)
         return ProbeStats(
@@ -246,7 +247,8 @@ class ProbeAggregator:
 
 
 def _control_during(control: Mapping[int, float], start: float, end: float) -> float | None:
-    """Return the prober's own longest delay between `start` and `end`, in milliseconds.
+    """Return the longest delay inside the probing process itself between `start` and `end`, in
+    milliseconds.
 
     A heartbeat is written at the end of the second that it covers, so one extra second is included.
     """

@@ -15,7 +15,8 @@ from pawl.core.scheduling.predict import busy_seconds
 
 ETCD, API_SERVER = "etcd", "kube-apiserver"
 DISRUPTING_EFFECTS = {"drain-balancer": API_SERVER, "replace-machine": ETCD}
-"""Effects on a host that take a component out of service, in addition to `stop`."""
+"""Maps each operation that takes a control plane component out of service, other than `stop`, to
+the component that it affects."""
 
 
 class Outage(msgspec.Struct, frozen=True, kw_only=True):
@@ -96,7 +97,7 @@ def redundancy(
 def unplanned_etcd_outages(
     events: Sequence[AnyEvent], down: Sequence[MemberDowntime]
 ) -> Iterator[Incident]:
-    """Yield an incident for each measured outage of a member that the run had not stopped."""
+    """Yield an incident for each measured outage of an etcd member that the run had not stopped."""
     stops = [o for o in _planned_outages(events, max(e.at for e in events)) if o.component == ETCD]
     for outage in down:
         if not any(o.host == outage.host and o.at <= outage.at <= o.until for o in stops):
@@ -110,7 +111,8 @@ def unplanned_etcd_outages(
 
 
 def _planned_outages(events: Sequence[AnyEvent], end: float) -> Iterator[Outage]:
-    """Yield the intervals from taking a component out of service until it was verified again."""
+    """Yield the intervals from when a run took a component out of service until it verified that
+    the component was back."""
     out: dict[tuple[str, str], journal.EffectIntended] = {}
     for event in events:
         if isinstance(event, journal.EffectIntended):
@@ -131,8 +133,8 @@ def _planned_outages(events: Sequence[AnyEvent], end: float) -> Iterator[Outage]
 
 
 def _restores(event: AnyEvent, cause: journal.EffectIntended, host: str, component: str) -> bool:
-    """Return whether the event shows that the component that `cause` took out of service has
-    recovered."""
+    """Return whether a journal event shows that a component is back in service after the earlier
+    event `cause` took it out of service."""
     if isinstance(event, journal.StepDone):
         return event.step == cause.step
     if isinstance(event, journal.EffectDone):

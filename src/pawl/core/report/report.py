@@ -57,7 +57,8 @@ from pawl.core.verify.analysis.results import MetricEvaluation
 
 Outcome = Literal["done", "failed", "not finished", "waiting"]
 ROLLBACK_LIMITS = ("PAWL-C005", "PAWL-C029")
-"""The warnings about a best-effort rollback, which the report repeats."""
+"""The codes of the plan warnings that a rollback is only best-effort. The report of the run repeats
+these warnings."""
 BASELINE_SECONDS = 600.0
 """Length of the period before a run's first change that is used as the latency baseline."""
 
@@ -265,7 +266,8 @@ def build(
 
 
 def _rollback_note(events: Sequence[AnyEvent]) -> list[str]:
-    """Return a note on the rollback path that was available when the run last stopped."""
+    """Return a sentence for the report about how the upgrade could be rolled back when the run last
+    stopped."""
     return [
         f"When the run stopped: {description}"
         for description in decode_evidence(events, paths.EVIDENCE, str)[-1:]
@@ -306,7 +308,8 @@ def _outcome(ended: RunEnded | None, all_steps_done: bool) -> tuple[Outcome, str
 
 
 def _steps(plan: Plan, events: Sequence[AnyEvent], end: float) -> tuple[StepRow, ...]:
-    """Return the timing and outcome of each step. A wait lasts until the step's next event."""
+    """Return the timing and outcome of each step of a run. A step counts as waiting from the
+    journal event that reports the wait until its next event."""
     by_step: dict[str, list[AnyEvent]] = {s.id: [] for s in plan.steps}
     for e in events:
         step = getattr(e, "step", None)

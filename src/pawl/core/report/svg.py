@@ -30,8 +30,8 @@ class Element(NamedTuple):
 
 
 class Canvas:
-    """A drawing area to which rows are added from top to bottom. `x` maps a time to the shared
-    axis."""
+    """An SVG drawing area to which the rows of a timeline are added from top to bottom. `x`
+    converts a time to a horizontal position."""
 
     def __init__(self, start: float, end: float) -> None:
         self.start, self.end = start, max(end, start + 1e-3)

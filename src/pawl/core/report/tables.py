@@ -16,7 +16,8 @@ Row = tuple[str, ...]
 SAMPLES_PER_PROBE = 5
 """Number of failed or slow requests to list for each probe. The JSON report contains more."""
 RESULT_LABELS = {True: "ok", False: "MISSED", None: "inconclusive"}
-"""The label for an indicator that met its target, missed it, or could not be evaluated."""
+"""The labels that a report shows for a service level indicator that met its target, missed it, or
+could not be evaluated."""
 
 
 class Table(NamedTuple):

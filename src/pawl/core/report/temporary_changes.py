@@ -1,5 +1,5 @@
-"""Derive a run's temporary changes, and whether they were reverted, from the effects in its
-journal."""
+"""Derive a run's temporary changes, such as cordons, and whether they were reverted, from the
+operations recorded in its journal."""
 
 from __future__ import annotations
 
@@ -33,11 +33,12 @@ REVERTING_EFFECTS: dict[str, tuple[str, ...]] = {
     "restart": ("revert-restart",),
     "always-allow": ("revert-always-allow",),
 }
-"""Maps each effect that makes a temporary change to the effects that revert it. Deleting an object,
-such as a replaced node, also removes its cordon."""
+"""Maps each operation that makes a temporary change, such as a cordon, to the operations that
+revert it. Deleting an object, such as a replaced node, also removes its cordon."""
 SELF_REVERTING_EFFECTS = frozenset({"enable-downgrade"})
-"""Effects that need no revert. etcd ends a downgrade automatically once the last member is
-downgraded; the report's inventory shows the result."""
+"""The operations whose temporary change pawl does not need to revert. etcd ends a downgrade
+automatically once the last member is downgraded; the report's list of component versions shows the
+result."""
 
 
 def list_temporary_changes(events: Sequence[AnyEvent]) -> tuple[TemporaryChangeRow, ...]:
@@ -79,6 +80,6 @@ def list_temporary_changes(events: Sequence[AnyEvent]) -> tuple[TemporaryChangeR
 
 
 def _covers_target(changed: str, reverted: str) -> bool:
-    """Return whether the target of a revert is the changed object itself or the host that it runs
-    on."""
+    """Return whether an operation that reverts a temporary change applies to the changed object,
+    either directly or through the host that the object runs on."""
     return changed == reverted or changed.split("/")[0] == reverted

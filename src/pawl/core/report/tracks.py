@@ -40,7 +40,7 @@ class Track(msgspec.Struct, frozen=True, kw_only=True):
 def tracks_from_actions(
     before: ClusterState | None, start: float, completed: Iterable[tuple[float, Action]]
 ) -> tuple[Track, ...]:
-    """Return the version history of each component, based on the actions of a run.
+    """Return the version history of each component, based on the steps that a run completed.
 
     Args:
         before: The cluster state at `start`, or None if it was not recorded.
@@ -109,7 +109,8 @@ def _running_versions(state: ClusterState) -> Iterator[ComponentVersion]:
 
 
 def versions_after(action: Action) -> Iterator[ComponentVersion]:
-    """Yield the version of each component that an action changes, or `GONE` if it is removed."""
+    """Yield the new version of each component that a step's action changes, or `GONE` if the action
+    removes the component."""
     match action:
         case UpgradeControlPlaneNode():
             yield action.component, action.place, action.target
@@ -129,7 +130,7 @@ def versions_after(action: Action) -> Iterator[ComponentVersion]:
 
 
 def _version_label(version: str, emulates: str) -> str:
-    """Return a label such as "1.37.0 as 1.36" for an emulated version, or else the plain
-    version."""
+    """Return a component's version for display, such as "1.37.0 as 1.36" if it emulates an older
+    version, and otherwise the plain version."""
     is_native = not emulates or version.startswith(f"{emulates}.")
     return version if is_native else f"{version} as {emulates}"

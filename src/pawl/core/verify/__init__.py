@@ -1,1 +1,2 @@
-"""Verify a run from the outside, with client traffic and with metrics."""
+"""Verify that an upgrade does not harm the cluster's users, with synthetic client traffic and with
+metrics."""

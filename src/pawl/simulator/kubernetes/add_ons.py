@@ -1,4 +1,4 @@
-"""The `AddOns` port of one simulated pawl process."""
+"""The simulated interface through which one pawl process reads and upgrades cluster add-ons."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The `Kube` port of one simulated pawl process."""
+"""The simulated Kubernetes API client of one pawl process."""
 
 from __future__ import annotations
 
@@ -128,7 +128,8 @@ class SimKube(SimPort):
         return result
 
     async def watch(self, on_change: Callable[[WatchEvent], None]) -> None:
-        """Report changes to the simulated cluster, and relist all objects after an API outage."""
+        """Report changes to the simulated cluster as watch events, and relist all objects after an
+        API outage."""
         known: dict[WatchKind, dict[str, WatchedObject]] = {}
         is_disconnected = False
         settled, checked_at = -1, 0.0

@@ -33,7 +33,8 @@ class Leases:
         self.held: dict[str, LeaseHolder] = {}
 
     def holder(self, component: str) -> str:
-        """Return the current holder's identity. A free Lease is acquired immediately."""
+        """Return the identity of the process that holds a component's leader election Lease. A free
+        Lease is acquired immediately."""
         world, held = self._world, self.held.setdefault(component, LeaseHolder())
         if held.identity and self._identity(held.host, component) == held.identity:
             held.seen = world.now
@@ -44,7 +45,8 @@ class Leases:
         return held.identity
 
     def leader(self, component: str) -> str:
-        """Return the host of the current or most recent holder."""
+        """Return the host of the process that holds, or most recently held, a component's leader
+        election Lease."""
         self.holder(component)
         return self.held[component].host
 

@@ -110,7 +110,8 @@ class Deployment:
     node_name: str = ""
     revision: int = 0
     temporary_changes: dict[str, str] = field(default_factory=dict)
-    """The previous value for each kind of temporary change that pawl has made."""
+    """For each kind of temporary change that pawl has made to this simulated workload, the value
+    from before the change."""
     changed_by: str = ""
 
     @property
@@ -152,11 +153,13 @@ class SimPods:
     loads: dict[str, float] = field(default_factory=dict)
     """The CPU usage of pods as a fraction of their limit, by pod name."""
     busy: int = 0
-    """The number of further evictions to reject with "too many requests"."""
+    """The number of upcoming eviction requests that the simulated API server rejects with "too many
+    requests"."""
     full: bool = False
-    """Whether all nodes are full."""
+    """Whether all simulated nodes are full, so that no new pod can be scheduled."""
     unread: tuple[Unread, ...] = ()
-    """The sources to report as unavailable when the workloads are read."""
+    """The Kubernetes resources that the simulator reports as unreadable when pawl lists the
+    workloads."""
     unread_in: dict[str, str] = field(default_factory=dict)
     webhook_denials: dict[str, int] = field(default_factory=dict)
     numbers: itertools.count[int] = field(default_factory=lambda: itertools.count(1))

@@ -20,12 +20,13 @@ class SimAddOn:
     complete_at: float = 0.0
     """The time at which the current rollout completes."""
     broken: set[str] = field(default_factory=set)
-    """Releases whose pods never become Ready."""
+    """The versions of the simulated add-on whose pods never become Ready."""
     unknown: set[str] = field(default_factory=set)
-    """The releases for which the install command fails."""
+    """The versions of the simulated add-on for which the install command fails."""
 
     def roll(self, images: Images, now: float, batches: int) -> bool:
-        """Start a rolling update of `batches` sequential pods. Returns False if nothing changes."""
+        """Start a simulated rolling update of the add-on that replaces `batches` pods one after
+        another. Returns False if the images are unchanged."""
         if images == self.images:
             return False
         self.images = images

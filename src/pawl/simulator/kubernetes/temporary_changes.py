@@ -1,4 +1,5 @@
-"""The `TemporaryChanges` port of one simulated pawl process."""
+"""The simulated interface through which one pawl process makes and reverts temporary changes to
+workloads and PDBs."""
 
 from __future__ import annotations
 

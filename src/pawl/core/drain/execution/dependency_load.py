@@ -1,4 +1,5 @@
-"""Slows down a drain when a dependency of the moving pods is not Ready or short of CPU.
+"""Slows down a node drain when a workload that the moving pods depend on is not Ready or is short
+of CPU.
 
 Each client that starts opens new connections to its dependencies, which costs them CPU.
 """
@@ -12,11 +13,13 @@ POLL_INTERVAL_SECONDS = 10.0
 """Seconds between queries of CPU usage. This is not a setting, because metrics-server only samples
 every 15 s (--metric-resolution)."""
 BUSY_CPU_RATIO = 0.8
-"""The fraction of its CPU limit above which a dependency is short of CPU."""
+"""The fraction of its CPU limit above which a pod counts as short of CPU. It applies to the pods
+that a moving workload depends on."""
 
 
 class DependencyLoad:
-    """Polls the CPU usage of dependencies for one drain, at a limited rate."""
+    """Polls, at a limited rate, the CPU usage of the pods that the workloads on a draining node
+    depend on."""
 
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx

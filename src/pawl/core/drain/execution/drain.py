@@ -86,14 +86,15 @@ class _Drain:
     def __init__(self, ctx: Context, node: str, order: DrainOrder, node_returns: bool) -> None:
         self.ctx, self.node, self.order, self.node_returns = ctx, node, order, node_returns
         self.seen_uids: set[str] = set()
-        """The UIDs of all pods that this drain has had to move."""
+        """The UIDs of all pods that this drain has had to move off the node."""
         self.next_try: dict[str, float] = {}
         self.retry_delays: dict[str, float] = {}
         self.blocking_pdbs: dict[str, str] = {}
         """Pod UID -> the PDB ("namespace/name") that rejected its eviction."""
         self.reasons: dict[str, str] = {}
         self.moves: dict[str, tuple[str, str, int]] = {}
-        """UID of a moving pod -> (namespace, owner, number of Ready pods to wait for)."""
+        """Maps the UID of each pod that is moving to its namespace, its controller, and the number
+        of that controller's pods that must be Ready for the move to finish."""
         self.unschedulable_since: dict[str, float] = {}
         self.replacement_ready_at: dict[str, float] = {}
         """UID of a single-replica pod -> the time at which its replacement became Ready."""
@@ -161,8 +162,8 @@ class _Drain:
         )
 
     def close(self) -> None:
-        """Release this drain's throttle slots and temporary changes, and stop monitoring its
-        surges."""
+        """Clean up after a drain: free its share of the limit on concurrent pod starts, mark its
+        temporary changes as unused, and stop monitoring the workloads that it was surging."""
         self.ctx.drains.throttle.forget(self.moves)
         self._wake_waiting_drains()
         self.changes.release()
@@ -207,8 +208,8 @@ class _Drain:
         return item is None
 
     def _sleep_seconds(self, pods: list[Pod], deadline: float) -> float:
-        """Return the seconds until the drain must wake up for an eviction retry, the end of a
-        `handover` or `settle` wait, or its deadline."""
+        """Return the seconds that the drain may sleep before it must retry an eviction, end a wait
+        for pods to stay Ready (`handover` or `settle`), or time out."""
         now = self.ctx.now()
         remaining = {p.uid for p in pods}
         due = [at for uid, at in self.next_try.items() if uid in remaining and at > now]
@@ -224,12 +225,13 @@ class _Drain:
         return max(0.02, min([deadline, now + RECHECK, *due]) - now)
 
     def _is_throttled_by_other_drains(self, pods: list[Pod]) -> bool:
-        """Return whether this drain is only waiting for pods from other nodes to start."""
+        """Return whether this drain is idle only because replacement pods from the drains of other
+        nodes are still starting."""
         starting = self.ctx.drains.throttle.starting
         return bool(pods) and not self.moves and any(k not in self.moves for k in starting)
 
     def _has_only_running_jobs(self, pods: list[Pod]) -> bool:
-        """Return whether all remaining pods belong to Jobs and are running.
+        """Return whether all pods that remain on the draining node belong to Jobs and are running.
 
         Readiness is ignored, because a Job's pod stops being Ready when one of its containers
         exits.
@@ -275,7 +277,7 @@ class _Drain:
         return any(f[:2] == (namespace, owner) and u in starting for u, f in self.moves.items())
 
     async def _move_due_pods(self, pods: list[Pod]) -> None:
-        """Start or continue the move of each pod in the current tier."""
+        """Start or continue moving each pod whose turn has come in the drain order."""
         candidates = [
             p
             for p in pods
@@ -305,8 +307,8 @@ class _Drain:
         return self.next_try.get(p.uid, 0.0) <= self.ctx.now()
 
     async def _prepare_eviction(self, p: Pod, settings: WorkloadDrain) -> bool:
-        """Reserve a throttle slot, apply any temporary changes, and return whether to evict the pod
-        now.
+        """Prepare a pod's eviction and return whether to evict it now. This reserves a slot in the
+        limit on concurrent pod starts, and applies any temporary changes to its workload or PDB.
 
         The slot is reserved first because concurrent drains compete for slots.
         """
@@ -373,8 +375,8 @@ class _Drain:
     # -- tracking moves ----------------------------------------------------------------------
 
     def _throttle_allows(self, p: Pod, settings: WorkloadDrain) -> bool:
-        """Return whether the throttle lets another pod start, and record the reason if it does
-        not."""
+        """Return whether the limits on concurrent pod starts let this pod's replacement start. If
+        not, record why the pod is waiting."""
         why = self.ctx.drains.throttle.start_blocker(
             settings.workload,
             settings.max_concurrent,
@@ -463,7 +465,8 @@ class _Drain:
             )
 
     async def _finish_completed_moves(self, pods: dict[str, Pod]) -> None:
-        """Finish each move whose workload has the expected number of Ready pods again."""
+        """Mark a pod's move to another node as finished once its workload has the expected number
+        of Ready pods again."""
         for uid, (namespace, owner, ready) in list(self.moves.items()):
             pod = pods.get(uid)
             if pod is not None and not pod.terminating:

@@ -1,4 +1,5 @@
-"""Decides the order in which workloads leave a node, and which of them may surge.
+"""Decides the order in which workloads leave a draining node, and which of them may surge (start a
+replacement pod before the old pod is evicted).
 
 The workloads are read once per node and passed to the same planner that `pawl workloads` uses. A
 surge removes a label from the pod, so pawl must know every object that selects by that label. If a
@@ -26,10 +27,10 @@ from pawl.core.model.settings.pace import Pace
 from pawl.core.ports.kube import Pod
 
 LAST_TIER = 1 << 30
-"""The tier of pods whose workload is unknown to the planner."""
+"""The position in the drain order for pods whose workload is unknown. They are evicted last."""
 ALL_READY = 1 << 30
-"""A sentinel for the number of Ready pods to wait for, which means all desired pods of a
-workload."""
+"""A special value for the number of Ready pods that a drain waits for. It means all desired
+replicas of the workload."""
 
 
 class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
@@ -59,12 +60,14 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def kind_and_name(self) -> str:
-        """Return "Deployment/web" for "shop/Deployment/web"."""
+        """Return the workload's kind and name without its namespace, such as "Deployment/web" for
+        "shop/Deployment/web"."""
         return self.workload.partition("/")[2]
 
 
 class DrainOrder:
-    """The tier and drain method of each workload that has pods on one node."""
+    """The order in which the workloads on one node are drained, and the method for moving each
+    one."""
 
     def __init__(self, workloads: dict[str, WorkloadDrain]) -> None:
         self._workloads = workloads
@@ -85,7 +88,8 @@ class DrainOrder:
         return self.of(pod).method == "wait"
 
     def waits_for_operator(self, pod: Pod) -> bool:
-        """Return whether the pod can only be evicted after its operator has unblocked a PDB."""
+        """Return whether the pod can only be evicted after the Kubernetes operator that manages it
+        has relaxed its PDB."""
         return "retry" in self.of(pod).resolutions
 
 
@@ -147,7 +151,8 @@ def _workload_drains(
     broken: Collection[str],
     incomplete_namespaces: Collection[str],
 ) -> dict[str, WorkloadDrain]:
-    """Return the tier and drain method of each workload.
+    """Return, for each workload on a node, its position in the drain order and the method for
+    moving its pods.
 
     A workload waits only for dependencies that leave the same node, and moves last if it fits on no
     other node. Clients do not wait for a `broken` workload. Such a workload surges only if its PDB

@@ -19,7 +19,8 @@ MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 1.0, 30.0
 
 
 class _EvictionRejected(Exception):
-    """Exits the effect context so that the journal does not record a rejected eviction as done."""
+    """Raised when the API server rejects an eviction, so that the journal does not record the
+    eviction as done."""
 
     def __init__(self, answer: EvictionResult) -> None:
         self.answer = answer
@@ -57,6 +58,7 @@ async def evict(ctx: Context, pods: list[Pod]) -> list[tuple[Pod, EvictionResult
 
 
 def next_retry_delay(previous: float) -> float:
-    """Return a random delay of up to three times the previous one, to spread out retries."""
+    """Return a random delay before an eviction is retried. It is up to three times the previous
+    delay, to spread out retries."""
     longest = 3 * max(previous, MIN_RETRY_SECONDS)
     return min(MAX_RETRY_SECONDS, random.uniform(MIN_RETRY_SECONDS, longest))

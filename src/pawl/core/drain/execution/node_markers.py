@@ -66,8 +66,9 @@ def _removed_twice_message(node: str, marker: str) -> str:
 
 
 def pause_if_repeated(ctx: Context, marker: tuple[str, str], reason: str) -> None:
-    """Record that pawl is restoring a cordon or taint that another client removed, and pause the
-    run if it has restored the same one before. `marker` is (object, kind)."""
+    """Record that pawl is reapplying a cordon, taint or load balancer drain that another client
+    reverted, and pause the run if pawl has reapplied the same one before. `marker` identifies it as
+    (node or host, kind)."""
     if marker in ctx.drains.reasserted:
         ctx.pause(reason, by="pawl")
         ctx.safe_point()

@@ -1,4 +1,5 @@
-"""Decides which pods may be detached from their ReplicaSet for a surge, and reattaches them."""
+"""Decides which pods may be detached from their ReplicaSet, which makes it start a replacement
+before the pod is evicted (a surge). Also reattaches such pods."""
 
 from __future__ import annotations
 
@@ -9,8 +10,8 @@ from pawl.core.ports.kube import Pod
 
 
 def can_surge(pod: Pod, method: Method) -> bool:
-    """Return whether the pod's replacement is started before its eviction. Only Ready pods
-    surge."""
+    """Return whether a drain starts the pod's replacement before it evicts the pod. This is only
+    done for Ready pods."""
     return method == "surge" and pod.ready and bool(pod.template)
 
 

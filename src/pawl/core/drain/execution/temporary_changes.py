@@ -23,7 +23,7 @@ from pawl.core.ports.kube import Pod
 from pawl.core.ports.temporary_changes import TemporaryChange
 
 SCALE_DOWN_KINDS = ("Deployment", "ReplicaSet")
-"""Kinds for which pawl can choose the pod that a scale-down deletes."""
+"""The workload kinds for which pawl can choose the pod that a scale-down deletes."""
 REMEDIES = {
     "scale": "restore its replica count (pawl added one replica)",
     "restart": "check that its rolling update completes (it continues without pawl)",
@@ -33,14 +33,16 @@ REMEDIES = {
 
 
 class DrainChanges:
-    """The temporary changes that one drain has made or is reusing."""
+    """The temporary changes to workloads and PDBs, such as an extra replica, that one node's drain
+    has made or shares with another drain."""
 
     def __init__(self, ctx: Context, node: str) -> None:
         self.ctx, self.node = ctx, node
         self._using: set[str] = set()
 
     async def eviction_blocker(self, p: Pod, settings: WorkloadDrain) -> str | None:
-        """Apply the planned temporary changes for a pod, and return why it must not be evicted now.
+        """Apply the temporary changes to a workload or PDB that the plan requires for evicting a
+        pod, and return why the pod must not be evicted yet.
 
         Return None if the pod may be evicted.
         """
@@ -61,7 +63,8 @@ class DrainChanges:
         return None
 
     def release(self) -> None:
-        """Mark this drain's temporary changes as no longer needed by it.
+        """Record that this drain no longer needs its temporary changes to workloads and PDBs, so
+        that they can be reverted.
 
         A retried drain registers its changes again. Unused changes are reverted when the next drain
         ends.
@@ -70,8 +73,8 @@ class DrainChanges:
         self._using = set()
 
     async def end(self) -> None:
-        """Revert the temporary changes that no drain needs, including those of a crashed
-        process."""
+        """Revert the temporary changes to workloads and PDBs that no drain needs anymore, including
+        those left by a crashed pawl process."""
         used_here = self._using
         self.release()
         if used_here or self.ctx.plan.temporary_changes:
@@ -129,7 +132,8 @@ class DrainChanges:
         return change in self.ctx.plan.temporary_changes
 
     async def _ensure_change(self, what: str, namespace: str, name: str) -> TemporaryChange:
-        """Apply a temporary change unless it is already in effect, and return its marker."""
+        """Apply a temporary change to a workload or PDB unless it is already in effect, and return
+        the record of the change that is stored on that object."""
         key = (what, f"{namespace}/{name}")
         if key[1] not in self._using:
             self._using.add(key[1])
@@ -161,8 +165,8 @@ class DrainChanges:
         return drains.temporary_changes
 
     async def _read_marker(self, key: ChangeKey) -> TemporaryChange:
-        """Read the marker of a temporary change. Raise `UnexpectedState` if it is missing or
-        invalid."""
+        """Read the record of a temporary change that pawl stored on the changed Kubernetes object.
+        Raise `UnexpectedState` if it is missing or invalid."""
         found = _by_key(await ownership.temporary_changes(self.ctx)).get(key)
         if found is None or (key[0] == "scale" and not found.previous.isdecimal()):
             raise UnexpectedState(lost_marker_message(*key))
@@ -174,7 +178,8 @@ def _by_key(change: tuple[TemporaryChange, ...]) -> dict[ChangeKey, TemporaryCha
 
 
 def lost_marker_message(what: str, name: str) -> str:
-    """Return the error message for a temporary change whose marker is missing or invalid."""
+    """Return the error message for a temporary change that pawl cannot revert, because its record
+    on the changed Kubernetes object is missing or invalid."""
     return (
         f"pawl cannot revert its temporary change to {name}: another client removed or modified "
         f"the marker ({TEMPORARY_CHANGE}: {what}), so the original value is unknown. Stop the "

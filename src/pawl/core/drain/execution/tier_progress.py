@@ -1,4 +1,5 @@
-"""Advances a drain from one tier of workloads to the next.
+"""Moves a node drain through its tiers, which are groups of workloads that leave the node one group
+after another.
 
     tier 0 moves ──> Ready again ──> settles, if tier 1 depends on it ──> tier 1 moves ──> ...
 
@@ -19,7 +20,8 @@ COUNTABLE_OWNERS = ("ReplicaSet/", "StatefulSet/")
 
 
 class TierProgress:
-    """Tracks which tier of a node's pods may move.
+    """Tracks which tier of a draining node's pods may move. A tier is a group of workloads with the
+    same position in the drain order.
 
     Args:
         is_moving: Returns whether a (namespace, owner) still has a replacement pod starting.
@@ -36,21 +38,25 @@ class TierProgress:
         self.ctx, self.order, self.is_moving = ctx, order, is_moving
         self.node_returns = node_returns
         self.current = -1
-        """The highest tier whose pods may move."""
+        """The position in the drain order that the drain has reached. Pods up to this position may
+        move."""
         self.settle_seconds = 0.0
-        """The total seconds spent only waiting for dependencies to stay Ready."""
+        """The total seconds in which the drain only waited for moved workloads to stay Ready before
+        their clients could move."""
         self.settling: tuple[float, float] | None = None
-        """The start and end time of the current wait for a dependency to stay Ready."""
+        """The start and end time of the drain's current wait for a moved workload to stay Ready
+        before its clients move."""
         self._moving_owners: dict[tuple[str, str], tuple[str, int]] = {}
-        """Maps each (namespace, controller) in the current tier to its workload and its number of
-        Ready pods before the move."""
+        """Maps each pod controller that the drain is currently moving, as (namespace, controller),
+        to its workload and its number of Ready pods before the move."""
         self._moving_workloads: set[str] = set()
-        """The workloads in the current tier."""
+        """The workloads that the drain is currently moving off the node."""
         self._ready_since: dict[str, float] = {}
         """Moved workload -> the time at which its replacement pods were all Ready."""
 
     async def blocker(self, pods: list[Pod]) -> str | None:
-        """Advance to the next tier if possible. Return why it must wait, or None if pods may move.
+        """Advance the drain to the next group of workloads if possible. Return why the drain must
+        wait, or None if pods may move.
 
         Three kinds of pod do not delay the next tier: terminating pods whose replacements can be
         counted, pods that run to completion, and pods whose eviction waits for an operator. A
@@ -77,7 +83,8 @@ class TierProgress:
         return None
 
     def _moved_dependencies(self, blocking: list[Pod]) -> set[str]:
-        """Return the workloads of the current tier that have left the node before their clients."""
+        """Return the workloads in the drain's current group that have already left the node, and on
+        which pods that are still on the node depend."""
         found = [self.order.of(p) for p in blocking]
         needed = {provider for settings in found for provider in settings.dependencies}
         return (self._moving_workloads & needed) - {settings.workload for settings in found}
@@ -137,6 +144,7 @@ class TierProgress:
 
 
 def format_readiness(status: ReplicaStatus) -> str:
-    """Return text such as "2 of 3 are Ready", followed by any unschedulable pod."""
+    """Describe a workload's readiness, such as "2 of 3 are Ready", and mention any unschedulable
+    pod."""
     pending = f"; {status.pending}" if status.pending else ""
     return f"{status.ready} of {status.desired} are Ready{pending}"

@@ -33,7 +33,8 @@ class OwnerPart(ApiStruct, frozen=True, kw_only=True):
 
 
 class BriefMeta(ApiStruct, frozen=True, kw_only=True):
-    """Minimal metadata for large lists, where every skipped field saves time and memory."""
+    """A minimal subset of Kubernetes object metadata for decoding large lists, where every skipped
+    field saves time and memory."""
 
     name: str = ""
     namespace: str = ""

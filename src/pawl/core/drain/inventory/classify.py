@@ -91,7 +91,8 @@ with the same `part-of` label are assumed to depend on it."""
 
 
 def class_of(controller: Controller) -> WorkloadClass:
-    """Return the class of a workload: its built-in kind, "bare", "static" or "operator"."""
+    """Return the class of a workload: its built-in Kubernetes kind, "bare" for a pod without a
+    controller, "static" for a static pod, or "operator" if an operator manages it."""
     if controller.kind == BARE:
         return "bare"
     if controller.kind == STATIC:
@@ -115,7 +116,8 @@ def operator_of(controller: Controller) -> str:
 def category_of(
     controller: Controller, hooks: Iterable[AdmissionWebhook], services: Iterable[str]
 ) -> Category:
-    """Return the category of a workload. `services` are the keys of the Services that select it."""
+    """Return a workload's role in the cluster, which determines how early a drain moves it.
+    `services` are the keys of the Services that select it."""
     if controller.pod_labels.get(DNS_LABEL[0]) == DNS_LABEL[1]:
         return Category.NETWORK
     basenames = (image.rpartition("/")[2] for image in controller.shape.images)

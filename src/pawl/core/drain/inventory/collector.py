@@ -90,8 +90,8 @@ _KEPT_ANNOTATIONS = ("pawl.dev/", "argocd.argoproj.io/", "meta.helm.sh/release-n
 
 
 class WorkloadCollector:
-    """Collects API objects into a workload snapshot. Add kinds in the order of `KIND_SCHEMAS`, then
-    call `facts`."""
+    """Builds a snapshot of a cluster's workloads from Kubernetes API objects. Add the objects kind
+    by kind in the order of `KIND_SCHEMAS`, then call `facts` to get the snapshot."""
 
     def __init__(self) -> None:
         self._namespaces: dict[str, dict[str, str]] = {}
@@ -184,14 +184,14 @@ class WorkloadCollector:
                     self._add_controller(kind, item.metadata, item.spec, item.status)
 
     def unread(self, source: str, why: str, namespace: str = "") -> None:
-        """Record a source that could not be read. Set `namespace` if it is one namespaced
-        object."""
+        """Record that a Kubernetes resource list or object could not be read. Set `namespace` if it
+        is a single namespaced object."""
         self._unread.append(Unread(source=source, why=why))
         if namespace:
             self._unread_in[source] = namespace
 
     def facts(self) -> Workloads:
-        """Return the snapshot of all objects added so far."""
+        """Return a snapshot of the cluster's workloads, built from all API objects added so far."""
         return Workloads(
             nodes=tuple(
                 msgspec.structs.replace(n, attachable=self._limits.get(n.name, ()))
@@ -388,7 +388,8 @@ def _annotations(*metas: MetaPart) -> dict[str, str]:
 
 
 def _claims(spec: PodSpecPart, pod: str) -> tuple[str, ...]:
-    """Return the claim names of a pod spec. A generic ephemeral volume uses "POD-VOLUME"."""
+    """Return the names of the PersistentVolumeClaims that a pod spec uses. The claim of a generic
+    ephemeral volume is named "POD-VOLUME"."""
     return tuple(
         v.claim.claim_name if v.claim else f"{pod}-{v.name}"
         for v in spec.volumes or ()

@@ -1,4 +1,5 @@
-"""The methods for moving a workload, and the cluster objects that constrain the choice."""
+"""The methods for moving a workload's pods off a node, and the cluster objects that constrain the
+choice of method."""
 
 from __future__ import annotations
 
@@ -20,9 +21,10 @@ from pawl.core.drain.inventory.pdb_analysis import PdbIndex
 
 Method = Literal["surge", "surge-restart", "evict", "operator", "wait", "manual", "stay"]
 SURGE_METHODS: tuple[Method, ...] = ("surge", "surge-restart")
-"""The methods in which a replacement pod is Ready before the old pod terminates."""
+"""The methods of moving a workload in which a replacement pod is Ready before the old pod
+terminates."""
 PASSIVE_METHODS: tuple[Method, ...] = ("stay", "wait", "manual")
-"""The methods in which pawl does not move any pods."""
+"""The methods of handling a workload during a drain in which pawl does not move any of its pods."""
 
 
 class MoveConstraints(FrozenStruct, frozen=True, kw_only=True):
@@ -39,6 +41,6 @@ class MoveConstraints(FrozenStruct, frozen=True, kw_only=True):
     quotas: Mapping[str, Sequence[Quota]]
     hooks: Sequence[AdmissionWebhook]
     eviction_timeout: float
-    """Seconds that a drain waits for one pod."""
+    """The maximum seconds that a drain waits for one pod to leave the node."""
     in_place: bool = False
-    """Whether each node returns with its disk after the drain."""
+    """Whether each drained node returns to the cluster afterward with its local disk intact."""

@@ -149,8 +149,8 @@ def policy(item: o.PolicyPart) -> NetworkPolicy:
 
 
 def _peers(parts: Iterable[o.PeerPart]) -> tuple[Peer, ...]:
-    """Convert the NetworkPolicy peers that select specific pods. An empty selector implies no
-    dependency."""
+    """Convert the peers of a NetworkPolicy rule, keeping only those that select specific pods. A
+    peer with an empty selector is no evidence of a dependency between workloads."""
     return tuple(
         Peer(
             pods=p.pod_selector.to_selector(),

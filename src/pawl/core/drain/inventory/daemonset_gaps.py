@@ -33,13 +33,14 @@ class DaemonSetGap(FrozenStruct, frozen=True, kw_only=True):
 
     @property
     def fails_everywhere(self) -> bool:
-        """Whether the DaemonSet is also not Ready on any other node, so that waiting is
-        pointless."""
+        """Whether the DaemonSet has no Ready pod on any other node either, so that waiting for its
+        pod on this node is pointless."""
         return self.others > 0 and not self.ready
 
     @property
     def fails_only_here(self) -> bool:
-        """Whether the DaemonSet is Ready on all other nodes, which points to this node."""
+        """Whether the DaemonSet is Ready on all other nodes, which suggests that the problem lies
+        with this node."""
         return self.others > 0 and self.ready == self.others
 
     def __str__(self) -> str:

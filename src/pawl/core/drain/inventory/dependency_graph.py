@@ -55,8 +55,8 @@ PART_OF = "app.kubernetes.io/part-of"
 
 
 class Evidence(FrozenStruct, frozen=True, kw_only=True):
-    """One piece of evidence for a dependency. `source` is a key of `STRENGTH`; `text` has
-    details."""
+    """One piece of evidence that a workload depends on another. `source` is the type of evidence (a
+    key of `STRENGTH`), and `text` has details."""
 
     source: str
     strength: int
@@ -77,8 +77,8 @@ class Edge(FrozenStruct, frozen=True, kw_only=True):
 
     @property
     def requires_health(self) -> bool:
-        """Whether the client waits for the dependency to be healthy, in addition to moving after
-        it.
+        """Whether a drain waits for the dependency to be healthy before it moves the dependent
+        workload, in addition to moving the dependency first.
 
         This is false across namespaces if all evidence is self-declared. Otherwise a tenant could
         block every drain with a pod that never becomes Ready.
@@ -214,8 +214,8 @@ class _Builder:
         ]
 
     def waves(self) -> None:
-        """Add edges from each Argo CD sync wave to the previous one. Earlier waves follow
-        transitively."""
+        """Make the workloads in each Argo CD sync wave depend on those in the previous wave.
+        Dependencies on earlier waves follow transitively."""
         apps: dict[str, dict[int, list[str]]] = defaultdict(lambda: defaultdict(list))
         for c in self.facts.controllers:
             wave = c.annotations.get(SYNC_WAVE, "")
@@ -298,8 +298,8 @@ class _Builder:
         ]
 
     def add_label_edges(self) -> None:
-        """Add edges to the data stores of the same application, unless the pair already has an
-        edge."""
+        """Make each workload depend on the data stores of the same application, unless a dependency
+        between the two is already known."""
         groups: dict[tuple[str, str], list[Controller]] = defaultdict(list)
         for c in self.facts.controllers:
             if part := c.labels.get(PART_OF):

@@ -350,8 +350,8 @@ class Peer(FrozenStruct, frozen=True, kw_only=True):
 
 
 class NetworkPolicy(Namespaced, frozen=True, kw_only=True):
-    """A NetworkPolicy that lets the `subject` pods connect to `egress` and accept `ingress`
-    peers."""
+    """A NetworkPolicy that lets the `subject` pods connect to the `egress` peers and accept
+    connections from the `ingress` peers."""
 
     subject: Selector
     egress: tuple[Peer, ...] = ()
@@ -359,8 +359,8 @@ class NetworkPolicy(Namespaced, frozen=True, kw_only=True):
 
 
 class ServiceReference(FrozenStruct, frozen=True, kw_only=True):
-    """A reference to a Service in a text value. `how` is, from strong to weak: address, host or
-    word."""
+    """A reference to a Kubernetes Service in a text value, such as an environment variable. `how`
+    is the type of match, from strongest to weakest: an address, a hostname or a plain word."""
 
     service: str
     how: Literal["address", "host", "word"]
@@ -452,8 +452,8 @@ class Workloads(msgspec.Struct, frozen=True, kw_only=True):
     """The CSI drivers that do not attach volumes (`attachRequired: false`)."""
     unread: tuple[Unread, ...] = ()
     unread_in: dict[str, str] = {}
-    """The namespace of each object that could not be read, keyed by source name. Only sources that
-    are a single namespaced object have an entry."""
+    """The namespace of each Kubernetes object that could not be read, keyed by the name under which
+    the failed read is reported. Only reads of a single namespaced object have an entry."""
 
     @property
     def complete(self) -> bool:
@@ -461,6 +461,6 @@ class Workloads(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def gaps(self) -> tuple[Unread, ...]:
-        """The unreadable sources that can affect any namespace: whole lists and cluster-scoped
-        objects."""
+        """The failed Kubernetes API reads that can affect any namespace: those of whole resource
+        lists and of cluster-scoped objects."""
         return tuple(u for u in self.unread if u.source not in self.unread_in)

@@ -47,15 +47,15 @@ PATHS = {
     "ConfigMap": f"{_V1}/configmaps",
 }
 OPTIONAL = ("Rollout", "Kustomization", "HelmRelease")
-"""Kinds that are only served if their CRD is installed."""
+"""The Kubernetes kinds that the API server only serves if their CRD is installed."""
 _FORMER_EXTENSIONS = ("Deployment", "DaemonSet", "ReplicaSet", "NetworkPolicy")
 """Kinds that were in the `extensions` group before Kubernetes 1.16
 (https://kubernetes.io/docs/reference/using-api/deprecation-guide/#v1-16)."""
 
 
 def is_known(kind: str, api_version: str) -> bool:
-    """Return whether the kind and apiVersion identify a kind in `PATHS`, not a namesake in another
-    group."""
+    """Return whether a kind and apiVersion identify one of the Kubernetes kinds that pawl lists
+    (`PATHS`), rather than a kind with the same name in another API group."""
     path = PATHS.get(kind, "")
     group, slash, _ = api_version.partition("/")
     if not slash:

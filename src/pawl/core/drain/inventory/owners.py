@@ -16,8 +16,8 @@ BUILT_IN = (
 )  # fmt: skip
 """The workload controllers whose behavior pawl knows."""
 PARENT_POD = "ParentPod"
-"""The kind of a pod that controls other pods, such as a Spark driver or a KubeVirt launcher. The
-kind "Pod" is reserved for pods without a controller."""
+"""The workload kind that pawl assigns to a pod that controls other pods, such as a Spark driver or
+a KubeVirt launcher. The kind "Pod" is reserved for pods without a controller."""
 
 
 def is_custom(kind: str) -> bool:

@@ -98,8 +98,8 @@ def _spread(s: SpreadPart) -> SpreadConstraint:
 
 
 MATCH_NOTHING = Selector(expressions=(Requirement(key="", operator="In"),))
-"""Represents a missing selector, which matches no objects. An empty selector matches all
-objects."""
+"""Stands in for a label selector that is missing, and therefore matches no objects. In contrast, an
+empty selector matches all objects."""
 
 
 def _terms(
@@ -171,7 +171,8 @@ def pod_requests(spec: PodResourcesPart) -> tuple[int, int, int, tuple[tuple[str
 
 
 def template_values(spec: PodSpecPart) -> Iterator[TemplateValue]:
-    """Yield the environment values, commands and arguments, any of which may refer to a Service."""
+    """Yield the environment variable values, commands and arguments of a pod's containers, any of
+    which may refer to a Service."""
     for is_init, containers in ((True, spec.init_containers), (False, spec.containers)):
         for c in containers or ():
             blocks_startup = is_init and c.restart_policy != "Always"

@@ -20,7 +20,8 @@ from collections.abc import Iterable, Iterator
 from pawl.core.drain.inventory.facts import Service, ServiceReference
 
 MAX_VALUE_LENGTH = 1 << 20
-"""The number of characters searched in one value. A ConfigMap holds at most 1 MiB."""
+"""The maximum number of characters of one configuration value that are searched for references to
+Services. A ConfigMap holds at most 1 MiB."""
 _LABEL = r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
 _HOST = re.compile(rf"(?<![\w.-])({_LABEL}(?:\.{_LABEL})*)(?::(\d{{1,5}}))?(?![\w.-])")
 _LINK = re.compile(r"\$[({]([A-Z][A-Z0-9_]*)_SERVICE_(?:HOST|PORT)")
@@ -52,7 +53,8 @@ class ServiceIndex:
     def named(
         self, text: str, namespace: str, key: str = "", *, loose: bool = False
     ) -> Iterator[ServiceReference]:
-        """Yield the strongest reference in `text` to each Service.
+        """Yield one reference for each Kubernetes Service that `text` mentions, choosing the most
+        reliable match.
 
         Args:
             text: The value to search.
@@ -98,7 +100,8 @@ class ServiceIndex:
                 yield ServiceReference(service=service.key, how=how, text=host)  # type: ignore[arg-type]
 
     def _resolve_qualified(self, host: str, namespace: str) -> Service | None:
-        """Resolve "name.ns" or "name.ns.svc...", optionally prefixed with a StatefulSet pod's name.
+        """Resolve a DNS name to a Service. The name is "name.ns" or "name.ns.svc...", optionally
+        prefixed with a StatefulSet pod's name.
 
         "pod.name" is resolved in `namespace`.
         """

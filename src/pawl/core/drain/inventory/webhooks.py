@@ -22,14 +22,16 @@ DEADLOCK_REMEDY = (
 
 
 def selects(hook: AdmissionWebhook, namespace: Labels, pod: Labels) -> bool:
-    """Return whether both selectors of the webhook match a pod, given the labels of each."""
+    """Return whether an admission webhook's namespace selector and object selector both match a
+    pod, given the labels of the namespace and of the pod."""
     return hook.namespaces.matches(namespace) and hook.objects.matches(pod)
 
 
 def blocks_own_backend(
     hook: AdmissionWebhook, namespace: Labels, backend_pods: Sequence[Labels]
 ) -> bool:
-    """Return whether the API server rejects every new backend pod while the backend is down.
+    """Return whether an admission webhook can deadlock: while its backend is down, the API server
+    would reject every new pod of that backend.
 
     pawl does not evaluate CEL. A webhook with matchConditions may exempt its own pods, so it never
     counts as a proven deadlock.

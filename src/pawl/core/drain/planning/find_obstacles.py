@@ -32,7 +32,8 @@ def pdb_obstacle(
     constraints: MoveConstraints,
     can_add_replica: bool = False,
 ) -> Obstacle | None:
-    """Return the obstacle that a PDB causes for a workload, or None.
+    """Return a description of how a PDB blocks or affects the drain of a workload, or None if it
+    does not.
 
     Args:
         controller: The workload's controller.
@@ -91,7 +92,8 @@ def budget_operator(
 def _unhealthy_pods(
     controller: Controller, pdb: PdbAnalysis, method: Method, all_pods: Sequence[Pod]
 ) -> Obstacle | None:
-    """Return an obstacle if pods that are not Ready use up the PDB."""
+    """Return a drain obstacle if pods that are not Ready use up all the disruptions that a PDB
+    allows."""
     unready = [p for p in all_pods if not p.ready and not p.terminating]
     if pdb.now > 0 or not unready:
         return None
@@ -133,7 +135,8 @@ def _resolution(
     constraints: MoveConstraints,
     can_add_replica: bool,
 ) -> Resolution:
-    """Return the preferred resolution for a blocking PDB, or "" if it needs manual action."""
+    """Return the preferred way for pawl to drain a workload whose PDB blocks evictions, or "" if
+    that needs manual action."""
     if method == "surge-restart" or (method == "surge" and pdb.surplus_helps):
         # A detached pod still counts as healthy while the expected scale is unchanged, so the PDB
         # allows exactly as many disruptions as there are surplus pods.
@@ -176,7 +179,7 @@ def _remedy(pdb: PdbAnalysis) -> str:
 def overlapping_pdb_obstacles(
     moving: Sequence[Pod], constraints: MoveConstraints, surging: bool = False
 ) -> Iterable[Obstacle]:
-    """Yield an obstacle if several PDBs select one of the moving pods.
+    """Yield a drain obstacle if several PDBs select one of the pods that must be evicted.
 
     The Eviction API returns 500 for such a pod even if all pods are healthy. After a surge, pawl
     checks the PDBs itself and deletes the old pod.
@@ -202,7 +205,8 @@ def overlapping_pdb_obstacles(
 def reduced_capacity_obstacle(
     controller: Controller, all_pods: Sequence[Pod], why: str
 ) -> Obstacle:
-    """Return the obstacle for a workload that cannot surge, with `why` as the reason."""
+    """Return the finding that a workload loses capacity during a drain, because a replacement pod
+    cannot start before the old pod stops. `why` is the reason."""
     single_replica = len(all_pods) <= 1
     return Obstacle(
         code="W113",
@@ -436,15 +440,16 @@ _POD_CHECKS = (
 
 
 def _shape(controller: Controller, moving: Sequence[Pod]) -> PodShape:
-    """Return the spec of a running pod, or of the pod template if no pod is moving."""
+    """Return the spec of one of the workload's running pods, or that of its pod template if none of
+    its pods has to move."""
     return moving[0].shape if moving else controller.shape
 
 
 def operator_obstacles(
     controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
 ) -> Iterable[Obstacle]:
-    """Yield findings for an operator-managed workload: a primary that moves, or an eviction
-    webhook."""
+    """Yield drain findings for a workload that a Kubernetes operator manages, if its primary pod
+    has to move or a webhook intercepts its evictions."""
     eviction_webhooks = [h for h in constraints.hooks if h.evictions and h.service]
     primaries = [p for p in moving if p.primary]
     if primaries:

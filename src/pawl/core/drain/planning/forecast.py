@@ -204,7 +204,8 @@ def _zone_obstacles(
 def unplanned_changes(
     planned: Sequence[PlannedChange], forecast: DrainForecast
 ) -> tuple[PlannedChange, ...]:
-    """Return the temporary changes that are needed now and that the plan does not contain."""
+    """Return the temporary changes to workloads and PDBs that the drains would need now, but that
+    the upgrade plan does not contain."""
     return tuple(x for x in forecast.temporary_changes if x not in planned)
 
 

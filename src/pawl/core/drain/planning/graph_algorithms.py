@@ -1,4 +1,4 @@
-"""Finds the cycles and levels of a dependency graph.
+"""Finds the cycles in a dependency graph, and the depth of each node in it.
 
 Workloads in a cycle form one group (a strongly connected component), and the graph of groups is
 acyclic. A group's level is the length of its longest chain of dependencies, so every dependency has
@@ -13,7 +13,8 @@ from collections.abc import Iterable, Mapping
 def strongly_connected_components(
     nodes: Iterable[str], dependencies: Mapping[str, Iterable[str]]
 ) -> list[tuple[str, ...]]:
-    """Return the strongly connected components, dependencies first (Tarjan's algorithm)."""
+    """Return the strongly connected components of a dependency graph, with dependencies before
+    their dependents (Tarjan's algorithm)."""
     index: dict[str, int] = {}
     low: dict[str, int] = {}
     stack: list[str] = []
@@ -56,7 +57,9 @@ def strongly_connected_components(
 def levels(
     groups: list[tuple[str, ...]], dependencies: Mapping[str, Iterable[str]]
 ) -> dict[str, int]:
-    """Return the level of every graph node. `groups` are the components, dependencies first."""
+    """Return the level of every node in a dependency graph: 0 without dependencies, otherwise one
+    more than its highest dependency. `groups` are the strongly connected components, dependencies
+    first."""
     group_of = {member: i for i, group in enumerate(groups) for member in group}
     level: list[int] = []
     for i, group in enumerate(groups):
@@ -70,7 +73,8 @@ def propagate_ranks(
     groups: list[tuple[str, ...]],
     dependencies: Mapping[str, Iterable[str]],
 ) -> dict[str, int]:
-    """Lower the ranks so that no workload depends on one with a higher rank.
+    """Lower the ranks that order workloads in a drain, so that no workload depends on one that has
+    a higher rank and would move later.
 
     Each group gets the lowest rank among its members and its dependents. Sorting by (rank, level)
     then puts dependencies first.

@@ -65,7 +65,8 @@ def choose_method(
     unschedulable_reason: str = "",
     single_wave: bool = True,
 ) -> MethodChoice:
-    """Choose how a workload's pods move, and find the obstacles.
+    """Choose the method for moving a workload's pods off their nodes, and find the problems that
+    could block the drain.
 
     Args:
         controller: The workload's controller.
@@ -196,8 +197,8 @@ def quota_blocker(controller: Controller, constraints: MoveConstraints) -> str |
 def _detach_blocker(
     controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
 ) -> str | None:
-    """Return why pods cannot be detached by removing their template hash label, or None if they
-    can."""
+    """Return why a workload's pods cannot be detached from their ReplicaSet by removing their
+    template hash label, or None if they can."""
     label = ROLLOUT_HASH if controller.kind == "Rollout" else HASH
     if any(label not in p.labels for p in moving):
         return f"the pods have no {label} label"

@@ -1,4 +1,5 @@
-"""The data types of a move plan: workloads, pod moves, waves and obstacles."""
+"""The data types of the plan for moving pods off drained nodes: workloads, pod moves, groups of
+nodes that are drained together (waves), and problems that affect a drain."""
 
 from __future__ import annotations
 
@@ -101,7 +102,8 @@ class Wave(FrozenStruct, frozen=True, kw_only=True):
 
 
 class MovePlan(FrozenStruct, frozen=True, kw_only=True):
-    """The result of the move planner: workloads and pod moves in order, and all obstacles."""
+    """The plan for moving pods off drained nodes: the workloads and pod moves in order, and all
+    problems that affect the drains."""
 
     workloads: tuple[WorkloadPlan, ...]
     moves: tuple[Move, ...]
@@ -112,7 +114,8 @@ class MovePlan(FrozenStruct, frozen=True, kw_only=True):
     clients: dict[str, int]
     """Workload -> the number of client pods that connect to it."""
     jobs: tuple[tuple[MoveBatch, ...], ...]
-    """The moves of each wave, by workload."""
+    """The pod moves for each group of nodes that are drained together (a wave), grouped by
+    workload."""
 
     @property
     def seconds(self) -> float:

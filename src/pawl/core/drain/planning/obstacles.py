@@ -23,7 +23,7 @@ RESOLUTIONS: dict[Resolution, str] = {
     "retry": "pawl cordons the node and retries the eviction until the operator allows it",
     "wait": "pawl waits for the pod to complete",
 }
-"""The description of each resolution, in order of preference."""
+"""A description of each way to resolve a problem that blocks a drain, in order of preference."""
 
 CODES: dict[str, str] = {
     "W101": "a PodDisruptionBudget never allows an eviction",
@@ -84,7 +84,7 @@ class Obstacle(FrozenStruct, frozen=True, kw_only=True):
             force_setattr(self, "subject", self.workload)
 
     def finding(self) -> Finding:
-        """Convert the obstacle to a finding of the upgrade plan."""
+        """Convert this drain problem to a finding that the upgrade plan reports."""
         resolution = (
             f" The plan resolves it: {RESOLUTIONS[self.resolution]}." if self.resolution else ""
         )

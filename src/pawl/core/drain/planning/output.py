@@ -1,4 +1,4 @@
-"""Formats a move plan as text or as a JSON document for `pawl workloads`."""
+"""Formats the plan for moving pods off drained nodes as text or JSON, for `pawl workloads`."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def summary(facts: Workloads, move_plan: MovePlan) -> str:
 
 
 def rows(move_plan: MovePlan) -> list[list[str]]:
-    """Return one table row per workload, in move order."""
+    """Return one table row per workload, in the order in which the drains move them."""
     return [
         [
             str(w.tier),
@@ -66,7 +66,8 @@ def rows(move_plan: MovePlan) -> list[list[str]]:
 
 
 def obstacle_lines(obstacles: Iterable[Obstacle]) -> Iterator[str]:
-    """Yield the text lines for obstacles, each with its resolution or remedy.
+    """Yield lines of text that list the problems that affect a drain, each with how pawl resolves
+    it or how the user can fix it.
 
     Similar obstacles on many objects are merged into one entry.
     """
@@ -81,7 +82,8 @@ def obstacle_lines(obstacles: Iterable[Obstacle]) -> Iterator[str]:
 
 
 def dependency_lines(move_plan: MovePlan) -> Iterator[str]:
-    """Yield one line per dependency, with its strength and its strongest evidence."""
+    """Yield one line of text for each dependency between workloads, with its strength and the
+    strongest evidence for it."""
     strongest = sorted(move_plan.graph.edges, key=lambda e: (-e.strength, e.client, e.dependency))
     for e in strongest[:MAX_EDGES_SHOWN]:
         best = e.evidence[0]

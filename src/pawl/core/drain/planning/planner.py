@@ -87,7 +87,8 @@ def plan_pod_moves(
 def _webhook_deadlocks(
     scope: MoveScope, decisions: Mapping[str, MethodChoice]
 ) -> Iterable[Obstacle]:
-    """Yield the webhooks that would reject the replacement of their only backend.
+    """Yield a drain obstacle for each admission webhook whose backend runs on only one node, and
+    which would reject the backend's replacement pod once that node is drained.
 
     A surge does not resolve this, because a drain falls back to eviction when it cannot surge.
     """

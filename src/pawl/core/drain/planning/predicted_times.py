@@ -90,7 +90,7 @@ def _assumed_startup_seconds(controller: Controller) -> float:
 
 def _handover_seconds(controller: Controller, method: Method, pace: Pace) -> float:
     """Return the seconds that a replacement pod must be Ready before the old pod is removed. This
-    wait applies only to the surge of a single-replica workload."""
+    wait applies only to a single-replica workload whose replacement pod starts first (a surge)."""
     return pace.handover if method == "surge" and controller.replicas == 1 else 0.0
 
 

@@ -37,7 +37,8 @@ class Scenario(FrozenStruct, frozen=True, kw_only=True):
     in_place: bool = False
 
     def waves(self) -> list[tuple[int, int]]:
-        """Return the (start, end) indexes of each wave in `old` and `new`."""
+        """Return the (start, end) indexes into the lists of `old` and `new` nodes for each group of
+        nodes that are drained together."""
         n = len(self.old)
         size = self.surge or n
         first = 1 if self.canary and n > 1 else min(size, n)

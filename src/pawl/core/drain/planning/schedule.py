@@ -1,4 +1,5 @@
-"""Simulates when each pod move starts under the limits of `policy.pace`.
+"""Simulates when each pod starts moving during a drain, under the concurrency limits that are
+configured in `policy.pace`.
 
 Moves run concurrently under four limits: pod starts in total, pods per workload, reconnecting
 clients per dependency, and image pulls per registry. A workload starts after its dependencies have
@@ -21,7 +22,7 @@ from pawl.core.model.settings.pace import Pace
 
 
 class MoveBatch(MoveTimes, frozen=True, kw_only=True):
-    """The pod moves of one workload in one wave.
+    """The pod moves of one workload off one group of nodes that are drained together.
 
     Each move occupies a slot of every applicable limit until its replacement pod is Ready.
 
@@ -46,12 +47,14 @@ class MoveBatch(MoveTimes, frozen=True, kw_only=True):
 
     @property
     def unthrottled_seconds(self) -> float:
-        """The seconds until the last replacement pod is Ready, if no other workload delays it."""
+        """The seconds until the workload's last replacement pod is Ready, if no other workload
+        delays its pod moves."""
         return math.ceil(self.moves / self.max_concurrent) * self.seconds
 
 
 class _BatchState:
-    """The simulated progress of one workload's pod moves in one wave."""
+    """The simulated progress of one workload's pod moves off one group of nodes that are drained
+    together."""
 
     __slots__ = ("done", "in_flight", "job", "left", "pulls", "queued", "woken_by")
 
@@ -76,7 +79,8 @@ class Schedule(FrozenStruct, frozen=True, kw_only=True):
 def schedule(
     jobs: Sequence[MoveBatch], pace: Pace, clients: Mapping[str, int], cap: int = 0
 ) -> Schedule:
-    """Simulate the pod moves under all limits, until the last old pod has terminated.
+    """Simulate the pod moves of a drain under all concurrency limits, until the last old pod has
+    terminated.
 
     Args:
         jobs: The batches, sorted by rank and with dependencies first.
@@ -143,8 +147,8 @@ class _Simulator:
         )
 
     def _unblock_dependents(self, workload: str, *, settled: bool) -> None:
-        """Unblock the workloads that wait for this one. Its clients are unblocked once it has
-        `settled`."""
+        """Unblock the workloads that wait for this one in the simulated drain. Those that depend on
+        it are only unblocked once it has stayed Ready long enough (`settled`)."""
         for other in self.dependents.get(workload, ()):
             if (workload in self.states[other].job.dependencies) is settled:
                 self.waiting[other] -= 1
@@ -245,7 +249,8 @@ def _wait_graph(states: Sequence[_BatchState]) -> tuple[dict[str, int], dict[str
 
 
 def dependency_levels(jobs: Sequence[MoveBatch]) -> dict[str, int]:
-    """Return the level of each workload: 0, or one more than the highest level that it waits for.
+    """Return each workload's level in the drain order: 0 if it waits for no other workload,
+    otherwise one more than the highest level among those that it waits for.
 
     `jobs` must be sorted by rank and with dependencies first.
     """
@@ -260,7 +265,8 @@ def dependency_levels(jobs: Sequence[MoveBatch]) -> dict[str, int]:
 def _critical_path_seconds(
     jobs: Sequence[MoveBatch], dependents: Mapping[str, Iterable[str]]
 ) -> dict[str, float]:
-    """Return the longest time from each workload's start until all its dependents have moved."""
+    """Return, for each workload, the longest time from when its pods start moving until all
+    workloads that depend on it have moved (the critical path)."""
     left: dict[str, float] = {}
     for j in reversed(jobs):
         after = max((left.get(d, 0.0) for d in dependents.get(j.workload, ())), default=0.0)

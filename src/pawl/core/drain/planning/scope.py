@@ -1,4 +1,5 @@
-"""Groups the pods that must move by workload and wave, as input for the move planner."""
+"""Groups the pods that must move by workload and by wave (a group of nodes that are drained
+together), as input for planning their moves."""
 
 from __future__ import annotations
 
@@ -23,7 +24,8 @@ N = TypeVar("N", bound=_Named)
 
 
 class MoveScope:
-    """The pods of a cluster grouped by workload and by wave, with their dependency graph."""
+    """The pods of a cluster, grouped by workload and by wave (a group of nodes that are drained
+    together), with the dependency graph of the workloads."""
 
     def __init__(self, facts: Workloads, scenario: Scenario) -> None:
         self.facts, self.scenario = facts, scenario
@@ -38,11 +40,13 @@ class MoveScope:
             k: int(category_of(c, facts.hooks, services_of[k])) for k, c in self.controllers.items()
         }
         self.positions = order_workloads(self.controllers, self.graph.edges, tiers)
-        """Workload -> its position in the move order. The entries are in that order."""
+        """Maps each workload to its position in the order in which drains move workloads. The
+        entries are in that order."""
         self.wave_of = {
             name: i for i, (a, b) in enumerate(scenario.waves()) for name in scenario.old[a:b]
         }
-        """Node to drain -> the index of its wave."""
+        """Maps each node to drain to the index of its wave, which is the group of nodes that it is
+        drained with."""
         self.all_pods: dict[str, list[Pod]] = defaultdict(list)
         """Workload -> all its pods."""
         self.moving: dict[str, list[Pod]] = defaultdict(list)
@@ -59,7 +63,8 @@ class MoveScope:
             self.clients[e.dependency] += len(self.all_pods[e.client])
         index_of = {key: i for i, key in enumerate(self.positions)}
         self.waves: list[dict[str, list[Pod]]] = [{} for _ in scenario.waves()]
-        """For each wave, workload -> pods. Workloads and pods are in move order."""
+        """For each group of nodes that are drained together, the pods on them by workload.
+        Workloads and pods are in the order in which they move."""
         for key in sorted(self.moving, key=index_of.__getitem__):
             for p in sorted(self.moving[key], key=lambda p: (p.primary, -p.ordinal, p.key)):
                 self.waves[self.wave_of[p.node]].setdefault(key, []).append(p)

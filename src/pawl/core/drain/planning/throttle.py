@@ -54,7 +54,8 @@ class Throttle:
         self.starting: dict[str, PodStart] = {}
         self.peak = 0
         self.why = ""
-        """Why the limit is currently below the maximum, or "" if it is not."""
+        """Why the limit on concurrent pod starts is currently below its maximum, or "" if it is
+        not."""
         self._good_starts = 0
         self._reduced_at = float("-inf")
 
@@ -99,8 +100,8 @@ class Throttle:
         self.peak = max(self.peak, len(self.starting))
 
     def finish(self, key: str, now: float) -> PodStart | None:
-        """Finish a pod move and adjust the limit. Return the move, or None if it was not in
-        progress."""
+        """Record that a pod's move has finished, and adjust the limit on concurrent pod starts.
+        Return the move, or None if it was not in progress."""
         start = self.starting.pop(key, None)
         if start is None:
             return None
@@ -117,7 +118,8 @@ class Throttle:
         return start
 
     def forget(self, keys: Iterable[str]) -> None:
-        """Free the slots of these pod moves without adjusting the limit."""
+        """Stop counting these pod moves against the limit on concurrent pod starts, without
+        adjusting the limit itself."""
         for key in keys:
             self.starting.pop(key, None)
 

@@ -1,4 +1,4 @@
-"""Predicts the start time of each pod move and the duration of each wave."""
+"""Predicts when each pod starts moving, and how long it takes to drain each group of nodes."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ from pawl.core.model.settings.pace import Pace
 
 @dataclass(slots=True)
 class Timetable:
-    """Schedules the waves of a scenario in order. `plan` stores the results in `moves` and
-    `waves`."""
+    """Predicts the timing of node drains, one group of nodes (a wave) after another. `plan` stores
+    the results in `moves` and `waves`."""
 
     scope: MoveScope
     decisions: Mapping[str, MethodChoice]
@@ -39,9 +39,10 @@ class Timetable:
     moves: list[Move] = field(default_factory=list)
     waves: list[Wave] = field(default_factory=list)
     jobs: list[tuple[MoveBatch, ...]] = field(default_factory=list)
-    """For each wave: its moves, by workload."""
+    """The pod moves for each group of nodes that are drained together (a wave), grouped by
+    workload."""
     _pulled: set[tuple[str, str]] = field(default_factory=set)
-    """The (node, image) pairs that were pulled for earlier moves."""
+    """The (node, image) pairs for which an earlier pod move has already pulled the image."""
 
     def plan(self) -> None:
         for i in range(len(self.scope.waves)):
@@ -109,7 +110,8 @@ class Timetable:
     def _prerequisites(
         self, key: str, moving_workloads: Mapping[str, object], known: dict[str, frozenset[str]]
     ) -> frozenset[str]:
-        """Return the workloads in this wave that must move before the workload `key`.
+        """Return the workloads on the nodes being drained together that must move before the
+        workload `key`.
 
         Dependencies are followed through workloads that do not move in the wave. Workloads in one
         cycle share a tier and do not wait for each other. The search is iterative because chains

@@ -24,7 +24,7 @@ connected workloads have 9,900 edges."""
 
 
 class Position(FrozenStruct, frozen=True, kw_only=True):
-    """The position of a workload in the move order.
+    """The position of a workload in the order in which drains move workloads.
 
     Attributes:
         rank: Its category, from network infrastructure (0) to monitoring.
@@ -44,7 +44,8 @@ class Position(FrozenStruct, frozen=True, kw_only=True):
 def order_workloads(
     workloads: Iterable[str], edges: Iterable[Edge], ranks: Mapping[str, int]
 ) -> dict[str, Position]:
-    """Return the position of every workload, sorted in move order.
+    """Return every workload's position in the order in which drains move workloads, sorted by that
+    position.
 
     `ranks` is the category of each workload, and `edges` are the dependencies.
     """
@@ -90,7 +91,8 @@ def order_workloads(
 
 
 def _break_cycles(group: tuple[str, ...], edges: list[Edge]) -> list[Edge]:
-    """Remove the weakest edges of each cycle until none is left; return the other edges."""
+    """Break the cycles in the workload dependency graph by removing their weakest edges, and return
+    the remaining edges."""
     kept = sorted(edges, key=lambda e: (-e.strength, e.client, e.dependency))
     while True:
         providers: dict[str, list[str]] = defaultdict(list)

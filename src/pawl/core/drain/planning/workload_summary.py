@@ -1,4 +1,5 @@
-"""Builds the entry for one workload in a move plan: its properties, method and constraints."""
+"""Builds one workload's entry in the plan for moving pods off drained nodes: its properties, how
+its pods move, and its constraints."""
 
 from __future__ import annotations
 
@@ -17,7 +18,8 @@ from pawl.core.model.facts.images import registry_of
 def summarize_workload(
     scope: MoveScope, decision: MethodChoice, constraints: MoveConstraints, times: MoveTimes
 ) -> WorkloadPlan:
-    """Build the move plan's entry for a workload from its chosen method and predicted times."""
+    """Build a workload's entry in the plan for moving pods off drained nodes, from the method
+    chosen for it and the predicted durations."""
     key = decision.workload
     c, position = scope.controllers[key], scope.positions[key]
     moving = len(scope.moving[key])

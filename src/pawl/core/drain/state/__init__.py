@@ -1,1 +1,2 @@
-"""The watch cache, capacity and invariants that all drains of a run share."""
+"""State that all node drains of a run share: a cache of watched objects, the cluster's free
+capacity, and safety checks."""

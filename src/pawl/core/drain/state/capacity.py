@@ -32,7 +32,8 @@ class CapacityTracker:
         self._requests: dict[str, Resources] = defaultdict(Counter)
         """The total requests of all pods, by node."""
         self._requests_to_move: dict[str, Resources] = defaultdict(Counter)
-        """The total requests of the pods that have no replacement pod yet, by node."""
+        """The total resource requests of the pods that must move and have no replacement pod yet,
+        by node."""
         self._owners: dict[str, Counter[tuple[str, str]]] = defaultdict(Counter)
         """The number of pods that each controller must move, by node. Includes pods that already
         have a replacement."""
@@ -40,7 +41,8 @@ class CapacityTracker:
         """UIDs of pods without a node."""
 
     def apply(self, change: WatchEvent) -> bool:
-        """Apply a watch event and return whether it changed any total."""
+        """Update the per-node totals of resource requests from a watch event, and return whether
+        any total changed."""
         match change:
             case Listed(what="nodes", items=items):
                 self._nodes = {i.name: i for i in items if isinstance(i, WatchedNode)}
@@ -69,8 +71,8 @@ class CapacityTracker:
         return True
 
     def shortage(self, leaving: set[str]) -> str | None:
-        """Describe the resource that the schedulable nodes lack for the pods on the `leaving`
-        nodes.
+        """Describe the resource, such as CPU or memory, that the schedulable nodes lack to take
+        over the pods on the `leaving` nodes.
 
         Return None if there is enough capacity, or if a node does not report its allocatable
         resources.
@@ -129,7 +131,7 @@ def _is_schedulable(node: WatchedNode) -> bool:
 
 
 def _must_move(pod: Pod) -> bool:
-    """Return whether the pod still has to move.
+    """Return whether the pod would still have to move to another node when its node is drained.
 
     A pod that is already being replaced does not count, because its replacement is counted instead.
     """
@@ -137,7 +139,7 @@ def _must_move(pod: Pod) -> bool:
 
 
 def _tracked_fields(pod: Pod) -> object:
-    """Return the fields of a pod that affect the resource totals."""
+    """Return the fields of a pod that affect the per-node totals of resource requests."""
     return (
         pod.node,
         pod.finished,

@@ -67,12 +67,13 @@ class DrainInvariants:
         self._pause = pause
         self._capacity = CapacityTracker()
         self._confirming_shortage = False
-        """Whether a capacity shortage is being confirmed."""
+        """Whether pawl has seen a shortage of cluster capacity and is waiting briefly to check that
+        it persists."""
         self._surging: dict[OwnerKey, int] = {}
         self._cordoned_at: dict[str, float] = {}
         """Cordoned node -> the time at which the cordon was first observed."""
         self._known_uids: set[str] = set()
-        """The UIDs of the pods whose placement has already been seen."""
+        """The UIDs of the pods whose assignment to a node has already been observed."""
         self.pinned: set[OwnerKey] = set()
         """Controllers whose pod template sets `nodeName`. Their pods bypass a cordon."""
         self._ready: set[str] = set()
@@ -85,7 +86,8 @@ class DrainInvariants:
         self._surging.setdefault((namespace, owner), self._ready_count((namespace, owner)))
 
     def surge_ended(self, namespace: str, owner: str) -> None:
-        """Stop checking the Ready pods of a workload whose surge has finished."""
+        """Stop checking that a workload keeps its number of Ready pods, because its replacement
+        pods have started."""
         self._surging.pop((namespace, owner), None)
 
     def move_blocker(self) -> str | None:
@@ -94,7 +96,8 @@ class DrainInvariants:
         return f"node {', '.join(lost)} is not Ready" if lost else None
 
     def apply(self, change: WatchEvent) -> None:
-        """Check the invariants against one watch event."""
+        """Check one Kubernetes watch event against the safety conditions that must hold during
+        drains."""
         if (
             self._capacity.apply(change)
             and not self._confirming_shortage
@@ -138,8 +141,8 @@ class DrainInvariants:
             self._group.start_soon(self._confirm_not_ready, node.name, since)
 
     async def _confirm_not_ready(self, node: str, since: float) -> None:
-        """Pause the run unless the node recovers in time, for example after a reboot, or is
-        deleted."""
+        """Pause the run because a node became NotReady, unless the node is deleted or recovers in
+        time, for example after a reboot."""
         await anyio.sleep(self._recovery_seconds)
         if self._not_ready_since.get(node) == since:
             del self._not_ready_since[node]  # The operator checks the node before resuming.
@@ -159,7 +162,8 @@ class DrainInvariants:
             self._group.start_soon(self._confirm_placement, pod, since)
 
     async def _confirm_placement(self, pod: Pod, since: float) -> None:
-        """Pause the run if the pod's node is still cordoned after a short delay.
+        """Pause the run because a pod was scheduled on a cordoned node, if the node is still
+        cordoned after a short delay.
 
         Pods and nodes have separate watches, so the uncordon event may arrive after the pod event.
         """
@@ -171,7 +175,8 @@ class DrainInvariants:
             )
 
     async def _confirm_shortage(self) -> None:
-        """Pause the run if capacity is still insufficient after a short delay.
+        """Pause the run if the remaining nodes still lack capacity for the pods to be drained after
+        a short delay.
 
         Pods and nodes have separate watches, so a new node may be reported after its pods.
         """
@@ -187,7 +192,8 @@ class DrainInvariants:
             self._group.start_soon(self._confirm_pod_loss, key, floor)
 
     async def _confirm_pod_loss(self, key: OwnerKey, floor: int) -> None:
-        """Pause the run if a surging workload has lost a Ready pod.
+        """Pause the run if a workload has lost a Ready pod although its replacement pods were meant
+        to start first (a surge).
 
         A scale-down by an autoscaler or a user is not a violation.
         """

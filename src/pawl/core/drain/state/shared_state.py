@@ -1,4 +1,5 @@
-"""The watch cache, throttle and invariants that all drains of a run share."""
+"""State that all node drains of a run share: a cache of watched objects, the limit on concurrent
+pod starts, and safety checks."""
 
 from __future__ import annotations
 
@@ -57,15 +58,17 @@ class DrainState:
         )
         self.throttle = Throttle(self.pace.min_starts)
         self.in_use: Counter[str] = Counter()
-        """Temporarily changed object -> the number of drains that need the change."""
+        """Maps each workload or PDB that pawl has temporarily changed to the number of drains that
+        need the change."""
         self.temporary_changes: dict[ChangeKey, TemporaryChange] | None = None
         """The temporary changes that are in effect, or None until they are first read from the
         cluster."""
         self.changes_lock = anyio.Lock()
-        """Held from applying a change until its marker is read, so that no other drain reverts it
-        in between."""
+        """The lock that a drain holds from making a temporary change to a workload or PDB until it
+        has read the change back, so that no other drain reverts it in between."""
         self.reasserted: set[tuple[str, str]] = set()
-        """The (node, marker) pairs that pawl has restored after another client removed them."""
+        """The cordons, taints and load balancer drains that pawl has reapplied after another client
+        reverted them, as (node or host, kind) pairs."""
         self._plan, self._group = plan, group
         self._busy_nodes = busy_nodes
         self._nodes_to_remove = {
@@ -79,7 +82,8 @@ class DrainState:
         await self.cache.begin(self._group)
 
     def _leaving_nodes(self) -> set[str]:
-        """Return the nodes whose pods must fit on the existing nodes.
+        """Return the nodes that will be removed and whose pods must therefore fit on the other
+        existing nodes.
 
         While new nodes are still to be added, these are only the nodes being drained; afterward,
         they are all nodes that will be removed. Nodes that are upgraded in place are excluded,

@@ -27,7 +27,8 @@ from pawl.core.ports.watch import (
 )
 
 DEBOUNCE_SECONDS = 0.05
-"""Seconds to wait after the first event, so that related events are handled together."""
+"""Seconds to wait after a first Kubernetes watch event, so that related events are handled
+together."""
 RECHECK_UNWATCHED, RECHECK = 1.0, 15.0
 """The maximum seconds that a task waits for a watch event before it checks the cluster again. The
 first value applies while a watch is failing, and the second while all watches work."""
@@ -35,7 +36,8 @@ EventFilter = Callable[[WatchEvent], bool]
 
 
 class Subscription:
-    """Wakes a task on matching watch events. Call `clear` before querying and `wait` afterward."""
+    """Wakes an async task when a matching Kubernetes watch event arrives. Call `clear` before
+    reading the cached objects, and `wait` afterward."""
 
     def __init__(self, cache: WatchCache, matches: EventFilter) -> None:
         self._cache, self._matches = cache, matches
@@ -49,13 +51,15 @@ class Subscription:
         self._event = anyio.Event()
 
     def wake_others(self) -> None:
-        """Wake all other subscribers after a change that no watch reports, such as a free slot."""
+        """Wake all other tasks that wait for watch events, after a change that no Kubernetes watch
+        reports, such as room under the limit on concurrent pod starts."""
         for subscription in self._cache.subscriptions:
             if subscription is not self:
                 subscription._event.set()
 
     async def wait(self, seconds: float = RECHECK) -> None:
-        """Wait until a matching event has arrived since `clear`, or until `seconds` have passed."""
+        """Wait until a matching Kubernetes watch event has arrived since the last call of `clear`,
+        or until `seconds` have passed."""
         timeout = min(seconds, RECHECK_UNWATCHED if self._cache.incomplete_reason else RECHECK)
         with anyio.move_on_after(max(0.01, timeout)):
             await self._event.wait()
@@ -98,7 +102,8 @@ class WatchCache:
 
     @contextmanager
     def subscribe(self, matches: EventFilter) -> Iterator[Subscription]:
-        """Subscribe to the events that `matches` accepts, for the duration of the context."""
+        """Subscribe to the Kubernetes watch events that `matches` accepts, until the `with` block
+        ends."""
         subscription = Subscription(self, matches)
         self.subscriptions.append(subscription)
         try:
@@ -107,7 +112,8 @@ class WatchCache:
             self.subscriptions.remove(subscription)
 
     def add_listener(self, listener: Callable[[WatchEvent], None]) -> None:
-        """Register a function that is called with every event after the cache is updated."""
+        """Register a function that is called with every Kubernetes watch event after the cache is
+        updated."""
         self._listeners.append(listener)
 
     def apply(self, change: WatchEvent) -> None:

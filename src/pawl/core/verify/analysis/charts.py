@@ -17,7 +17,8 @@ WIDTH, HEIGHT = 320.0, 72.0
 
 
 def sparkline(values: Sequence[float], low: float, high: float, width: int) -> str:
-    """Return the values as at most `width` bars between `low` and `high`."""
+    """Return a text sparkline of the values, with at most `width` bars on a scale from `low` to
+    `high`."""
     if not values:
         return ""
     length = max(1, math.ceil(len(values) / width))

@@ -29,7 +29,8 @@ from pawl.core.model.settings.metrics import (
 WINDOW = "$window"
 """Placeholder in a query for the range used in rate calculations."""
 LAG_STEPS = 3
-"""Number of query steps that a metric may be late before it is reported as missing."""
+"""The number of Prometheus query steps (resolution intervals) by which a metric may be late before
+it is reported as missing."""
 MAX_LOOKBACK_SECONDS = 3600.0
 """The longest time range that one evaluation of the metric checks covers."""
 
@@ -80,7 +81,7 @@ class MetricCheck(msgspec.Struct, frozen=True, kw_only=True):
         return self.name.replace("-", " ")
 
     def violates_limit(self, value: float) -> bool:
-        """Return whether a value is beyond the threshold of a limit check."""
+        """Return whether a metric value is beyond this check's fixed threshold."""
         return value < self.limit if self.direction == "down" else value > self.limit
 
 

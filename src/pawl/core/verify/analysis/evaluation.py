@@ -42,7 +42,8 @@ AdjustedTest = tuple[HypothesisResult, float]
 
 
 def evaluate_checks(comparisons: Sequence[MetricComparison]) -> tuple[MetricResult, ...]:
-    """Evaluate each comparison and return one result per comparison, in the same order."""
+    """Evaluate the data collected for each metric check, which compares new nodes with a control
+    group, and return one result per input in the same order."""
     aligned = [align_control(comparison) for comparison in comparisons]
     tests = [_tests(comparison) for comparison in aligned]
     completed = [t for group_tests in tests for t in group_tests if not t.skip_reason]
@@ -89,7 +90,8 @@ def _decide(comparison: MetricComparison, scored: Sequence[AdjustedTest]) -> Met
 
 
 def _preexisting_reason(comparison: MetricComparison, test: HypothesisResult) -> str | None:
-    """Return a message if the same nodes differed as much before the upgrade, otherwise None.
+    """Return a message if a metric already differed as much between the upgraded nodes and the
+    control group before the upgrade, otherwise None.
 
     For example, a slow disk is not caused by the new kubelet. The earlier difference is measured
     against the control at that time, so a period of higher load cannot hide a regression.

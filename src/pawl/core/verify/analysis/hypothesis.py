@@ -15,15 +15,16 @@ ALPHA = 0.02
 """The accepted false discovery rate of the metric checks' statistical tests. It matches Kayenta's
 confidence level of 0.98."""
 MIN_SAMPLES = 8
-"""The minimum number of independent samples that both the new nodes and the control need, or the
-test is skipped. With 8 each, fully separated groups give p = 0.0001."""
+"""The minimum number of independent samples that both the new nodes and the control group need, or
+the statistical test is skipped. With 8 each, fully separated groups give p = 0.0001."""
 MIN_SAMPLES_PER_NODE = 4
-"""The minimum number of samples that a new node needs to be tested individually against the
-control. A test of 4 samples against 20 can reach p = 0.0001."""
+"""The minimum number of samples that a new node needs to be tested individually against the control
+group. A test of 4 samples against 20 can reach p = 0.0001."""
 
 
 class HypothesisResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of testing whether new nodes are worse than the control.
+    """The result of a statistical test of whether a metric is worse on new nodes than in the
+    control group.
 
     Attributes:
         subject: The tested node, or "" for all new nodes together.
@@ -46,8 +47,8 @@ class HypothesisResult(msgspec.Struct, frozen=True, kw_only=True):
     min_detectable_change: float = math.inf
     skip_reason: str = ""
     optional: bool = False
-    """Whether a skipped test is reported as absent rather than inconclusive, so that it does not
-    block the run."""
+    """Whether the metric check is reported as absent rather than inconclusive if this statistical
+    test is skipped, so that it does not block the run."""
 
 
 def benjamini_hochberg(p_values: Sequence[float]) -> list[float]:
@@ -63,7 +64,8 @@ def benjamini_hochberg(p_values: Sequence[float]) -> list[float]:
 
 
 def check_label(comparison: MetricComparison) -> str:
-    """Return the metric and its workload or group, for use at the start of a message."""
+    """Return the name of a metric check together with the workload or group that it covers, for use
+    at the start of a message."""
     if comparison.check.by != "cluster":
         return f"{comparison.check.title} of {comparison.group}"
     return (
@@ -78,7 +80,7 @@ def aggregate(gate: MetricCheck, values: Sequence[float]) -> float:
 
 
 def align_control(comparison: MetricComparison) -> MetricComparison:
-    """Trim the control series to the period in which the new nodes have samples."""
+    """Trim the control group's time series to the period in which the new nodes have samples."""
     if comparison.control_type not in ("old nodes", "same age") or not comparison.treatment:
         return comparison
     start = min(t.at[0] for t in comparison.treatment)

@@ -1,4 +1,4 @@
-"""Test whether a metric differs between new nodes and the control.
+"""Test whether a metric differs between new nodes and a control group.
 
 The difference must be significant both across samples and across nodes.
 """
@@ -24,8 +24,8 @@ from pawl.core.verify.analysis.series import MetricComparison
 
 
 def compare(comparison: MetricComparison) -> list[HypothesisResult]:
-    """Test whether a metric is worse on the new nodes than in the control. The nodes are tested
-    together and individually, in each direction that counts as a regression."""
+    """Test whether a metric is worse on the new nodes than in the control group. The nodes are
+    tested together and individually, in each direction that counts as a regression."""
     gate = comparison.check
     length = robust.block_length([line.values for line in all_lines(comparison)])
     new = {t.subject: robust.blocks(t.values, length) for t in comparison.treatment}
@@ -85,7 +85,8 @@ def _test(
 
 
 def exceeds_thresholds(gate: MetricCheck, effect: float, base: float, up: bool) -> bool:
-    """Return whether an effect exceeds both the relative and the absolute threshold.
+    """Return whether a change in a metric exceeds both the relative and the absolute threshold of
+    its check.
 
     `up` selects whether an increase or a decrease is tested.
     """
@@ -105,7 +106,8 @@ def _min_detectable_change(
     nodes: int,
     controls: int,
 ) -> float:
-    """Return the smallest relative change that the test would detect with 90 % power.
+    """Return the smallest relative change in a metric that the statistical test would detect with
+    90 % power.
 
     This is the standard sum of two normal quantiles (2.05 for 2 % and 1.28 for 90 %), multiplied by
     the standard error from the variance between samples and between nodes.

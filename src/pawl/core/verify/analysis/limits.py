@@ -1,4 +1,4 @@
-"""Evaluate limit checks: detect new violations of a fixed threshold."""
+"""Evaluate the metric checks that detect new violations of a fixed threshold."""
 
 from __future__ import annotations
 
@@ -12,11 +12,13 @@ from pawl.core.verify.analysis.results import MetricResult, Verdict
 from pawl.core.verify.analysis.series import Line, MetricComparison, pooled
 
 MIN_CONSECUTIVE_SAMPLES = 2
-"""Consecutive samples that must violate a limit. A single sample may be a measurement glitch."""
+"""The number of consecutive samples that must violate a metric's threshold for its check to fail. A
+single sample may be a measurement glitch."""
 
 
 def evaluate_limit(comparison: MetricComparison) -> MetricResult:
-    """Evaluate a limit check, failing on the first new node or series that violates the limit.
+    """Check a metric against a fixed threshold, and fail on the first new node or time series that
+    violates it.
 
     A violation that also occurred before the upgrade, or also occurs on old nodes, is only
     recorded. It fails the check only if it is worse by more than the check's ratio.
@@ -58,7 +60,7 @@ def _worst(gate: MetricCheck, values: Sequence[float]) -> float:
 
 
 def _longest_violation(gate: MetricCheck, line: Line) -> int:
-    """Return the largest number of consecutive samples that violate the limit."""
+    """Return the largest number of consecutive samples that violate a metric's fixed threshold."""
     longest = run = 0
     for value in line.values:
         run = run + 1 if gate.violates_limit(value) else 0
@@ -67,7 +69,8 @@ def _longest_violation(gate: MetricCheck, line: Line) -> int:
 
 
 def _preexisting_reason(gate: MetricCheck, line: Line, comparison: MetricComparison) -> str | None:
-    """Return why a limit violation is not attributed to the upgrade, or None if it is."""
+    """Return why a violation of a metric's fixed threshold is not attributed to the upgrade, or
+    None if it is."""
     current = _median_violation(gate, line)
     before = [
         (b, "this also occurred before the upgrade")
@@ -90,7 +93,7 @@ def _preexisting_reason(gate: MetricCheck, line: Line, comparison: MetricCompari
 
 
 def _median_violation(gate: MetricCheck, line: Line) -> float:
-    """Return the median of the samples that violate the limit.
+    """Return the median of the samples that violate a metric's fixed threshold.
 
     The median of all samples would hide a short violation within an otherwise healthy hour.
     """

@@ -39,7 +39,7 @@ MACHINE_EXPERIMENTS: tuple[Experiment, ...] = ("node-power-off", "network-delay"
 
 
 class Check(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One check in a verification pack.
+    """One user-defined verification check, such as a script, a load test or a chaos experiment.
 
     Attributes:
         run: A command, relative to the pack file. It runs without a shell.
@@ -70,7 +70,8 @@ class Check(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     percent: Annotated[float, Meta(gt=0, le=100)] = 5.0
 
     def command(self) -> tuple[str, ...]:
-        """Return the check's command line, or () for an experiment without a command."""
+        """Return the command line of a verification check, or () for a chaos experiment without a
+        command."""
         return ("k6", "run", "--quiet", self.k6) if self.k6 else self.run
 
 
@@ -94,8 +95,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def final_outcomes(outcomes: Iterable[Outcome]) -> tuple[Outcome, ...]:
-    """Return a run's check outcomes, keeping only the last attempt of "before" and "after"
-    checks."""
+    """Return the outcomes of a run's verification checks. For checks that run before or after the
+    upgrade, only the last attempt is kept."""
     attempts = tuple(outcomes)
     last = {(o.phase, o.check): o for o in attempts}
     return tuple(o for o in attempts if o.phase == "during" or o is last[o.phase, o.check])
@@ -120,7 +121,8 @@ class CommandResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def problems(pack: Pack) -> list[str]:
-    """Validate a verification pack and return one message per problem."""
+    """Validate a file of user-defined verification checks (a pack), and return one message per
+    problem."""
     found = []
     names = [c.name for c in pack.checks]
     for name in sorted({n for n in names if names.count(n) > 1}):
@@ -177,7 +179,8 @@ def to_outcome(check: Check, phase: Phase, result: CommandResult) -> Outcome:
 
 
 def worst(outcomes: tuple[Outcome, ...]) -> Literal["pass", "fail", "error", "none"]:
-    """Return the worst verdict of the checks (fail, then error, then pass), or "none" if empty."""
+    """Return the worst verdict among the verification checks, or "none" if there are no checks. A
+    failure is worse than an error, which is worse than a pass."""
     for verdict in ("fail", "error", "pass"):
         if any(o.verdict == verdict for o in outcomes):
             return verdict

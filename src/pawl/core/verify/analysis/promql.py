@@ -30,7 +30,8 @@ def add_matchers(query: str, labels: Mapping[str, str]) -> str:
     tokens = [(str(m.lastgroup), m[0]) for m in _TOKEN.finditer(query)]
     parts: list[str] = []
     last, until = "", ""
-    """The previous token, and the closing bracket of the section being skipped."""
+    """The previous PromQL token, and the closing bracket that ends the part of the query that is
+    being skipped."""
     for i, (kind, text) in enumerate(tokens):
         parts.append(text)
         if kind == "space":

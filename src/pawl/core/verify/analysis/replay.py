@@ -25,7 +25,8 @@ from pawl.core.verify.analysis.rules import Rule
 from pawl.core.verify.analysis.series import WARM_UP, Line, MetricComparison, within
 
 WINDOW_SECONDS = 1200.0
-"""Length of one backtest window in seconds, equal to a canary soak including its warm-up."""
+"""The length in seconds of one past time window on which the metric checks are backtested. It
+equals a canary soak including its warm-up."""
 POLL_SECONDS = 120.0
 MIN_WINDOWS = 20
 """The minimum number of conclusive time windows that a backtest needs for a reliable false alarm
@@ -38,7 +39,8 @@ the backtest does not qualify the metric checks to pause a run."""
 
 
 class BacktestWindow(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of one backtest window. An `outcome` of "fail" is a false alarm."""
+    """The result of backtesting the metric checks on one past time window without an upgrade. An
+    `outcome` of "fail" is a false alarm."""
 
     start: float
     end: float
@@ -50,7 +52,8 @@ class BacktestWindow(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BacktestResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The results of a backtest. `checks` is the digest of the tested check configuration."""
+    """The results of backtesting the metric checks on past data. `checks` is the digest of the
+    tested check configuration."""
 
     at: float
     checks: str
@@ -67,8 +70,8 @@ class BacktestResult(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def rate(self) -> float | None:
-        """Return the fraction of conclusive windows with a false alarm, or None if there are
-        none."""
+        """Return the fraction of conclusive backtest time windows in which the metric checks raised
+        a false alarm, or None if no window was conclusive."""
         return self.alarms / self.conclusive_windows if self.conclusive_windows else None
 
     @property
@@ -126,7 +129,8 @@ def windows(now: float, count: int, days: float) -> list[tuple[float, float]]:
 
 
 def pick_new_nodes(nodes: Sequence[str], index: int) -> tuple[str, ...]:
-    """Choose the nodes to treat as new, alternating between half of them and a single canary."""
+    """Choose the nodes that a backtest of the metric checks treats as upgraded. Successive time
+    windows alternate between half of the nodes and a single canary."""
     ordered = sorted(nodes)
     if len(ordered) < 2:
         return ()
@@ -144,7 +148,8 @@ def replay(
     *,
     warm_up: float = WARM_UP,
 ) -> BacktestWindow:
-    """Evaluate one past window poll by poll, as a real run would."""
+    """Evaluate the metric checks on one past time window, at each point at which a real run would
+    have polled them."""
     before: dict[str, MetricResult] = {}
     last = None
     for now in _poll_times(start + warm_up, end):

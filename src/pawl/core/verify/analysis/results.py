@@ -55,7 +55,8 @@ class MetricResult(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def change(self) -> float | None:
-        """Return the change relative to the control, where 0.2 means 20 % higher."""
+        """Return the metric's change on new nodes relative to the control group, where 0.2 means 20
+        % higher."""
         if self.treatment is None or self.control is None or not self.control:
             return None
         return self.treatment / self.control - 1

@@ -31,7 +31,8 @@ VOLATILE_LABELS = frozenset(
 WORKLOAD_LABELS = frozenset(
     {"pod", "container", "deployment", "statefulset", "daemonset", "replicaset", "job_name"}
 )
-"""Labels that mark a series as describing a workload, which an upgrade may reschedule."""
+"""The Prometheus labels that show that an alert's time series is about a workload, which an upgrade
+may reschedule."""
 INFORMATIONAL_SEVERITIES = frozenset({"info", "none"})
 """Alert severities that do not page anyone."""
 
@@ -134,7 +135,8 @@ def _is_sustained(series: Series, step: float, min_seconds: float = 0.0) -> bool
 def _drop_expected_samples(
     series: Series, expected_until: Mapping[str, float], expected_for_any_host: bool
 ) -> Series:
-    """Drop the samples from the period in which the upgrade of a host explains the alert."""
+    """Drop an alert's samples from the period in which the alert is expected because its host was
+    being upgraded."""
     host_labels = [series.labels.get(key, "") for key in ("node", "instance", "host", "nodename")]
     names = {name for value in host_labels if value for name in (value, value.rsplit(":", 1)[0])}
     if expected_for_any_host and not names:

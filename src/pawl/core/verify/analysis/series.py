@@ -18,7 +18,8 @@ CLUSTER_GROUP = "the cluster"
 WARM_UP = 120.0
 """Seconds after its start during which a pod is not evaluated (default of `metrics.warm_up`)."""
 TREND_WARM_UP_FACTOR = 2.5
-"""Warm-up multiplier for trend checks, so that caches have mostly filled after a pod starts."""
+"""The factor by which a new pod's warm-up period is extended for metric checks that look for steady
+growth, so that its caches have mostly filled before it is evaluated."""
 
 
 class Series(msgspec.Struct, frozen=True, kw_only=True):
@@ -30,7 +31,7 @@ class Series(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Line(msgspec.Struct, frozen=True, kw_only=True):
-    """The time series of one node, or of one earlier week."""
+    """A metric's time series for one node, or for one earlier week that serves as a baseline."""
 
     subject: str
     at: tuple[float, ...]
@@ -69,7 +70,8 @@ class NodeSplit(msgspec.Struct, frozen=True, kw_only=True):
         return self.new | self.old
 
     def parts(self, node: str, series: Series) -> Iterator[tuple[bool, Series]]:
-        """Yield (is_new, series) pairs, splitting the series at the node's in-place upgrade."""
+        """Yield the parts of a node's time series from after and before its in-place upgrade, as
+        (is_new, series) pairs. The series of any other node is yielded whole."""
         upgrade_time = self.upgraded_at.get(node) if node in self.new else None
         if upgrade_time is None:
             yield node in self.new, series
@@ -155,7 +157,8 @@ def warm_up_seconds(gate: MetricCheck, warm_up: float) -> float:
 
 
 def _name(series: Series, *, alone: bool) -> str:
-    """Return the name of a series of a cluster-wide query: its labels, if any."""
+    """Return a display name for one time series from a cluster-wide query, built from its labels if
+    it has any."""
     labels = ",".join(f"{k}={v}" for k, v in sorted(series.labels.items()) if k != "__name__")
     return CLUSTER_GROUP if alone or not labels else labels
 
@@ -203,7 +206,8 @@ def growth_factor(now_before: Sequence[Line], then_before: Sequence[Line]) -> fl
 
 
 def weekly_control(number: int, line: Line, factor: float, offset_seconds: float) -> Line:
-    """Turn an earlier week's series into a control, scaled by `factor` and shifted in time."""
+    """Turn a metric's time series from an earlier week into a baseline for the present, by scaling
+    it by `factor` and shifting it in time."""
     return Line(
         subject=f"{counted(number, 'week')} ago",
         at=tuple(t + offset_seconds for t in line.at),

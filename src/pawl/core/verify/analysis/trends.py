@@ -33,11 +33,13 @@ one time constant (exp(-1) = 0.37). A leak does not slow down, so a filling cach
 temporarily."""
 HOUR = 3600.0
 MIN_SECONDS_WITHOUT_HISTORY = 2400.0
-"""Seconds of data needed to evaluate a trend when no control of the same pod age exists."""
+"""The seconds of data needed to evaluate a metric's growth trend when there is no data from old
+pods at the same age to compare it with."""
 
 
 class _Growth(msgspec.Struct, frozen=True, kw_only=True):
-    """Growth per hour of a series: overall, in its first half and in its second half.
+    """A metric's growth per hour over the whole measured period, over its first half and over its
+    second half.
 
     `p` is the p-value for an upward trend.
     """
@@ -49,7 +51,8 @@ class _Growth(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def trend(comparison: MetricComparison) -> list[HypothesisResult]:
-    """Test for sustained growth on the new nodes, together and individually."""
+    """Test whether a metric keeps growing on the new nodes, both as a group and on each node
+    individually."""
     gate = comparison.check
     length = max(robust.block_length([line.values for line in all_lines(comparison)]), 2)
     long_enough = length * MIN_BLOCKS

@@ -1,1 +1,2 @@
-"""Metric checks that can pause a run, verification packs, and Alertmanager silences."""
+"""Metric checks that can pause a run, user-defined verification checks, and Alertmanager
+silences."""

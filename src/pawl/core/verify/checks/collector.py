@@ -48,7 +48,8 @@ a baseline, so a lower resolution is enough."""
 MAX_PLACEMENT_POINTS = 120
 """Maximum number of points in a pod placement query, regardless of the length of the run."""
 MAX_CONTROL_PODS = 4
-"""Number of old pods per workload whose early history serves as the control for a trend."""
+"""The number of old pods per workload whose metrics from shortly after their start serve as the
+baseline for a growth trend in new pods."""
 STILL_RUNNING_SECONDS = 1.0
 """A pod whose last sample is within this many seconds of the end of the queried time range counts
 as still running."""
@@ -112,11 +113,12 @@ class MetricsCollector:
         self._config = config
         self._window = window
         self._cache: dict[tuple[str, float, float, float], tuple[Series, ...]] = {}
-        """Historical query results used by the current poll. The compared range moves with time, so
-        results that a poll no longer uses are dropped."""
+        """The cached results of historical metric queries that the current poll uses. The compared
+        time range keeps moving, so results that a poll no longer uses are dropped."""
         self._previous_cache = self._cache
         self._weeks: dict[tuple[str, float], dict[str, tuple[Line, ...]]] = {}
-        """Each group's time series from an earlier week, keyed by check name and start time."""
+        """The cached metrics of each workload or other group from an earlier week, keyed by check
+        name and start time."""
         self._limiter = anyio.CapacityLimiter(MAX_CONCURRENT_QUERIES)
 
     @property
@@ -296,7 +298,7 @@ class MetricsCollector:
         scope: ComparisonScope,
         pods: Sequence[PodPlacement],
     ) -> bool:
-        """Return whether samples from new nodes should have arrived by now.
+        """Return whether metric samples from the new nodes should have arrived by now.
 
         `on_old` means that old nodes have samples. A workload with no pods on new nodes, or only
         recently started pods, is not overdue because it has not moved yet.
@@ -319,7 +321,8 @@ class MetricsCollector:
     async def _with_weekly_control(
         self, comparison: MetricComparison, query: str, scope: ComparisonScope
     ) -> MetricComparison:
-        """Use the same hour of up to three earlier weeks as the control, scaled for growth."""
+        """Use the metrics from the same hour in up to three earlier weeks as the baseline for a
+        metric check, scaled for growth since then."""
         gate, group = comparison.check, comparison.group
         length = scope.now - scope.since
         control = []
@@ -342,7 +345,8 @@ class MetricsCollector:
     async def _historical_lines(
         self, gate: MetricCheck, group: str, query: str, start: float, end: float
     ) -> tuple[Line, ...]:
-        """Return a group's time series from an earlier period, when its pods had other names."""
+        """Return the time series of a workload or other group from an earlier period, when its pods
+        had other names."""
         if (gate.name, start) in self._weeks:
             return self._weeks[gate.name, start].get(group, ())
         series = await self._historical_range(query, start, end)
@@ -365,7 +369,8 @@ class MetricsCollector:
         scope: ComparisonScope,
         pods: Sequence[PodPlacement],
     ) -> MetricComparison:
-        """Use the early history of pods on old nodes as the control for recently started pods.
+        """Use the metrics of pods on old nodes from shortly after their start as the baseline for
+        recently started pods.
 
         Pods that started before the upgrade keep the current pods on old nodes as their control.
         """

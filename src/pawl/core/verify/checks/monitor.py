@@ -92,11 +92,12 @@ class MetricCheckMonitor:
         self._active_hosts = active_hosts
         self._previous_failures: frozenset[str] = frozenset()
         self._journaled_failures: frozenset[str] = frozenset()
-        """Keys of the failed checks whose measurements are already in the journal."""
+        """The keys of the failed metric checks whose measurements are already in the journal."""
         self._unavailable_since: float | None = None
         """Monotonic time since which the metrics server has been unavailable."""
         self._last_poll_started = float("-inf")
-        """Monotonic time at which the most recent journaled poll started."""
+        """The monotonic time at which the latest metrics poll that is recorded in the journal
+        started."""
 
     @property
     def blocking(self) -> bool:
@@ -167,7 +168,7 @@ class MetricCheckMonitor:
         return evaluation
 
     def soak_blocker(self, since: float) -> str | None:
-        """Return why a soak must be extended, or None if it can end.
+        """Return why the metric checks require a soak period to be extended, or None if it can end.
 
         A soak can end once a poll that started after its scheduled end finds no problem.
 
@@ -281,7 +282,8 @@ def split_by_version(state: ClusterState) -> tuple[frozenset[str], frozenset[str
 
 
 def split_by_plan(plan: Plan, state: ClusterState) -> tuple[frozenset[str], frozenset[str]]:
-    """Split the nodes into those at the plan's target version and all others, even retired ones."""
+    """Split the nodes into those at the plan's target version and all others, including nodes that
+    have been removed."""
     nodes = {n.name for n in state.nodes}
     if not plan.target.kubernetes:
         return frozenset(), frozenset(nodes)
@@ -312,7 +314,8 @@ def in_place_upgrade_times(plan: Plan, run_state: RunState) -> dict[str, float]:
 
 
 def alert_grace_deadlines(state: ClusterState, until: Mapping[str, float]) -> dict[str, float]:
-    """Extend the per-host deadlines for expected alerts to each host's addresses and node names."""
+    """Return the time until which alerts about each upgraded host are expected, keyed by every name
+    that an alert may use: the host's name, its addresses and its node names."""
     found: dict[str, float] = {}
     for name, end in until.items():
         for alias in with_addresses(state, {name}):

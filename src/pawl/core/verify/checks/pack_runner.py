@@ -1,4 +1,5 @@
-"""Run the checks of a verification pack: commands, and chaos experiments around them.
+"""Run user-defined verification checks (a pack). Each check runs a command, a chaos experiment, or
+a command during a chaos experiment.
 
 An experiment injects a fault for a configured duration. The fault is always reverted, whether the
 command fails, the duration elapses, or pawl is stopped.
@@ -16,26 +17,30 @@ from pawl.core.model.errors import PawlError
 from pawl.core.verify.analysis.pack import Check, CommandResult, Outcome, Pack, Phase, to_outcome
 
 Commands = Callable[[Check], Awaitable[CommandResult]]
-"""Runs a check's command to completion."""
+"""A function that runs a verification check's command to completion."""
 Experiments = Callable[[Check], AbstractAsyncContextManager[str]]
-"""Injects a check's fault on entry, yields a description of the fault, and reverts it on exit."""
+"""A function that returns a context manager for a check's chaos experiment. It injects the fault on
+entry, yields a description of the fault, and reverts it on exit."""
 
 
 class PackRunner(msgspec.Struct, frozen=True, kw_only=True):
-    """Runs a verification pack. `experiments` is None if the provider cannot inject faults."""
+    """Runs a file of user-defined verification checks (a pack). `experiments` is None if the
+    machine provider cannot inject faults for chaos experiments."""
 
     pack: Pack
     commands: Commands
     experiments: Experiments | None = None
 
     async def make(self, phase: Phase) -> tuple[Outcome, ...]:
-        """Run all checks of a phase in file order and return their outcomes."""
+        """Run all verification checks for one phase, such as before or after the upgrade, in file
+        order, and return their outcomes."""
         return tuple([await self.one(check, phase) for check in self.pack.checks_for(phase)])
 
     async def repeat(
         self, on_outcome: Callable[[Outcome], None], sleep: Callable[[float], Awaitable[None]]
     ) -> None:
-        """Repeat the checks of the "during" phase until canceled."""
+        """Repeat the verification checks that are configured to run during the upgrade, until
+        canceled."""
         async with anyio.create_task_group() as group:
             for check in self.pack.checks_for("during"):
                 group.start_soon(self._repeat_check, check, on_outcome, sleep)

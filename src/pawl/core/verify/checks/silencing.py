@@ -66,11 +66,12 @@ class Silencer:
         self._wakeup = anyio.Event()
 
     def wake(self) -> None:
-        """Update the silences immediately, because a step is starting and may be short."""
+        """Update the Alertmanager silences immediately, because an upgrade step is starting and may
+        finish before the next periodic update."""
         self._wakeup.set()
 
     async def keep(self) -> None:
-        """Renew the silences until canceled, then let them expire.
+        """Renew the Alertmanager silences until this task is canceled, then let them expire.
 
         Silences left by a crashed process are recognized by their matchers and reused.
         """

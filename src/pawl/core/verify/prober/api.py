@@ -1,4 +1,5 @@
-"""Kubernetes API probes through the load balancer: new connections, a reused one, and a watch.
+"""Probes that send requests to the Kubernetes API through its load balancer: over new connections,
+over a reused connection, and as a watch.
 
 The probes write ConfigMaps in the prober's own namespace, which is deleted at the end. Every write
 must appear on the watch. Like an informer, the watch resumes from its last resourceVersion and
@@ -101,7 +102,8 @@ OTHER_PROBER_IDLE_SECONDS = 2.0
 
 
 class WatchTracker:
-    """Matches acknowledged writes with their watch events, to measure lag and find missed events.
+    """Matches the prober's acknowledged Kubernetes API writes with their watch events, to measure
+    watch lag and find missed events.
 
     Writes are keyed by (name, resourceVersion), with an empty version for a deletion. Object names
     start with `owner`, because other probers may use the same namespace. Times come from the
@@ -116,7 +118,8 @@ class WatchTracker:
         self._early_events: dict[tuple[str, str], float] = {}
 
     def record_write(self, name: str, version: str) -> None:
-        """Record an acknowledged write. Its watch event may arrive before the response."""
+        """Record a write that the Kubernetes API server acknowledged. Its watch event may arrive
+        before the response."""
         now = time.monotonic()
         if self._early_events.pop((name, version), None) is not None:
             self._emit(name, version, now)
@@ -186,10 +189,10 @@ class ApiProbe:
     writers: int = 5
     read_count: int = 0
     made: Iterator[int] = field(default_factory=itertools.count)
-    """Counter that gives each object a unique name."""
+    """A counter that gives each Kubernetes object that the probe creates a unique name."""
 
     async def run(self) -> None:
-        """Send requests until canceled."""
+        """Send probe requests to the Kubernetes API until canceled."""
         if self.per_second <= 0:
             return
         half = 2 / self.per_second
@@ -282,7 +285,7 @@ class Watch:
         return True
 
     async def _follow(self) -> str:
-        """Read the watch stream until it ends, and return the reason.
+        """Read a Kubernetes watch stream until it ends, and return why it ended.
 
         After a 410, the resourceVersion is cleared to force a relist.
         """

@@ -235,7 +235,8 @@ async def _read_back_member(gateway: Gateway, run: str, acked: Sequence[bytearra
 async def collect_orphaned_writes(
     members: Sequence[tuple[str, Gateway]], local_prefix: str, sink: Sink
 ) -> None:
-    """Record and delete the etcd keys left by upgrade probers that ran on other machines.
+    """Record and delete the test keys that probers on other machines wrote to etcd during an
+    upgrade and left behind.
 
     A write is recorded only if all members have it. Write sets whose name starts with
     `local_prefix` belong to this machine and are skipped.
@@ -273,7 +274,8 @@ async def collect_orphaned_writes(
 
 
 def _sequence_ranges(numbers: Iterable[tuple[int, int]]) -> tuple[tuple[int, int, int], ...]:
-    """Compress (writer, sequence number) pairs into contiguous (writer, first, last) ranges."""
+    """Compress the (writer, sequence number) pairs that identify the prober's etcd writes into
+    contiguous (writer, first, last) ranges."""
     ranges: list[tuple[int, int, int]] = []
     for writer, seq in sorted(numbers):
         if ranges and ranges[-1][::2] == (writer, seq - 1):

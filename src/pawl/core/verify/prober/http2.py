@@ -78,8 +78,8 @@ class Http2Connection(asyncio.Protocol):
         self._incoming = bytearray()
         self._closed = False
         self._ping_timer: asyncio.TimerHandle | None = None
-        """Timer for the ping health check. It starts with the first request after data was
-        received."""
+        """The timer for sending an HTTP/2 ping to check the connection. It starts with the first
+        request after data was received."""
         self.goaway = False
 
     @classmethod
@@ -134,7 +134,8 @@ class Http2Connection(asyncio.Protocol):
         self._flush()
 
     def _split(self, data: bytes) -> tuple[bytes, list[int]]:
-        """Return the complete frames other than GOAWAY, and the last stream ID of each GOAWAY."""
+        """Split received bytes into HTTP/2 frames. Return the complete frames other than GOAWAY,
+        and the last stream ID that each GOAWAY frame names."""
         self._incoming += data
         keep, goaways, at = bytearray(), [], 0
         while len(self._incoming) - at >= 9:

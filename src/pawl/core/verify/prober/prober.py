@@ -188,7 +188,9 @@ class Prober:
         self._sink.close()
 
     async def _read_back(self, writers: etcd.Writers) -> None:
-        """Verify this prober's etcd writes and, in a fleet, those of earlier probers elsewhere."""
+        """Read back the keys that this prober wrote to etcd, to verify that none was lost. If
+        several machines share the journal, also verify the keys of earlier probers on other
+        machines."""
         members = self._named_gateways()
         await etcd.read_back(members, self._run, writers.acked, self._sink)
         await etcd.record_hashes([gateway for _, gateway in members], self._sink)

@@ -29,7 +29,8 @@ PID_FILE = "prober.json"
 CONFIG_FILE = "cluster.json"
 LOG_FILE = "prober.log"
 START_SECONDS = 40.0
-"""Timeout for the prober's first second of measurements. Imports alone take 1 s on a busy host."""
+"""The timeout for a newly started prober process to record its first second of measurements. Python
+imports alone take 1 s on a busy host."""
 STOP_SECONDS = 300.0
 """Timeout for the prober to verify its etcd writes and exit. Verification takes about 1 s per
 100,000 writes per member, and deletion takes as long. Twelve hours produce two million writes."""
@@ -87,7 +88,8 @@ def start_detached(argv: list[str], log: Path) -> subprocess.Popen[bytes]:
 def start(
     config: Config, out_dir: Path, max_hours: float | None = None, holder: str = ""
 ) -> Handle:
-    """Start a prober or adopt a running one. A new prober must record one second of data first.
+    """Start a prober process, or reuse one that is already running. For a new process, wait until
+    it has recorded one second of data.
 
     This blocks for several seconds, so async code must call it in a thread. If `holder` identifies
     an upgrade process, the prober exits when another machine takes over that upgrade.

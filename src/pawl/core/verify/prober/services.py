@@ -151,8 +151,8 @@ class ServiceProber:
     async def _get(
         self, host: str, port: int, path: str, tls: ssl.SSLContext | None, *, last: bool
     ) -> int:
-        """Send a GET and return its status. For the `last` target, the connect timeout is
-        skipped."""
+        """Send an HTTP GET and return its status code. The connect timeout does not apply if this
+        is the `last` address to try."""
         try:
             async with asyncio.timeout(None if last else DIAL_SECONDS):
                 connection = await Http1Connection.open(host, port, tls)

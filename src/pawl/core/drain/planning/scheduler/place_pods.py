@@ -24,7 +24,8 @@ class Placements:
     nodes: dict[str, str] = field(default_factory=dict)
     """The node on which each moving pod's replacement is placed, keyed by pod."""
     cannot_surge: dict[str, str] = field(default_factory=dict)
-    """The reason why a workload's surge pod cannot be scheduled, keyed by workload."""
+    """Maps each workload whose replacement pod cannot be scheduled while the old pod still runs to
+    the reason."""
     obstacles: list[Obstacle] = field(default_factory=list)
 
 
@@ -70,7 +71,8 @@ def place_pods(
 
 
 def _place(sim: SchedulerSimulation, pod: Pod, surge: bool) -> tuple[str, str]:
-    """Place the replacement of a pod. If `surge` is set, first try while the old pod still runs.
+    """Simulate scheduling the replacement of a pod. If `surge` is set, first try to schedule it
+    while the old pod still runs.
 
     Returns:
         The chosen node, and the reason why a surge was not possible or "".

@@ -160,8 +160,8 @@ class SchedulerSimulation:
         return found
 
     def _volume_topologies(self, pod: Pod) -> list[tuple[str, tuple[NodeTerm, ...]]]:
-        """Return each claim that restricts the pod to certain nodes, with its node selector
-        terms."""
+        """Return each PersistentVolumeClaim that restricts the pod to certain nodes, with its node
+        selector terms."""
         found = []
         for name in pod.claims:
             claim = self._claims.get(f"{pod.namespace}/{name}")

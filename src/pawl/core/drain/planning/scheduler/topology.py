@@ -77,10 +77,11 @@ class SpreadState:
     spread: SpreadConstraint
     selector: Selector
     values: list[str | None]
-    """The topology domain of each node, or None if the constraint ignores the node."""
+    """The topology domain of each node under a topology spread constraint, or None if the
+    constraint ignores the node."""
     tally: DomainCounts
     members: Counter[str]
-    """The number of nodes in each domain."""
+    """The number of nodes in each topology domain."""
 
 
 @dataclass(slots=True, eq=False)
@@ -89,22 +90,24 @@ class PodProfile:
 
     shape: PodShape
     matched: list[AffinityTerm]
-    """The affinity and anti-affinity terms, declared by any pod, that select pods with this
-    profile."""
+    """The affinity and anti-affinity terms, declared by any pod, that select this group of similar
+    pods."""
     affinity: list[AffinityTerm]
     anti_affinity: list[AffinityTerm]
     repelled_by: list[AffinityTerm]
-    """The anti-affinity terms, declared by any pod, that select pods with this profile."""
+    """The anti-affinity terms, declared by any pod, that select this group of similar pods."""
     spreads: list[tuple[SpreadState, bool]]
-    """The topology spread constraints of pods with this profile, each paired with whether it
-    selects those pods themselves."""
+    """The topology spread constraints that this group of similar pods declares, each paired with
+    whether it selects those pods themselves."""
     counted_by: list[SpreadState]
-    """The topology spread constraints, declared by any pod, that count pods with this profile."""
+    """The topology spread constraints, declared by any pod, that count this group of similar
+    pods."""
     eligible: bytes
 
 
 class Topology:
-    """The topology domains of all nodes, and the pod counts of every rule in each domain."""
+    """The topology domains of all nodes, and the number of pods in each domain that match each
+    affinity or topology spread rule."""
 
     def __init__(self, nodes: Sequence[Node]) -> None:
         self._nodes = nodes
@@ -141,7 +144,8 @@ class Topology:
             t.values[i] = None
 
     def count(self, profile: PodProfile, i: int, by: int) -> None:
-        """Add `by` pods with this profile to node `i`. A negative number removes pods."""
+        """Update the pod counts of the topology domains for `by` similar pods that are added to the
+        node with index `i`. A negative number removes pods."""
         for t in profile.matched:
             if (value := t.values[i]) is not None:
                 t.matching[value] = t.matching.get(value, 0) + by
@@ -153,7 +157,8 @@ class Topology:
                 s.tally.add(value, by)
 
     def filter_reason(self, profile: PodProfile, i: int) -> str | None:
-        """Return why a pod with this profile cannot run on node `i`, or None if it can."""
+        """Return why affinity or topology spread rules keep a pod off the node with index `i`, or
+        None if it can run there."""
         for t in profile.anti_affinity:
             value = t.values[i]
             if value is not None and t.matching.get(value, 0) > 0:
@@ -228,7 +233,7 @@ class Topology:
         return found
 
     def profile(self, pod: Pod) -> PodProfile:
-        """Return the cached scheduling profile of a pod."""
+        """Return the cached scheduling properties that a pod shares with similar pods."""
         identity = (pod.namespace, id(pod.labels), pod.shape)
         found = self._profiles.get(identity)
         if found is not None:
