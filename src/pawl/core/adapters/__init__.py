@@ -1,1 +1,2 @@
-"""The implementations of the ports for real systems."""
+"""Implementations of pawl's interfaces to real external systems, such as SSH hosts, etcd and the
+Kubernetes API."""

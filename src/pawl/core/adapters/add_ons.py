@@ -1,4 +1,5 @@
-"""Implements the `AddOns` port with the Kubernetes API and local install commands."""
+"""Reads and upgrades cluster add-ons with the Kubernetes API and local install commands. Implements
+the `AddOns` interface."""
 
 from __future__ import annotations
 

@@ -36,7 +36,8 @@ MAX_STDERR_LENGTH = 500
 
 @dataclass
 class Call:
-    """The result of a call in progress, which the caller fills in."""
+    """The log level and result of a remote call or subprocess. The caller sets the result before
+    the call is logged."""
 
     level: int
     result: str = "done"
@@ -50,7 +51,8 @@ class Call:
 
 @contextmanager
 def logged(kind: str, description: str, level: int = CHANGE) -> Iterator[Call]:
-    """Log one record for the call made in the block, even if it raises or is canceled.
+    """Write one log record for the remote call or subprocess in the `with` block, even if it raises
+    an exception or is canceled.
 
     Args:
         kind: The logger below `pawl`, such as "ssh" or "http".
@@ -112,7 +114,8 @@ def _command_line(words: tuple[str, ...]) -> str:
 
 @lru_cache(maxsize=256)
 def _script_name(script: str) -> str:
-    """Return the name of the constant that holds a script, or else a checksum of the script."""
+    """Return a short name that replaces a shell script in the log: the name of the Python constant
+    that holds the script, or else the script's checksum."""
     for module_name, module in list(sys.modules.items()):
         if module_name.startswith("pawl."):
             for name, value in list(vars(module).items()):

@@ -1,4 +1,4 @@
-"""Implements the `Clock` port with the system time."""
+"""Implements the `Clock` interface with the real system time."""
 
 from __future__ import annotations
 

@@ -17,7 +17,8 @@ cluster by this timeout.
 
 
 def http_timeout(seconds: float) -> httpx2.Timeout:
-    """Return a timeout of `seconds` per request phase, at most `CONNECT_SECONDS` for connecting."""
+    """Return HTTP timeouts that allow `seconds` for each phase of a request, but at most
+    `CONNECT_SECONDS` for connecting."""
     return httpx2.Timeout(seconds, connect=min(seconds, CONNECT_SECONDS))
 
 

@@ -108,7 +108,8 @@ def flock(path: Path, *, exclusive: bool = True, wait: bool = True) -> Iterator[
 async def lock_with_progress(
     path: Path, activity: str, report: ProgressCallback
 ) -> AsyncIterator[bool]:
-    """Hold an flock for a long operation, and yield whether another process held it first.
+    """Hold a file lock (flock) during a long operation, and yield whether this process had to wait
+    for another process to release it.
 
     The lock file contains the holder's process ID. While waiting, this function reports that ID
     together with `activity`, a phrase such as "is fetching it".

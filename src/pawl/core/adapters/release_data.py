@@ -1,4 +1,5 @@
-"""Fetch a release data bundle and verify it. Nothing here parses the bundle."""
+"""Fetch and verify a bundle of data about Kubernetes and etcd releases. This module does not parse
+the bundle."""
 
 from __future__ import annotations
 

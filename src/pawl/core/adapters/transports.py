@@ -45,4 +45,5 @@ def keepalive_transport(
 
 
 def default_transport(_: ssl.SSLContext, *, http2: bool = False) -> None:
-    """Return None, so that the HTTP client connects directly with its default transport."""
+    """Return the HTTP transport for a direct connection. It is None, which makes the HTTP client
+    use its default transport."""

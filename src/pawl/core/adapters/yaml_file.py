@@ -29,14 +29,16 @@ _NUMBERS = {
 """The patterns of integers and floats, from the YAML 1.2 core schema (section 10.3.2). A number
 with an exponent needs a decimal point, because `12e45` may be an abbreviated digest."""
 VAULTED = "<encrypted with Ansible Vault>"
-"""The placeholder for a `!vault` value."""
+"""The placeholder that replaces a value encrypted with Ansible Vault (`!vault`) when YAML is
+loaded."""
 MAX_DEPTH = 200
 """Maximum nesting depth of a YAML document. A pod manifest has about ten levels."""
 
 
 @contextmanager
 def invalid_values_as_errors(path: Path) -> Iterator[None]:
-    """Raise ConfigError where the standard library rejects a value that came from `path`.
+    """Convert the errors that the standard library raises for an invalid value in the `with` block
+    to a ConfigError that names the configuration file `path`.
 
     Examples are an overlong file name, an unknown `~user`, and a malformed URL.
     """
@@ -117,7 +119,7 @@ class _BaseLoader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignor
             ) from error
 
     def construct_document(self, node: Any) -> Any:
-        """Construct the document depth-first, which rejects aliases that refer to themselves.
+        """Construct the YAML document depth-first, which rejects aliases that refer to themselves.
 
         A recursive structure would send the code that reads it into an endless loop.
         """
@@ -126,7 +128,7 @@ class _BaseLoader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignor
 
 
 class _Loader(_BaseLoader):
-    """The loader for pawl's own formats."""
+    """The YAML loader for pawl's own file formats, such as pawl.yaml."""
 
     yaml_implicit_resolvers = {  # noqa: RUF012 (PyYAML's own way)
         first: [(tag, pattern) for tag, pattern in resolvers if tag not in (_TIMESTAMP, *_NUMBERS)]

@@ -1,4 +1,4 @@
-"""The port for reading and upgrading cluster add-ons."""
+"""The interface for reading and upgrading cluster add-ons."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from pawl.core.model.settings.add_ons import AddOnConfig
 
 class AddOns(Protocol):
     async def read(self, workload: str) -> AddOn | None:
-        """Return the add-on "NAMESPACE/KIND/NAME", or None if it does not exist."""
+        """Return the add-on whose workload is named in the form "NAMESPACE/KIND/NAME", or None if
+        it does not exist."""
         ...
 
     async def set_images(self, workload: str, images: Images) -> None:

@@ -1,4 +1,4 @@
-"""The port that provides binaries to the engine.
+"""The interface for fetching the verified release binaries that an upgrade installs.
 
 An artifact is the set of binaries of one component at one version. Each binary is verified against
 its SHA-256 checksum when it is returned. The source (a local path, the cache, the official release
@@ -17,7 +17,8 @@ from pawl.core.model.version import Version
 
 
 class ArtifactFile(msgspec.Struct, frozen=True, kw_only=True):
-    """One binary. `path` is a content-addressed file in the cache, and must not be modified."""
+    """One release binary. `path` is its file in the local cache, which is named by its checksum and
+    must not be modified."""
 
     name: str
     path: Path
@@ -37,7 +38,8 @@ class Artifact(msgspec.Struct, frozen=True, kw_only=True):
     files: tuple[ArtifactFile, ...]
     source: str
     verified_by: str = ""
-    """What the files were verified against when they entered the cache, as a noun phrase."""
+    """A short description of the checksum or signature that the files were verified against when
+    they were cached."""
 
     def file(self, name: str) -> ArtifactFile:
         for candidate in self.files:
@@ -65,7 +67,7 @@ def ignore_progress(_: ArtifactProgress) -> None:
 
 
 class Artifacts(Protocol):
-    """Resolves artifacts by trying each configured source in order."""
+    """The interface for fetching release binaries, which tries each configured source in order."""
 
     async def fetch(
         self,
@@ -90,5 +92,6 @@ class Artifacts(Protocol):
         ...
 
     async def local_versions(self, component: str) -> tuple[Version, ...]:
-        """Return the versions that are available without a download or build, oldest first."""
+        """Return the versions of a component that are available locally, without a download or
+        build, oldest first."""
         ...

@@ -1,4 +1,4 @@
-"""The port for the load balancer in front of the API servers.
+"""The interface for controlling the load balancer in front of the API servers.
 
 The time that a server needs to leave and rejoin depends only on the kind of load balancer
 (`core/model/settings/balancing.py`), so the planner can estimate it without using this port.
@@ -24,7 +24,8 @@ class Balancer(Protocol):
         ...
 
     async def drain(self, name: str, epoch: int, since: float | None = None) -> None:
-        """Stop sending new connections to the server. Existing connections stay open.
+        """Make the load balancer stop sending new connections to an API server. Existing
+        connections stay open.
 
         `since` has the same meaning as in `Hosts.stop`, and refers to the load balancer's host.
         """
@@ -33,7 +34,8 @@ class Balancer(Protocol):
     async def enable(self, name: str, epoch: int) -> None: ...
 
     async def add(self, name: str, address: str, epoch: int) -> None:
-        """Add a health-checked server persistently. It stays in maintenance until `enable`."""
+        """Add an API server to the load balancer's persistent configuration, with a health check.
+        The server stays in maintenance mode until `enable` is called."""
         ...
 
     async def remove(self, name: str, epoch: int) -> None: ...

@@ -1,4 +1,5 @@
-"""The clock port, which lets tests run the engine in virtual time."""
+"""The interface for reading the time and sleeping, which lets tests run upgrades in virtual
+time."""
 
 from __future__ import annotations
 

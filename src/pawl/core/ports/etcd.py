@@ -1,4 +1,5 @@
-"""The port for etcd maintenance operations. Member status is read through the observer."""
+"""The interface for etcd maintenance operations. The status of etcd members is read separately,
+through the `Observer` interface."""
 
 from __future__ import annotations
 
@@ -19,7 +20,8 @@ class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Hash(msgspec.Struct, frozen=True, kw_only=True):
-    """HashKV of one member at a pinned revision; comparable only at equal `compact_revision`."""
+    """The hash of one etcd member's data (HashKV) at a given revision. Two hashes can be compared
+    only if they have the same `compact_revision`."""
 
     host: str
     hash: int
@@ -28,7 +30,8 @@ class Hash(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class MemberRevision(msgspec.Struct, frozen=True, kw_only=True):
-    """A member's current revision and identity. `peer_urls` is empty if it has no quorum."""
+    """An etcd member's current revision, member ID and peer URLs. `peer_urls` is empty if the
+    member has no quorum."""
 
     revision: int
     member_id: int
@@ -37,7 +40,8 @@ class MemberRevision(msgspec.Struct, frozen=True, kw_only=True):
 
 class Etcd(Protocol):
     async def revision(self, host: str) -> MemberRevision:
-        """Query the member at this host's own endpoint. Raises `Unreachable`."""
+        """Return the current revision and identity of the etcd member on a host, by querying that
+        member directly. Raises `Unreachable`."""
         ...
 
     async def move_leader(self, leader_host: str, to_host: str, timeout: float) -> None:
@@ -48,24 +52,25 @@ class Etcd(Protocol):
         ...
 
     async def snapshot(self, host: str, directory: Path, cluster: str) -> Snapshot:
-        """Save a snapshot from this member to a new file, with mode 0600, named after the cluster.
+        """Save a snapshot of a host's etcd member to a new local file, which has mode 0600 and is
+        named after the cluster.
 
         Raises `StepFailed` if the file cannot be stored on this machine.
         """
         ...
 
     async def snapshot_exists(self, path: Path, size: int) -> bool:
-        """Return whether the snapshot file still exists and has this size in bytes."""
+        """Return whether an etcd snapshot file still exists and has the given size in bytes."""
         ...
 
     async def discard(self, path: Path, sha256: str) -> None:
-        """Delete a snapshot that pawl saved, unless the file's checksum has changed."""
+        """Delete an etcd snapshot that pawl saved, unless the file's checksum has changed."""
         ...
 
     async def hashes(
         self, of: Collection[str] = (), *, only_ready: bool = False
     ) -> tuple[Hash, ...]:
-        """Return the HashKV values of the reachable members at a common revision.
+        """Return the hash of each reachable etcd member's data (HashKV), all at the same revision.
 
         pawl uses the revision of the last compaction if all members have cached its hash. Otherwise
         it uses the lowest current revision, which blocks writes on each member in turn while that
@@ -78,7 +83,8 @@ class Etcd(Protocol):
         ...
 
     async def downgrade(self, verb: str, minor: str = "") -> str:
-        """Send a downgrade request (`validate`, `enable` or `cancel`) and return the response.
+        """Send a version downgrade request (`validate`, `enable` or `cancel`) to etcd, and return
+        the response.
 
         Raises `StepFailed` if etcd rejects the request.
         """

@@ -1,4 +1,4 @@
-"""The ports for operations on hosts.
+"""The interfaces for operations on the cluster's hosts.
 
 `Hosts` covers operations that are the same on every host. `Runtime` manages components by name
 ("etcd", "kubelet"); only its adapter knows whether a component is a systemd unit or a static pod.
@@ -20,8 +20,8 @@ from pawl.core.model.facts.cluster import FileChecksums
 
 
 class StagedFile(msgspec.Struct, frozen=True, kw_only=True):
-    """A file to stage on a host. `path` is a verified local copy, or None if the host already has
-    the file."""
+    """A release file to place on a host before an upgrade. `path` is a verified local copy, or None
+    if the host already has the file."""
 
     name: str
     path: Path | None
@@ -54,18 +54,21 @@ PlanStatus = Literal["running", "ended"]
 
 class Hosts(Protocol):
     async def claim(self, host: str, epoch: int) -> tuple[OutOfServiceRecord, ...]:
-        """Store `epoch` on the host, and return its records of out-of-service components.
+        """Store this pawl process's fencing token, `epoch`, on the host so that older processes are
+        locked out. Return the host's records of the components that pawl left stopped or drained.
 
         Raises `Fenced` if the host has accepted a higher epoch.
         """
         ...
 
     async def record_plan(self, host: str, digest: str, status: PlanStatus, epoch: int) -> None:
-        """Record the status of a verified plan in a file that only root can write."""
+        """Record on a host whether a verified upgrade plan is running or has ended, in a file that
+        only root can write."""
         ...
 
     async def plan_status(self, host: str, digest: str) -> PlanStatus | None:
-        """Return the status that `record_plan` last wrote, or None. Reads only."""
+        """Return whether the host has an upgrade plan recorded as "running" or "ended" (see
+        `record_plan`), or None if it has no record. Read-only."""
         ...
 
     async def listens(self, host: str, port: int) -> bool | None:
@@ -93,7 +96,8 @@ class Hosts(Protocol):
         epoch: int,
         etcdutl_checksums: Collection[str],
     ) -> str:
-        """Test a snapshot by restoring it into a temporary directory and counting its keys.
+        """Test an etcd snapshot by restoring it into a temporary directory on a host and counting
+        its keys.
 
         Args:
             etcdutl_checksums: The SHA-256 checksums that are accepted for the host's etcdutl
@@ -109,7 +113,8 @@ class Hosts(Protocol):
 
 
 Delivery = Literal["files", "file", "image", "packages"]
-"""How a component is delivered to a host.
+"""The method by which a component's binaries get onto a host: as uploaded files, in a container
+image, or in operating system packages.
 
 - `files`: pawl uploads the binaries into a directory per version.
 - `file`: Like `files`, but the running binary is a regular file elsewhere. It is copied to the
@@ -125,7 +130,8 @@ KubeadmPart = Literal["apply", "node", "kube-proxy", "coredns"]
 
 class Kubeadm(Protocol):
     async def upgrade(self, host: str, part: KubeadmPart, release: HostRelease, epoch: int) -> None:
-        """Run one part of `kubeadm upgrade` with a release that is staged on the host.
+        """Run one phase of `kubeadm upgrade` on a host, using a kubeadm release that has already
+        been uploaded there.
 
         "apply" updates the cluster's configuration and the host's, and runs once per cluster.
         "node" updates only the host's configuration. The other parts upgrade one add-on. Static pod
@@ -134,7 +140,8 @@ class Kubeadm(Protocol):
         ...
 
     async def list_images(self, host: str, version: str, config: str) -> list[str]:
-        """Return the images that the staged kubeadm of `version` lists.
+        """Return the container images that kubeadm requires for `version`, by running the kubeadm
+        binary of that version that was uploaded to the host.
 
         `config` is the cluster's ClusterConfiguration as YAML. Raises `StepFailed`.
         """
@@ -154,24 +161,28 @@ class Kubeadm(Protocol):
 
 class Runtime(Protocol):
     def delivery(self, component: str) -> Delivery:
-        """Return how a release of the component is delivered to a host."""
+        """Return whether the component is installed on hosts from uploaded files, a container image
+        or operating system packages."""
         ...
 
     async def stage(
         self, host: str, component: str, version: str, files: Sequence[StagedFile], epoch: int
     ) -> None:
-        """Upload a version next to the running one, verify its checksums, and move it into place.
+        """Upload a new version of a component to a host without affecting the running version.
+        Verify its checksums, and then move it to its final directory.
 
         Files that are already on the host with the right checksum are not uploaded again.
         """
         ...
 
     async def checksums(self, host: str, component: str, version: str) -> FileChecksums:
-        """Hash the files of a version on the host. Returns {} if there are none. Read-only."""
+        """Return the SHA-256 checksums of the files of one component version on a host, or {} if
+        there are none. Read-only."""
         ...
 
     async def has_image(self, host: str, component: str, version: str) -> bool:
-        """Return whether the image that a version was staged from is still on the host.
+        """Return whether the container image from which pawl extracted and verified a component
+        version is still on the host.
 
         The kubelet may have garbage-collected it, or the tag may now refer to another image. Always
         true for components that are not delivered as images. Read-only.
@@ -188,12 +199,13 @@ class Runtime(Protocol):
     async def flag_errors(
         self, host: str, component: str, version: str, flags: Sequence[str]
     ) -> tuple[str, ...]:
-        """Validate the flags with the staged binary, and return one message per error.
-        Read-only."""
+        """Validate a component's flags by running the given version's binary on the host, and
+        return one message per error. Read-only."""
         ...
 
     async def switch(self, host: str, release: HostRelease, epoch: int) -> None:
-        """Verify the release's files on the host, and atomically select it for the next start.
+        """Verify a release's files on the host, and atomically make it the version that the
+        component runs at its next start.
 
         Raises `StepFailed` if a file is missing or has the wrong checksum.
         """
@@ -241,7 +253,8 @@ class Runtime(Protocol):
         ...
 
     async def recover(self, host: str, component: str, epoch: int) -> None:
-        """Restart a component that was left stopped, with its recorded release and flags.
+        """Restart a component that a pawl process stopped and did not start again, with the version
+        and flags that were recorded on the host.
 
         Does nothing if the component has been started since.
         """

@@ -1,4 +1,5 @@
-"""Interfaces for validating the hosts' component configuration against local target binaries."""
+"""Interfaces for checking that the target version accepts each host's flags and configuration
+files, by running its binaries locally."""
 
 from __future__ import annotations
 

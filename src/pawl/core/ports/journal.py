@@ -10,7 +10,8 @@ from pawl.core.model.run_state import RunState
 
 
 class OwnPlans(Protocol):
-    """A set of keys that identify the plans made on this machine. It is never shared."""
+    """The set of upgrade plans that were created on this machine, each identified by a key. It is
+    never shared with other machines."""
 
     def __contains__(self, key: str, /) -> bool: ...
 
@@ -20,15 +21,16 @@ class OwnPlans(Protocol):
 
 
 class Journal(Protocol):
-    """The journal port. It is synchronous, so that `append` returns only once the event is on
-    disk."""
+    """The interface to the journal, the append-only log of plans, approvals and events. It is
+    synchronous, so that `append` returns only once the event is on disk."""
 
     def append(self, event: AnyEvent) -> None: ...
 
     def events(self, run: str) -> tuple[AnyEvent, ...]: ...
 
     def since(self, cursor: int, *runs: str) -> tuple[tuple[AnyEvent, ...], int]:
-        """Return the events of these runs after the cursor `cursor`, and the new cursor.
+        """Return the events that the given upgrade runs wrote after the journal position `cursor`,
+        and the position for the next call.
 
         Reads are incremental, because a run that lasts a day writes about 100,000 events and polls
         the journal several times per second.
@@ -36,7 +38,7 @@ class Journal(Protocol):
         ...
 
     def change_token(self) -> int:
-        """Return a number that changes with each new event or plan.
+        """Return a number that changes whenever an event or plan is added to the journal.
 
         It may be up to half a second out of date, and is meant for polling many journals cheaply.
         """
@@ -51,13 +53,15 @@ class Journal(Protocol):
         ...
 
     def evidence(self, name: str) -> tuple[Evidence, ...]:
-        """Return the evidence of this name from every run, oldest first."""
+        """Return the report data, such as an inventory or etcd hashes, that any upgrade run stored
+        in the journal under this name, oldest first."""
         ...
 
     def save_plan(self, plan: Plan) -> None: ...
 
     def plan(self, digest: str, *, past: bool = False) -> Plan:
-        """Return the plan with this digest, or with this unique prefix of at least 6 digits.
+        """Return the stored upgrade plan with this SHA-256 digest, or with this unique digest
+        prefix of at least 6 digits.
 
         Args:
             past: Also accept a plan from another pawl version that can be displayed but not
@@ -74,7 +78,8 @@ class Journal(Protocol):
 
 
 class Stamp(TypedDict):
-    """The fields that every event of a run carries."""
+    """The fields that every journal event of an upgrade run has: the time, the run ID and the
+    fencing epoch."""
 
     at: float
     run: str
@@ -82,7 +87,8 @@ class Stamp(TypedDict):
 
 
 class RunLog(Protocol):
-    """The journal of one run, for the monitors that write to it."""
+    """The interface through which background monitors read the state of one upgrade run and append
+    events to its journal."""
 
     def stamp(self) -> Stamp: ...
 

@@ -1,4 +1,5 @@
-"""The port for changes through the Kubernetes API.
+"""The interface for making changes through the Kubernetes API, such as cordoning nodes and evicting
+pods.
 
 Pods are evicted through the Eviction API. A 429 response means that a PodDisruptionBudget (PDB)
 does not currently allow the eviction.
@@ -43,7 +44,8 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     victim: bool = False
     """Whether pawl marked this pod to be deleted first when its ReplicaSet scales down."""
     marked_by: str = ""
-    """The run that set pawl's labels ("pawl:<run>"), according to the pod's own metadata."""
+    """The upgrade run that labeled this pod, in the form "pawl:<run>", as recorded in the pod's own
+    metadata."""
     finalizers: tuple[str, ...] = ()
     tolerates_cordon: bool = False
     """Whether the pod tolerates a cordon, as the operators of many network plugins do. The
@@ -55,7 +57,8 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def controller(self) -> str:
-        """Return the pod's controller, even while the pod is detached from it."""
+        """Return the controller that owns the pod. If pawl has temporarily detached the pod from
+        its ReplicaSet, return that ReplicaSet."""
         return self.released or self.owner
 
     @property
@@ -97,7 +100,8 @@ class EvictionResult(msgspec.Struct, frozen=True, kw_only=True):
 
 class Kube(Protocol):
     async def watch(self, on_change: Callable[[WatchEvent], None]) -> None:
-        """Report all pods, nodes, PDBs and VolumeAttachments, then every change, until canceled.
+        """Watch pods, nodes, PDBs and VolumeAttachments until canceled. The callback receives all
+        existing objects first, and then every change.
 
         An interrupted watch is reported as well, and reconnects automatically.
         """
@@ -114,11 +118,13 @@ class Kube(Protocol):
         ...
 
     async def set_kubeadm_version(self, version: str) -> None:
-        """Raise `kubernetesVersion` in kubeadm-config, and replace the frozen image registry."""
+        """Raise `kubernetesVersion` in the kubeadm-config ConfigMap, and replace the frozen image
+        registry (k8s.gcr.io) with the current one."""
         ...
 
     async def cordon(self, node: str, owner: str) -> bool:
-        """Cordon the node and record the owner. Returns False if another owner has cordoned it."""
+        """Cordon the node, and record `owner` as the one who cordoned it. Returns False if someone
+        else has already cordoned it."""
         ...
 
     async def uncordon(self, node: str, owner: str) -> None:
@@ -161,11 +167,13 @@ class Kube(Protocol):
         ...
 
     async def released(self) -> tuple[Pod, ...]:
-        """Return all existing pods that pawl has detached, on any node."""
+        """Return all pods that pawl has detached from their ReplicaSets and that still exist, on
+        any node."""
         ...
 
     async def replica_status(self, namespace: str, owner: str) -> ReplicaStatus:
-        """Return the ready and desired replicas of "Kind/name", counting only its own pods."""
+        """Return the ready and desired replica counts of a workload, given as "Kind/name". Only the
+        pods that the workload owns are counted."""
         ...
 
     async def cpu_utilization(self, namespace: str) -> dict[str, float]:
@@ -186,11 +194,13 @@ class LeaderLeases(Protocol):
     """The leader election Leases of kube-controller-manager and kube-scheduler in kube-system."""
 
     async def holder(self, component: str) -> str | None:
-        """Return the leader's identity, "" if there is no leader, or None if there is no Lease."""
+        """Return the identity of a component's current leader from its leader election Lease.
+        Returns "" if there is no leader, or None if there is no Lease."""
         ...
 
     async def free(self, component: str, holder: str) -> bool:
-        """Release the Lease of a leader that has exited. Returns False if the holder has changed.
+        """Release the leader election Lease of a leader that has exited. Returns False if the
+        Lease's holder has changed in the meantime.
 
         This has the same effect as client-go's ReleaseOnCancel.
         """

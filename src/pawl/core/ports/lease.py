@@ -1,4 +1,5 @@
-"""The port for reading and writing the cluster-wide lock, the Lease kube-system/pawl.
+"""The interface for reading and writing pawl's cluster-wide lock, the Kubernetes Lease
+kube-system/pawl.
 
 `pawl.core.engine.election` decides when the Lease can be acquired.
 """
@@ -33,7 +34,8 @@ class Lease(Protocol):
         ...
 
     async def write(self, wanted: LeaseRecord, over: LeaseRecord | None) -> LeaseRecord | None:
-        """Replace the Lease record `over` with `wanted`, or create the Lease if `over` is None.
+        """Update pawl's Kubernetes Lease to `wanted` if it is unchanged since it was read as
+        `over`. Create the Lease if `over` is None.
 
         Returns the written record, or None if the Lease was changed or deleted since `over` was
         read.

@@ -1,4 +1,5 @@
-"""The port for the local lock, which admits one pawl process per cluster and workstation."""
+"""The interface for the local lock, which allows only one pawl process on a workstation to change a
+given cluster."""
 
 from __future__ import annotations
 
@@ -11,7 +12,8 @@ from pawl.core.model.holder import describe_holder
 
 
 class LockRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """The identity, epoch and run of the lock's most recent holder."""
+    """The identity, fencing epoch and run ID of the pawl process that most recently held the
+    cluster's lock."""
 
     holder: str = ""
     epoch: int = 0
@@ -19,7 +21,8 @@ class LockRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Locked(Busy):
-    """A running process holds the lock. `note` identifies it once it has acquired the cluster."""
+    """Another running pawl process holds the cluster's lock. The `note` attribute identifies that
+    process once it has taken control of the cluster."""
 
     def __init__(self, note: LockRecord) -> None:
         self.note = note
@@ -32,7 +35,8 @@ class Locked(Busy):
 
 class LocalLock(Protocol):
     def acquire(self) -> LockRecord:
-        """Acquire the lock and return the previous holder's record. Raises `Locked`."""
+        """Acquire the cluster's lock, and return the details of the process that held it last.
+        Raises `Locked` if another process holds it."""
         ...
 
     def note(self, note: LockRecord) -> None:
@@ -42,16 +46,18 @@ class LocalLock(Protocol):
     def release(self) -> None: ...
 
     def read(self) -> LockRecord:
-        """Return the record of the current or last holder, without acquiring the lock."""
+        """Return the details of the process that holds the lock or held it last, without acquiring
+        the lock."""
         ...
 
     def is_held_in_fleet(self) -> bool:
-        """Return whether any machine of the fleet holds the lock. False without a shared
-        journal."""
+        """Return whether a pawl process on any machine holds this cluster's lock. Always False
+        unless the machines share a journal database."""
         ...
 
 
 def check_free(lock: LocalLock) -> None:
-    """Raise `Locked` if another pawl process holds the lock. The lock is not kept."""
+    """Raise `Locked` if another pawl process holds the cluster's lock. The check acquires the lock
+    and releases it immediately."""
     lock.acquire()
     lock.release()

@@ -1,4 +1,5 @@
-"""The port for providers that create and delete machines: a cloud, Terraform or your own class.
+"""The interface for providers that create and delete machines, such as a cloud API, Terraform or
+your own class.
 
 Operations are idempotent: `add` returns a machine that already exists with that image, and `remove`
 ignores a missing machine. `replace` keeps the machine's data disk and address.
@@ -20,7 +21,7 @@ Checksums = Mapping[str, FileChecksums]
 
 
 class MachineImage(msgspec.Struct, frozen=True, kw_only=True):
-    """The exact versions and additional flags for a new machine.
+    """The exact component versions and additional command-line flags for a new machine.
 
     Attributes:
         versions: For example, {"kubernetes": "1.37.0", "etcd": "3.6.14"}.
@@ -35,7 +36,8 @@ class MachineImage(msgspec.Struct, frozen=True, kw_only=True):
     flags: dict[str, tuple[str, ...]] = {}
     epoch: int = 0
     checksums: dict[str, FileChecksums] = {}
-    """The plan's checksums by component. A machine that downloads binaries must verify them."""
+    """The checksums of the binaries that the upgrade plan approves, by component. A machine that
+    downloads its own binaries must verify them against these checksums."""
     replaces: str = ""
 
 
@@ -47,7 +49,8 @@ class Machines(Protocol):
         ...
 
     async def check_replaceable(self, name: str, image: MachineImage) -> None:
-        """Raise the errors of `replace` that can be detected while the machine is still running."""
+        """Check in advance that a machine can be recreated. Raise any error of `replace` that can
+        be detected while the machine is still running."""
         ...
 
     async def replace(self, name: str, image: MachineImage) -> Machine:
@@ -59,7 +62,8 @@ class Machines(Protocol):
     async def pending_cleanup(
         self, versions: Mapping[str, str], *, run_ended: bool = True
     ) -> tuple[str, ...]:
-        """Describe the changes that `clean_up` would make, with one sentence for each.
+        """Describe the cleanup that the machine provider needs after an upgrade run ends or pauses,
+        with one sentence for each change that `clean_up` would make.
 
         These are resuming the processes that pawl suspended to prevent machine terminations, and
         setting the release for future machines. Most providers have none.
@@ -77,7 +81,8 @@ class Machines(Protocol):
         run_ended: bool = True,
         checksums: Mapping[str, Checksums] | None = None,
     ) -> None:
-        """Make the changes that `pending_cleanup` describes. This is idempotent.
+        """Clean up the machine provider after an upgrade run ends or pauses, by making the changes
+        that `pending_cleanup` describes. This is idempotent.
 
         `checksums` are those of the release in `versions`, by machine, for machines that the
         provider creates later on its own.

@@ -1,4 +1,5 @@
-"""The port for observing the cluster, which is the only source of `ClusterState`."""
+"""The interface for reading the current state of the cluster. Every `ClusterState` comes from
+it."""
 
 from __future__ import annotations
 
@@ -7,15 +8,16 @@ from typing import Literal, Protocol
 from pawl.core.model.facts.cluster import ClusterState
 
 StatePart = Literal["machines", "etcd", "api", "nodes", "balancer", "startup"]
-"""The parts of the cluster state that a refresh can read in addition to the named hosts. `startup`
-rereads the free disk space, certificates and other startup inputs of those hosts, which are
-otherwise reused."""
+"""The parts of the cluster state, such as etcd or the nodes, that a partial refresh can read in
+addition to specific hosts. `startup` rereads the free disk space, certificates and other files that
+those hosts need at startup, which are otherwise reused from the last observation."""
 ALL_PARTS: frozenset[StatePart] = frozenset({"machines", "etcd", "api", "nodes", "balancer"})
 
 
 class Observer(Protocol):
     async def observe(self, known: ClusterState | None = None) -> ClusterState:
-        """Read the whole cluster concurrently, with a separate timeout for each source.
+        """Read the state of the whole cluster. All data sources, such as hosts, etcd and the
+        Kubernetes API, are queried concurrently, each with its own timeout.
 
         A source that fails is listed in `ClusterState.unread` and does not raise.
 
@@ -28,7 +30,8 @@ class Observer(Protocol):
     async def refresh(
         self, state: ClusterState, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS
     ) -> ClusterState:
-        """Return `state` with `parts` and the named hosts read again.
+        """Return a copy of the cluster state in which only the named hosts and the given `parts`,
+        such as etcd or the nodes, have been read again.
 
         This is cheaper than `observe`, because it skips pods, PDBs, workloads and webhooks. Steps
         that poll name only the parts that they need, to limit the load on the cluster.

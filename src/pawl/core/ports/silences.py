@@ -1,4 +1,4 @@
-"""The port for Alertmanager silences. Each silence expires unless pawl renews it."""
+"""The interface for managing Alertmanager silences. Each silence expires unless pawl renews it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ class Matcher(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Silence(msgspec.Struct, frozen=True, kw_only=True):
-    """All matchers must match. Times are seconds since the epoch."""
+    """An Alertmanager silence, which mutes the alerts that match all of its label matchers. Start
+    and end times are Unix timestamps in seconds."""
 
     id: str
     matchers: tuple[Matcher, ...]
@@ -28,11 +29,12 @@ class Silence(msgspec.Struct, frozen=True, kw_only=True):
 
 class Silences(Protocol):
     async def active(self, by: str) -> tuple[Silence, ...]:
-        """Return the unexpired silences that `by` created. Raises `Unreachable`."""
+        """Return the unexpired Alertmanager silences that were created by the author `by`. Raises
+        `Unreachable`."""
         ...
 
     async def upsert(self, silence: Silence) -> Silence:
-        """Create the silence, or extend the existing one with this ID.
+        """Create an Alertmanager silence, or extend the existing silence with the same ID.
 
         The returned silence may have a different ID. Raises `Unreachable`.
         """

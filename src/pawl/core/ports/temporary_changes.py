@@ -1,4 +1,5 @@
-"""The port for changes to workloads and PDBs that last only while their pods are moved.
+"""The interface for temporary changes to workloads and PDBs, which last only while their pods are
+moved off a node.
 
 Each change is written together with a marker that names the run and the previous value, so that a
 resumed run can revert it. All operations are idempotent.
@@ -16,7 +17,8 @@ ChangeKind = Literal["scale", "always-allow", "restart", "deletion-cost"]
 
 
 class TemporaryChange(msgspec.Struct, frozen=True, kw_only=True, order=True):
-    """An active temporary change.
+    """A temporary change that pawl made to a workload, PDB or pod during a drain and has not
+    reverted yet.
 
     `object` is "Kind/name", `previous` is the former replica count or eviction policy ("" if
     unset), and `owner` is "pawl:<run>".
@@ -35,7 +37,7 @@ class TemporaryChange(msgspec.Struct, frozen=True, kw_only=True, order=True):
 
 class TemporaryChanges(Protocol):
     async def scale(self, namespace: str, workload: str, owner: str) -> None:
-        """Add one replica."""
+        """Temporarily scale a workload up by one replica."""
         ...
 
     async def allow_unhealthy(self, namespace: str, budget: str, owner: str) -> None:
@@ -56,11 +58,13 @@ class TemporaryChanges(Protocol):
         ...
 
     async def active(self) -> tuple[TemporaryChange, ...]:
-        """Return the temporary changes of all runs that have not been reverted."""
+        """Return the temporary changes to workloads, PDBs and pods that have not been reverted yet,
+        from any upgrade run."""
         ...
 
     async def revert(self, change: TemporaryChange) -> None:
-        """Restore the previous value if pawl's value is still set, and remove the marker.
+        """Revert a temporary change to a Kubernetes object. Restore the previous value unless
+        another client has changed it since, and remove pawl's record of the change from the object.
 
         For a restart, only the marker is removed, because reverting the pod template would restart
         the pods again.

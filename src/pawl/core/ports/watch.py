@@ -1,4 +1,5 @@
-"""The events of the Kubernetes watches that a drain uses instead of polling.
+"""The events from Kubernetes watches, which a node drain uses to follow the cluster instead of
+polling.
 
 A watch starts with a full list of each kind and continues with individual changes. If it cannot
 resume (410 Gone), it sends a new list that replaces all previous objects of that kind.
@@ -50,28 +51,31 @@ WatchedObject = Pod | WatchedNode | WatchedBudget | WatchedVolume
 
 
 class Listed(msgspec.Struct, frozen=True, kw_only=True):
-    """The complete list of a kind, which replaces all previously known objects of that kind."""
+    """A watch event with the complete list of Kubernetes objects of one kind, which replaces all
+    previously known objects of that kind."""
 
     what: WatchKind
     items: tuple[WatchedObject, ...]
 
 
 class Upserted(msgspec.Struct, frozen=True, kw_only=True):
-    """An object was created or updated."""
+    """A watch event that reports that a Kubernetes object was created or updated."""
 
     what: WatchKind
     item: WatchedObject
 
 
 class Deleted(msgspec.Struct, frozen=True, kw_only=True):
-    """An object was deleted. `item` is its last known state."""
+    """A watch event that reports that a Kubernetes object was deleted. `item` is its last known
+    state."""
 
     what: WatchKind
     item: WatchedObject
 
 
 class WatchLost(msgspec.Struct, frozen=True, kw_only=True):
-    """The watch of a kind was interrupted, and will reconnect automatically."""
+    """An event that reports that the watch of one Kubernetes resource kind was interrupted. The
+    watch reconnects automatically."""
 
     what: WatchKind
     why: str

@@ -1,4 +1,4 @@
-"""The port for reading the workloads and the dependencies between them."""
+"""The interface for reading the cluster's workloads and the dependencies between them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""The executors of the steps, with one module per subject as in `pawl.core.model.actions`.
+"""The functions that execute the steps of an upgrade plan. They are grouped into modules by
+subject, in the same way as the step definitions in `pawl.core.model.actions`.
 
 Each executor observes, acts and verifies, and can be run again after a crash at any point.
 Importing a module registers its executors. This package is the engine's `StepExecutor`.

@@ -23,7 +23,8 @@ from pawl.core.steps import api_server, component, nodes
 from pawl.core.steps.executors import perform
 
 REQUIRED_SOURCES = ("nodes", "load balancer")
-"""The sources that must be readable to find pawl's cordons and drained API servers."""
+"""The data sources that an abort must be able to read, to find the nodes that pawl cordoned and the
+API servers that it drained."""
 
 
 async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str]) -> str:
@@ -73,7 +74,8 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
 
 
 async def resume_provider(ctx: Context, *, run_ended: bool = True) -> list[str]:
-    """Resume the machine provider's processes that this run, or a killed run, suspended.
+    """Resume the cloud provider's automatic processes that terminate machines, if this upgrade run
+    or an earlier, killed run suspended them.
 
     The provider is also configured to create new machines with the versions that run now.
 
@@ -140,7 +142,8 @@ def _api_server_hosts(plan: Plan) -> set[str]:
 
 
 async def _complete_step(ctx: Context, step: Step) -> str:
-    """Complete or roll back a half-completed step, and return a description of the outcome."""
+    """Complete or roll back an upgrade step that was interrupted, and return a description of the
+    outcome."""
     ctx.step = replace(ctx.step, id=step.id)
     for is_last_attempt in (False, False, True):
         try:

@@ -15,7 +15,8 @@ from pawl.core.steps.executors import performs
 
 @performs(UpgradeAddOns)
 async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
-    """Upgrade the installed kubeadm add-ons. kube-proxy goes first, because its rollout is slower.
+    """Upgrade the installed kubeadm add-ons, kube-proxy and CoreDNS. kube-proxy goes first, because
+    its rollout is slower.
 
     Missing add-ons are skipped. kubeadm would reinstall them, even if a network plugin has replaced
     kube-proxy (kubernetes/kubeadm#3137).
@@ -51,7 +52,8 @@ async def set_add_on_images(action: SetAddOnImages, ctx: Context) -> str:
 
 @performs(InstallAddOn)
 async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
-    """Install the new release, once the add-on is healthy and dry runs of both versions pass.
+    """Install a new version of a cluster add-on, once the add-on is healthy and its install command
+    passes a dry run for both the old and the new version.
 
     A rollback skips these checks, because the add-on may be broken.
     """
@@ -85,7 +87,8 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
 
 
 def _approved_settings(action: InstallAddOn, ctx: Context) -> AddOnConfig:
-    """Return the add-on's settings. Raises `StepFailed` if its command differs from the plan's."""
+    """Return an add-on's settings from pawl.yaml. Raises `StepFailed` if its install command
+    differs from the one in the approved plan."""
     for settings in ctx.tools.config.add_ons:
         if (settings.workload, settings.install) == (action.workload, action.install):
             return settings

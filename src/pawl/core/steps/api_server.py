@@ -1,4 +1,5 @@
-"""Change the binary or emulated version of one API server without failing a request.
+"""Restart one API server with a new binary or a new `--emulated-version`, without causing any
+client request to fail.
 
 The server is drained from the load balancer before it stops, and closes its remaining connections
 during its shutdown delay. It rejoins only after it reports ready, with the planned version and
@@ -53,7 +54,8 @@ async def finalize_api_server(action: FinalizeApiServer, ctx: Context) -> str:
 
 
 async def _restart(ctx: Context, action: RollApiServer, previous_emulation: str) -> None:
-    """Restart the API server with the action's version and emulation, or roll it back."""
+    """Restart the API server with the planned binary version and `--emulated-version`, and roll it
+    back if it does not become healthy."""
     host = action.host
     server = component.Upgrade(
         ctx,
@@ -105,7 +107,8 @@ def previous_emulation_of(ctx: Context, host: Host) -> str:
 
 
 def unready_reason(host: str, version: str, emulate: str, state: ClusterState) -> str | None:
-    """Return why the API server is not ready with this version and emulation, or None."""
+    """Return why the API server is not ready with the expected binary version and emulated version,
+    or None if it is."""
     server = state.api_server(host)
     if server is None or server.version is None:
         return (
@@ -127,7 +130,7 @@ def unready_reason(host: str, version: str, emulate: str, state: ClusterState) -
 async def balancer_entry(
     balancer: Balancer, host: str, state: ClusterState
 ) -> BalancerMember | None:
-    """Return the server's entry in the load balancer, or None if it has none.
+    """Return an API server's entry in the load balancer, or None if it has none.
 
     If the cluster state has no entry, the load balancer is queried directly, so that an unreachable
     one raises `Unreachable` instead of appearing empty.
@@ -205,13 +208,13 @@ async def leave_balancer(ctx: Context, host: str) -> None:
 
 
 class DrainReverted(Exception):
-    """A drained server receives new connections again, for example after a load balancer
-    restart."""
+    """An API server that pawl drained from the load balancer is receiving new connections again,
+    for example after a load balancer restart."""
 
 
 def _drain_blocker(host: str, state: ClusterState) -> str | None:
-    """Return why the drain cannot be confirmed yet, or None. Raises `DrainReverted` if it was
-    undone."""
+    """Return why an API server cannot yet be confirmed as drained from the load balancer, or None
+    if it is drained. Raises `DrainReverted` if the drain was undone."""
     member = state.balancer_member(host)
     if member is None:
         return f"the load balancer does not report whether {host} is drained."
@@ -227,7 +230,8 @@ async def _balancer_uptime(ctx: Context) -> float | None:
 
 
 async def _wait_for_idle(ctx: Context, balancer: Balancer, entry: BalancerMember) -> None:
-    """Wait until no new connections arrive and in-flight requests have had time to finish.
+    """Wait until a drained API server receives no new connections, and its in-flight requests have
+    had time to finish.
 
     Clients such as kubelets and controllers reuse their HTTP/2 connections indefinitely, so a busy
     server never becomes idle. It closes those connections with a GOAWAY after its shutdown delay;
@@ -267,7 +271,8 @@ async def _wait_for_idle(ctx: Context, balancer: Balancer, entry: BalancerMember
 
 
 def _balancer_times(ctx: Context) -> BalancerTiming:
-    """Return the delays of the configured kind of load balancer."""
+    """Return how long the configured type of load balancer takes to take an API server out of
+    service and to return it to service."""
     config = ctx.tools.config.load_balancer
     return config.times if config else BalancerTiming()
 

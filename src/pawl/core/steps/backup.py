@@ -18,8 +18,8 @@ from pawl.core.steps import etcd_health, staging
 from pawl.core.steps.executors import performs
 
 MAX_SNAPSHOT_AGE_SECONDS = 600.0
-"""The maximum age in seconds of the etcd snapshot at a point of no return. If a late approval makes
-the snapshot older, pawl takes a new one."""
+"""The maximum age in seconds of the etcd snapshot when an upgrade becomes irreversible (the point
+of no return). If the snapshot is older because the approval came late, pawl takes a new one."""
 
 
 def backup_directory(ctx: Context) -> Path:
@@ -35,7 +35,8 @@ async def backup_etcd(action: BackupEtcd, ctx: Context) -> str:
 
 
 async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
-    """Save a snapshot, verify it with a test restore, and record it as the backup of `step`."""
+    """Save an etcd snapshot, verify it with a test restore, and record it as the backup that the
+    plan step `step` made."""
     directory = backup_directory(ctx)
     state = await ctx.observe(parts=etcd_health.ETCD)
     host = _source(state, action.host)
@@ -67,7 +68,7 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
 
 
 def _tool_checksums(ctx: Context) -> frozenset[str]:
-    """Return the SHA-256 of every binary in the plan that can restore a snapshot."""
+    """Return the SHA-256 of every binary in the upgrade plan that can restore an etcd snapshot."""
     return frozenset(
         row.files[name]
         for row in ctx.plan.binaries
@@ -77,7 +78,8 @@ def _tool_checksums(ctx: Context) -> frozenset[str]:
 
 
 def _source(state: ClusterState, planned: str) -> str:
-    """Return the planned member or, if it is down, another healthy one, preferably a follower."""
+    """Return the host of the etcd member to take a snapshot from. This is the member that the plan
+    names or, if it is down, another healthy member, preferably a follower."""
     healthy = sorted((m for m in state.voters if m.healthy), key=lambda m: (m.leader, m.host))
     if not healthy or any(m.host == planned for m in healthy):
         return planned
@@ -85,7 +87,8 @@ def _source(state: ClusterState, planned: str) -> str:
 
 
 async def refresh_snapshot(ctx: Context) -> str:
-    """Take a new snapshot if the preceding step's is older than 10 minutes.
+    """Take a new etcd snapshot if the one from the preceding backup step is more than 10 minutes
+    old.
 
     Returns a note about the new snapshot, or "" if none was needed.
     """
@@ -104,14 +107,15 @@ async def refresh_snapshot(ctx: Context) -> str:
 
 
 async def _existing_backups(ctx: Context) -> list[BackupRecord]:
-    """Return the recorded backups of all runs whose files still exist."""
+    """Return the etcd backups that any upgrade run has recorded and whose snapshot files still
+    exist."""
     records = backup.recorded_backups(ctx.tools.journal.evidence(backup.EVIDENCE))
     etcd = ctx.tools.etcd
     return [k for k in records if await etcd.snapshot_exists(Path(k.backup.path), k.backup.size)]
 
 
 async def _prune(ctx: Context, directory: Path) -> None:
-    """Delete this cluster's expired backups in `directory`."""
+    """Delete this cluster's etcd snapshots in `directory` that are past the retention limit."""
     existing = [k for k in await _existing_backups(ctx) if Path(k.backup.path).parent == directory]
     journal = ctx.tools.journal
     open_runs = {

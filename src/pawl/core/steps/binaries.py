@@ -17,7 +17,8 @@ STARTUP_SECONDS = 60.0
 
 
 def require_checksums(ctx: Context, place: HostComponent) -> FileChecksums:
-    """Return the plan's checksums for a release on a host; raise `StepFailed` if it has none."""
+    """Return the checksums that the upgrade plan approves for one component version on a host.
+    Raise `StepFailed` if the plan has none."""
     files = approved_checksums(ctx.plan.binaries, place)
     if not files:
         raise StepFailed(
@@ -28,18 +29,21 @@ def require_checksums(ctx: Context, place: HostComponent) -> FileChecksums:
 
 
 def is_recorded_as_staged(ctx: Context, place: HostComponent) -> bool:
-    """Return whether the host's records show the approved files as staged and unchanged."""
+    """Return whether the checksums stored on a host show that the binaries that the plan approves
+    have been uploaded and not modified since."""
     ready = ctx.state.installed(place.host, place.component).staged
     return contains_files(ready.get(place.version, {}), require_checksums(ctx, place))
 
 
 async def has_image(ctx: Context, place: HostComponent) -> bool:
-    """Return whether the verified image is still on the host. True if there is no image."""
+    """Return whether the container image that pawl verified for a component is still on the host.
+    Always True for a component that does not run from an image."""
     return await ctx.tools.runtime.has_image(place.host, place.component, place.version)
 
 
 async def is_staged(ctx: Context, place: HostComponent) -> bool:
-    """Return whether the approved files are on the host, hashing them if they are not recorded."""
+    """Return whether the binaries that the plan approves are on the host. They are hashed again
+    unless the host has stored matching checksums for them."""
     if not is_recorded_as_staged(ctx, place):
         found = await ctx.tools.runtime.checksums(place.host, place.component, place.version)
         if not contains_files(found, require_checksums(ctx, place)):
@@ -48,7 +52,8 @@ async def is_staged(ctx: Context, place: HostComponent) -> bool:
 
 
 async def checksum_mismatch(ctx: Context, place: HostComponent) -> str | None:
-    """Return why the running binary is not the approved one, or None if it is."""
+    """Return an error message if the checksum of a running binary differs from the one that the
+    upgrade plan approves, or None if they match."""
     expected = require_checksums(ctx, place).get(place.component, "")
     actual = await ctx.tools.runtime.running_checksum(place.host, place.component)
     if actual == expected:
@@ -62,7 +67,8 @@ async def checksum_mismatch(ctx: Context, place: HostComponent) -> str | None:
 
 
 async def require_approved(ctx: Context, place: HostComponent) -> None:
-    """Raise `StepFailed` unless the running binary is the approved one."""
+    """Raise `StepFailed` unless the checksum of a running binary matches the one that the upgrade
+    plan approves."""
     if mismatch := await checksum_mismatch(ctx, place):
         raise StepFailed(f"{mismatch} Find out what changed it, then run `pawl resume`.")
 
@@ -82,7 +88,8 @@ async def verify_new_machine(ctx: Context, action: Action) -> None:
 
 
 async def all_mismatches(ctx: Context, quarantined: set[str]) -> list[str]:
-    """Return a message for each running binary that differs from the last one the plan installs.
+    """Return an error message for each component whose running binary does not have the checksum of
+    the final version that the upgrade plan installs.
 
     The nodes in `quarantined` are skipped.
     """
@@ -98,5 +105,6 @@ async def all_mismatches(ctx: Context, quarantined: set[str]) -> list[str]:
 
 
 async def _host_mismatches(ctx: Context, places: list[HostComponent]) -> list[str]:
-    """Hash one binary at a time, so that the host's API server is not starved of CPU."""
+    """Return an error message for each running binary on one host that has the wrong checksum. The
+    binaries are hashed one at a time, so that the host's API server is not starved of CPU."""
     return [reason for place in places if (reason := await checksum_mismatch(ctx, place))]

@@ -1,4 +1,5 @@
-"""Steps that change nothing: preflight, soak, point of no return and final verification."""
+"""The upgrade steps that check the cluster without changing it: the preflight checks, the soak
+period, the approval of the point of no return, and the final verification."""
 
 from __future__ import annotations
 
@@ -49,7 +50,8 @@ from pawl.core.steps.executors import performs
 
 CHECK_INTERVAL_SECONDS = 5.0
 VERSION_PARTS: frozenset[StatePart] = frozenset({"etcd", "api", "nodes"})
-"""The parts of the cluster state that a checkpoint's condition reads."""
+"""The parts of the cluster state that pawl reads to confirm that components run the expected
+versions at a soak or approval step."""
 HASH_INTERVAL_SECONDS = 60.0
 """The interval between comparisons of the etcd members' data during a soak."""
 CONTROLLER_RECOVERY_SECONDS = 120.0
@@ -60,8 +62,9 @@ TRANSIENT_SECONDS = 15.0
 elections, disk stalls and probe timeouts end sooner, and controller Leases last this long."""
 _HEALTH = "C001 C002 C007 E001 E002 E005 E006 N001 N012 W001 W003 W004 W103 W104 W109"
 RECOVERABLE_CODES = frozenset(f"PAWL-{code}" for code in _HEALTH.split())
-"""Findings about health and drainability. If these checks passed at planning time, they usually
-pass again soon, for example after a Deployment rollout or a node reboot."""
+"""The codes of the preflight findings about cluster health and whether nodes can be drained. If
+these checks passed at planning time, they usually pass again soon, for example after a Deployment
+rollout or a node reboot."""
 
 
 @performs(Preflight)
@@ -92,7 +95,8 @@ async def preflight(action: Preflight, ctx: Context) -> str:
 
 
 def clock_blockers(plan: Plan, view: RunState, state: ClusterState, config: Config) -> list[str]:
-    """Return the clock errors that would fail the preflight step, if that step is still pending.
+    """Return the errors about the hosts' clocks that would fail the preflight checks, or [] if the
+    run has no pending preflight step.
 
     This runs before the Lease is acquired, so that a run that cannot start does not take over from
     another pawl process.
@@ -105,7 +109,7 @@ def clock_blockers(plan: Plan, view: RunState, state: ClusterState, config: Conf
 
 
 def _unwaived_blockers(plan: Plan, findings: Iterable[Finding]) -> list[Finding]:
-    """Return the blockers that the plan does not waive."""
+    """Return the preflight findings that block the upgrade and for which the plan has no waiver."""
     return [
         f
         for f in findings
@@ -114,7 +118,7 @@ def _unwaived_blockers(plan: Plan, findings: Iterable[Finding]) -> list[Finding]
 
 
 async def _run_preflight_checks(ctx: Context) -> tuple[list[str], bool, str]:
-    """Run the checks once.
+    """Observe the cluster and run the preflight checks once, without retrying.
 
     Returns:
         The reasons that block the run, whether all of them may resolve on their own, and the step's
@@ -149,7 +153,8 @@ async def _run_preflight_checks(ctx: Context) -> tuple[list[str], bool, str]:
 
 
 async def _forecast(ctx: Context, state: ClusterState) -> DrainForecast | None:
-    """Forecast the drains from the current workloads. Returns None if unavailable or not needed."""
+    """Predict how the planned node drains will affect the current workloads. Returns None if no
+    node needs a drain or the workloads cannot be read."""
     if not nodes_to_drain(state, ctx.plan.target):
         return None
     try:
@@ -164,7 +169,8 @@ async def _forecast(ctx: Context, state: ClusterState) -> DrainForecast | None:
 
 @performs(PointOfNoReturn)
 async def point_of_no_return(action: PointOfNoReturn, ctx: Context) -> str:
-    """Record the approval, and refresh the etcd snapshot if the approval came much later.
+    """Record the approval to continue past the point where the upgrade can be rolled back. Take a
+    new etcd snapshot if the approval came long after the last one.
 
     The checkpoint's condition is verified both before and after the snapshot.
     """
@@ -177,8 +183,9 @@ async def point_of_no_return(action: PointOfNoReturn, ctx: Context) -> str:
 
 
 async def _require_condition(action: Gate, ctx: Context) -> str:
-    """Raise an error unless the condition of a soak or approval holds now, and return its
-    description for the journal."""
+    """Check that the components run the versions that the plan expects at a soak or approval step,
+    and raise an error if they do not. Return a description of the expected state for the
+    journal."""
     if action.condition is None:
         return ""
     hosts = tuple(name for name in action.condition.new if name not in ctx.quarantined)
@@ -198,7 +205,8 @@ async def _require_condition(action: Gate, ctx: Context) -> str:
 
 @performs(Soak)
 async def soak(action: Soak, ctx: Context) -> str:
-    """Monitor the cluster for the soak duration, and verify the condition at both ends.
+    """Monitor the cluster's health for the soak period, and check at its start and end that the
+    components run the expected versions.
 
     The time restarts with each attempt, because unmonitored time does not count. With metric health
     checks, the soak continues until an evaluation that started after the soak time passes. If the
@@ -261,7 +269,8 @@ def _progress(action: Soak, elapsed: float) -> str:
 
 
 def _regressions(state: ClusterState, baseline: ClusterState) -> list[str]:
-    """Return the problems that have appeared since `baseline`, including unavailable sources."""
+    """Return the cluster health problems that have appeared since the earlier observation
+    `baseline`, including data sources that cannot be read."""
     problems = [
         f"etcd alarm {a} is active." for a in sorted({a for m in state.members for a in m.alarms})
     ]
@@ -293,7 +302,8 @@ def _regressions(state: ClusterState, baseline: ClusterState) -> list[str]:
 
 
 def _without_rebooted(state: ClusterState, baseline: ClusterState) -> ClusterState:
-    """Return the state without the hosts that are down or have rebooted since the soak began.
+    """Return the cluster state without the hosts that are down or have rebooted since the soak
+    period began.
 
     Their components are omitted too, because a rebooted host recovers automatically.
     """
@@ -334,7 +344,8 @@ def _restarted_by_api_outage(host: str, installed: Installed, state: ClusterStat
 
 @performs(VerifyUpgrade)
 async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
-    """Verify every component against one full observation, and return the step's note.
+    """Read the full cluster state, verify that every component has reached its planned version, and
+    return a summary for the journal.
 
     A rollback plan first reverts the original run's temporary changes to workloads.
     """
@@ -357,7 +368,8 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
 
 
 def _late_nodes_note(ctx: Context) -> str:
-    """Return a note about nodes that joined during the run with an older kubelet, or ""."""
+    """Return a message about the nodes that joined the cluster during the upgrade with an older
+    kubelet, or "" if there are none."""
     target, state = ctx.plan.target, ctx.state
     pending = () if ctx.plan.is_rollback else nodes_to_drain(state, target)
     old = [
@@ -375,7 +387,7 @@ def _late_nodes_note(ctx: Context) -> str:
 
 
 def _persistent_steps(plan: Plan) -> list[Step]:
-    """Return the steps whose result must hold at the end of the run.
+    """Return the plan's steps whose changes must still be in effect at the end of the upgrade.
 
     Steps on a control-plane machine that a later hop replaced are left out.
     """

@@ -50,15 +50,18 @@ KUBELET_POLLS = 6
 """The number of polls, one second apart, in which a kubelet must be up after a rollback."""
 
 FlagEditor = Callable[[tuple[str, ...]], tuple[str, ...]]
-"""An idempotent function from a component's current flags to those for its next start."""
+"""The type of an idempotent function that takes a component's current flags and returns the flags
+for its next start."""
 
 
 class RolledBack(StepFailed):
-    """The step failed, and the component is healthy again at its previous version."""
+    """An upgrade step failed and was rolled back, so the component is healthy again at its previous
+    version."""
 
 
 class FailedBeforeStop(StepFailed):
-    """The step failed before it stopped anything, so a drained node can be uncordoned."""
+    """An upgrade step failed before it stopped any component, so a drained node can be
+    uncordoned."""
 
 
 def _unchanged(current: tuple[str, ...]) -> tuple[str, ...]:
@@ -66,7 +69,8 @@ def _unchanged(current: tuple[str, ...]) -> tuple[str, ...]:
 
 
 class Upgrade:
-    """One attempt to change the component of `action`.
+    """One attempt to change the version or flags of one component on a host, as the plan's `action`
+    specifies.
 
     Args:
         parts: The parts of the cluster state that the conditions read, other than the host.
@@ -114,7 +118,8 @@ class Upgrade:
         )
 
     async def prepare(self, *, can_roll_back: bool = True) -> None:
-        """Stage the new and the old binaries, and verify that the component can start again.
+        """Upload the new binaries and the old ones for a rollback to the host, and verify that the
+        component could start again after it is stopped.
 
         Raises:
             FailedBeforeStop: Stopping the component would leave it down.
@@ -133,12 +138,14 @@ class Upgrade:
             raise FailedBeforeStop(str(error)) from error
 
     async def stop(self, blocker: Condition | None = None) -> None:
-        """Stop the component, unless `blocker` returns a reason immediately before the stop."""
+        """Stop the component, unless the safety check `blocker`, which runs immediately before the
+        stop, returns a reason not to."""
         version = self.installed.running_version or self._action.source
         await stop(self._ctx, self._host_name, self._name, version, blocker, self._parts)
 
     async def install(self) -> None:
-        """Select the new version and write its flags, unless it is already running."""
+        """Set the component's new version and flags for its next start. Does nothing if the
+        component is already running."""
         ctx, target = self._ctx, self._action.target
         while not self.installed.up:
             is_selected = self.installed.selected_version == target
@@ -157,7 +164,7 @@ class Upgrade:
             await start(self._ctx, self._host_name, self._name)
 
     async def wait_until(self, healthy: Condition) -> None:
-        """Wait until `healthy` holds in three consecutive polls.
+        """Wait until the component passes the health check `healthy` in three consecutive polls.
 
         Raises:
             WaitTimeout: The timeout passed, or the component exited or is in a crash loop.
@@ -173,15 +180,16 @@ class Upgrade:
         )
 
     async def verify_checksum(self) -> None:
-        """Raise `StepFailed` unless the running binary is the approved one."""
+        """Raise `StepFailed` unless the checksum of the component's running binary matches the one
+        that the upgrade plan approves."""
         await binaries.require_approved(self._ctx, self._place(self._action.target))
 
     @asynccontextmanager
     async def rollback(
         self, cause: WaitTimeout, blocker: Condition | None = None
     ) -> AsyncIterator[str]:
-        """Diagnose a component's failed start, and journal the rollback that the `async with` block
-        performs.
+        """Diagnose why a component failed to start, and record its rollback in the journal. The
+        caller performs the rollback inside the `async with` block.
 
         Args:
             cause: The error from `start` or `wait_until`.
@@ -239,7 +247,8 @@ class Upgrade:
         await start(ctx, host, name)
 
     async def _observe(self) -> None:
-        """Read the host, first waiting for any stop that is in progress."""
+        """Read the host's state again. If the component is in the process of stopping, wait until
+        it has stopped."""
         while self._observations < MAX_OBSERVATIONS:
             self._observations += 1
             self._host = await wait_for_host(self._ctx, self._host_name)
@@ -294,7 +303,8 @@ def start_failure_check(before_start: Host, component: str) -> Condition:
 
 
 async def _wait_for_stable_kubelet(ctx: Context, host: Host, timeout: float) -> None:
-    """Wait until the kubelet has stayed up after a rollback. `host` is from before its start.
+    """Wait until the kubelet has stayed up for several polls after a rollback. `host` is the host's
+    state from before the kubelet was started.
 
     The Node object cannot prove this. It keeps the old version and the Ready condition for about 50
     seconds after the last heartbeat, even if no kubelet has run since.
@@ -335,7 +345,8 @@ async def _wait_for_package_manager(ctx: Context, host: str) -> None:
 
 
 async def _wait_until_stopped(ctx: Context, host: str, component: str) -> None:
-    """Wait for a stop that is already in progress, even if pawl did not request it."""
+    """Wait until a component that is already shutting down has stopped, even if pawl did not
+    request the stop."""
 
     def has_stopped(state: ClusterState) -> str | None:
         stopping = state.installed(host, component).state == "stopping"
@@ -393,7 +404,8 @@ async def stop(
 
 
 def approved_release(ctx: Context, host: str, component: str, version: str) -> HostRelease:
-    """Return a release with the plan's checksums. Raises `StepFailed` if the plan has none."""
+    """Return a component version together with the file checksums that the upgrade plan approves
+    for it. Raises `StepFailed` if the plan has none."""
     place = HostComponent(host=host, component=component, version=version)
     return HostRelease(
         component=component, version=version, files=binaries.require_checksums(ctx, place)
@@ -401,7 +413,8 @@ def approved_release(ctx: Context, host: str, component: str, version: str) -> H
 
 
 async def select_version(ctx: Context, host: str, component: str, version: str) -> None:
-    """Select a version for the next start, staging it first if it is not on the host."""
+    """Set the version that a component runs at its next start. Upload its binaries first if they
+    are not on the host."""
     await staging.ensure_staged(ctx, HostComponent(host=host, component=component, version=version))
     selected = approved_release(ctx, host, component, version)
     async with ctx.effect("switch", f"{host}/{component} to {version}") as epoch:
@@ -409,7 +422,7 @@ async def select_version(ctx: Context, host: str, component: str, version: str) 
 
 
 async def set_flags(ctx: Context, host: Host, component: str, compute_flags: FlagEditor) -> None:
-    """Write the flags for the next start, unless they are already set."""
+    """Write the flags that a component uses at its next start, unless they are already set."""
     in_use = host.component(component).flags
     after = compute_flags(in_use)
     if flags.are_equivalent(in_use, after):

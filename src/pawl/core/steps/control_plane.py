@@ -56,7 +56,8 @@ async def add_control_plane(action: AddControlPlane, ctx: Context) -> str:
 
 @performs(RetireControlPlane)
 async def retire_control_plane(action: RetireControlPlane, ctx: Context) -> str:
-    """Drain, gracefully stop and delete a control plane machine without failing a request."""
+    """Drain, gracefully stop and delete a control plane machine without causing any client request
+    to fail."""
     host = action.host
     machines = require_provider(ctx)
     exists = any(m.name == host for m in await machines.list())

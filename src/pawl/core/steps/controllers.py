@@ -24,7 +24,8 @@ from pawl.core.steps.reachability import wait_for_host
 
 CONTROLLER_SECONDS = 60.0
 LEADER_ELECTION_SECONDS = 60.0
-"""The timeout for a new leader. An unreleased Lease lasts 15 s, and standbys poll every 2 s."""
+"""The timeout for a standby controller to become the leader. A leader election Lease that is not
+released lasts 15 s, and standbys poll it every 2 s."""
 
 
 @performs(UpgradeController)
@@ -91,7 +92,8 @@ async def _start(
 
 
 async def release_lease(ctx: Context, name: str, host: str) -> str | None:
-    """Release the Lease of a controller that was stopped on this host, so that another can lead.
+    """Release the leader election Lease of a controller that was stopped on this host, so that
+    another instance can become the leader.
 
     Returns:
         The identity of the former holder, "" if the Lease was already free, or None if it does not
@@ -108,7 +110,7 @@ async def release_lease(ctx: Context, name: str, host: str) -> str | None:
 
 
 async def _wait_for_leader(ctx: Context, name: str, host: str, former_leader: str) -> None:
-    """Wait until a running controller holds the Lease."""
+    """Wait until a running instance of the controller holds its leader election Lease."""
 
     async def has_leader() -> str | None:
         holder = await ctx.tools.holders.holder(name)

@@ -17,7 +17,8 @@ from pawl.core.model.actions import AddNode
 
 
 async def wait_for_daemonsets(ctx: Context, node: str) -> str:
-    """Wait for the node's DaemonSet pods, and return a note about those that are not Ready.
+    """Wait for a node's DaemonSet pods to become Ready, and return a message about those that are
+    not.
 
     Pauses the run and raises `Interrupted` if a pod that is Ready on all other nodes times out.
     """
@@ -51,7 +52,8 @@ class _DaemonSetPoller:
 
     @property
     def awaited(self) -> list[DaemonSetGap]:
-        """Return the missing pods of DaemonSets that work on at least one other node."""
+        """Return the DaemonSet pods that a new node still has to wait for. DaemonSets that fail on
+        all other nodes too are excluded."""
         return [x for x in self.missing if not x.fails_everywhere]
 
     async def until_ready(self, seconds: float) -> str | None:
@@ -80,6 +82,7 @@ class _DaemonSetPoller:
 
 
 def _workload_name(daemon: str) -> str:
-    """Return "kube-system/DaemonSet/cni" for "kube-system/cni"."""
+    """Convert a DaemonSet's name from the form "kube-system/cni" to the form
+    "kube-system/DaemonSet/cni", which includes the kind."""
     namespace, _, name = daemon.partition("/")
     return f"{namespace}/DaemonSet/{name}"

@@ -1,4 +1,5 @@
-"""Steps on the etcd cluster as a whole: leadership transfer, convergence and downgrade."""
+"""Upgrade steps that apply to the whole etcd cluster: transferring leadership, waiting for the
+cluster version to change, and downgrading."""
 
 from __future__ import annotations
 
@@ -32,7 +33,8 @@ async def move_etcd_leader(action: MoveEtcdLeader, ctx: Context) -> str:
 async def _wait_for_version(
     ctx: Context, condition: Condition, abort_if: Condition | None = None
 ) -> ClusterState:
-    """Wait for a version change that etcd makes automatically, and return the resulting state."""
+    """Wait until etcd has automatically changed its cluster version or storage version, and return
+    the resulting cluster state."""
     seconds = ctx.timeouts.etcd_converge
     return await ctx.until(
         condition,
@@ -45,7 +47,8 @@ async def _wait_for_version(
 
 
 def _convergence_blocker(action: ConvergeEtcd, state: ClusterState) -> str | None:
-    """Describe a member whose minor version prevents the cluster version change, or return None."""
+    """Return an error message if an etcd member runs a minor version that prevents etcd's cluster
+    version from changing as planned, or None otherwise."""
     target = Minor.parse(action.minor)
     for member in state.members:
         running = minor_of(member.version or "")
@@ -59,7 +62,8 @@ def _convergence_blocker(action: ConvergeEtcd, state: ClusterState) -> str | Non
 
 @performs(ConvergeEtcd)
 async def converge_etcd(action: ConvergeEtcd, ctx: Context) -> str:
-    """Wait for the new cluster version on all members, then check their IDs and alarms."""
+    """Wait until all etcd members report the new cluster version, and then check their member IDs
+    and alarms."""
 
     def converged(state: ClusterState) -> str | None:
         if action.is_complete(state) is True:
@@ -87,7 +91,8 @@ async def converge_etcd(action: ConvergeEtcd, ctx: Context) -> str:
 
 @performs(EnableEtcdDowngrade)
 async def enable_etcd_downgrade(action: EnableEtcdDowngrade, ctx: Context) -> str:
-    """Enable the downgrade if needed, and wait for the lower storage version."""
+    """Enable etcd's downgrade mode unless it is already enabled, and wait until the members report
+    the lower storage version."""
 
     def downgraded(state: ClusterState) -> str | None:
         if action.is_complete(state) is True:
@@ -124,7 +129,8 @@ async def cancel_etcd_downgrade(action: CancelEtcdDowngrade, ctx: Context) -> st
 
 
 def _storage_version_blocker(state: ClusterState) -> str | None:
-    """Return why the storage version has not been raised again yet, or None.
+    """Return a message if etcd has not yet raised its storage version back to the version that its
+    members run, or None if there is nothing to wait for.
 
     The leader raises it within 4 seconds if all members run the same minor version, and leaves it
     unchanged otherwise.

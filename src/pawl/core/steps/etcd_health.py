@@ -36,7 +36,7 @@ async def observe_members(ctx: Context) -> ClusterState:
 
 
 def lag(member: EtcdMember, state: ClusterState) -> int:
-    """Return the number of the leader's Raft entries that the member has not applied yet."""
+    """Return the number of the leader's Raft entries that an etcd member has not applied yet."""
     leader = state.leader
     return max(0, leader.raft_index - member.applied_index) if leader else 0
 
@@ -47,8 +47,8 @@ def unhealthy_reason(host: str, state: ClusterState) -> str | None:
 
 
 def disk_mismatch(ctx: Context, host: Host | None) -> str | None:
-    """Return "another data disk" or "an empty data disk" if the host's disk differs from the
-    plan's.
+    """Check whether an etcd host still has the data disk that the plan recorded. If not, return the
+    phrase "another data disk" or "an empty data disk" for use in an error message.
 
     Returns None if the disk matches or is unknown.
     """
@@ -59,7 +59,8 @@ def disk_mismatch(ctx: Context, host: Host | None) -> str | None:
 
 
 def _quorum_blocker(host: str, limit: int, state: ClusterState) -> str | None:
-    """Return why stopping the member is unsafe regardless of leadership, or None."""
+    """Return why stopping an etcd member would endanger quorum, or None if it would not. Whether
+    the member is the leader is not considered."""
     if reason := quorum.stop_blocker(state, host):
         return reason
     slow = [m.name for m in state.voters if m.host != host and lag(m, state) > limit]
@@ -71,7 +72,7 @@ def _quorum_blocker(host: str, limit: int, state: ClusterState) -> str | None:
 
 
 def stop_blocker(host: str, limit: int, state: ClusterState) -> str | None:
-    """Return why the member cannot be stopped now, or None.
+    """Return why an etcd member cannot be stopped safely now, or None if it can.
 
     `limit` is the number of Raft entries by which another member may lag.
     """
@@ -82,7 +83,7 @@ def stop_blocker(host: str, limit: int, state: ClusterState) -> str | None:
 
 
 async def prepare_stop(ctx: Context, host: str, prefer: tuple[str, ...] = ()) -> None:
-    """Wait until this member can be stopped safely, and move leadership away from it."""
+    """Wait until an etcd member can be stopped safely, and move leadership away from it."""
     limit = MAX_LAG_ENTRIES
     while True:
         await ctx.wait_until_stable(
@@ -98,7 +99,7 @@ async def prepare_stop(ctx: Context, host: str, prefer: tuple[str, ...] = ()) ->
 
 
 async def leave_leadership(ctx: Context, host: str, prefer: tuple[str, ...] = ()) -> None:
-    """Transfer leadership away from this member, if it is the leader.
+    """Transfer leadership away from an etcd member, if it is the leader.
 
     A failed transfer stalls all writes for 7 seconds, so the new leader must be healthy and up to
     date. Members in `prefer`, which run the newer binary, are tried first.
@@ -162,7 +163,8 @@ def _transferee(
 
 
 def require_same_member(ctx: Context, host: str, state: ClusterState) -> None:
-    """Raise `UnexpectedState` unless the member has the ID that the plan recorded."""
+    """Raise `UnexpectedState` unless an etcd member still has the member ID that the plan
+    recorded."""
     expected = ctx.plan.source.members.get(host, "")
     member = state.member(host)
     if member is None:
@@ -177,7 +179,8 @@ def require_same_member(ctx: Context, host: str, state: ClusterState) -> None:
 
 
 async def wait_until_caught_up(ctx: Context, host: str) -> None:
-    """Wait until the member has caught up with the leader, then compare its data with one peer's.
+    """Wait until an etcd member has caught up with the leader, and then compare the hash of its
+    data with that of one other member.
 
     The peer is a follower if possible. Other members are not queried, because hashing blocks
     writes.
@@ -203,7 +206,8 @@ async def wait_until_caught_up(ctx: Context, host: str) -> None:
 async def compare_hashes(
     ctx: Context, hosts: Collection[str] = (), *, only_ready: bool = False
 ) -> None:
-    """Compare the HashKV values of the members on these hosts, or of all members.
+    """Check that the etcd members on the given hosts, or all members, hold the same data, by
+    comparing their HashKV values.
 
     A difference is checked again, because a concurrent compaction changes the hashes. With
     `only_ready`, only cached hashes are compared (see `Etcd.hashes`).

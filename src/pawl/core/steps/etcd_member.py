@@ -23,7 +23,8 @@ from pawl.core.steps.executors import performs
 
 @performs(UpgradeEtcdMember)
 async def upgrade_etcd_member(action: UpgradeEtcdMember, ctx: Context) -> str:
-    """Upgrade one member. An API server that uses only this member is out of service with it."""
+    """Upgrade one etcd member. If an API server uses only this member, it is taken out of service
+    until the member is back."""
     host, member = action.host, ctx.state.member(action.host)
     with_api_server = member is not None and stacked.is_only_etcd_endpoint(member, ctx.state)
     try:
@@ -40,7 +41,8 @@ async def upgrade_etcd_member(action: UpgradeEtcdMember, ctx: Context) -> str:
 
 
 async def _restart(ctx: Context, action: UpgradeEtcdMember, with_api_server: bool) -> None:
-    """Restart the member with the new binary, or roll it back."""
+    """Restart an etcd member with the new binary, and roll it back if it does not become
+    healthy."""
     host, installed = action.host, ctx.state.installed(action.host, "etcd")
     affected = ("etcd", api_server.COMPONENT) if with_api_server else ("etcd",)
     is_only_api_server = with_api_server and len(ctx.state.api_servers) == 1
@@ -78,7 +80,8 @@ async def _restart(ctx: Context, action: UpgradeEtcdMember, with_api_server: boo
 
 
 async def _stop_api_server(ctx: Context, host: str) -> None:
-    """Drain the local API server, and also stop it if both it and etcd are static pods.
+    """Drain the API server on an etcd member's host from the load balancer, and also stop it if
+    both it and etcd are static pods.
 
     The kubelet calls the local API server before it starts a changed pod, and that call hangs while
     etcd is down. The member's downtime was 41 to 46 s with the API server running, and 12 s with it
@@ -104,12 +107,13 @@ async def _start_api_server(ctx: Context, host: str) -> None:
 
 
 def upgraded_hosts(state: ClusterState, version: str) -> tuple[str, ...]:
-    """Return the hosts of the voting members that run this version."""
+    """Return the hosts of the voting etcd members that run the given version."""
     return tuple(m.host for m in state.voters if m.version == version)
 
 
 def old_binary_blocker(host: str, source: str, state: ClusterState) -> str | None:
-    """Return why etcd `source` can no longer start on this member's data, or None if it can.
+    """Return why the previous etcd version, `source`, can no longer start with this member's data,
+    or None if a rollback to it is possible.
 
     The cluster version comes from the other members, or from a single static pod member itself.
     """
@@ -122,7 +126,7 @@ def old_binary_blocker(host: str, source: str, state: ClusterState) -> str | Non
 
 
 def member_unhealthy_reason(host: str, version: str, state: ClusterState) -> str | None:
-    """Return why the member is not healthy at this version, or None."""
+    """Return why an etcd member is not healthy at the given version, or None if it is."""
     member = state.member(host)
     if member is None or member.version is None:
         return (

@@ -56,7 +56,8 @@ async def replace_etcd_machine(action: ReplaceEtcdMachine, ctx: Context) -> str:
 
 
 async def _is_replaced(ctx: Context, machines: Machines, host: str, version: str) -> bool:
-    """Return whether an earlier attempt has already recreated the machine.
+    """Return whether an earlier attempt of this step has already recreated the etcd member's
+    machine.
 
     The machine's image is not sufficient proof, because the member may have been rolled back in
     place since.
@@ -73,7 +74,8 @@ async def _is_replaced(ctx: Context, machines: Machines, host: str, version: str
 
 
 async def _stop_member(ctx: Context, action: ReplaceEtcdMachine) -> None:
-    """Stop the member gracefully, unless an earlier attempt has already removed its machine."""
+    """Stop the etcd member gracefully, unless an earlier attempt of this step has already removed
+    its machine."""
     state = await ctx.observe(action.host)
     found = state.host(action.host)
     machine = next((m for m in await require_provider(ctx).list() if m.name == action.host), None)
@@ -106,7 +108,7 @@ async def _stop_member(ctx: Context, action: ReplaceEtcdMachine) -> None:
 
 
 async def _recreate_machine(ctx: Context, host: str, version: str, prefix: str = "") -> None:
-    """Recreate the machine from the image of `version`.
+    """Recreate an etcd member's machine from the machine image for the given etcd version.
 
     If the provider fails, the member is restarted and an error is raised that starts with `prefix`.
     """
@@ -124,7 +126,8 @@ async def _recreate_machine(ctx: Context, host: str, version: str, prefix: str =
 
 
 async def _restart_member(ctx: Context, host: str) -> bool:
-    """Restart the member after the provider has failed, and return whether it is healthy.
+    """Restart an etcd member after the machine provider failed to recreate its machine, and return
+    whether the member is healthy.
 
     The machine is usually unchanged, for example after a rejected Terraform plan or expired
     credentials. The member is started only if it still has the data disk that the plan recorded.
@@ -160,7 +163,8 @@ async def _wait_for_member(ctx: Context, host: str, version: str) -> None:
 
 
 async def _require_same_disk(ctx: Context, host: str) -> None:
-    """Stop etcd and raise if the new machine came back with another data disk."""
+    """Stop etcd and raise an error if the recreated machine does not have the member's original
+    data disk."""
     mismatch = etcd_health.disk_mismatch(ctx, ctx.state.host(host))
     if not mismatch:
         return
@@ -192,7 +196,8 @@ def _crash_loop_check(ctx: Context, host: str) -> Condition:
 
 
 async def claim(ctx: Context, host: str) -> None:
-    """Store this process's epoch on a new machine before another process can claim it."""
+    """Store this pawl process's fencing token (its epoch) on a new machine, so that the machine
+    rejects commands from older pawl processes."""
     async with ctx.effect("claim", host) as epoch:
         await ctx.tools.hosts.claim(host, epoch)
         if ctx.step.action.ON_CONTROL_PLANE:  # All hosts that have the plan record may be replaced.
@@ -200,7 +205,8 @@ async def claim(ctx: Context, host: str) -> None:
 
 
 async def _roll_back(ctx: Context, action: ReplaceEtcdMachine, cause: str) -> None:
-    """Recreate the machine from the old image with the same disk, and fail the step."""
+    """Roll back an etcd member by recreating its machine from the old image with the same data
+    disk, and then report the step as failed."""
     host = action.host
     report = f"etcd {action.target} on the new machine {host} did not become healthy: {cause}"
     state = await ctx.observe(host)

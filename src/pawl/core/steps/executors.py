@@ -1,4 +1,4 @@
-"""The registry that maps each kind of action to its executor."""
+"""The registry that maps each type of upgrade step to the function that executes it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ EXECUTORS: dict[type[Action], Executor[Any]] = {}
 
 
 def performs(kind: type[A]) -> Callable[[Executor[A]], Executor[A]]:
-    """Register the decorated function as the executor for this kind of action."""
+    """Register the decorated function as the one that executes upgrade steps with the given type of
+    action."""
 
     def register(executor: Executor[A]) -> Executor[A]:
         EXECUTORS[kind] = executor
@@ -24,5 +25,6 @@ def performs(kind: type[A]) -> Callable[[Executor[A]], Executor[A]]:
 
 
 async def perform(action: Action, ctx: Context) -> str:
-    """Execute an action, verify its end state, and return a note for the journal."""
+    """Execute the action of an upgrade step, verify that it had the intended result, and return a
+    summary for the journal."""
     return await EXECUTORS[type(action)](action, ctx)

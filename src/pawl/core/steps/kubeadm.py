@@ -1,4 +1,5 @@
-"""Stage the images that kubeadm lists, and keep kubeadm-config in sync with the manifests."""
+"""Pre-pull the container images that kubeadm requires, and keep the kubeadm-config ConfigMap in
+sync with the static pod manifests."""
 
 from __future__ import annotations
 
@@ -23,7 +24,8 @@ registry."""
 
 @performs(StageImages)
 async def stage_images(action: StageImages, ctx: Context) -> str:
-    """Pull the images that the new kubeadm lists, and stage all static pod images of the plan.
+    """Pre-pull the container images that the new kubeadm version requires, and pull and verify all
+    static pod images that the plan uses.
 
     Static pod images are named by the manifests, not by kubeadm: pawl keeps each manifest's
     registry, and installs the etcd release of the plan.
@@ -62,7 +64,8 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
 
 @performs(UpdateKubeadmConfig)
 async def update_kubeadm_config(action: UpdateKubeadmConfig, ctx: Context) -> str:
-    """Add those of the planned flags that every API server manifest actually contains."""
+    """Add the planned API server flags to the kubeadm-config ConfigMap. A flag is added only if
+    every API server's manifest already contains it."""
     hosts = [server.host for server in ctx.state.api_servers]
     state = await ctx.observe(*hosts)
     in_use = [state.installed(host, "kube-apiserver").flags for host in hosts]

@@ -111,7 +111,8 @@ def is_unchanged(action: UpgradeNode, state: ClusterState) -> bool:
 async def return_to_service_on_failure(
     ctx: Context, host: str, action: UpgradeNode, healthy_polls: int = 3
 ) -> AsyncIterator[None]:
-    """Return the node to service if the block fails and its old kubelet is running.
+    """Uncordon the node if the upgrade in the `async with` block fails and the node's old kubelet
+    is running.
 
     The node stays cordoned if the step will be retried, or if the new kubelet has started but has
     not been verified. After a rollback, the static pods must be healthy in `healthy_polls` polls.
@@ -213,7 +214,8 @@ async def _return_to_load_balancers(ctx: Context, name: str) -> None:
 
 
 async def uncordon(ctx: Context, name: str) -> None:
-    """Remove pawl's cordon and its load balancer taint from a node."""
+    """Uncordon a node that pawl cordoned, and remove the taint that pawl added to take it out of
+    load balancers."""
     await _return_to_load_balancers(ctx, name)
     node = (await observe_nodes(ctx)).node(name)
     if node is not None and markers.is_cordoned_by_pawl(node):
@@ -245,7 +247,8 @@ async def add_node(action: AddNode, ctx: Context) -> str:
 
 
 async def _wait_for_kube_proxy(ctx: Context, host: str) -> str:
-    """Wait until kube-proxy on a new machine opens its health port, because pods need Services.
+    """Wait until kube-proxy on a new machine listens on its health check port, because pods on that
+    node cannot reach Services without kube-proxy.
 
     Returns a note if that times out. A kube-proxy that runs as a pod is not checked here.
     """

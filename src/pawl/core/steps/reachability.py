@@ -7,12 +7,12 @@ from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.ports.observer import StatePart
 
 RECONNECT_SECONDS = 5.0
-"""For this many seconds, an unreachable host is assumed to have only dropped a connection, and the
-run cannot be stopped."""
+"""Seconds during which pawl treats an unreachable host as a dropped connection and retries. The
+upgrade run cannot be interrupted during this time."""
 
 
 def unreachable_reason(host: str, state: ClusterState) -> str | None:
-    """Return why the host's state is unknown, or None if it was read."""
+    """Return why a host's state could not be read, or None if the host was reachable."""
     found = state.host(host)
     if found is None:
         return f"host {host} is not known."

@@ -1,4 +1,5 @@
-"""Return components and nodes to service when a run ends early or takes over from another."""
+"""Return components and nodes to service when an upgrade run ends early, or when a pawl process
+takes over from one that was interrupted."""
 
 from __future__ import annotations
 
@@ -14,7 +15,8 @@ from pawl.core.steps import api_server, etcd_health, nodes, startup_failure
 
 
 async def restore_components(ctx: Context, outages: Sequence[OutOfService]) -> list[str]:
-    """Restart the stopped components and re-enable the drained ones; return one sentence for each.
+    """Restart the components that pawl left stopped, and return drained API servers to the load
+    balancer. Return a sentence that describes the result for each component.
 
     A failure for one component does not prevent the others from being restored.
     """
@@ -72,7 +74,8 @@ async def _return_to_service(ctx: Context, outage: OutOfService) -> None:
 
 
 async def uncordon_unchanged_nodes(ctx: Context, view: RunState) -> list[str]:
-    """Uncordon nodes that still run their old kubelet after their step ran out of retries.
+    """Uncordon the nodes that still run their old kubelet after their upgrade step has used up its
+    retries.
 
     Returns a note for each node that could not be uncordoned.
     """

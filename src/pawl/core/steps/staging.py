@@ -1,4 +1,5 @@
-"""Stage binaries on a host next to the running ones, and validate their flags."""
+"""Upload new binaries to a host ahead of an upgrade, without replacing the running ones, and check
+that they accept the current flags."""
 
 from __future__ import annotations
 
@@ -20,7 +21,8 @@ API_SERVER = "kube-apiserver"
 
 
 async def stage(ctx: Context, place: HostComponent) -> Host:
-    """Stage a release on a host unless it is recorded as staged, and return the host's state."""
+    """Place a component version's binaries on a host ahead of the upgrade, unless they are already
+    recorded as present. Return the host's state afterward."""
     host = await wait_for_host(ctx, place.host)
     if binaries.is_recorded_as_staged(ctx, place) and await binaries.has_image(ctx, place):
         return host
@@ -64,7 +66,8 @@ async def stage_binaries(action: StageBinaries, ctx: Context) -> str:
 
 
 async def _stage_rollback(ctx: Context, host: Host, place: HostComponent) -> None:
-    """Also stage the component's current release, if installing the new release replaces its files.
+    """Upload a component's current version to the host for a possible rollback, if installing the
+    new version's packages would overwrite its files.
 
     A rollback then does not have to wait for an upload while the host is out of service.
     """
@@ -86,7 +89,8 @@ def _files_on_host(ctx: Context, place: HostComponent) -> list[StagedFile]:
 async def _with_etcdutl(
     ctx: Context, place: HostComponent, files: list[StagedFile]
 ) -> list[StagedFile]:
-    """Add a local copy of etcdutl to the files of an etcd image, unless all are already staged.
+    """Return the files to place on a host for an etcd container image, with a locally fetched
+    etcdutl binary added. The list is unchanged if the host already has all the files.
 
     Some etcd images do not include etcdutl (see `engine.checksums`).
     """
@@ -104,7 +108,8 @@ async def _with_etcdutl(
 
 
 async def _fetch_files(ctx: Context, place: HostComponent) -> list[StagedFile]:
-    """Fetch the release's files. Raises `StepFailed` if they do not match the plan's checksums."""
+    """Fetch the binaries of a component version. Raises `StepFailed` if they do not match the
+    checksums in the upgrade plan."""
     expected = binaries.require_checksums(ctx, place)
     host = ctx.state.host(place.host)
     artifact = await ctx.tools.artifacts.fetch(
@@ -122,7 +127,8 @@ async def _fetch_files(ctx: Context, place: HostComponent) -> list[StagedFile]:
 
 
 async def ensure_staged(ctx: Context, place: HostComponent) -> None:
-    """Stage the binaries again if they are missing or have changed."""
+    """Upload a component version's binaries to the host again if they are missing or have been
+    modified."""
     if not await binaries.is_staged(ctx, place):
         # Other delivery methods may not have been staged before.
         if ctx.tools.runtime.delivery(place.component) == "files":
@@ -135,7 +141,8 @@ async def ensure_staged(ctx: Context, place: HostComponent) -> None:
 
 
 def _planned_emulation(action: StageBinaries, ctx: Context) -> str:
-    """Return the minor version that this binary will emulate on this host, or ""."""
+    """Return the `--emulated-version` that the plan sets for a new binary on a host, or "" if it
+    sets none."""
     for step in ctx.plan.steps:
         upgrade = step.action
         if not isinstance(upgrade, UpgradeApiServer | UpgradeController):

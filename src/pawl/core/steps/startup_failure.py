@@ -20,7 +20,8 @@ CHECK_SECONDS = 2.0
 
 
 class StartFailed(WaitTimeout):
-    """A start failed. `culprit` is the component whose log explains the failure."""
+    """A component failed to start. `culprit` is the component whose log explains the failure, which
+    may be the kubelet."""
 
     def __init__(self, message: str, culprit: str) -> None:
         self.culprit = culprit
@@ -29,20 +30,23 @@ class StartFailed(WaitTimeout):
 
 @dataclass(frozen=True)
 class Failure:
-    """A failed start. `report` is the summary followed by the log excerpt."""
+    """The diagnosis of a component that failed to start. `report` is a summary followed by an
+    excerpt of the log."""
 
     report: str
     action: str
 
     def message(self, outcome: str = "") -> str:
-        """Return the complete error: the report, the result of the rollback, the next action."""
+        """Return the complete error message for a component that failed to start. It consists of
+        the diagnosis, the result of the rollback, and what the operator should do next."""
         return "\n".join(filter(None, (self.report, outcome))) + NEXT_ACTION + self.action
 
 
 async def diagnose(
     ctx: Context, host: str, component: str, summary: str, cause: WaitTimeout | None = None
 ) -> Failure:
-    """Read the log that explains a failed start. Call this before a rollback adds to that log."""
+    """Read the log of a component that failed to start, and return a diagnosis. Call this before a
+    rollback writes more lines to that log."""
     culprit = cause.culprit if isinstance(cause, StartFailed) else component
     source = f"{ctx.state.installed(host, culprit).log_hint} on {host}"
     try:
@@ -61,7 +65,8 @@ async def diagnose(
 async def unless_crashing(
     ctx: Context, host: str, component: str, start: Callable[[], Awaitable[None]]
 ) -> None:
-    """Call `start`, but stop waiting for a static pod if it or its kubelet keeps crashing.
+    """Start a component by calling `start`. For a static pod, stop waiting and fail early if the
+    pod or the kubelet is in a crash loop.
 
     Raises:
         StartFailed: A crash loop was detected before `start` returned.

@@ -1,4 +1,4 @@
-"""Fetch and verify release artifacts through one resolver and a content-addressed cache.
+"""Fetch release binaries from the configured sources, verify them, and cache them by checksum.
 
     resolver.py   tries the sources in order and verifies every binary
     cache.py      stores binaries by SHA-256, verifies them on each use, and limits its size

@@ -240,7 +240,8 @@ class Cache:
         return tuple(removed)
 
     def create_staging_directory(self) -> Path:
-        """Create a private directory for a source's files. The caller must remove it."""
+        """Create a private temporary directory for fetched files that are not in the cache yet. The
+        caller must remove it."""
         self.prepare()
         path = self._tmp / f"stage-{os.getpid()}-{secrets.token_hex(4)}"
         path.mkdir(mode=0o700)

@@ -80,12 +80,14 @@ RELEASED_WITH: dict[str, tuple[str, ...]] = {
     "etcd": COMPONENTS["etcd"].binaries,
     "kubelet": ("kubelet", "kubeadm", "kubectl"),
 }
-"""The binaries that are upgraded together with a component if they are not from packages."""
+"""For each component, the binaries that are upgraded together with it, unless they are installed
+from operating system packages."""
 GO_PACKAGES = {name: package for c in COMPONENTS.values() for name, package in c.packages}
 """The Go main package of each binary."""
 
 BUNDLES: dict[str, tuple[str, ...]] = {"kubernetes": (*CONTROL_PLANE, *WORKER, "kubectl")}
-"""Named groups of components. kubeadm is omitted because pawl does not need it."""
+"""Names for groups of components that are fetched together, such as "kubernetes". kubeadm is
+omitted because pawl does not need it."""
 
 
 def expand(name: str) -> tuple[Component, ...]:

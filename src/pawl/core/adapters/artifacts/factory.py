@@ -1,4 +1,5 @@
-"""Build the artifact store from pawl.yaml and the following environment variables.
+"""Set up the download sources and cache for release binaries, from pawl.yaml and the following
+environment variables.
 
 - `PAWL_CACHE`: the cache directory (default `$XDG_CACHE_HOME/pawl`, or else `~/.cache/pawl`).
 - `PAWL_KUBERNETES_RELEASES`, `PAWL_ETCD_RELEASES`: the URLs of mirrors that have the same layout as
@@ -38,7 +39,8 @@ GIGABYTE = 10**9
 
 @dataclass(frozen=True, slots=True)
 class ArtifactStore:
-    """The artifact provider, with the components that cache maintenance needs.
+    """The provider of release binaries, together with the cache, size limit and sources that cache
+    maintenance needs.
 
     Unlike `artifacts`, `resolver` does not fetch Debian or RPM packages.
     """

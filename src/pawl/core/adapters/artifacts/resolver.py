@@ -43,7 +43,8 @@ list them."""
 
 
 class Resolver:
-    """Fetches artifacts from the first source that has them. Implements the `Artifacts` port.
+    """Fetches release binaries from the first configured source that has them. Implements the
+    `Artifacts` interface.
 
     Args:
         order: The sources in order of preference, including the string "cache" once.
@@ -125,7 +126,8 @@ class Resolver:
         return tuple(sorted(Version.parse(v) for v, parts in have.items() if names <= parts))
 
     def _allows(self, source: str) -> bool:
-        """Return whether a cache entry with this `Artifact.source` may be served."""
+        """Return whether cached binaries that originally came from the given download source may be
+        used."""
         return source.partition(" ")[0] in self._allowed
 
     async def fetch_from(

@@ -28,7 +28,8 @@ IDENTITY = "krel-staging@k8s-releng-prod.iam.gserviceaccount.com"
 ISSUER = "https://accounts.google.com"
 _ISSUER_V1 = ObjectIdentifier("1.3.6.1.4.1.57264.1.1")
 _ISSUER_V2 = ObjectIdentifier("1.3.6.1.4.1.57264.1.8")
-"""The OIDs of the issuer extension as raw text and as a DER string (Fulcio docs/oid-info.md)."""
+"""The OIDs of the two certificate extensions that name a signer's identity provider, one as raw
+text and one as a DER string (Fulcio docs/oid-info.md)."""
 _UTF8 = 0x0C
 
 

@@ -38,7 +38,8 @@ class SourceUnavailable(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A request for components of one project, at one version and for one platform."""
+    """A request to fetch the binaries of components of one upstream project, such as etcd, at one
+    version and for one platform."""
 
     components: tuple[Component, ...]
     version: Version
@@ -49,7 +50,8 @@ class Request:
         return self.components[0].project
 
     def without(self, served: Sequence[str]) -> Request | None:
-        """Return a request for the components that are not in `served`, or None if none remain."""
+        """Return a copy of this fetch request without the components in `served`, which were
+        already found, or None if no components remain."""
         rest = tuple(c for c in self.components if c.name not in served)
         return Request(rest, self.version, self.platform) if rest else None
 

@@ -61,13 +61,14 @@ class Server:
 
     @property
     def options(self) -> dict[str, Option]:
-        """Return the effective options by keyword."""
+        """Return the HAProxy server's options by keyword. Its own options override inherited
+        ones."""
         return {option[0].removeprefix("no-"): option for option in (*self.inherited, *self.own)}
 
 
 @dataclass(frozen=True)
 class HealthCheck:
-    """How a backend checks its servers.
+    """The health check that an HAProxy backend runs against its servers.
 
     Attributes:
         target: The path that it requests, "tcp" if it only connects, or "none".
@@ -86,7 +87,7 @@ def validated_name(name: str) -> str:
 
 
 def statements(text: str) -> Iterator[Statement]:
-    """Yield every statement of the file, including section headers."""
+    """Yield every statement of haproxy.cfg, including section headers."""
     section: tuple[str, ...] = ()
     depth = 0
     for index, line in enumerate(text.split("\n")):
@@ -98,7 +99,7 @@ def statements(text: str) -> Iterator[Statement]:
 
 
 def servers(text: str, backend: str) -> list[Server]:
-    """Return the servers of a backend, in the order of the file."""
+    """Return the servers of an HAProxy backend, in the order in which haproxy.cfg lists them."""
     found: list[Server] = []
     inherited: tuple[Option, ...] = ()
     for statement in _backend_statements(text, backend):
@@ -232,7 +233,8 @@ def _is_per_server(option: Option, server: Server) -> bool:
 
 
 def _shared_options(anchor: Server, siblings: Sequence[Server]) -> list[Option]:
-    """Return the options on the `anchor` server's line that all servers of the backend share."""
+    """Return the options on the `anchor` server's line in haproxy.cfg that all other servers of the
+    backend also have."""
     return [
         option
         for option in anchor.own
@@ -242,7 +244,7 @@ def _shared_options(anchor: Server, siblings: Sequence[Server]) -> list[Option]:
 
 
 def _anchor(siblings: Sequence[Server]) -> Server:
-    """Return the server after whose line a new server is inserted."""
+    """Return the existing server in haproxy.cfg after whose line a new server line is inserted."""
     return ([s for s in siblings if not s.statement.conditional] or siblings)[-1]
 
 
@@ -261,7 +263,8 @@ def _is_backend(section: Sequence[str], backend: str) -> bool:
 
 
 def _backend_statements(text: str, backend: str) -> list[Statement]:
-    """Return the backend's statements, preceded by those of the `defaults` that it inherits."""
+    """Return a backend's statements in haproxy.cfg, preceded by those of the `defaults` section
+    that it inherits from."""
     named: dict[str, list[Statement]] = {}
     last: list[Statement] = []
     found: list[Statement] = []
@@ -281,7 +284,8 @@ def _backend_statements(text: str, backend: str) -> list[Statement]:
 
 
 def _edited(text: str, at: Statement, words: tuple[str, ...], *, keep: bool) -> str:
-    """Insert a line after statement `at` (if `keep`) or replace it, and verify the result."""
+    """Return haproxy.cfg with a new line that follows the statement `at` (if `keep` is true) or
+    replaces it. The result is parsed again to verify the edit."""
     lines = text.split("\n")
     sample = lines[at.index]
     indent, ending = sample[: len(sample) - len(sample.lstrip())], "\r" * sample.endswith("\r")

@@ -1,4 +1,5 @@
-"""Implements the `Balancer` port with HAProxy's runtime API.
+"""Controls the API servers' load balancer through HAProxy's runtime API. Implements the `Balancer`
+interface.
 
 On most hosts only root can open the runtime socket, so pawl runs `socat` on the HAProxy host.
 Changes go through the guard script, which checks the fencing epoch and sends the command while
@@ -26,7 +27,8 @@ from pawl.core.model.settings.machines import HostConfig
 DELETE_ATTEMPTS = 20
 DELETE_WAIT_SECONDS = 0.25
 CONFIG_SECONDS = 30.0
-"""How long the result of checking haproxy.cfg is reused; waits poll the members frequently."""
+"""Seconds for which pawl caches the result of checking haproxy.cfg, because it polls the backend's
+servers frequently while it waits."""
 VALIDATE = resources.files("pawl.core.adapters.balancer").joinpath("validate.sh").read_text()
 
 
@@ -50,7 +52,8 @@ class HaproxyBalancer:
         self._port = port
         self._timeout = timeout
         self._static: bool | None = None
-        """Whether the backend uses a static hash. Queried once, because HAProxy logs the query."""
+        """Whether the HAProxy backend uses a static hash algorithm for load balancing. pawl queries
+        this only once, because HAProxy logs the query."""
         self._blocker: str | None = None
         self._blocker_expires = float("-inf")
 

@@ -33,7 +33,8 @@ STATUS_SCRIPT = scripts.load("virtual_ip_status")
 
 
 class VirtualIpBalancer:
-    """Implements `Balancer` for a virtual IP address, using the guard script on each host."""
+    """Implements the load balancer interface for a virtual IP address, by running pawl's fencing
+    script (guard.sh) on each control plane host."""
 
     def __init__(
         self,
@@ -43,7 +44,8 @@ class VirtualIpBalancer:
         port: int,
         seconds: float = FAILOVER_SECONDS,
     ) -> None:
-        """Initialize with a getter for the control plane hosts, and the API server port."""
+        """Create the adapter. `hosts` returns the current control plane hosts, and `port` is the
+        TCP port of their API servers."""
         self._config = config
         self._guard = guard
         self._hosts = hosts
@@ -76,7 +78,8 @@ class VirtualIpBalancer:
         )
 
     async def connection_count(self, name: str) -> int | None:
-        """Return a constant session count: a host gets no new sessions after the address moves."""
+        """Return the number of connections sent to a host, which is always reported as 0. A host
+        receives no new connections once the virtual IP address has moved away from it."""
         return 0
 
     async def drain(self, name: str, epoch: int, since: float | None = None) -> None:
@@ -97,10 +100,12 @@ class VirtualIpBalancer:
         await self._run_guarded("join", name, epoch)
 
     async def add(self, name: str, address: str, epoch: int) -> None:
-        """Do nothing: a host joins through its own keepalived or kube-vip configuration."""
+        """Add a host to the load balancer. This does nothing for a virtual IP address, because a
+        host joins through its own keepalived or kube-vip configuration."""
 
     async def remove(self, name: str, epoch: int) -> None:
-        """Do nothing: a host stops competing for the address when its machine is deleted."""
+        """Remove a host from the load balancer. This does nothing for a virtual IP address, because
+        a host stops competing for the address when its machine is deleted."""
 
     async def _run_guarded(self, verb: str, name: str, epoch: int) -> None:
         await self._guard.guarded(name, epoch, "address", verb, name, self._config.vip_service)

@@ -45,7 +45,7 @@ Variables = dict[str, str]
 
 
 class InventoryHost(msgspec.Struct, frozen=True, kw_only=True):
-    """A host with its effective scalar variables.
+    """An Ansible inventory host, with the scalar variables that apply to it.
 
     `encrypted` lists the variable files that apply to the host but could not be read.
     """
@@ -196,7 +196,7 @@ class _Inventory:
             raise ConfigError("the inventory", [f"has more than {MAX_ENTRIES} groups and hosts"])
 
     def resolve(self) -> tuple[InventoryHost, ...]:
-        """Return each host with its effective variables."""
+        """Return each host of the Ansible inventory with the variables that apply to it."""
         depths: dict[str, int] = {}
         level = {*self._parents, *(p for parents in self._parents.values() for p in parents)}
         level.discard("all")
@@ -261,7 +261,8 @@ def _expand(pattern: str) -> Iterator[str]:
 
 
 def _substitute(value: str, scope: Variables) -> str:
-    """Replace plain references such as `{{ ssh_user }}`. Any other expression is left unchanged."""
+    """Expand simple Ansible variable references such as `{{ ssh_user }}`. Any other template
+    expression is left unchanged."""
     for _ in range(5):
         if len(value) > 1000:
             break
@@ -283,7 +284,8 @@ def _scalars(variables: object) -> Variables:
 
 
 def _names(value: object) -> Mapping[Any, Any]:
-    """Return a `hosts` or `children` section, which may also be a single name."""
+    """Return the `hosts` or `children` section of an Ansible inventory group as a mapping, even if
+    it was written as a single name."""
     return {value: None} if isinstance(value, str) else _mapping(value)
 
 

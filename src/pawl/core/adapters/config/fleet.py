@@ -148,7 +148,8 @@ def _wave_problems(waves: list[Any]) -> Iterator[str]:
 
 
 def _approver_problems(data: Mapping[str, Any]) -> Iterator[str]:
-    """Yield an error for each wave with an approver that is not listed in `web_ui.approve`."""
+    """Yield an error for each wave (a group of clusters that are upgraded together) whose approver
+    is not listed in the `web_ui.approve` setting."""
     known = semantics.as_list(semantics.section(data, "web_ui").get("approve"))
     for index, wave in enumerate(semantics.as_list(data.get("waves"))):
         named = semantics.as_list(wave.get("approve")) if isinstance(wave, Mapping) else []
@@ -161,7 +162,8 @@ def _approver_problems(data: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _unused_schedule_problems(data: Mapping[str, Any]) -> Iterator[str]:
-    """Yield an error if a fleet has windows or freezes but no waves: only campaigns apply them."""
+    """Yield an error if fleet.yaml defines maintenance windows or change freezes but no waves of
+    clusters. Only multi-cluster upgrade campaigns, which need waves, apply those settings."""
     for key in ("window", "freeze"):
         if data.get(key) and not data.get("waves"):
             yield (

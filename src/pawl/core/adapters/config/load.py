@@ -51,7 +51,8 @@ def parse_config(data: Any, path: Path, *, offline: bool = False) -> Config:
 
 
 def _with_metric_checks(config: Config, path: Path) -> Config:
-    """Merge the checks of `metrics.checks_file` into the config; pawl.yaml overrides them."""
+    """Merge the metric health checks from the file `metrics.checks_file` into the configuration.
+    Values in pawl.yaml take precedence."""
     metrics = config.metrics
     if metrics is None:
         return config

@@ -1,4 +1,5 @@
-"""Checks that the runner has the credential files in pawl.yaml and can resolve its host names.
+"""Checks that the machine that runs pawl has the credential files that pawl.yaml refers to, and can
+resolve the host names in it.
 
 Only commands that read or change a cluster need these checks. Planning from a saved state,
 generating a report, listing runs and pausing a run do not.

@@ -1,4 +1,4 @@
-"""Detects a cluster that was renamed during an unfinished run.
+"""Detects that the cluster name in pawl.yaml was changed while an upgrade was unfinished.
 
 The journal is stored under the old name, so pawl would not find the run under the new name and
 could start another plan on a partially upgraded cluster.
@@ -36,8 +36,8 @@ class ClusterRenamed(ConfigError):
 
 
 def check_name(config: Config, path: Path) -> None:
-    """Raise `ClusterRenamed` if this cluster has no runs but a sibling journal has an unfinished
-    run.
+    """Detect a cluster that was renamed during an upgrade. Raise `ClusterRenamed` if no runs are
+    recorded under its name, but a journal in a neighboring directory has an unfinished run.
 
     The check is skipped if the directory contains the configuration of several clusters, because
     pawl cannot determine which of them was renamed.
@@ -55,7 +55,7 @@ def check_name(config: Config, path: Path) -> None:
 
 
 def _has_multiple_clusters(folder: Path) -> bool:
-    """Return whether more than one file in a folder describes a cluster."""
+    """Return whether a directory contains more than one YAML file that configures a cluster."""
     found = 0
     for file in folder.glob("*.y*ml"):
         with suppress(OSError):  # for example, a file of another user

@@ -12,7 +12,8 @@ from pawl.core.model.settings.fleet import FleetPolicy
 
 
 def load_with_fleet(path: Path, fleet: Path | None, *, offline: bool) -> Config:
-    """Load a pawl.yaml and apply the windows, freezes and web UI settings of a fleet.yaml.
+    """Load a pawl.yaml and apply the maintenance windows, change freezes and web UI settings of a
+    fleet.yaml.
 
     Raises:
         ConfigError: One of the files is invalid.
@@ -40,7 +41,8 @@ class ScheduleFiles:
         self._texts: list[bytes] = []
 
     def reload(self, config: Config) -> Config:
-        """Return `config` with the current windows and freezes, leaving other settings unchanged.
+        """Return `config` with the maintenance windows and change freezes reloaded from the
+        configuration files. Other settings are unchanged.
 
         Raises:
             ConfigError: One of the files is invalid.

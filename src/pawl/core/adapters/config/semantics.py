@@ -354,7 +354,8 @@ def _duration_problems(durations: Mapping[str, Any]) -> Iterator[str]:
 
 
 def schedule_problems(data: Mapping[str, Any], place: str) -> Iterator[str]:
-    """Yield the errors in a section's `window` and `freeze` lists, prefixed with `place`."""
+    """Yield the errors in the maintenance windows (`window`) and change freezes (`freeze`) of a
+    configuration section. Each message is prefixed with `place`."""
     for index, each in enumerate(as_list(data.get("window"))):
         with contextlib.suppress(msgspec.ValidationError):
             window = convert(each, Window)

@@ -140,7 +140,8 @@ def _check_value(
 
 
 def _has_checked_values(mapping: Any) -> bool:
-    """Return whether the values of a `dict` type are sections or durations."""
+    """Return whether a `dict` setting holds nested configuration sections or durations, which need
+    their own validation."""
     return named_of(mapping) is not None or is_duration(get_args(mapping)[1])
 
 
@@ -162,7 +163,8 @@ def local_path_kind(hint: Any) -> str:
 
 
 def local_paths(value: object, hint: Any, path: str = "") -> Iterator[tuple[str, str, str]]:
-    """Yield the setting name, value and kind of each local path in a raw YAML value."""
+    """Find the settings in parsed YAML that hold a local path. Yield each setting's name, its value
+    and the kind of path, such as "file", in a tuple."""
     item = item_of(hint)
     if (section := section_of(hint)) and isinstance(value, Mapping):
         fields, hints = _keys(section)

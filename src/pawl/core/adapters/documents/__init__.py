@@ -1,1 +1,1 @@
-"""Parse YAML and JSON documents into nodes that keep their line numbers."""
+"""Parse YAML and JSON documents into syntax trees in which each value keeps its line number."""

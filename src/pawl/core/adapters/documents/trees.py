@@ -1,4 +1,4 @@
-"""Parse YAML and JSON into nodes with line numbers, using libyaml if it is available."""
+"""Parse YAML and JSON into syntax trees with line numbers, using libyaml if it is available."""
 
 from __future__ import annotations
 
@@ -120,7 +120,8 @@ def _check_alias_limit(document: Node, first_line: int) -> None:
 
 
 def from_json(data: bytes) -> Iterator[tuple[int, str, str, bytes]]:
-    """Yield (line, apiVersion, kind, bytes) for each object in JSON text, expanding Lists.
+    """Yield (line, apiVersion, kind, bytes) for each Kubernetes object in JSON text, including the
+    items of List objects.
 
     API server output is large and mostly irrelevant, so only these fields are decoded. Callers
     parse the bytes if they need more. Raises `Unparsable` if the JSON is invalid.
@@ -145,7 +146,8 @@ def from_json(data: bytes) -> Iterator[tuple[int, str, str, bytes]]:
 
 
 def parse_json_object(raw: bytes, api_version: str, kind: str, line: int) -> Node:
-    """Fully parse an object from `from_json`, with every node on `line`. May raise `Unparsable`."""
+    """Parse the JSON of one Kubernetes object, as `from_json` yields it, into a syntax tree in
+    which every value has the line number `line`. May raise `Unparsable`."""
     try:
         value = json.loads(raw)  # accepts numbers that are too large for msgspec
         return from_python({**value, "apiVersion": api_version, "kind": kind}, line)

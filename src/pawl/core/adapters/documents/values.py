@@ -66,7 +66,8 @@ def documents(data: bytes) -> Iterator[tuple[int, Any]]:
 
 
 def value_of(node: Node) -> Any:
-    """Convert a node to dicts, lists and scalars. Raises `Unparsable` if nested too deeply."""
+    """Convert a parsed YAML node to Python dicts, lists and scalars. Raises `Unparsable` if it is
+    nested too deeply."""
     try:
         return _convert(node, {})
     except RecursionError as error:

@@ -34,7 +34,8 @@ class Tree:
         self._anchors: dict[str, Node] = {}
 
     def add(self, event: yaml.Event) -> Node | None:
-        """Add a parser event. Return the document if the event completes it, otherwise None."""
+        """Add a YAML parser event to the syntax tree. Return the document if the event completes
+        it, otherwise None."""
         if isinstance(event, yaml.ScalarEvent):
             self._scalar(event)
         elif isinstance(event, yaml.DocumentStartEvent):
@@ -96,7 +97,8 @@ class _OpenCollection:
         self._merge = False
 
     def begin(self, key: str | None, *, merge: bool = False) -> None:
-        """Set the key for the next value. None skips the value because its key is not a scalar."""
+        """Set the key for the next value of a YAML mapping. None means that the key is not a
+        scalar, and that the value is skipped."""
         self._key, self._merge, self.wants_key = key, merge, False
 
     def put(self, node: Node) -> None:

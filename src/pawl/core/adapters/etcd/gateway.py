@@ -169,7 +169,8 @@ class Gateway:
         )
 
     async def members(self, url: str) -> MemberList:
-        """Return the member list, read linearizably. etcd 3.4 may otherwise return stale data."""
+        """Return the etcd member list, using a linearizable read. etcd 3.4 may otherwise return
+        stale data."""
         return await self.call(url, "cluster/member/list", {"linearizable": True}, MemberList)
 
     async def status(self, url: str) -> Status:
@@ -179,7 +180,8 @@ class Gateway:
         return await self.call(url, "maintenance/alarm", {"action": "GET"}, Alarms)
 
     async def read(self, url: str) -> Range:
-        """Perform a linearizable read of a key that need not exist, and return the header.
+        """Perform a linearizable read from an etcd member and return the response header. The key
+        that is read need not exist.
 
         Success proves that the member has quorum, which a serializable read does not require.
         """
@@ -187,12 +189,13 @@ class Gateway:
         return await self.call(url, "kv/range", request, Range)
 
     async def page(self, url: str, start: bytes, end: bytes, limit: int) -> RangePage:
-        """Return the keys and values in [start, end) from one member, using a serializable read."""
+        """Return the keys and values in the range [start, end) from one etcd member, using a
+        serializable read."""
         request = {"key": start, "range_end": end, "limit": limit, "serializable": True}
         return await self.call(url, "kv/range", request, RangePage)
 
     async def hash_kv(self, url: str, revision: int, timeout: float) -> HashKV:
-        """Return the hash of the member's keys up to a revision.
+        """Return the hash (HashKV) of an etcd member's keys up to a revision.
 
         The gateway serves HashKV from etcd 3.5.10 on (etcd-io/etcd#16490); older members are
         queried with gRPC on the same port.
@@ -235,7 +238,8 @@ class Gateway:
         return HashKV(hash=value, compact_revision=compact_revision)
 
     async def hashed_revision(self, url: str) -> int:
-        """Return the revision whose HashKV result the member has cached, or 0 if there is none."""
+        """Return the revision for which an etcd member has cached the hash of its data (HashKV), or
+        0 if there is none."""
         response = await self._request("GET", f"{url}/metrics", None, self._timeout)
         try:
             return compaction.hashed_revision(response.text)
@@ -254,7 +258,7 @@ class Gateway:
         response_type: type[S],
         timeout: float | None = None,
     ) -> S:
-        """POST a request to a gateway method and decode the response.
+        """POST a request to a method of etcd's JSON gateway, and decode the response.
 
         Raises:
             Unreachable: The member did not return a valid response.

@@ -18,7 +18,7 @@ in HashKVResponse."""
 
 
 def encode_request(revision: int) -> bytes:
-    """Return the body of a request for the hash at a revision."""
+    """Return the body of a gRPC request for the hash of an etcd member's data at a revision."""
     message = bytearray([_REVISION << 3 | _VARINT])
     while revision > 0x7F:
         message.append(revision & 0x7F | 0x80)
@@ -28,7 +28,8 @@ def encode_request(revision: int) -> bytes:
 
 
 def decode_response(body: bytes) -> tuple[int, int]:
-    """Return the hash and the compaction revision, which is -1 before the first compaction.
+    """Decode etcd's gRPC HashKV response into the hash and the compaction revision, which is -1
+    before the first compaction.
 
     Raises:
         ValueError: The body is not one complete, uncompressed HashKVResponse.

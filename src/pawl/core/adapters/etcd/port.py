@@ -1,4 +1,5 @@
-"""Implements the `Etcd` port: leader transfer, snapshots, hash comparison and downgrades."""
+"""Implements the interface for etcd maintenance: leader transfer, snapshots, hash comparison and
+downgrades."""
 
 from __future__ import annotations
 
@@ -21,11 +22,13 @@ from pawl.core.ports.etcd import Hash, MemberRevision, Snapshot
 
 SNAPSHOT_CHUNK_SECONDS = 30.0
 HASH_SECONDS = 60.0
-"""Timeout for HashKV on one member. 8 GB take 5 s (etcd-io/etcd#8910), more on a busy host."""
+"""Timeout for hashing the data of one etcd member (HashKV). An 8 GB database takes 5 s
+(etcd-io/etcd#8910), and longer on a busy host."""
 
 
 class GatewayEtcd:
-    """Implements `Etcd` with the JSON gateway. `hosts` returns the current etcd hosts."""
+    """Performs etcd maintenance operations through etcd's JSON gateway. `hosts` returns the current
+    etcd hosts."""
 
     def __init__(
         self, gateway: Gateway, hosts: Callable[[], Sequence[HostConfig]], port: int
@@ -119,7 +122,8 @@ class GatewayEtcd:
         return await self._hashes(reachable, min((r.header.revision for r in reads), default=0))
 
     async def _hashes(self, hosts: Sequence[HostConfig], revision: int) -> tuple[Hash, ...]:
-        """Hash the members one at a time, because a member does not write while it hashes."""
+        """Return the hash of each etcd member's data. The members are queried one at a time,
+        because a member does not write while it hashes."""
         return tuple([await self._hash(h, revision) for h in hosts])
 
     async def _is_healthy(self, host: HostConfig) -> bool:

@@ -41,7 +41,7 @@ class SnapshotWriter:
 
     @contextlib.contextmanager
     def _disk_errors(self) -> Iterator[None]:
-        """Convert local disk errors to `StepFailed`."""
+        """Convert local disk errors that occur while saving an etcd snapshot to `StepFailed`."""
         try:
             yield
         except OSError as error:
@@ -63,7 +63,7 @@ class SnapshotWriter:
         self._tail = held[-DIGEST_BYTES:]
 
     def finish(self, host: str, revision: int) -> Snapshot:
-        """Verify the snapshot's checksum, sync the file to disk and give it its final name.
+        """Verify the etcd snapshot's checksum, sync the file to disk and give it its final name.
 
         Raises:
             Unreachable: The snapshot is incomplete or corrupt.
@@ -86,7 +86,7 @@ class SnapshotWriter:
         )
 
     def _reserve_path(self, revision: int) -> Path:
-        """Create an empty file with an unused snapshot name, and return its path."""
+        """Create an empty file with an unused name for an etcd snapshot, and return its path."""
         for number in itertools.count(1):
             suffix = f"-{number}" if number > 1 else ""
             path = self._directory / f"{self._prefix}-{revision}{suffix}.db"
@@ -96,7 +96,7 @@ class SnapshotWriter:
         raise AssertionError("unreachable")
 
     def close(self) -> None:
-        """Close the snapshot file, and delete it if the snapshot was not finished."""
+        """Close the etcd snapshot file, and delete it if the snapshot was not finished."""
         if self._open:
             os.close(self._file)
             self._open = False
@@ -109,7 +109,8 @@ def exists_with_size(path: Path, size: int) -> bool:
 
 
 def discard(path: Path, sha256: str) -> None:
-    """Delete a snapshot if its SHA-256 matches. Any other content was not written by pawl."""
+    """Delete an etcd snapshot file only if it has the expected SHA-256. A file with any other
+    content was not written by pawl."""
     with contextlib.suppress(FileNotFoundError):
         with path.open("rb") as file:
             found = hashlib.file_digest(file, "sha256").hexdigest()

@@ -51,7 +51,8 @@ sshd keeps counting a session for a moment after it ends. With `MaxSessions 1`, 
 third consecutive command.
 """
 SESSION_LIMIT_BACKOFF_SECONDS = 60.0
-"""Seconds for which pawl keeps no persistent shell on a host that hit sshd's MaxSessions limit."""
+"""Seconds for which pawl does not keep an idle shell open on a host after it hit sshd's MaxSessions
+limit."""
 QUOTING_PROBE = "\\'\n!$x"
 """Characters that non-POSIX shells misinterpret inside quotes, used to test the login shell."""
 MAX_OUTPUT_BYTES = 256 << 20
@@ -88,7 +89,8 @@ class Connections:
         self._open: dict[str, asyncssh.SSHClientConnection] = {}
         self._idle_shells: dict[str, PersistentShell] = {}
         self._session_limited_until: dict[str, float] = {}
-        """By host, the monotonic time until which no persistent shell is kept (see MaxSessions)."""
+        """For each host that hit sshd's MaxSessions limit, the monotonic time until which pawl does
+        not keep an idle shell open there."""
         self._jump: asyncssh.SSHClientConnection | None = None
         self._users: Counter[asyncssh.SSHClientConnection] = Counter()
         self._locks: dict[str, asyncio.Lock] = {}
@@ -280,8 +282,8 @@ class Connections:
     def _release_shell(
         self, name: str, connection: asyncssh.SSHClientConnection, shell: PersistentShell
     ) -> None:
-        """Keep a shell for the next query, or close it if it is redundant or sessions are
-        scarce."""
+        """Keep a remote shell open for the next command, or close it if the host already has an
+        idle shell, the connection was replaced, or the host recently hit its SSH session limit."""
         crowded = time.monotonic() < self._session_limited_until.get(name, 0.0)
         if crowded or name in self._idle_shells or self._open.get(name) is not connection:
             shell.close()

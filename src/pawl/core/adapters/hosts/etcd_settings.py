@@ -1,4 +1,5 @@
-"""Read the sources of an etcd member's settings from its host."""
+"""Read an etcd member's settings from the manifest, systemd unit and configuration file on its
+host."""
 
 from __future__ import annotations
 
@@ -24,11 +25,13 @@ SCRIPT = resources.files("pawl.core.adapters.hosts").joinpath("etcd_settings.sh"
 _COMMAND = re.compile(r"argv\[\]=(.*?) ; ")
 
 _Record = tuple[str, str, str]
-"""One line of the script's output: its key, a path or unit name, and the decoded content."""
+"""One output line of the script that reads etcd's settings from a host. It consists of a key, a
+file path or systemd unit name, and the decoded content."""
 
 
 class EtcdSettingsReader:
-    """Reads a member's settings with one remote command, or two if it has a configuration file.
+    """Reads an etcd member's settings from its host with one remote command, or two if the member
+    has a configuration file.
 
     All methods return None if the host has no such member, and raise `Unreachable`.
     """
@@ -38,7 +41,8 @@ class EtcdSettingsReader:
         self._timeout = timeout
 
     async def read(self, host: str, layout: LayoutConfig) -> EtcdSettings | None:
-        """Return the settings of the member that `layout` describes."""
+        """Return the settings of a host's etcd member. `layout` specifies whether it runs as a
+        static pod or a systemd unit."""
         file = layout.flags_file("etcd")
         if not layout.is_pod("etcd"):
             return await self.of_unit(
@@ -48,7 +52,8 @@ class EtcdSettingsReader:
         return await self.of_pod(host, file, f"{RESTORE_MANIFESTS}/etcd.yaml", stopped)
 
     async def of_pod(self, host: str, *manifests: str) -> EtcdSettings | None:
-        """Return the settings of a static pod, from the first of `manifests` that exists."""
+        """Return the settings of an etcd static pod, from the first file in `manifests` that
+        exists."""
         for _, _, text in await self._run(host, "files", *manifests):
             if document := _document(text):
                 return await self._resolve(host, etcd.pod_launch(document, manifests[0]))
@@ -57,7 +62,8 @@ class EtcdSettingsReader:
     async def of_unit(
         self, host: str, unit: str, file: str = "", variable: str = ""
     ) -> EtcdSettings | None:
-        """Return the settings of a unit. If systemd does not know the unit, use `file`."""
+        """Return the settings of an etcd member that runs as a systemd unit. If the unit is not
+        found, read them from the flags file `file`."""
         records = await self._run(host, "unit", unit, file)
         with parsing_output_of(host):
             launch = _unit_launch(unit, records, variable)

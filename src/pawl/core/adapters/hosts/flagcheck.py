@@ -76,7 +76,8 @@ _PARSE_ONLY = Probe(stop_flags=("--version",), expected_error=re.compile(r"(?!)"
 
 
 def probe_of(component: str, flags: Sequence[str]) -> Probe:
-    """Return the probe that validates a component's flags without starting the component.
+    """Return the extra flags that make a component validate its flags and exit instead of starting,
+    and the error that they are expected to cause.
 
     With --config-file, etcd ignores all other flags, including the one that would prevent startup.
     In that case the probe checks only that the flags can be parsed.

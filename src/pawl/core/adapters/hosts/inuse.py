@@ -41,7 +41,7 @@ SCRIPT = resources.files("pawl.core.adapters.hosts").joinpath("inuse.sh").read_t
 MAX_CONCURRENT_HOSTS = 16
 """The number of hosts to read concurrently. Each needs two SSH channels and some parsing."""
 MAX_ROUNDS = 4
-"""The maximum depth of file references to follow on a host.
+"""The maximum number of levels to follow when configuration files on a host refer to other files.
 
 The longest chain is the kubelet's configuration, the static pod directory, the API server's
 admission configuration, and the configuration files of its plugins.
@@ -53,7 +53,8 @@ STATIC_PODS = "/etc/kubernetes/manifests"
 _DIRECTORIES = {"config-dir": "directory", "pod-manifest-path": "manifests"}
 _PLUGIN = re.compile(r"plugins\[\d+\]\.path")
 _SKIPPED_COMPONENTS = ("etcd", "kubectl")
-"""Components whose flags are not read: etcd has its own check (PAWL-E012), kubectl has none."""
+"""Components whose flags pawl does not read from hosts here. etcd's flags have a separate check
+(PAWL-E012), and kubectl has no flags."""
 
 
 class UseReader:
@@ -125,7 +126,8 @@ class FileRequest:
 
 
 class UsageCollector:
-    """Builds a host's configuration facts from the output lines of inuse.sh, in any order."""
+    """Collects the flags and configuration files of a host's components from the output lines of
+    the script inuse.sh, which may arrive in any order."""
 
     def __init__(self, host: str, variable: str) -> None:
         self._host, self._variable = host, variable
@@ -195,7 +197,8 @@ class UsageCollector:
                     self._unread.append(Unread(source=source, why=reason))
 
     def merge_units(self) -> None:
-        """Merge the flags and variables from the unit files with those of the running processes.
+        """Merge the flags and environment variables from systemd unit files with those of the
+        running processes.
 
         The unit files take precedence. A process contributes only values that the files do not
         explain.
@@ -238,7 +241,8 @@ class UsageCollector:
             unit.environment(text, path)
 
     def pending_files(self) -> list[FileRequest]:
-        """Return the unread files that the collected flags and configuration files refer to."""
+        """Return the files that a host's flags and configuration files refer to, and that have not
+        been read yet."""
         out: list[FileRequest] = []
 
         def want(component: str, role: str, path: str, mode: str, named_by: str = "") -> None:
@@ -275,7 +279,8 @@ class UsageCollector:
             self._documents.append(documents.document(node, request.component, request.role, path))
 
     def _trees(self, path: str, data: bytes) -> list[Node]:
-        """Return the documents of a file; [] if it cannot be read completely."""
+        """Return the parsed YAML documents of a configuration file, or [] if it cannot be parsed
+        completely."""
         try:
             trees = list(from_yaml(data))
         except Unparsable as error:

@@ -16,7 +16,8 @@ from pawl.core.ports.machines import Machines
 
 
 class Inventory:
-    """Maps host names to addresses and roles. All adapters of a session share one instance."""
+    """Maps host names to addresses and roles. All of pawl's clients for one cluster share one
+    instance."""
 
     def __init__(self, hosts: Sequence[HostConfig], machines: Machines | None = None) -> None:
         self._configured = {h.name: h for h in hosts}
@@ -25,7 +26,8 @@ class Inventory:
         self._deleted: frozenset[str] = frozenset()
 
     async def refresh(self) -> tuple[Machine, ...]:
-        """Query the provider to add new machines to the inventory and remove deleted ones.
+        """Query the machine provider, such as a cloud API, to add new machines to the host
+        inventory and remove deleted ones.
 
         A host in pawl.yaml is considered deleted only if it is missing from the provider's list and
         the list has other machines with the same roles and pool. A provider may manage only some
@@ -52,8 +54,8 @@ class Inventory:
         return tuple(h for h in self.all() if role in h.roles)
 
     async def find(self, name: str) -> HostConfig:
-        """Return the named host; raise Unreachable if neither pawl.yaml nor the provider lists
-        it."""
+        """Return the named host, or raise Unreachable if neither pawl.yaml nor the machine provider
+        lists it."""
         known = self._configured.get(name) or self._provisioned.get(name)
         if known is None:
             await self.refresh()

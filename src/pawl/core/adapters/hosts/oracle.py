@@ -50,7 +50,8 @@ from pawl.core.preflight.host_config.facts import FlagUse
 PROBE_TIMEOUT_SECONDS = 60.0
 """The timeout for one flag validation, which takes 0.2 s on an idle core."""
 MAX_OUTPUT_BYTES = 1 << 20
-"""The number of bytes to keep of a probe's output. Its errors need only a few hundred."""
+"""The maximum number of output bytes to keep when a binary is run to validate flags. Its error
+messages need only a few hundred."""
 SIGNING_KEY = "service-account-signing-key-file"
 _MISSING_KUBECONFIG = "pawl-no-kubeconfig"
 
@@ -64,7 +65,8 @@ class ProbeInput(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CachedOracle:
-    """Validates flags with binaries from the artifact cache. Implements the `Oracle` port.
+    """Validates component flags by running locally cached release binaries. Implements the
+    `FlagValidator` interface.
 
     Args:
         directory: The parent of the temporary directories. Defaults to the system's.
@@ -158,8 +160,8 @@ def without_removed_flags(reading: HostConfigSnapshot, version: str) -> HostConf
 
 
 def grouping_key(probe_input: ProbeInput, name: str, address: str) -> str:
-    """Return a key that is equal for hosts whose flags and files differ only in name and
-    address."""
+    """Return a key for grouping hosts with the same configuration. Two hosts get the same key if
+    their flags and files differ only in the host's own name and address."""
     text = msgspec.json.encode(probe_input).decode()
     for own, word in ((address, "\0"), (name, "\1")):  # JSON never contains these bytes unescaped
         text = re.sub(rf"(?<![\w.-]){re.escape(own)}(?![\w.-])", word, text) if own else text

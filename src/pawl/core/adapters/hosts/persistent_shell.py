@@ -90,7 +90,8 @@ async def _read_between(
     max_bytes: int,
     on_output: Callable[[], object],
 ) -> tuple[bytes, bool]:
-    """Return the bytes between two markers, and whether the end marker arrived.
+    """Read a command's output from a remote shell. Return the bytes between the start and end
+    delimiters, and whether the end delimiter was received.
 
     If the stream closes before the start marker, all of its bytes are returned: they hold the
     error message of the login shell or of sudo. `on_output` is not called for the start marker,

@@ -1,4 +1,4 @@
-"""Collect a host's facts with one remote command per poll."""
+"""Collect the state of a host and its components with one remote command per poll."""
 
 from __future__ import annotations
 
@@ -56,10 +56,12 @@ _STATES: dict[str, ProcessState] = {
 }
 """The process state for each systemd ActiveState. Any other value means "down"."""
 _POD_KEYS = ("tasks", "containers", "in-use", "images")
-"""The keys of the output lines in which facts.sh describes static pods. The script omits unchanged
-lines, except for "tasks"."""
+"""The names of the output fields in which the host inspection script (facts.sh) describes
+containers and images. The script omits a field that has not changed since the last poll. It always
+prints "tasks", the timestamp that it uses to detect container changes."""
 MAX_FACTS_BYTES = 4 << 20
-"""The size limit of a host's facts. The image list of a control plane node is the largest part."""
+"""The size limit in bytes for the output of the host inspection script. The list of container
+images on a control plane node is the largest part."""
 DISKS = ("/", "/var/lib/kubelet", "/var/lib/containerd", "/var/lib/containers")
 
 
@@ -72,7 +74,8 @@ def components_of(roles: Sequence[Role]) -> tuple[str, ...]:
 
 
 class HostReader:
-    """Reads `Host` facts over SSH. `clock` returns the local Unix time."""
+    """Reads the state of hosts and their components over SSH. `clock` returns the local Unix
+    time."""
 
     def __init__(
         self,
@@ -89,10 +92,11 @@ class HostReader:
         self._timeout = timeout
         self._clock = clock
         self._pods: dict[str, dict[str, str]] = {}
-        """The most recent value of each `_POD_KEYS` line, by host."""
+        """The container and image data (`_POD_KEYS`) that each host last reported, which is reused
+        when a poll omits it as unchanged."""
 
     async def read(self, host: HostConfig, known: Host | None = None) -> Host:
-        """Read a host's facts.
+        """Read the current state of a host and its components.
 
         Args:
             known: The result of an earlier poll. Until the host reboots, its slowly changing facts
@@ -145,8 +149,8 @@ class HostReader:
         )
 
     def _with_pods(self, host: str, out: str) -> str:
-        """Return the output of facts.sh, with omitted static pod lines restored from earlier
-        polls."""
+        """Return the output of the host inspection script, after filling in from earlier polls the
+        container and image lines that the script omitted as unchanged."""
         single = dict(line.split("\t", 1) for line in out.splitlines() if line.count("\t") == 1)
         if "tasks" not in single:
             return out
@@ -186,7 +190,7 @@ def _etcd_changed(before: Host, after: Host) -> bool:
 
 
 def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after: float) -> Host:
-    """Parse the output of facts.sh into `Host` facts.
+    """Parse the output of the host inspection script (facts.sh) into a `Host` object.
 
     `before` and `after` are the local Unix times between which the host's clock was read.
     """
@@ -315,7 +319,8 @@ def _parse_timestamp(text: str) -> float:
 def checksums_if_unchanged(
     directory: str, record: Sequence[str], stamps: Mapping[str, str]
 ) -> FileChecksums:
-    """Return the checksums recorded on a host, or {} if any file changed after verification.
+    """Return the file checksums that were stored on a host when a release was uploaded, or {} if
+    any of the files has changed since it was verified.
 
     Args:
         record: The lines of the directory's .checksums file, which guard.sh writes.

@@ -1,4 +1,5 @@
-"""The `Hosts` port over SSH, with the operations that do not depend on how components run.
+"""Implements the `Hosts` interface over SSH, with the host operations that are the same for systemd
+units and static pods.
 
 Changes to a host go through the guard, including those from other adapters such as `Units`. The
 guard is a static script that is installed once per host. Its file name includes its checksum, so
@@ -32,14 +33,16 @@ GUARD = resources.files("pawl.core.adapters.hosts").joinpath("guard.sh").read_te
 COMPONENT_LOG = resources.files("pawl.core.adapters.hosts").joinpath("component_log.sh").read_text()
 RESTORES = "/var/tmp/pawl-restore-"
 INSTALL = scripts.load("install_guard")
-"""A script that installs the guard script atomically and verifies its checksum.
+"""A script that atomically installs pawl's fencing script (guard.sh) on a host and verifies its
+checksum.
 
 A truncated guard would exit with status 0 and appear to succeed. The upload is therefore verified
 and synced to disk before it is renamed. An existing copy is verified too.
 """
 _FIND_ETCDUTL = scripts.load("find_etcdutl")
 RECEIVE = scripts.load("write", "receive")
-"""A script that saves an upload as readable only by root, because snapshots contain Secrets."""
+"""A script that saves an uploaded file so that only root can read it, because etcd snapshots
+contain Secrets."""
 CONNECTED = scripts.load("connected_clients")
 INSTALLING = scripts.load("package_lock_holders")
 """A script that prints the names of the processes that hold the dpkg or rpm lock.
@@ -61,7 +64,8 @@ _EPOCH = re.compile(r"\d{1,10}\n")
 """Strict patterns for the output of guard.sh, because output from a host is not trusted."""
 EXIT_SILENT, EXIT_AGAIN, EXIT_LATE, EXIT_FENCED = 69, 75, 76, 77
 MAX_TTL_FACTOR = 4.0
-"""The maximum factor by which `timeouts.check_ttl` is extended for a host with high latency."""
+"""The maximum factor by which pawl extends the time for which a safety check stays valid
+(`timeouts.check_ttl`) on a host with high latency."""
 
 
 class SocketUnavailable(Unreachable):
@@ -69,7 +73,8 @@ class SocketUnavailable(Unreachable):
 
 
 class SshHosts:
-    """Implements the `Hosts` port over SSH connections that are shared with `HostReader`."""
+    """Performs operations on hosts, over SSH connections that it shares with `HostReader`.
+    Implements the `Hosts` interface."""
 
     def __init__(
         self,
@@ -81,7 +86,7 @@ class SshHosts:
         restores: str = RESTORES,
         pod_logs: str = "/var/log/pods",
     ) -> None:
-        """Create the adapter.
+        """Create a client that performs operations on hosts over SSH.
 
         Args:
             call_seconds: The minimum timeout for short commands.
@@ -96,9 +101,11 @@ class SshHosts:
         name = f"guard-{self._digest[:12]}"
         self._guard = posixpath.join(posixpath.dirname(layout.epoch_file), name)
         self._installed: set[str] = set()
-        """The hosts on which this process has verified the guard script."""
+        """The hosts on which this process has verified that pawl's fencing script (guard.sh) is
+        installed."""
         self._extended_ttl: dict[str, float] = {}
-        """The extended `check_ttl` in seconds for each host where a command arrived too late."""
+        """The extended time in seconds for which a safety check stays valid (`check_ttl`), for each
+        host on which a command arrived after its check had expired."""
         self.call_seconds = max(call_seconds, 2 * timeouts.read)
         self._restores = restores
 
@@ -114,7 +121,8 @@ class SshHosts:
         timeout: float | None = None,
         since: float | None = None,
     ) -> str:
-        """Run a subcommand of the guard script on a host, and return its output.
+        """Run a subcommand of pawl's fencing script (guard.sh) on a host, and return its output.
+        The script rejects commands from an outdated pawl process.
 
         See `Runtime.stop` for the meaning of `since`.
 
@@ -275,7 +283,8 @@ class SshHosts:
         return f"Restored on {host}: {keys} keys at revision {revision}"
 
     async def _snapshot_tool(self, host: str, tools: Collection[str]) -> str:
-        """Return the path of an etcdutl, or else an etcdctl, whose SHA-256 is in `tools`."""
+        """Return the path of an etcdutl binary on the host, or else of an etcdctl binary, whose
+        SHA-256 is one of the approved checksums in `tools`."""
         directory = posixpath.join(self._layout.root, "etcd")
         argv = ["/bin/sh", "-c", _FIND_ETCDUTL, "sh", directory, " ".join(tools)]
         found = (await self.run(host, argv, seconds=hashing.TIMEOUT_SECONDS)).strip()
@@ -291,7 +300,8 @@ class SshHosts:
     async def record_drain_state(
         self, host: str, epoch: int, state: str, server: str, since: float | None = None
     ) -> None:
-        """Record on a host whether its backend is drained in a cloud load balancer.
+        """Store a record on a host of whether its API server has been drained from a cloud load
+        balancer.
 
         `state` is "drain" or "ready". Any other state only checks the fencing epoch.
         """
@@ -311,7 +321,8 @@ class SshHosts:
     # -- commands, sockets and files, for other adapters -------------------------------------
 
     async def run(self, host: str, argv: Sequence[str], *, seconds: float = 0.0) -> str:
-        """Run a command on a host without the guard; return its stdout or raise `StepFailed`."""
+        """Run a command on a host directly, without the fencing check. Return its stdout, or raise
+        `StepFailed`."""
         result = await self.connections.run(host, argv, timeout=seconds or self.call_seconds)
         return _stdout_or_raise(host, argv, result)
 
@@ -369,7 +380,8 @@ class SshHosts:
     async def write_file(
         self, host: str, path: str, before: str | None, after: str, epoch: int
     ) -> None:
-        """Replace a file on a host atomically; raise `Temporary` if its content is not `before`."""
+        """Replace a file on a host atomically. Raise the retryable error `Temporary` if its current
+        content differs from the expected content, `before`."""
         old = "absent" if before is None else hashlib.sha256(before.encode()).hexdigest()
         new = hashlib.sha256(after.encode()).hexdigest()
         await self.guarded(host, epoch, "write", path, old, new, stdin=after)

@@ -49,7 +49,8 @@ async def survey(
 
 
 def parse(host: str, out: str) -> SurveyedHost:
-    """Parse the output of survey.sh into facts; raise `Unreachable` if it is malformed."""
+    """Parse the output of the script survey.sh, which discovers the components on a host. Raise
+    `Unreachable` if it is malformed."""
     with parsing_output_of(host):
         return _parse_lines(out)
 

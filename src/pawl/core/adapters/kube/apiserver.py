@@ -45,7 +45,8 @@ async def advertised_api_servers(client: KubeClient) -> tuple[tuple[str, int], .
 
 
 async def unlisted_api_servers(client: KubeClient, known: int) -> tuple[Unread, ...]:
-    """Report incomplete state if more than `known` API servers are advertised.
+    """Report the cluster state as incomplete if the `kubernetes` Service lists more API servers
+    than `known`, the number that pawl.yaml configures.
 
     An API server that is missing from pawl.yaml would remain on the old minor version while the
     stored data and the kubelets are upgraded.

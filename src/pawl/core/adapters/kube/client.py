@@ -218,11 +218,13 @@ class KubeClient:
         *,
         followed: bool = False,
     ) -> list[T]:
-        """Return all objects of a Kubernetes list. The arguments are the same as for `pages`."""
+        """Return all objects of a Kubernetes list request. The arguments are the same as for the
+        `pages` method."""
         return [o async for page in self.pages(path, item, params, followed=followed) for o in page]
 
     async def raw_pages(self, path: str) -> AsyncIterator[tuple[list[bytes], str]]:
-        """Yield each page of a list as raw objects, with the resource version to watch from."""
+        """Yield each page of a Kubernetes list as undecoded objects, with the resourceVersion from
+        which a watch can start."""
         async for page in self._pages(path, msgspec.Raw, None):
             yield [bytes(o) for o in page.items or ()], page.metadata.resource_version
 
@@ -235,7 +237,8 @@ class KubeClient:
         followed: bool = False,
         accept: str = JSON,
     ) -> AsyncIterator[tuple[T, ...]]:
-        """Yield a list in decoded pages of `PAGE_SIZE` objects, without buffering the raw list.
+        """Yield a Kubernetes list in decoded pages of `PAGE_SIZE` objects, without keeping the
+        whole list in memory.
 
         If `followed` is set and a watch keeps the list current, read from the watch cache instead
         of the API.

@@ -20,7 +20,8 @@ _IMAGE_FIELDS = ("apiVersion", "kind", "kubernetesVersion", "imageRepository", "
 
 
 def with_api_server_flags(text: str, flags: Iterable[str]) -> str:
-    """Return the configuration with `flags` ("--name=value") appended to `apiServer.extraArgs`.
+    """Return kubeadm's ClusterConfiguration with `flags` ("--name=value") appended to
+    `apiServer.extraArgs`.
 
     A flag that is already configured keeps its value. `extraArgs` is a map up to v1beta3 and a list
     in later versions. Raises `StepFailed` if the text is not a valid configuration.
@@ -59,7 +60,8 @@ def for_version(text: str, version: str) -> str:
 
 
 def with_init_configuration(text: str, **fields: object) -> str:
-    """Return the configuration followed by an InitConfiguration of the same API version."""
+    """Return kubeadm's ClusterConfiguration as YAML, followed by an InitConfiguration document of
+    the same API version."""
     root = _parse(text)
     api_version = _child(root, "apiVersion", _string("")).value
     node = {"apiVersion": api_version, "kind": "InitConfiguration", **fields}
@@ -108,7 +110,8 @@ def _serialize(root: yaml.Node) -> str:
 
 
 def _child(parent: yaml.Node, key: str, default: yaml.Node) -> yaml.Node:
-    """Return the value of a key, after setting it to `default` if it is absent or empty."""
+    """Return the value of a key in a YAML mapping. If the key is absent or empty, set it to
+    `default` first."""
     if not isinstance(parent, yaml.MappingNode):
         raise _invalid(f"the parent of `{key}` is not a map")
     parent.flow_style = False

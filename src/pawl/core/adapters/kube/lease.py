@@ -1,4 +1,5 @@
-"""Manages pawl's own Lease and the leader election Leases of control plane components."""
+"""Manages the Kubernetes Lease that pawl uses as a cluster-wide lock, and the leader election
+Leases of control plane components."""
 
 from __future__ import annotations
 
@@ -17,7 +18,8 @@ concurrently). The Lease then expires on its own."""
 
 
 class ApiLease:
-    """Reads and writes pawl's Lease. The timestamps from `clock` are only informational."""
+    """Reads and writes the Kubernetes Lease that pawl uses as a cluster-wide lock. The timestamps
+    that it writes from `clock` are only informational."""
 
     def __init__(self, client: KubeClient, clock: Clock) -> None:
         self._client = client

@@ -41,7 +41,8 @@ class _Page(msgspec.Struct, frozen=True):
 
 
 class ListCache:
-    """A cache of Kubernetes list pages, which is active only inside a `gathering` block."""
+    """A cache of Kubernetes list responses, which is active only inside the `gathering` context
+    manager."""
 
     def __init__(self) -> None:
         self.open = False

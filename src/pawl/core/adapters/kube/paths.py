@@ -29,7 +29,7 @@ def segment(name: str) -> str:
 
 
 def namespaced_path(namespace: str, kind: str) -> str:
-    """Return the API path that lists the objects of a kind in a namespace."""
+    """Return the Kubernetes API path that lists the objects of one resource kind in a namespace."""
     group, _, kinds = PATHS[kind].rpartition("/")
     return f"{group}/namespaces/{segment(namespace)}/{kinds}"
 

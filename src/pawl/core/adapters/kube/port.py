@@ -1,4 +1,5 @@
-"""Implements the `Kube` port: cordons, taints and evictions. All operations are idempotent."""
+"""Implements the `Kube` interface, which cordons and taints nodes and evicts pods. All operations
+are idempotent."""
 
 from __future__ import annotations
 
@@ -36,7 +37,8 @@ def node_path(node: str) -> str:
 
 
 class ApiKube:
-    """Implements `Kube` with the Kubernetes API."""
+    """Makes changes to nodes and pods through the Kubernetes API. Implements the `Kube`
+    interface."""
 
     def __init__(self, client: KubeClient, longest_wait: float = LAST_WAIT) -> None:
         """Initialize with `longest_wait`, the maximum backoff in seconds for a failed watch."""
@@ -191,7 +193,8 @@ class ApiKube:
         return tuple(pod_of(p) for p in found)
 
     async def replica_status(self, namespace: str, owner: str) -> ReplicaStatus:
-        """Count the Ready pods in a fresh list, because a controller's own status lags behind."""
+        """Return a workload's ready and desired replica counts. Ready pods are counted from a new
+        pod list, because the workload's own status can be out of date."""
         kind, _, name = owner.partition("/")
         if kind not in _SCALED:  # the annotation of a detached pod was overwritten
             return ReplicaStatus(ready=0, desired=0)

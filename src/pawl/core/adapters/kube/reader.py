@@ -34,7 +34,8 @@ WORKLOAD_KINDS = ("Deployment", "StatefulSet", "DaemonSet")
 
 
 class PodFact(msgspec.Struct, frozen=True, gc=False):
-    """The few fields of a pod that the cluster state needs. Repeated strings are interned.
+    """The few pod fields that pawl needs to describe the cluster state. Repeated strings are
+    interned to save memory.
 
     `owner` is the (kind, name) of the pod's controller, with a ReplicaSet replaced by its
     Deployment.
@@ -65,7 +66,8 @@ class SourceReader(Protocol):
 
 
 def source_reader(unread: list[Unread]) -> SourceReader:
-    """Return a function that reads one data source and records any failure in `unread`."""
+    """Return a wrapper that awaits one query of the cluster. If the query fails, the wrapper
+    appends the error to the list `unread` and returns an empty value."""
 
     async def read_source(source: str, work: Awaitable[T], empty: T) -> T:
         try:
@@ -85,7 +87,7 @@ class KubeReader:
     """Reads cluster state from the Kubernetes API. A failed request does not affect the others."""
 
     def __init__(self, client: KubeClient, add_ons: Sequence[str] = ()) -> None:
-        """Initialize with the workloads that are also reported as add-ons."""
+        """Create the reader. `add_ons` names the workloads to report as cluster add-ons too."""
         self._client, self._add_ons = client, add_ons
 
     async def read(self, hosts: Sequence[HostConfig]) -> KubeFacts:
@@ -191,7 +193,8 @@ def _owner(pod: PlacedPod) -> tuple[str, str]:
 
 
 def hosts_of(nodes: Sequence[NodePart], hosts: Sequence[HostConfig]) -> dict[str, str]:
-    """Return the host name of each node, matched by node name or else by address.
+    """Map each Kubernetes node to its host in pawl's inventory, matching by node name or else by
+    address.
 
     A kubelet can report any address, and pawl restarts or deletes a node's host. An address
     therefore matches only if no other node claims that host, and either the host has only the

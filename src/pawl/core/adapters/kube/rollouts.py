@@ -33,7 +33,8 @@ def images_of(spec: WorkloadSpec) -> Images:
 
 
 def as_add_on(kind: str, workload: WorkloadObject) -> AddOn:
-    """Convert a workload object to an `AddOn`."""
+    """Convert a Deployment, DaemonSet or StatefulSet to an `AddOn`, which describes its images and
+    rollout status."""
     return AddOn(
         workload=f"{workload.metadata.namespace}/{kind}/{workload.metadata.name}",
         images=images_of(workload.spec),

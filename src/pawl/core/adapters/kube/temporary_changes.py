@@ -1,4 +1,5 @@
-"""Implements the `TemporaryChanges` port with the Kubernetes API.
+"""Applies and reverts the temporary changes that a drain makes to workloads and PDBs, through the
+Kubernetes API. Implements the `TemporaryChanges` interface.
 
 Each change and the labels that record it are applied in one patch. The patch has a resource version
 precondition, so a concurrent update is never recorded as the original value. Changes are recorded
@@ -47,7 +48,8 @@ _STRUCT_BY_KIND: dict[str, Any] = {
     "PodDisruptionBudget": BudgetPart,
     "Pod": MovingPod,
 }
-"""The kinds that pawl changes temporarily, and the struct that each kind is decoded into."""
+"""The Kubernetes resource kinds that pawl changes temporarily during a drain, and the struct that
+each kind is decoded into."""
 
 
 class ApiTemporaryChanges:
@@ -168,7 +170,8 @@ def _path_and_struct(namespace: str, name: str) -> tuple[str, Any]:
 
 
 def _revert_patch(change: TemporaryChange, current: Any) -> dict[str, Any]:
-    """Return the patch that restores the original value, or {} if someone else has changed it."""
+    """Return the patch that reverts pawl's temporary change to a replica count or PDB eviction
+    policy, or {} if another client has changed the value since."""
     match change.kind:
         case "scale" if (
             change.previous.isdigit() and current.spec.replicas == int(change.previous) + 1

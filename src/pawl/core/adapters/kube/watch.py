@@ -58,7 +58,7 @@ MAX_CONCURRENT_LISTS = 6
 """Limits concurrent list requests, to avoid overloading an API server during an upgrade."""
 NOT_FOUND = 404
 MISSING_KIND_RETRY_SECONDS = 60.0
-"""The retry interval for a kind that the cluster does not serve."""
+"""The interval for retrying the watch of a resource kind that the API server does not serve."""
 
 REPORTED_KINDS: dict[str, tuple[WatchKind, Any]] = {
     PATHS["Node"]: ("nodes", NodePart),
@@ -66,8 +66,8 @@ REPORTED_KINDS: dict[str, tuple[WatchKind, Any]] = {
     PATHS["VolumeAttachment"]: ("volumes", Attachment),
     PATHS["Pod"]: ("pods", MovingPod),
 }
-"""Maps the API path of each kind whose changes are reported to the callback to its event category
-and the struct that decodes its objects."""
+"""The Kubernetes resources whose changes are passed to the watch callback. Maps each API path to an
+event category, such as "pods", and to the struct that decodes its objects."""
 WATCHED = tuple(dict.fromkeys((*REPORTED_KINDS, *(PATHS[kind] for kind in KIND_SCHEMAS))))
 OnChange = Callable[[WatchEvent], None]
 
@@ -78,7 +78,8 @@ class _Event(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def watch(client: KubeClient, on_change: OnChange, longest_wait: float = LAST_WAIT) -> None:
-    """Watch all kinds concurrently and report changes to the callback, until canceled."""
+    """Watch all the Kubernetes resources that a drain depends on, concurrently, and pass their
+    changes to the callback until canceled."""
     for path in WATCHED:
         client.followed.reset(path)
     list_limit = anyio.Semaphore(MAX_CONCURRENT_LISTS)

@@ -41,7 +41,8 @@ class ObjectIdentity(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class _CachedList:
-    """One cached list. `settled` is set once the initial list request has succeeded or failed."""
+    """The cached Kubernetes objects of one resource kind. The `settled` event is set once the
+    initial list request has succeeded or failed."""
 
     def __init__(self) -> None:
         self.settled = anyio.Event()
@@ -57,7 +58,8 @@ class WatchCache:
         self._lists: dict[str, _CachedList] = {}
 
     def reset(self, path: str) -> None:
-        """Clear a list before it is read again. Readers wait until the list is complete."""
+        """Clear the cached objects of a Kubernetes resource before it is listed again. Callers that
+        read the cache wait until the new list is complete."""
         known = self._lists.get(path)
         if known is None or known.settled.is_set():
             self._lists[path] = _CachedList()
@@ -65,7 +67,8 @@ class WatchCache:
             known.objects.clear()
 
     def mark_current(self, path: str) -> bool:
-        """Mark a list as current, and return whether it was not current before."""
+        """Mark a cached Kubernetes list as up to date, and return whether it was out of date
+        before."""
         found = self._lists[path]
         was_current, found.current, found.refused = found.current, True, None
         found.settled.set()
@@ -78,7 +81,7 @@ class WatchCache:
         self._lists[path].objects.pop(_key(item), None)
 
     def mark_stale(self, path: str, refused: Exception | None = None) -> None:
-        """Mark a list as stale because its watch has failed.
+        """Mark a cached Kubernetes list as stale because its watch has failed.
 
         If `refused` is given, readers receive that error instead of repeating the request.
         """
@@ -87,7 +90,8 @@ class WatchCache:
         found.settled.set()
 
     def clear(self) -> None:
-        """Discard all lists and wake up waiting readers, after the watches have stopped."""
+        """Discard all cached Kubernetes lists after the watches have stopped, and wake up the
+        callers that are waiting for a list."""
         for found in self._lists.values():
             found.settled.set()
         self._lists.clear()
@@ -98,7 +102,8 @@ class WatchCache:
         return (zlib.decompress(item) for _, item in objects)
 
     async def objects(self, path: str) -> Iterator[bytes] | None:
-        """Return the cached objects of a list, or None if no watch keeps the list current.
+        """Return the cached objects of a Kubernetes list, or None if no watch is keeping the list
+        up to date.
 
         If the API rejected the list request, raise that error.
         """

@@ -20,13 +20,15 @@ from pawl.core.drain.inventory.kinds import OPTIONAL, PATHS
 from pawl.core.model.errors import PawlError
 
 LARGE_KINDS = ("ReplicaSet", "Pod", "ConfigMap")
-"""Kinds that are processed page by page, so that their full list is never in memory."""
+"""The Kubernetes resource kinds that are processed page by page, so that their full list is never
+in memory."""
 MAX_CONCURRENT_LISTS = 6
 """Limits concurrent list requests, to avoid overloading an API server during an upgrade."""
 
 
 class ApiWorkloads:
-    """Implements `WorkloadReader` with the Kubernetes API."""
+    """Reads the cluster's workloads from the Kubernetes API. Implements the `WorkloadReader`
+    interface."""
 
     def __init__(self, client: KubeClient) -> None:
         self._client = client
@@ -36,7 +38,8 @@ class ApiWorkloads:
 
 
 async def gather_workloads(client: KubeClient) -> WorkloadCollector:
-    """Read every kind in `KIND_SCHEMAS` into a `WorkloadCollector`, in the order that it expects.
+    """List all Kubernetes resources that describe workloads (`KIND_SCHEMAS`), and add them to a
+    `WorkloadCollector` in the order that it expects.
 
     Small kinds are listed concurrently, and large kinds page by page.
     """

@@ -1,1 +1,1 @@
-"""Run kubeadm without the phases that pawl performs itself."""
+"""Run kubeadm's upgrade phases, except those that pawl performs itself."""

@@ -1,4 +1,5 @@
-"""Read kubeadm's input from the Kubernetes API, and restore the settings that it overwrites."""
+"""Read the configuration that kubeadm needs from the Kubernetes API, and restore the add-on
+settings that kubeadm overwrites."""
 
 from __future__ import annotations
 
@@ -50,7 +51,7 @@ class AddOnSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def read_settings(client: KubeClient, add_on: KubeadmName) -> AddOnSettings:
-    """Return the current settings of an add-on."""
+    """Return the current settings of CoreDNS or kube-proxy that a kubeadm upgrade would reset."""
     spec = (await client.get(_PATHS[add_on], Json))["spec"]
     pod = spec["template"]["spec"]
     fields = {name: pod.get(name) for name in _POD_FIELDS}
@@ -62,7 +63,8 @@ async def read_settings(client: KubeClient, add_on: KubeadmName) -> AddOnSetting
 
 
 async def restore_settings(client: KubeClient, add_on: KubeadmName, saved: AddOnSettings) -> None:
-    """Write the saved settings back, and slow down kube-proxy's rolling update."""
+    """Restore the CoreDNS or kube-proxy settings that kubeadm has reset. For kube-proxy, also raise
+    minReadySeconds to slow down its rolling update."""
     if saved.kubeconfig:
         path, body = object_path(NAMESPACE, "ConfigMap", add_on), {_KUBECONFIG: saved.kubeconfig}
         await client.send("PATCH", path, {"data": body}, IgnoredResponse, patch=True)

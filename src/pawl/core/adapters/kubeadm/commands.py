@@ -25,8 +25,8 @@ _PATCH_TARGETS: dict[KubeadmPart, str] = {
 
 
 def takes_patches(part: KubeadmPart, version: str) -> bool:
-    """Return whether this kubeadm version can patch the object that the upgrade phase `part`
-    writes."""
+    """Return whether this kubeadm version supports `--patches` for the configuration or add-on that
+    the upgrade phase `part` writes."""
     return Minor.parse(version) >= KUBEADM_PATCH_TARGETS[_PATCH_TARGETS[part]]
 
 

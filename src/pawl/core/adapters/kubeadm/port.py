@@ -1,4 +1,4 @@
-"""The `Kubeadm` port for a real cluster."""
+"""Runs kubeadm commands on the hosts of a real cluster. Implements the `Kubeadm` interface."""
 
 from __future__ import annotations
 
@@ -39,7 +39,8 @@ _INSTALLED_VERSION = "PATH=$PATH:/usr/local/bin:/opt/bin kubeadm version -o shor
 
 
 class LiveKubeadm:
-    """Runs kubeadm through the guard on a host, with input from the Kubernetes API."""
+    """Runs kubeadm on a host through pawl's fencing script (guard.sh), with configuration that it
+    reads from the Kubernetes API."""
 
     def __init__(
         self, hosts: SshHosts, client: KubeClient, layout: LayoutConfig, timeouts: TimeoutConfig

@@ -1,4 +1,5 @@
-"""Implements the `Observer` port with only a kubeconfig, without SSH or etcd access."""
+"""Reads the cluster state with only a kubeconfig, without SSH or etcd access. Implements the
+`Observer` interface."""
 
 from __future__ import annotations
 
@@ -52,14 +53,16 @@ class ApiObserver:
         self._clock = clock
 
     async def observe(self, known: ClusterState | None = None) -> ClusterState:
-        """Read the full cluster state. `known` is ignored."""
+        """Read the full cluster state from the Kubernetes API. The earlier observation, `known`, is
+        not reused."""
         state = await state_of(self._client, self._cluster, self._clock)
         return await with_static_pods(self._client, state)
 
     async def refresh(
         self, state: ClusterState, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS
     ) -> ClusterState:
-        """Refresh the nodes and the control plane. `hosts` and `parts` are ignored."""
+        """Return the cluster state with the nodes and the control plane read again. The `hosts` and
+        `parts` arguments are ignored."""
         at = self._clock.now()
         server = await _endpoint_api_server(self._client)
         facts = await KubeReader(self._client).refresh((), state)

@@ -15,15 +15,16 @@ from pawl.core.model.facts.lease_identity import belongs_to, names_of
 
 
 def leaders_in(controllers: Sequence[Controller]) -> dict[str, str]:
-    """Return the host of each component's leader, from previously observed controllers."""
+    """Return the host of the current leader of each leader-elected component, such as
+    kube-scheduler, based on an earlier observation."""
     return {c.component: c.host for c in controllers if c.leader}
 
 
 def controllers_of(
     hosts: Sequence[Host], leases: Mapping[str, str], nodes: Sequence[Node] = ()
 ) -> tuple[Controller, ...]:
-    """Return the controllers on each control plane host, with their version, health and leader
-    flag."""
+    """Return the controller managers and scheduler on each control plane host, with their version,
+    their health and whether they are the leader."""
     found: list[Controller] = []
     for component in CONTROLLERS:
         leader = leases.get(component, "")

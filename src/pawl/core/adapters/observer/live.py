@@ -1,4 +1,5 @@
-"""Implements the `Observer` port by reading all data sources concurrently, each with a timeout.
+"""Reads the state of a live cluster from all data sources concurrently, each with a timeout.
+Implements the `Observer` interface.
 
 A source that fails is recorded in `unread` and does not affect the others. The observer keeps no
 state between observations.
@@ -120,7 +121,8 @@ class LiveObserver:
     async def refresh(
         self, state: ClusterState, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS
     ) -> ClusterState:
-        """Refresh the given parts and hosts of `state`, and keep the errors of other sources."""
+        """Return the cluster state with the given hosts and parts, such as etcd or the nodes, read
+        again. Earlier read errors are kept for everything that was not read again."""
         taken_at = self._clock.now()
         failures: list[Unread] = []
         machines = await self._machines(failures) if "machines" in parts else state.machines
@@ -180,7 +182,8 @@ class LiveObserver:
         *,
         full: bool = False,
     ) -> tuple[Host, ...]:
-        """Read hosts, reusing the slowly changing facts in `known` unless `full` is set."""
+        """Read the state of the given hosts. Slowly changing data, such as certificates, is reused
+        from the earlier results in `known` unless `full` is set."""
 
         async def read_host(host: HostConfig) -> Host:
             silent = Host(name=host.name, address=host.address, roles=host.roles, pool=host.pool)
@@ -195,7 +198,8 @@ class LiveObserver:
     async def _api_servers(
         self, failures: list[Unread], *, load: bool = False
     ) -> tuple[ApiServer, ...]:
-        """Read all API servers. `load` adds their in-flight requests, which runs do not need."""
+        """Read the status of all API servers. If `load` is true, also read their number of
+        in-flight requests, which a running upgrade does not need."""
         port = self._config.api.port
 
         async def read_server(host: HostConfig) -> ApiServer:
@@ -231,7 +235,8 @@ _SOURCES: dict[str, StatePart] = {
     "nodes": "nodes",
     "leases in kube-system": "nodes",
 }
-"""Maps the name prefix of each data source to its part of the cluster state.
+"""Maps the name prefix of each data source that can fail to the part of the cluster state that it
+provides, such as "nodes". A partial refresh uses it to decide which earlier errors to keep.
 
 Sources without a part (pods, PDBs, workloads and webhooks) are read only by `observe`.
 """
@@ -240,7 +245,8 @@ Sources without a part (pods, PDBs, workloads and webhooks) are read only by `ob
 def _still_unread(
     unread: Unread, parts: frozenset[StatePart], skipped_hosts: Collection[str]
 ) -> bool:
-    """Return whether a previously failed source was skipped by a refresh of `parts`."""
+    """Return whether an earlier read error still applies, because a partial refresh of the cluster
+    state did not query that data source again."""
     if unread.source.startswith("host "):
         return unread.source.removeprefix("host ") in skipped_hosts
     for prefix, part in _SOURCES.items():

@@ -1,1 +1,1 @@
-"""Load verification pack files and run their commands."""
+"""Load verification packs, which are YAML files of user-defined checks, and run their commands."""

@@ -1,4 +1,4 @@
-"""Load and validate a verification pack from a YAML file."""
+"""Load and validate a verification pack, which is a YAML file of user-defined checks."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from pawl.core.verify.analysis.pack import Pack, problems
 
 
 def load_pack(path: Path) -> Pack:
-    """Load a verification pack. Raise `ConfigError` listing every problem in the file."""
+    """Load a YAML file of user-defined verification checks. Raise `ConfigError` listing every
+    problem in the file."""
     data = read(path)
     found = structure.problems_of(data, Pack)
     if not found:

@@ -20,7 +20,8 @@ _SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800, "y
 
 
 def load_rules(paths: Sequence[str], expected: Collection[str] = ()) -> tuple[Rule, ...]:
-    """Load all alerting rules from the files, except those named in `expected`.
+    """Load all Prometheus alerting rules from the files, except the alerts whose names are in
+    `expected`.
 
     Raises:
         ConfigError: Lists every unreadable file and invalid rule.
@@ -62,7 +63,8 @@ def _items(node: Node, name: str) -> list[Node]:
 
 
 def _parse_rule(rule: Node, source: str, problems: list[str]) -> Rule | None:
-    """Parse one alerting rule, or append to `problems` and return None.
+    """Parse one Prometheus alerting rule. If it is invalid, append an error to `problems` and
+    return None.
 
     All values are read as strings, as Prometheus does: `severity: yes` is "yes".
     """

@@ -1,4 +1,5 @@
-"""Persistent storage: the journal (in SQLite or PostgreSQL) and the per-cluster lock."""
+"""Persistent storage for the journal of plans and events (in SQLite or PostgreSQL), and for the
+per-cluster lock."""
 
 from pawl.core.adapters.store.file_lock import FileLock
 from pawl.core.adapters.store.sqlite_journal import SqliteJournal

@@ -19,7 +19,8 @@ EVIDENCE_NAME = "acknowledgement"
 
 
 class JournalAcknowledgements:
-    """Stores acknowledgements in the journal, where every runner of the cluster can read them."""
+    """Stores release note acknowledgements in the cluster's journal, where every machine that runs
+    pawl for the cluster can read them."""
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal

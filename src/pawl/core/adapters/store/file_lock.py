@@ -1,4 +1,4 @@
-"""A file lock that allows only one pawl process per runner to change a cluster.
+"""A file lock that allows only one pawl process on this machine to change a given cluster.
 
 The kernel releases an `flock` when its process exits for any reason. A process that acquires the
 lock therefore knows that the previous local holder has exited. The lock file identifies that
@@ -26,8 +26,8 @@ class FileLock:
         self._fd = -1
 
     def acquire(self) -> LockRecord:
-        """Acquire the lock and return the previous holder's details. Raises `Locked` if another
-        process holds the lock."""
+        """Acquire the file lock and return the details of the process that held it last. Raises
+        `Locked` if another process holds the lock."""
         try:
             self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             fd = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -62,7 +62,8 @@ class FileLock:
             self._fd = -1
 
     def read(self) -> LockRecord:
-        """Return the details of the current or most recent holder, without acquiring the lock."""
+        """Return the details of the process that holds the lock or held it last, without acquiring
+        the lock."""
         try:
             return msgspec.json.decode(self.path.read_bytes(), type=LockRecord)
         except (msgspec.DecodeError, OSError):

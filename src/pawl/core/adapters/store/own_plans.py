@@ -1,4 +1,5 @@
-"""Track the plans created on this runner, using a directory with one empty file per key."""
+"""Track which upgrade plans were created on this machine, using a directory with one empty file per
+plan."""
 
 from __future__ import annotations
 
@@ -8,8 +9,8 @@ from pathlib import Path
 
 
 class OwnPlanFiles:
-    """A file-based set of locally created plans. Write errors are ignored, because pawl verifies a
-    plan that is not in the set by planning again."""
+    """The set of upgrade plans that were created on this machine, stored as files. Write errors are
+    ignored, because pawl verifies a plan that is not in the set by planning again."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory

@@ -1,5 +1,5 @@
-"""Store the latest result of `pawl verify --backtest`, the backtest of the metric checks, in the
-journal."""
+"""Store the latest result of `pawl verify --backtest`, which tests the metric health checks against
+historical data, in the journal."""
 
 from __future__ import annotations
 
@@ -13,14 +13,15 @@ EVIDENCE_NAME = "metric-backtest"
 
 
 class Proofs:
-    """Loads and saves the backtest of the metric checks."""
+    """Loads and saves the result of testing the metric health checks against historical data (a
+    backtest)."""
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
 
     def load(self) -> BacktestResult | None:
-        """Return the latest backtest, or None if there is none or this version of pawl cannot
-        decode it."""
+        """Return the latest result of testing the metric health checks against historical data, or
+        None if there is none or this version of pawl cannot decode it."""
         stored = self._journal.evidence(EVIDENCE_NAME)
         try:
             return msgspec.json.decode(stored[-1].data, type=BacktestResult) if stored else None

@@ -53,8 +53,8 @@ WITH RECURSIVE known (run) AS (
 SELECT run FROM known WHERE run NOTNULL
 ORDER BY (SELECT min(id) FROM events WHERE run = known.run) DESC
 """
-"""The SQL query that lists the runs, using a skip scan of the index. GROUP BY would read the index
-entry of every event."""
+"""The SQL query that lists the upgrade runs in the journal, using a skip scan of the index. GROUP
+BY would read the index entry of every event."""
 
 _FIRST_AND_LAST_EVENTS_QUERY = """
 SELECT id, body FROM events WHERE id IN (

@@ -88,7 +88,7 @@ def _remove(targets: Mapping[str, Path]) -> None:
 
 
 class MemberValidator:
-    """Tracks the member names of an archive, and rejects unsafe or ambiguous members."""
+    """Tracks the file names in a package archive, and rejects unsafe or ambiguous entries."""
 
     def __init__(self, targets: Mapping[str, Path]) -> None:
         self.seen: set[str] = set()

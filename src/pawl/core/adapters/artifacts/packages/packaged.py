@@ -15,7 +15,7 @@ from pawl.core.ports.artifacts import Artifact, Artifacts, ProgressCallback, ign
 
 
 def _merge(component: str, version: Version | str, parts: Sequence[Artifact]) -> Artifact:
-    """Merge the files of several artifacts into one artifact."""
+    """Combine several fetched sets of binaries into one set for the given component and version."""
     return Artifact(
         component=component,
         version=parse_version(component, version),
@@ -26,7 +26,8 @@ def _merge(component: str, version: Version | str, parts: Sequence[Artifact]) ->
 
 
 class WithKubeadm:
-    """An `Artifacts` provider that fetches standalone kubeadm and kubectl with every kubelet."""
+    """A provider of release binaries that also fetches standalone kubeadm and kubectl whenever the
+    kubelet is requested."""
 
     def __init__(self, binaries: Artifacts) -> None:
         self._binaries = binaries
@@ -52,7 +53,8 @@ class WithKubeadm:
 
 
 class Packaged:
-    """An `Artifacts` provider that takes the kubelet from packages and the rest from `others`."""
+    """A provider of release binaries that takes the kubelet from Debian or RPM packages, and all
+    other components from the provider `others`."""
 
     def __init__(self, packages: Artifacts, others: Artifacts) -> None:
         self._packages, self._others = packages, others

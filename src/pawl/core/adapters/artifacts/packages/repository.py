@@ -43,11 +43,12 @@ from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback
 from pawl.core.release_data.checksums import published_checksums
 
 KUBELET = "kubelet"
-"""The only component that is fetched from packages."""
+"""The name of the only component that pawl fetches from Debian or RPM packages."""
 PACKAGES = ("kubelet", "kubeadm", "kubectl")
 """The packages to fetch. Each installs a binary of the same name in /usr/bin."""
 EXTRACTED_BINARIES = ("kubelet", "kubeadm")
-"""The binaries that are extracted and returned along with their packages."""
+"""The binaries that pawl extracts from Debian or RPM packages, and returns in addition to the
+package files."""
 MAX_INDEX = 1 << 26
 """The maximum decompressed size of an index file in bytes. A typical index is about 100 KB."""
 
@@ -63,7 +64,8 @@ class _Repository(Protocol):
         ...
 
     async def fetch_file(self, relative_path: str, expected: str, name: str) -> tuple[Path, str]:
-        """Return a private copy of a file and its SHA-256. `expected` is "" or "sha256:…"."""
+        """Copy a file from the package repository to a private location, and return the copy's path
+        and SHA-256. `expected` is the expected checksum ("sha256:…"), or "" if it is unknown."""
         ...
 
 
@@ -154,7 +156,8 @@ class KubeletPackages:
     async def _compare_with_upstream(
         self, place: _Repository, binary: Path, request: Request, report: ProgressCallback
     ) -> None:
-        """Reject a binary that differs from the upstream release, unless the operator trusts it.
+        """Reject a packaged binary whose checksum differs from the upstream release, unless the
+        user has configured its repository as trusted.
 
         Vendors package their own builds. A signing key, a local directory or a custom source
         shows that the operator chose such a build; a TLS certificate alone does not.
@@ -271,7 +274,8 @@ class KubeletPackages:
         raise SourceUnavailable(f"the Release file of {place.base} lists no SHA-256 checksums")
 
     async def _release_text(self, place: _Repository, into: Path) -> str:
-        """Return the text of `InRelease` or `Release`; with a key, only its verified part."""
+        """Return the text of a Debian repository's `InRelease` or `Release` file. If a signing key
+        is configured, verify the signature and return only the signed text."""
         signature = None
         try:
             data = await place.read("InRelease", MAX_INDEX)

@@ -112,7 +112,8 @@ def rewrite(text: str, variable: str, flags: Sequence[str]) -> str:
 
 
 def _rewrite_prefixed(text: str, variable: str, assignments: Sequence[str]) -> str:
-    """Replace all assignments that have the given prefix, keeping existing ones in position."""
+    """Return an environment file in which the variables with the given prefix are replaced by
+    `assignments`. A variable that is already in the file keeps its position."""
     remaining = {line.partition("=")[0]: line for line in assignments}
     lines: list[str] = []
     for existing in _logical_lines(text):

@@ -1,4 +1,5 @@
-"""Extract binaries from a host's container images, and detect when an image tag has moved.
+"""Extract binaries from a host's container images, and detect when a tag refers to a different
+image than before.
 
 A manifest refers to its image by tag. The kubelet removes unused images under disk pressure, and
 pulling the tag again may return a different image. pawl therefore stores the image ID, a hash that
@@ -64,7 +65,8 @@ async def extract(
 
 
 async def preferred_name(hosts: SshHosts, host: str, image: str) -> str:
-    """Return the name under which the host should run an image of the Kubernetes project.
+    """Return the reference that a host should use for an official Kubernetes image, in either the
+    current registry (registry.k8s.io) or the frozen one (k8s.gcr.io).
 
     Images are pulled from the current registry. The name in the frozen registry is used only if
     the host has the image under that name alone, so that a rollback needs no pull.

@@ -35,14 +35,16 @@ _BOM = "\ufeff"
 _SHELLS = ("sh", "bash", "ash", "dash")
 _STRING, _INTEGER = "tag:yaml.org,2002:str", "tag:yaml.org,2002:int"
 _MAX_NODES = 20_000
-"""Limit on YAML nodes after aliases are expanded. kubeadm's manifests have about 300."""
+"""The maximum number of YAML nodes in a static pod manifest after aliases are expanded. kubeadm's
+manifests have about 300."""
 
 _Edit = tuple[int, int, str]
-"""The start index, end index and replacement of a range of text."""
+"""A text edit, which consists of a start index, an end index and the replacement text."""
 
 
 class ManifestError(StepFailed):
-    """A manifest cannot be read or edited safely. `reason` is the cause alone."""
+    """A static pod manifest cannot be read or edited safely. `reason` holds only the cause, without
+    the rest of the error message."""
 
     def __init__(self, component: str, reason: str) -> None:
         super().__init__(f"the manifest of {component} is not as kubeadm writes it: {reason}.")
@@ -114,8 +116,8 @@ class Manifest:
 
     @property
     def pulls(self) -> str:
-        """How the kubelet pulls the image at every pod start: by "tag", by "digest", or "" if it
-        uses the local image."""
+        """How the kubelet pulls the image each time the pod starts. The value is "tag" or "digest",
+        or "" if the kubelet uses the local image instead of pulling."""
         policy = _child(self._container, "imagePullPolicy")
         if policy is None or policy.value != "Always":
             return ""
@@ -137,11 +139,12 @@ class Manifest:
         return None
 
     def with_version(self, version: str) -> Manifest:
-        """Return the manifest with the image of another release from the same repository."""
+        """Return the pod manifest with its container image changed to another release from the same
+        image repository."""
         return self.with_image(image_of(self.image, version))
 
     def with_image(self, image: str) -> Manifest:
-        """Return the manifest with another image."""
+        """Return the pod manifest with its container image replaced."""
         expected = self._document()
         self._container_in(expected)["image"] = (_STRING, image)
         # Keep double quotes: the kubelet parses a file that starts like JSON only as JSON.
@@ -150,7 +153,8 @@ class Manifest:
         return self._edited([edit], expected, "its image")
 
     def with_flags(self, flags: Sequence[str]) -> Manifest:
-        """Return the manifest with exactly these flags, in this order.
+        """Return the pod manifest with the container's flags replaced by exactly these flags, in
+        this order.
 
         A changed flag stays in its list. New flags go to the end of `args`, or of `command` if
         there are no `args`.
@@ -202,8 +206,8 @@ class Manifest:
         return names.index(self.component) + 1 if self.component in names else 1
 
     def _align(self, pending: list[str]) -> tuple[list[str | None], list[str]]:
-        """Return the new value of each item of the container's command line (None deletes the
-        item), and the flags to append."""
+        """Compare the container's command line with the desired flags. Return the new value of each
+        existing argument (None deletes the argument), and the flags to append."""
         words = [word.value for word in self._words]
         first = self._first_flag(words)
         groups: list[list[str]] = []
@@ -235,7 +239,8 @@ class Manifest:
         appended: Sequence[str],
         result: Sequence[str],
     ) -> list[_Edit]:
-        """Return the edits that turn the list `field` into `result`."""
+        """Return the text edits to the pod manifest that change the container's `command` or `args`
+        list, as selected by `field`, to `result`."""
         sequence = cast(yaml.SequenceNode, _child(self._container, field))
         changed = [(word.node, value) for word, value in items if value != word.value]
         last = items[-1][0].node
@@ -263,19 +268,22 @@ class Manifest:
         return "\r\n" if "\r\n" in self._body else "\n"
 
     def _end(self, node: yaml.Node) -> int:
-        """Return the end of a scalar, without the line breaks that follow a block scalar."""
+        """Return the text position at which a YAML scalar ends, excluding the line breaks that
+        follow a block scalar."""
         start = node.start_mark.index
         return start + len(self._body[start : node.end_mark.index].rstrip())
 
     def _line_range(self, node: yaml.Node) -> tuple[int, int]:
-        """Return the start of a scalar's first line and of the line after its last."""
+        """Return the range of whole lines that a YAML scalar occupies, as start and end positions
+        in the text."""
         start = self._body.rfind("\n", 0, node.start_mark.index) + 1
         return start, f"{self._body}\n".index("\n", self._end(node)) + 1
 
     def _edited(
         self, edits: Sequence[_Edit], expected: dict[str, Any], description: str
     ) -> Manifest:
-        """Apply the edits, and raise `ManifestError` unless the result parses as `expected`."""
+        """Apply text edits to the pod manifest, and raise `ManifestError` unless the parsed result
+        equals `expected`."""
         body = self._body
         for start, end, text in sorted(edits, reverse=True):
             body = body[:start] + text + body[end:]
@@ -291,7 +299,8 @@ class Manifest:
         return changed
 
     def _document(self) -> dict[str, Any]:
-        """Return the whole document with aliases expanded and scalars as (tag, text).
+        """Return the pod manifest as nested dicts and lists, with YAML aliases expanded and each
+        scalar as a (tag, text) pair.
 
         If a key is duplicated, the last value wins, as it does for the kubelet.
         """
@@ -318,7 +327,8 @@ class Manifest:
         return document
 
     def _container_in(self, document: dict[str, Any]) -> dict[str, Any]:
-        """Return the component's container in a result of `_document`."""
+        """Return the entry of `spec.containers` that runs the component, from a pod manifest that
+        `_document` has parsed."""
         return cast(dict[str, Any], document["spec"]["containers"][self._position])
 
     def _find_container(self) -> tuple[int, yaml.Node, yaml.ScalarNode, list[_Word]]:

@@ -1,4 +1,5 @@
-"""Derive static pod facts from manifests (desired state) and the container runtime (actual).
+"""Determine the state of static pods from their manifests (desired state) and the container runtime
+(actual state).
 
 The input is the JSON output of `crictl ps -a` and `crictl images` (types.proto in k8s.io/cri-api).
 Only containers of the pod that the kubelet creates from the manifest are considered, such as
@@ -106,7 +107,8 @@ def _decoded(text: str, kind: type[_T]) -> _T:
 def facts_of(
     component: str, node: str, text: str, placed: Mapping[str, float], runtime: RuntimeState
 ) -> dict[str, Any]:
-    """Return the observed state of a static pod, as field values for `Installed`.
+    """Return the observed state of a static pod, as keyword arguments for the `Installed` struct
+    that describes a component on a host.
 
     Args:
         text: The pod's manifest.

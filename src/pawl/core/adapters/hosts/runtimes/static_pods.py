@@ -1,4 +1,5 @@
-"""The `Runtime` for kubeadm clusters, with static pods and a kubelet from a package.
+"""Installs, stops and starts the components of a kubeadm cluster, which are static pods and a
+kubelet from a package. Implements the `Runtime` interface.
 
 pawl stops a static pod by moving its manifest out of the kubelet's directory, edits the manifest
 there, and starts the pod by moving it back atomically. The old pod has therefore terminated before
@@ -44,7 +45,8 @@ START_SECONDS = 90.0
 This took 1 to 3 s in a test cluster, and 37 s while the kubelet's API server was unresponsive.
 """
 _CRICTL = CRICTL_PRELUDE + scripts.load("pod")
-"""The prelude of scripts that inspect a static pod. It takes a component and a pod name.
+"""Shell code that is prepended to every script that inspects a static pod. Its arguments are a
+component name and a pod name.
 
 The pod name distinguishes the container from others with the same name in kube-system, such as a
 second scheduler.
@@ -66,7 +68,8 @@ A binary is skipped if it has no package, or if its package has another format.
 
 
 class StaticPods:
-    """`Runtime` for static pods. The kubelet's unit is delegated to `Units`."""
+    """Manages the components that run as static pods. Operations on the kubelet, which is a systemd
+    unit, are delegated to `Units`."""
 
     def __init__(self, hosts: SshHosts, layout: LayoutConfig, timeouts: TimeoutConfig) -> None:
         self._hosts = hosts
@@ -77,7 +80,8 @@ class StaticPods:
         """The monotonic time at which each pod's container was seen to exit, by host and
         component."""
         self._images: dict[tuple[str, str], str] = {}
-        """The results of `images.preferred_name`, by host and image."""
+        """A cache of the image reference that each host should use (see `images.preferred_name`),
+        by host and image."""
 
     def delivery(self, component: str) -> Delivery:
         if self._layout.is_pod(component):
@@ -124,8 +128,8 @@ class StaticPods:
     async def _upload(
         self, host: str, component: str, directory: str, files: Sequence[StagedFile]
     ) -> None:
-        """Upload files to a new directory on a host, except binaries it can extract from
-        packages."""
+        """Upload release files to a new directory on a host. Binaries that the host can extract
+        from the uploaded packages are not uploaded separately."""
         packages = [f for f in files if f.name.endswith(PACKAGE_SUFFIXES)]
         others = [f for f in files if f not in packages]
         if packages:
@@ -333,14 +337,15 @@ class StaticPods:
     async def _run_pod_script(
         self, host: str, component: str, script: str, *more: str, seconds: float = 0.0
     ) -> str:
-        """Run a read-only script that starts with the `_CRICTL` prelude, and return its output."""
+        """Run a read-only script on a host to inspect a static pod, and return its output. The
+        script must start with the shared shell code in `_CRICTL`."""
         node = (await self._hosts.connections.inventory.find(host)).node_name
         argv = ["/bin/sh", "-c", script, "sh", component, f"{component}-{node}", *more]
         return await self._hosts.query(host, argv, seconds=seconds)
 
     async def _manifest(self, host: str, component: str) -> Manifest:
-        """Return the manifest for the pod's next start: the edited copy, or else the active
-        file."""
+        """Return the manifest that a static pod will use at its next start. This is pawl's edited
+        copy if there is one, and otherwise the active manifest."""
         for path in (
             self._saved_manifest_path(component, "pod"),
             self._layout.flags_file(component),
@@ -365,5 +370,7 @@ class StaticPods:
             await self._hosts.write_file(host, staged_path, before.text, after.text, epoch)
 
     def _saved_manifest_path(self, component: str, which: str) -> str:
-        """Return the path at which guard.sh saves the next ("pod") or old ("before") manifest."""
+        """Return the path on a host of a saved copy of a static pod's manifest, which guard.sh
+        writes. `which` is "pod" for the manifest of the next start, or "before" for the previous
+        manifest."""
         return f"{self._layout.epoch_file}.stopped/{component}/{which}.yaml"

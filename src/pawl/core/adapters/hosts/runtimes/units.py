@@ -1,4 +1,5 @@
-"""The `Runtime` for components that run as systemd units from standalone binaries.
+"""Installs, stops and starts components that run as systemd units from standalone binaries.
+Implements the `Runtime` interface.
 
 Each version has its own directory under `layout.root`. The `current` link points to the version
 that the unit starts, and an environment file contains the flags (docs/reference/configuration.md,
@@ -41,7 +42,7 @@ It polls /proc, because each `systemctl` call takes 15 ms of CPU time from the c
 shutting down.
 """
 KILLED = (-1, 124)
-"""The values of `RemoteResult.code` that mean `timeout` killed the command.
+"""The exit statuses of a remote command that mean the `timeout` utility killed it.
 
 GNU timeout is itself killed by the SIGKILL (-1). The uutils version (Ubuntu 25.10 and later) exits
 with 124.
@@ -49,7 +50,8 @@ with 124.
 
 
 class Units:
-    """The `Runtime` for systemd units. It makes changes through the guard script on each host."""
+    """Manages the components that run as systemd units. It makes every change through pawl's
+    fencing script (guard.sh) on the host."""
 
     def __init__(
         self,
@@ -85,7 +87,8 @@ class Units:
         *,
         force: bool = False,
     ) -> None:
-        """Stage a release under `layout.root` on a host, unless it is already staged.
+        """Upload a release's binaries to the directory `layout.root` on a host without activating
+        them, unless they are already there.
 
         Args:
             populate: Puts the files in the given temporary directory on the host. They are verified
@@ -121,7 +124,8 @@ class Units:
     async def upload_files(
         self, host: str, component: str, directory: str, files: Sequence[StagedFile]
     ) -> None:
-        """Upload files to a new directory on a host, or copy them from their installed location."""
+        """Upload release files to a new directory on a host. If the host already has them
+        installed, copy them from that location instead."""
         binary = self._layout.binary_path(component)
         if binary and all(f.path is None for f in files):
             names = [f.name for f in files]
@@ -143,7 +147,8 @@ class Units:
         return staged | installed if installed_version == version else staged
 
     def _directory(self, component: str, version: str) -> str:
-        """Return the directory of a release. Raises `StepFailed` if it is outside `layout.root`."""
+        """Return the directory on a host that holds a release's binaries. Raises `StepFailed` if it
+        is outside the configured root directory (`layout.root`)."""
         if any("/" in name or name == ".." for name in (component, version)):
             raise StepFailed(f"{component!r} {version!r} is not a valid component and version.")
         return posixpath.join(self._layout.root, component, version)
@@ -160,7 +165,8 @@ class Units:
         )
 
     async def _installed_release(self, host: str, component: str) -> tuple[str, FileChecksums]:
-        """Return the version of the regular file that a unit starts, and its release's checksums.
+        """Return the version of the binary that a systemd unit starts, when that binary is a
+        regular file rather than a link, and the checksums of its release.
 
         The checksums cover the release's binaries in the same directory. Returns ("", {}) if the
         file does not exist.

@@ -6,5 +6,6 @@ from importlib import resources
 
 
 def load(*names: str) -> str:
-    """Return these files of this package, named without `.sh`, as one script."""
+    """Concatenate the named shell scripts of this package into one script. The names omit the `.sh`
+    extension."""
     return "".join(resources.files(__name__).joinpath(f"{name}.sh").read_text() for name in names)

@@ -27,7 +27,7 @@ _SEVERITY: tuple[Expiry, ...] = ("harmless", "degraded", "fatal")
 
 @dataclass
 class Leaf:
-    """A component's own certificate, followed by its intermediates."""
+    """A component's own TLS certificate, followed by its intermediate CA certificates."""
 
     where: str
     chain: Sequence[x509.Certificate]
@@ -46,7 +46,8 @@ class Kubeconfig:
 
 @dataclass
 class Inspector:
-    """Reads the files of one component, and collects its certificates and problems.
+    """Reads the files that one component needs at startup, and collects its certificates and any
+    problems that would affect a restart.
 
     Attributes:
         mounts: Host paths by container path for a static pod; None for a systemd unit.
@@ -71,7 +72,7 @@ class Inspector:
         self.problems.append(problem)
 
     def read(self, mode: Mode, path: str) -> File:
-        """Return a required file, and report it if it is missing.
+        """Return a file that a component needs at startup, and record a problem if it is missing.
 
         `path` is the path that the component uses. A file in a pod's image is not inspected.
         """
@@ -85,27 +86,30 @@ class Inspector:
         return file
 
     def document(self, mode: Mode, path: str) -> File:
-        """Return a required YAML file, and report it if it cannot be parsed."""
+        """Return a YAML file that a component needs at startup, and record a problem if it cannot
+        be parsed."""
         file = self.read(mode, path)
         if error := file.yaml_error:
             self.report("invalid", file.path, error)
         return file
 
     def bundle(self, file: File, where: str = "") -> Sequence[x509.Certificate]:
-        """Record and return the certificate authorities in a file."""
+        """Return the CA certificates in a file, and add them to the component's list of CA
+        bundles."""
         if certificates := self._certificates(file, where or file.path, "CA certificate"):
             self.bundles.append((where or file.path, certificates))
         return certificates
 
     def private_key(self, file: File, where: str = "") -> None:
-        """Report a key file without a complete private key."""
+        """Record a problem if a key file does not contain a complete private key."""
         if file.ok and file.key in ("none", "truncated"):
             self.report("invalid", where or file.path, "contains no complete private key")
 
     def pair(
         self, certificate: File, key: File, expiry: Expiry = "fatal", where: str = ""
     ) -> Leaf | None:
-        """Record a certificate, and report a private key that does not belong to it."""
+        """Add a certificate to the component's list of certificates, and record a problem if the
+        private key does not match it."""
         where = where or certificate.path
         chain = self._certificates(certificate, where, "certificate")
         key_where = where if "#" in key.path else key.path

@@ -1,4 +1,4 @@
-"""The files of one host, as `read.sh` reports them."""
+"""Holds the files that the script `read.sh` has read from one host."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ Mode = Literal["path", "text", "yaml", "pem", "drop-ins", "manifests", "unit"]
 
 @dataclass(frozen=True)
 class File:
-    """One file as reported by `read.sh`. The script's header describes the fields."""
+    """The path, status and content of one file on a host, as read by the script `read.sh`. The
+    script's header describes the fields."""
 
     path: str
     status: str = "unknown"
@@ -71,7 +72,8 @@ class Files:
         self._pending: dict[tuple[str, str], None] = {}
 
     def get(self, mode: Mode, path: str) -> File:
-        """Return a file. Its status is "unknown" if it was not read yet or cannot be read."""
+        """Return a host's file from the cache, or queue it to be read. Its status is "unknown" if
+        it has not been read yet or cannot be read."""
         if (mode, path) in self._files:
             return self._files[mode, path]
         # systemd and the kubelet expand $ and %, so the real path is not known.
@@ -81,7 +83,8 @@ class Files:
         return File(path)
 
     def take_requests(self) -> list[str]:
-        """Return the arguments of `read.sh` for the pending files, and mark them as requested."""
+        """Return the command-line arguments that make the script `read.sh` read the queued files
+        from the host, and mark those files as requested."""
         requests = list(self._pending)[:_MAX_REQUESTS]
         self._pending.clear()
         self._files |= {(mode, path): File(path) for mode, path in requests}

@@ -1,4 +1,5 @@
-"""Inspect the startup inputs of all components on a host, and add the results to its facts."""
+"""Inspect the files that the components on a host need at startup, and add the results to the
+host's observed state."""
 
 from __future__ import annotations
 
@@ -23,10 +24,12 @@ from pawl.core.preflight.host_config.static_pod import to_host_path
 
 ADMIN_KUBECONFIG = "/etc/kubernetes/admin.conf"
 _MAX_ROUNDS = 6
-"""The maximum depth of file references: unit, process, configuration, kubeconfig, certificate."""
+"""The maximum number of rounds of reading files that refer to other files. The longest chain leads
+from a systemd unit through its process, configuration file and kubeconfig to a certificate."""
 _MAX_OUTPUT = 8 << 20
 _CLIENTS = ("kubelet", "kube-controller-manager", "kube-scheduler")
-"""The components whose API server address `Host.api_server_urls` records."""
+"""The components for which pawl records the URL of the API server that they connect to, in
+`Host.api_server_urls`."""
 
 _CA_SUFFIXES = ("ca-file", "cafile", "certificate-authority")
 _KEY_SUFFIXES = {"cert-file": "key-file", "certfile": "keyfile", "client-certificate": "client-key"}
@@ -54,7 +57,8 @@ _DEFAULT_PLUGINS = (
 
 
 async def read(connections: Connections, host: Host, layout: LayoutConfig, timeout: float) -> Host:
-    """Return the host's facts with its certificates, manifests and startup problems.
+    """Read the files that a host's components need at startup. Return the host's state with the
+    certificates, manifests and problems that were found.
 
     Raises:
         Unreachable: The host did not respond, or its output is malformed.
@@ -81,8 +85,8 @@ async def read(connections: Connections, host: Host, layout: LayoutConfig, timeo
 
 
 def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
-    """Return the host's facts based on the files that have been read so far, and request the files
-    that are still missing."""
+    """Check the startup files that have been read from a host so far, and return the host's state
+    with the results. Any other files that the check needs are queued to be read."""
     inspectors, identity, api_trust, audit_log = [], None, None, None
     has_pods = any(installed.pod for installed in host.installed)
     for installed in host.installed:

@@ -1,4 +1,4 @@
-"""Check what a kubelet reads, and requires of its host, when it starts.
+"""Check the files and host settings that a kubelet needs in order to start.
 
 Sources in kubernetes/kubernetes: cmd/kubelet/app/server.go (configuration and TLS),
 pkg/kubelet/certificate/bootstrap/bootstrap.go (credentials) and
@@ -66,7 +66,8 @@ class Settings:
         self._files.append(file)
 
     def get(self, flag: str, field: str, default: str = "") -> Value:
-        """Return the effective value of the setting with this flag and this dotted field name."""
+        """Return the effective value of a kubelet setting, given its command-line flag and its
+        dotted field name in the configuration file."""
         if value := self.launch.get(flag):
             return value
         for file in reversed(self._files):
@@ -76,7 +77,8 @@ class Settings:
         return Value(default, self.launch.text("config") or flags.where)
 
     def path(self, flag: str, field: str) -> str:
-        """Return a setting that is a path. In a file, it can be relative to `--config`."""
+        """Return a kubelet setting that holds a path. A path in a configuration file can be
+        relative to the `--config` file."""
         text = self.get(flag, field).text
         return text if self.launch.get(flag) else relative_to(self.launch.text("config"), text)
 
@@ -84,7 +86,8 @@ class Settings:
 def inspect(
     inspector: Inspector, launch: Launch, hostname: str, manifests: str
 ) -> KubeletIdentity | None:
-    """Report a kubelet's startup problems to the inspector, and return its identity.
+    """Record the problems that would affect a kubelet's next start in `inspector`, and return the
+    node name and credentials that the kubelet would use.
 
     Args:
         manifests: The directory of the host's control plane pods; "" if it has none.
@@ -109,7 +112,8 @@ def _cert_dir(launch: Launch) -> str:
 
 
 def _check_client_credentials(inspector: Inspector, settings: Settings) -> Kubeconfig:
-    """Check the kubeconfig and its fallbacks; return the credentials that the kubelet will use.
+    """Check the kubelet's kubeconfig, bootstrap kubeconfig and rotated client certificate, and
+    return the credentials that the kubelet will use.
 
     With `--bootstrap-kubeconfig`, the kubelet requires a valid kubeconfig or else the bootstrap
     file, even if it has a valid rotated certificate. kubeadm deletes the bootstrap file.
@@ -170,7 +174,8 @@ def _check_referenced_files(inspector: Inspector, settings: Settings) -> None:
 
 
 def _check_self_signed_pair(inspector: Inspector, stem: str) -> None:
-    """Check the default serving certificate, which is generated if both files are absent."""
+    """Check the kubelet's self-signed serving certificate and its key. The kubelet generates them
+    only if both files are absent."""
     certificate, key = (inspector.files.get("pem", f"{stem}.{end}") for end in ("crt", "key"))
     if key.ok:
         inspector.read("pem", certificate.path)

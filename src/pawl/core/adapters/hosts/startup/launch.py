@@ -16,7 +16,8 @@ from pawl.core.preflight.host_config.units import Unit, flags_of
 _PRE_START = re.compile(r"^[ \t]*ExecStartPre\s*=.*", re.MULTILINE)
 _COMMENT = re.compile(r"^[ \t]*[#;].*\n", re.MULTILINE)
 _MUST_EXIST = ("File", "Directory", "Socket")
-"""hostPath types that the kubelet does not create."""
+"""The hostPath volume types whose path must already exist, because the kubelet does not create
+it."""
 
 
 @dataclass(frozen=True)
@@ -55,12 +56,14 @@ class Launch:
 
 
 def from_flags(component: str, flags: Iterable[str], where: str) -> Launch:
-    """Build a `Launch` from flags that are all defined in the file `where`."""
+    """Return a component's startup flags as a `Launch` object, and record the file `where` as the
+    source of every flag."""
     return Launch(FlagUse(component=component, flag=flag, path=where) for flag in flags)
 
 
 def of_pod(inspector: Inspector, manifest: File) -> Launch:
-    """Return a static pod's startup flags, set the inspector's mounts, and check its volumes."""
+    """Return the flags in a static pod's manifest. Also check that its hostPath volumes exist, and
+    store its volume mounts in `inspector`."""
     for volume in (manifest.document.get("spec", "volumes") or EMPTY).items():
         if volume.text("hostPath", "type") in _MUST_EXIST:
             inspector.read("path", volume.text("hostPath", "path"))
