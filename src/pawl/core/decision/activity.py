@@ -11,7 +11,8 @@ only counted."""
 
 
 def current_activity(view: RunState, now: float) -> str | None:
-    """Return the longest-lasting activities and their durations on one line, or None if idle."""
+    """Return a one-line status that lists the longest-running activities of a run with their
+    durations, or None if the run is idle."""
     oldest = sorted(view.activities.items(), key=lambda item: item[1].since)
     parts = []
     for step, activity in oldest[:MAX_STEPS]:

@@ -11,12 +11,14 @@ from pawl.core.model.settings.policy import PolicyConfig
 
 
 def approval_names(plan: Plan) -> tuple[str, ...]:
-    """Return the names of a plan's approvals: "plan", then those of its points of no return."""
+    """Return the names of the approvals that a plan has: "plan" for the plan itself, followed by
+    the approval name of each point of no return."""
     return ("plan", *dict.fromkeys(s.approval for s in plan.steps if s.approval))
 
 
 def plans_since_last_run(plans: Iterable[str], ran: Collection[str]) -> tuple[str, ...]:
-    """Return the digests in `plans` (newest first) that are newer than every plan in `ran`.
+    """Return the digests of the plans that are newer than every plan that has been run. `plans`
+    lists all digests, newest first, and `ran` holds the digests of those that were run.
 
     A plan that was approved before an earlier upgrade ran is obsolete.
     """

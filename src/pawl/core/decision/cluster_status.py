@@ -46,7 +46,8 @@ NO_PLAN = ClusterStatus(kind="idle", why="No plan exists. Make one with: pawl pl
 def status_of_plan(
     plan: Plan, view: RunState, now: float, policy: PolicyConfig, *, alive: bool
 ) -> ClusterStatus:
-    """Return the status of a cluster whose plan has not started or has not finished running.
+    """Return the upgrade status of a cluster whose plan has not started or has not finished
+    running.
 
     `alive` is whether a runner process is still working on the run.
     """
@@ -76,7 +77,8 @@ def accept_command(run: str) -> str:
 
 
 def status_awaiting_acceptance(plan: str, run: str, why: str) -> ClusterStatus:
-    """Return the status of a cluster whose completed run blocks other clusters because of `why`."""
+    """Return the fleet status of a cluster whose upgrade has completed, but with a problem (`why`)
+    that blocks the upgrade of other clusters until an operator accepts it."""
     why = f"The upgrade is complete, but blocks other clusters: {why}"
     return ClusterStatus(kind="approval", why=why, plan=plan, run=run, pending_approvals=(run,))
 

@@ -1,4 +1,4 @@
-"""Decides a run's next action: `decide(plan, view, state, now, policy)`.
+"""Decides whether an upgrade run starts a step, waits, halts or is complete.
 
 The function is pure and total. For any plan, history and cluster state it returns Start, Wait, Halt
 or Done, with a message that an operator can act on. The CLI, the log and the tests all use that
@@ -40,8 +40,9 @@ from pawl.core.preflight import drift, interrupted, invariants, quorum
 from pawl.core.scheduling import scheduling
 
 SNAPSHOT_MAX_AGE_SECONDS = 600.0
-"""The maximum age in seconds of the etcd snapshot at a point of no return. If the snapshot is older
-and no later step has started, a resumed run repeats the point of no return."""
+"""The maximum age in seconds of the etcd snapshot that is taken before a point of no return. If a
+run resumes with an older snapshot and no later step has started, it repeats the point of no
+return."""
 POLL_SECONDS = 1.0
 """Seconds between polls while a run waits for the cluster."""
 
@@ -82,7 +83,8 @@ Decision = Start | Wait | Halt | Done
 
 
 def completed_steps(plan: Plan, view: RunState, state: ClusterState) -> frozenset[str]:
-    """Return the IDs of the steps whose result is in effect and whose dependencies are all done.
+    """Return the IDs of a plan's completed steps. A step is complete if its result is in effect and
+    all the steps that it depends on are complete.
 
     A result that appears early, such as a leader election or a manual member upgrade, does not
     count until the step's dependencies are done. Otherwise the following steps would start too
@@ -103,7 +105,8 @@ def completed_steps(plan: Plan, view: RunState, state: ClusterState) -> frozense
 
 
 def _expired_points_of_no_return(plan: Plan, view: RunState, now: float) -> set[str]:
-    """Return the points of no return that must be repeated because their snapshot is too old.
+    """Return the IDs of the point-of-no-return steps that must be repeated because the etcd
+    snapshot that was taken for them is too old.
 
     This applies if an earlier runner process passed the point and no later step has started.
     """
@@ -128,7 +131,8 @@ def _expired_points_of_no_return(plan: Plan, view: RunState, now: float) -> set[
 
 
 def _is_satisfied(step: Step, view: RunState, state: ClusterState, changed: int) -> bool:
-    """Return whether a step's result is in effect, according to the cluster or else the journal.
+    """Return whether a step has achieved its result. The cluster state decides this, and the
+    journal is used for results that the cluster state cannot show.
 
     A soak or approval step must be repeated if it completed before the last change that it guards.
     """
@@ -273,7 +277,8 @@ def _may_start(
 def _wait_for_metric_checks(
     plan: Plan, step: Step, view: RunState, now: float, policy: PolicyConfig
 ) -> Wait | Halt | None:
-    """Return a Wait or Halt if metric checks hold back the next batch of nodes, otherwise None.
+    """Return a decision to wait or halt if the metric checks do not yet allow the next batch of
+    nodes to be upgraded, otherwise None.
 
     A failed check has already paused the run. If the checks are still inconclusive after
     `policy.metric_checks.soak_extension`, the run halts so that an operator can decide. Events are
@@ -314,7 +319,8 @@ def _wait_for_metric_checks(
 def _wait_for_recovery(
     problem: str, step: Step, view: RunState, now: float, policy: PolicyConfig
 ) -> Wait | Halt:
-    """Return a Wait for a cluster problem, or a Halt after `policy.recovery_timeout` seconds."""
+    """Return a decision to wait for the cluster to recover from a problem, or to halt the run once
+    it has waited for `policy.recovery_timeout` seconds."""
     since = view.waiting_since
     if since is not None and now - since >= policy.recovery_timeout:
         return Halt(
@@ -396,8 +402,8 @@ def _control_plane_blocker(action: Action, state: ClusterState) -> str | None:
 
 
 def _node_blocker(node: str, state: ClusterState, running: list[Step]) -> str | None:
-    """Return a message if other nodes are not Ready, so that `node` must stay in service, or
-    None."""
+    """Return a message if `node` cannot be taken out of service because other nodes are not Ready,
+    otherwise None."""
     busy = {node, *(s.action.node for s in running)}
     not_ready = [n.name for n in state.nodes if not n.ready and n.name not in busy]
     if not_ready:

@@ -1,4 +1,5 @@
-"""Evaluates the condition of a soak or approval step, such as "only etcd-1 is still old".
+"""Evaluates the condition that a soak or approval step places on the running versions, such as
+"every etcd member except etcd-1 has been upgraded".
 
 The planner writes the condition into the plan, where the approver can read it. The step asserts it
 at its start and at its end. Once a component that the step held back has been upgraded, the step is
@@ -14,7 +15,8 @@ from pawl.core.model.version import Minor, has_reached
 
 
 def describe_condition(guarded: CheckpointCondition) -> str:
-    """Return the condition in words: "etcd 3.6.14 runs on etcd-2 and not yet on etcd-1"."""
+    """Describe the condition of a soak or approval step as text, such as "etcd 3.6.14 runs on
+    etcd-2 and not yet on etcd-1"."""
     release, held = f"{guarded.component} {guarded.version}", ", ".join(guarded.held_back)
     if not guarded.new:
         return f"{release} does not run on {held} yet"
@@ -24,13 +26,15 @@ def describe_condition(guarded: CheckpointCondition) -> str:
 
 
 def unknown_version_message(guarded: CheckpointCondition, state: ClusterState) -> str | None:
-    """Return a message that names the hosts that report no version, or None if all report one."""
+    """Return a message that names the upgraded hosts on which the component does not report its
+    version, or None if it reports a version on all of them."""
     hosts = ", ".join(h for h, version in _new(guarded, state) if version is None)
     return f"{guarded.component} on {hosts} does not report its version." if hosts else None
 
 
 def unmet_reason(guarded: CheckpointCondition, state: ClusterState) -> str | None:
-    """Return a message if a host runs an older version than the condition requires, or None."""
+    """Return a message if a host runs an older version than a soak or approval step requires,
+    otherwise None."""
     for host, version in _new(guarded, state):
         if has_reached(version, "", guarded.version) is False:
             return f"{guarded.component} on {host} runs {version}, not {guarded.version}."
@@ -38,7 +42,8 @@ def unmet_reason(guarded: CheckpointCondition, state: ClusterState) -> str | Non
 
 
 def is_obsolete(guarded: CheckpointCondition, state: ClusterState) -> bool:
-    """Return whether a component that the soak or approval held back has since been upgraded."""
+    """Return whether a soak or approval step is obsolete, because a component whose upgrade had to
+    wait for that step has already been upgraded."""
     if guarded.emulated_version:
         old = Minor.parse(guarded.emulated_version)
         served = [

@@ -19,7 +19,8 @@ from pawl.core.model.text import single_line
 
 
 class RunAlert(msgspec.Struct, frozen=True, kw_only=True):
-    """A run event to announce, with a deduplication `key`, a heading and the next command."""
+    """An event in a run that operators are notified of. It has a `key` for deduplication, a
+    heading, and the command that the operator should run next."""
 
     key: str
     status: str
@@ -45,7 +46,8 @@ class RunNotification(Notification, frozen=True, kw_only=True):
 
 
 def alert_for(status: ClusterStatus, view: RunState) -> RunAlert | None:
-    """Return the event to announce for a cluster's status, or None if it needs no attention."""
+    """Return the event to notify operators of, based on a cluster's upgrade status, or None if the
+    cluster needs no attention."""
     plan, run = status.plan[:12], status.run
     if status.kind == "approval":
         name = status.pending_approvals[0]

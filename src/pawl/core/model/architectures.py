@@ -7,5 +7,6 @@ _GOARCH = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 def to_goarch(machine: str) -> str:
-    """Return "amd64" for "x86_64" and "arm64" for "aarch64". Other names are only lowercased."""
+    """Convert a CPU architecture name to its Go name: "x86_64" to "amd64" and "aarch64" to "arm64".
+    Other names are only lowercased."""
     return _GOARCH.get(machine.lower(), machine.lower())

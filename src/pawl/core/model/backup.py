@@ -15,11 +15,11 @@ from pawl.core.model.events import Evidence
 from pawl.core.model.names import OptionalVersion
 
 EVIDENCE = "backup"
-"""The evidence name under which the journal stores a `Backup`."""
+"""The name of the journal entries that record an etcd backup."""
 
 
 class Backup(msgspec.Struct, frozen=True, kw_only=True):
-    """A snapshot that was verified with a test restore.
+    """An etcd snapshot that was verified with a test restore.
 
     `path` is on the workstation, `size` is in bytes, `etcd` is the version of the source member,
     and `verification` describes the result of the test restore.
@@ -35,7 +35,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BackupRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """A backup with the run that created it and the Unix time of its creation."""
+    """An etcd backup, with the run that created it and the Unix time of its creation."""
 
     run: str
     at: float
@@ -43,7 +43,7 @@ class BackupRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def recorded_backups(evidence: Iterable[Evidence]) -> tuple[BackupRecord, ...]:
-    """Return the backups recorded in the evidence, in order.
+    """Return the etcd backups that these journal entries record, in order.
 
     Malformed records are skipped, so that they cannot cause a deletion.
     """
@@ -59,7 +59,8 @@ def recorded_backups(evidence: Iterable[Evidence]) -> tuple[BackupRecord, ...]:
 def expired_backups(
     existing: Sequence[BackupRecord], keep: int, open_runs: Collection[str]
 ) -> tuple[BackupRecord, ...]:
-    """Return the backups that can be deleted, given those whose files exist.
+    """Return the etcd backups that the retention policy allows pawl to delete, out of the backups
+    whose files still exist.
 
     The newest `keep` are retained, as are those of unfinished runs, which a rollback may need.
     """

@@ -27,15 +27,16 @@ class Binaries(msgspec.Struct, frozen=True, kw_only=True):
     files: dict[Name, Name]
     hosts: tuple[Name, ...] = ()
     architecture: str | msgspec.UnsetType = msgspec.UNSET
-    """The CPU architecture, set only if the hosts have several. The plan then installs these files
-    on `hosts`."""
+    """The CPU architecture of these binaries. It is set only if the cluster's hosts have different
+    architectures, and the plan then installs the binaries on the hosts listed in `hosts`."""
     verified_by: str = ""
-    """How the machine that created the plan verified a release that the plan installs. This text is
-    only displayed."""
+    """A description of how the release's binaries were verified when the plan was created. The text
+    is only displayed."""
 
     @property
     def released(self) -> bool:
-        """Return whether the plan installs these files, as opposed to finding them on hosts."""
+        """Return whether these checksums describe binaries that the plan installs, rather than
+        binaries that were already on the hosts."""
         return not self.hosts or bool(self.architecture)
 
     def is_for(self, place: HostComponent) -> bool:
@@ -53,12 +54,14 @@ class HostComponent(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def installed_checksums(binaries: Iterable[Binaries], place: HostComponent) -> FileChecksums:
-    """Return the checksums of a release that the plan installs at `place`; {} if it does not."""
+    """Return the checksums of the binaries that the plan installs for one host, component and
+    version, or {} if the plan does not install them."""
     return next((b.files for b in binaries if b.released and b.is_for(place)), {})
 
 
 def approved_checksums(binaries: Collection[Binaries], place: HostComponent) -> FileChecksums:
-    """Return the checksums of the files that may run at `place`, or {} for an unknown release.
+    """Return the checksums of the binaries that the plan allows for one host, component and
+    version, or {} if the plan does not include that version.
 
     A host that never had an old release, such as a new machine during a rollback, uses the
     checksums from the other hosts.
@@ -72,7 +75,8 @@ def approved_checksums(binaries: Collection[Binaries], place: HostComponent) -> 
 def checksums_for(
     binaries: Collection[Binaries], host: str, version: str, components: Iterable[str]
 ) -> dict[str, FileChecksums]:
-    """Return the approved checksums of a host's release, for each component that has any."""
+    """Return the binary checksums that the plan allows for a version on one host, by component.
+    Components without checksums are omitted."""
     found = {
         c: approved_checksums(binaries, HostComponent(host=host, component=c, version=version))
         for c in components

@@ -27,7 +27,7 @@ from pawl.core.model.text import escape_controls
 PASSWORD = re.compile(r"(?<=://)[^\s`/?#]*:[^\s`]*(?=@)|(?<=password=)[^&\s`]+")
 """Matches the credentials in a URL: "user:password", or the value of a password parameter."""
 NEXT_ACTION = "\nNext: "
-"""Starts the last line of an error message, which gives the operator's next action."""
+"""The prefix of the last line of an error message. That line gives the operator's next action."""
 
 
 class PawlError(Exception):
@@ -52,7 +52,7 @@ class ConfigError(PawlError):
 
 
 class Refused(PawlError):
-    """An operation is unsafe, and nothing was changed.
+    """pawl refused an operation because it is unsafe. Nothing was changed.
 
     `reasons` lists every reason. The error message groups reasons that differ only by object.
     """
@@ -68,8 +68,9 @@ class Busy(Refused):
     """Another pawl process is working on this cluster. The command can be retried later."""
 
     RETRY_AFTER = 15.0
-    """The seconds to wait before retrying a command on a locked cluster. This exceeds the Lease
-    duration, so a dead holder's Lease has expired by then."""
+    """The seconds to wait before retrying a command on a cluster that another process has locked.
+    This exceeds the duration of the lock's Lease, so the Lease of a crashed process has expired by
+    then."""
 
     def __init__(self, why: str) -> None:
         super().__init__([f"{why} Retry after {self.RETRY_AFTER:.0f} s."])
@@ -88,8 +89,8 @@ class Temporary(StepFailed):
 
 
 class CheckExpired(Temporary):
-    """A host rejected a command because its safety check was too old. Repeat the check and
-    retry."""
+    """A host rejected a command because too much time had passed since pawl checked that the
+    command was safe. The caller should repeat the check and retry."""
 
 
 class UnexpectedState(StepFailed):
@@ -97,7 +98,8 @@ class UnexpectedState(StepFailed):
 
 
 class Fenced(PawlError):
-    """Another pawl process holds the Lease or has a higher epoch.
+    """The current process has been fenced off, because another pawl process holds the cluster's
+    Lease or has a higher fencing epoch.
 
     `host` is the host that rejected the command ("" for the Lease), `epoch` is the epoch that it
     has accepted, and `file` is where it stores that epoch.
@@ -115,7 +117,8 @@ class JournalLost(PawlError):
 
 
 class Unreachable(PawlError):
-    """A source did not respond in time. Its state is unknown, which does not mean unhealthy."""
+    """A data source, such as a host or an API, did not respond in time. Its state is unknown, which
+    does not mean that it is unhealthy."""
 
 
 class ArtifactError(PawlError):

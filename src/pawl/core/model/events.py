@@ -1,4 +1,4 @@
-"""The events of the journal, which is an append-only list per run.
+"""The event types of the journal, an append-only log of everything that happens in a run.
 
 The journal records who did what and when. It is never the source of truth for the cluster's state,
 so losing it affects reports but not the safety of the cluster.
@@ -16,8 +16,8 @@ T = TypeVar("T")
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True, tag_field="event"):
-    """The base class of events. `at` is Unix time, `run` is the run ID, and `epoch` is the fencing
-    epoch of the writing process."""
+    """The base class of journal events. `at` is Unix time, `run` is the run ID, and `epoch` is the
+    fencing epoch of the process that wrote the event."""
 
     at: float
     run: str
@@ -30,18 +30,19 @@ class RunStarted(Event, frozen=True, kw_only=True, tag="run-started"):
     operator: str
     resumed: bool = False
     waits: bool = True
-    """Whether the process waits for the next maintenance window. If not, it exits, and its caller
-    (such as cron) starts it again."""
+    """Whether the runner process keeps running while it waits for the next maintenance window. If
+    not, it exits, and its caller (such as cron) starts it again."""
 
 
 class Approved(Event, frozen=True, kw_only=True, tag="approved"):
     digest: str
     name: str
-    """The subject of the approval: "plan", the name of a point of no return, permission to run
-    outside the maintenance windows, or the ID of a run whose problems are accepted."""
+    """The name of what was approved. It is "plan" for the plan itself, the name of a point of no
+    return, the name of the permission to run outside the maintenance windows, or the ID of a run
+    whose problems the operator accepts."""
     by: str
     why: str = ""
-    """The reason, for approvals that require one."""
+    """The operator's reason for the approval, for approvals that require one."""
 
 
 class StepStarted(Event, frozen=True, kw_only=True, tag="step-started"):
@@ -51,7 +52,8 @@ class StepStarted(Event, frozen=True, kw_only=True, tag="step-started"):
 
 
 class EffectIntended(Event, frozen=True, kw_only=True, tag="effect-intended"):
-    """Journaled before a side effect. After a crash, the effect may or may not have happened."""
+    """A journal event that pawl writes just before it makes a change. If the process crashes after
+    this event, the change may or may not have been made."""
 
     step: str
     effect: str
@@ -98,7 +100,8 @@ class Aborted(Event, frozen=True, kw_only=True, tag="aborted"):
 
 class RunEnded(Event, frozen=True, kw_only=True, tag="run-ended"):
     outcome: str
-    """One of "done", "paused", "waiting" (for a window), "aborted", "failed" or "interrupted"."""
+    """How the run ended: "done", "paused", "waiting" (for a maintenance window), "aborted",
+    "failed" or "interrupted"."""
     why: str = ""
 
 
@@ -111,14 +114,16 @@ class Quarantined(Event, frozen=True, kw_only=True, tag="quarantined"):
 
 
 class Evidence(Event, frozen=True, kw_only=True, tag="evidence"):
-    """A named JSON value that is stored for the report, such as an inventory or HashKV results."""
+    """A journal event that stores a named JSON value for the run's report, such as an inventory or
+    the results of etcd's HashKV call."""
 
     name: str
     data: str
 
 
 class HostStatus(msgspec.Struct, frozen=True):
-    """Evidence that a host became unreachable, became reachable again, or has a new boot ID."""
+    """A journal record that a host became unreachable, became reachable again, or rebooted (its
+    boot ID changed)."""
 
     EVIDENCE: ClassVar[str] = "host-status"
 
@@ -128,7 +133,7 @@ class HostStatus(msgspec.Struct, frozen=True):
 
 
 class Rollback(msgspec.Struct, frozen=True, kw_only=True):
-    """Evidence that a step rolled a component back automatically.
+    """A journal record that a step rolled a component back automatically.
 
     `started` is a Unix time. `error` is empty if the component became healthy on `version`.
     """
@@ -144,7 +149,7 @@ class Rollback(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class HealthChecksStarted(Event, frozen=True, kw_only=True, tag="metric-checks-started"):
-    """The metric health checks have started.
+    """The journal event that records that a run's metric checks have started.
 
     `blocking` is true if they can stop the run. Otherwise, `why` gives the reason.
     """
@@ -187,7 +192,8 @@ AnyEvent = (
 
 
 def decode_evidence(events: Iterable[Event], name: str, kind: type[T]) -> list[T]:
-    """Decode the evidence with this name as `kind`, skipping malformed entries."""
+    """Return the values that the journal's `Evidence` events store under `name`, decoded as the
+    type `kind`. Malformed values are skipped."""
     values = []
     for event in events:
         if isinstance(event, Evidence) and event.name == name:

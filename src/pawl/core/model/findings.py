@@ -15,8 +15,8 @@ from pawl.core.model.text import single_line
 
 
 class Severity(enum.StrEnum):
-    """A blocker prevents the plan. A warning is displayed, and is accepted by approving the
-    plan."""
+    """The severity of a finding. A blocker prevents pawl from creating a plan. A warning is
+    displayed, and the operator accepts it by approving the plan."""
 
     INFO = "info"
     WARNING = "warning"
@@ -24,12 +24,13 @@ class Severity(enum.StrEnum):
 
     @property
     def rank(self) -> int:
-        """Return a sort key that puts the most severe first."""
+        """Return a sort key that puts the most severe findings first."""
         return ("blocker", "warning", "info").index(self)
 
     @property
     def lowered(self) -> Severity:
-        """Return the next lower severity, which applies to waived findings and stale evidence."""
+        """Return the next lower severity. It is used for findings that are waived or based on
+        outdated data."""
         return Severity.WARNING if self is Severity.BLOCKER else Severity.INFO
 
 
@@ -58,7 +59,8 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
     uid: str = ""
 
     def __post_init__(self) -> None:
-        """Escape the text fields, because they contain names and text from cluster objects."""
+        """Escape control characters in the finding's text fields, because they contain untrusted
+        names and text from cluster objects."""
         for name in ("subject", "message", "remedy", "where"):
             force_setattr(self, name, single_line(getattr(self, name)))
 
@@ -68,7 +70,8 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
 
     @property
     def effective_severity(self) -> Severity:
-        """Return the severity that determines the exit code."""
+        """Return the finding's severity, lowered by one level if the finding is waived. This
+        severity determines the command's exit code."""
         return self.severity.lowered if self.waived else self.severity
 
     def sentence(self) -> str:
@@ -87,7 +90,8 @@ def finding(
     minor: str = "",
     where: str = "",
 ) -> Finding:
-    """Create a blocker, or a warning if `warn` is set. `code` omits the "PAWL-" prefix."""
+    """Create a finding that blocks the upgrade, or only a warning if `warn` is set. `code` is the
+    finding code without the "PAWL-" prefix."""
     return Finding(
         code=f"PAWL-{code}",
         severity=Severity.WARNING if warn else Severity.BLOCKER,

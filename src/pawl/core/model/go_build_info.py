@@ -31,7 +31,8 @@ _INLINE, _BIG = 2, 1
 _LOAD, _WRITABLE = 1, 2
 
 Range = tuple[int, int]
-"""The (offset, length) to read next. The caller may return fewer bytes at the end of the file."""
+"""The byte range (offset, length) of the binary that the parser needs next. The caller may supply
+fewer bytes at the end of the file."""
 BuildInfoParser = Generator[Range, bytes, "BuildInfo"]
 
 
@@ -151,7 +152,8 @@ class _Elf:
             raise NotGo("it is truncated") from error
 
     def loads(self, table: bytes) -> list[tuple[int, int, int, int]]:
-        """Return (flags, file offset, address, size in the file) of each loaded segment."""
+        """Return the flags, file offset, virtual address and file size of each loadable segment of
+        the ELF binary."""
         found = []
         for i in range(self.segments):
             entry = table[i * self.segment_size : (i + 1) * self.segment_size]
@@ -165,7 +167,8 @@ class _Elf:
 
 
 def _find_build_info(elf: _Elf) -> Generator[Range, bytes, int | None]:
-    """Return the file offset of the build information, from its section or by scanning the data."""
+    """Return the file offset of the Go build information in an ELF binary. It is found through the
+    section table or, failing that, by scanning the binary's data."""
     if 0 < elf.sections <= MAX_SECTIONS:
         table = yield (elf.sections_at, elf.sections * elf.section_size)
         entries = []
@@ -248,7 +251,8 @@ def _offset(loads: list[tuple[int, int, int, int]], address: int) -> int:
 
 
 def parse(go: str, body: bytes) -> BuildInfo:
-    """Return the build information in a module list, with or without its sentinels."""
+    """Parse the module list that is embedded in a Go binary, with or without the sentinel bytes
+    that enclose it, and return the build information."""
     if len(body) >= 33 and body[-17:-16] == b"\n":
         body = body[16:-16]
     path = main = main_version = last = ""

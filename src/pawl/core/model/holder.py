@@ -1,11 +1,11 @@
-"""Format the identity of a lock holder for display."""
+"""Format the identity of the process that holds a cluster's lock, for display."""
 
 from __future__ import annotations
 
 
 def describe_holder(holder: str) -> str:
-    """Return "process 4711 on vm" for an identity from `engine.identity`, or other text
-    unchanged."""
+    """Format the identity of a pawl process (from `engine.identity`) for display, such as "process
+    4711 on vm". Text in any other format is returned unchanged."""
     match holder.split("/"):
         case [host, _, _, pid, _]:
             return f"process {pid} on {host}"

@@ -26,7 +26,8 @@ automatic restart."""
 
 
 def relevant_lines(log: str) -> list[str]:
-    """Return the last distinct error lines, or the last lines if none is an error.
+    """Return the last distinct error lines of a component's log, or its last lines if it contains
+    no errors.
 
     Lines from before the unit's last requested stop are ignored if any lines follow it, because
     they come from the previous release. The result is redacted, escaped and shortened, so it is

@@ -6,7 +6,8 @@ import msgspec
 
 
 class Notification(msgspec.Struct, frozen=True, kw_only=True):
-    """A message for `owner`, with the email addresses in `to`.
+    """A notification for the person or team named in `owner`. `to` holds the recipients' email
+    addresses.
 
     `id` stays the same on retries, so that a receiver can detect duplicates.
     """
@@ -20,15 +21,16 @@ class Notification(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def route(self) -> str:
-        """Return the notifier's name and the recipients."""
+        """Return the notification's destination as text: the name of the notification channel,
+        followed by the recipients."""
         return " ".join((self.notifier, *self.to))
 
     @property
     def subject(self) -> str:
-        """Return a one-line summary."""
+        """Return a one-line summary of the notification."""
         raise NotImplementedError
 
     @property
     def text(self) -> str:
-        """Return the body as plain text."""
+        """Return the body of the notification as plain text."""
         raise NotImplementedError

@@ -29,11 +29,11 @@ EstimateSource = Literal["default", "pods", "runs", "setting", "fixed"]
 """The source of a step's time estimate (see `pawl.core.scheduling.predict`)."""
 SCHEMA = 17
 KEEP = "keep"
-"""The value that replaces an etcd version to leave etcd unchanged."""
+"""The keyword that an operator passes instead of an etcd version to leave etcd unchanged."""
 
 
 class RollbackPath(msgspec.Struct, frozen=True, kw_only=True):
-    """The rollback that `pawl rollback` performs once a step is complete.
+    """Describes how `pawl rollback` would revert the upgrade after a given step has completed.
 
     `name` is "old-binary", "old-nodes", "old-add-on", "downgrade", "downgrade-cancel", "upgrade",
     "best-effort", "snapshot" or "none". `description` describes it in a sentence. Both come from
@@ -71,7 +71,8 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
-    """The requested upgrade. Versions are exact releases, or "" to leave that product unchanged."""
+    """The upgrade that the operator requested. The Kubernetes and etcd versions are exact releases,
+    or "" to leave that product unchanged."""
 
     kubernetes: OptionalVersion = ""
     etcd: OptionalVersion = ""
@@ -82,20 +83,22 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     only: tuple[Literal["etcd", "control-plane", "nodes"], ...] = ()
     pool: OptionalName = ""
     allow_untested: bool = False
-    """Whether the target may be a minor version that the release data does not cover."""
+    """Whether the plan may upgrade to a minor version that pawl's data about Kubernetes and etcd
+    releases does not cover."""
     etcd_choice: Literal["kubeadm", "keep"] | msgspec.UnsetType = msgspec.UNSET
     """How the etcd target was chosen: "kubeadm" if pawl defaulted to kubeadm's etcd version, and
     "keep" if the operator opted out of that default."""
 
     @property
     def requested(self) -> dict[str, str]:
-        """Return the versions by product as the operator stated them, without defaults."""
+        """Return the Kubernetes and etcd versions that the operator explicitly requested, omitting
+        versions that pawl chose by default."""
         etcd = {"kubeadm": "", "keep": KEEP}.get(self.etcd_choice or "", self.etcd)
         return {p: v for p, v in (("kubernetes", self.kubernetes), ("etcd", etcd)) if v}
 
     @property
     def options(self) -> str:
-        """Return the `pawl plan` options that request this target."""
+        """Return the `pawl plan` command-line options that request this upgrade."""
         strategies = {
             "etcd": self.etcd_strategy,
             "control-plane": self.control_plane_strategy,
@@ -124,26 +127,30 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     fingerprint: str
     versions: dict[str, tuple[str, ...]]
     members: dict[str, str] = {}
-    """The etcd member IDs by host. They must not change, unless a member is rebuilt."""
+    """The etcd member IDs by host. They must not change during the upgrade, unless a member is
+    rebuilt."""
     disks: dict[str, str] = {}
     """The identity of each host's etcd data disk (`Host.etcd_data`). A recreated machine must have
     the same data disk."""
     leaders: dict[str, str] = {}
-    """The host of each component's leader (see `pawl.core.planning.as_planned`)."""
+    """Maps each leader-elected component to the host that was its leader when the plan was made
+    (see `pawl.core.planning.as_planned`)."""
     cordoned: dict[str, bool] = {}
-    """For every node, whether it was cordoned."""
+    """For every node, whether it was cordoned when the plan was made."""
     pool_sizes: dict[str, int] = {}
-    """The number of machines in each pool, which the final step checks."""
+    """The number of machines in each node pool when the plan was made. The plan's final step checks
+    that no pool has shrunk."""
 
     @property
     def releases(self) -> dict[str, str]:
-        """Return the oldest running version of each product, keyed as in `Target`."""
+        """Return the oldest running versions of Kubernetes and etcd, keyed by product name."""
         named = {"kubernetes": "kube-apiserver", "etcd": "etcd"}
         return {p: self.versions[c][0] for p, c in named.items() if self.versions.get(c)}
 
 
 class Origin(msgspec.Struct, frozen=True, kw_only=True):
-    """The run that a rollback plan reverts, and the last step of that run that it keeps."""
+    """Identifies the upgrade run that a rollback plan reverts, and the last step of that run whose
+    changes are kept."""
 
     run: str
     to_step: str
@@ -157,7 +164,7 @@ class SkippedCheck(msgspec.Struct, frozen=True, kw_only=True, order=True):
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
-    """An ordered, acyclic list of steps.
+    """An upgrade plan: an ordered list of steps whose dependencies contain no cycles.
 
     Steps run one at a time in list order, unless their `after` dependencies allow concurrency.
     `after` refers only to earlier steps.
@@ -182,7 +189,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     temporary_changes: tuple[PlannedChange, ...] = ()
     """All temporary changes that the run may make to workloads while it moves their pods."""
     pace: Pace = Pace()
-    """The limits on how fast pods are moved."""
+    """The rate limits for moving pods off the nodes that are drained."""
     binaries: tuple[Binaries, ...] = ()
     """The checksums of every file that the plan installs or may roll back to. A plan made from a
     saved state has none, so it can be reviewed but not run."""
@@ -191,7 +198,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     graceful_stops: dict[str, GracefulStop] = {}
     """The settings to add to each host's API server manifest during its restart."""
     api_outages: int = 0
-    """The number of brief API outages. It is 0 if there are several control plane nodes."""
+    """The number of brief Kubernetes API outages that the plan causes. It is 0 if there are several
+    control plane nodes."""
     steps: tuple[Step, ...] = ()
     digest: str = ""
 
@@ -208,7 +216,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         raise KeyError(step_id)
 
     def accepts(self, code: str, subject: str, uid: str = "") -> bool:
-        """Return whether the plan waives a finding about exactly this object.
+        """Return whether the plan contains a waiver for the finding with this code on exactly this
+        object.
 
         If the finding named a UID, a new object of the same name is not covered.
         """
@@ -224,7 +233,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_rollback(self) -> bool:
-        """Return whether this is a rollback plan, which health checks and packs never block."""
+        """Return whether this is a rollback plan. Metric checks and other verification checks never
+        block a rollback."""
         return any(s.id.startswith("rollback/") for s in self.steps)
 
     def with_digest(self) -> Plan:

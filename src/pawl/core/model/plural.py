@@ -8,7 +8,8 @@ _SINGULAR = {"are": "is", "were": "was", "have": "has"}
 
 
 def counted(number: int, noun: str, verb: str = "") -> str:
-    """Return "1 pod" or "2 pods" or, with the verb "are", "1 pod is" or "2 pods are".
+    """Format a count with a singular or plural noun, such as "1 pod" or "2 pods". With the verb
+    "are", the result is "1 pod is" or "2 pods are".
 
     The noun must form its plural with "s", and the verb must be given in the plural.
     """

@@ -61,8 +61,8 @@ def redact(text: str) -> str:
 
 
 def _redact_encoded(match: re.Match[str]) -> str:
-    """Redact a match that looks like base64 data. A match without mixed case is kept, because it is
-    probably a checksum or a path."""
+    """Redact matched text that looks like base64 data. Text without mixed case is kept, because it
+    is probably a checksum or a path."""
     return match[0] if match[0] in (match[0].lower(), match[0].upper()) else REDACTED
 
 
@@ -98,7 +98,8 @@ def redact_document(value: object) -> object:
 
 
 def _holds_secret(mapping: dict[object, object], key: object) -> bool:
-    """Return whether a key, or the `name` next to a `value`, marks its value as a secret."""
+    """Return whether a value is a secret, based on its key or, in a name/value pair such as an
+    environment variable, on its `name` field."""
     name = mapping.get("name", "") if key == "value" else key
     value = mapping[key]
     return isinstance(value, str) and value != "" and bool(_IS_SECRET_NAME.search(str(name)))

@@ -1,4 +1,5 @@
-"""Release notes that matter for an upgrade, and their verdicts for a cluster."""
+"""The Kubernetes release notes that matter for an upgrade, and whether each applies to a given
+cluster."""
 
 from __future__ import annotations
 
@@ -12,8 +13,8 @@ Category = Literal["urgent", "action required", "security", "breaking", "removal
 Verdict = Literal["applies", "does not apply", "needs review"]
 
 URGENT: tuple[Category, ...] = ("urgent", "action required")
-"""The categories of release notes that block a plan until the notes are ruled out or
-acknowledged."""
+"""The categories of release notes that block a plan, unless pawl determines that a note does not
+apply or an operator acknowledges it."""
 TITLE_LENGTH = 160
 _MARKER = re.compile(r"^[\s*\[-]*action[ -]required[\]*:.!]*|^- ", re.I)
 
@@ -42,7 +43,7 @@ class ReleaseNote(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def title(self) -> str:
         """Return the start of the release note on one line, without its "ACTION REQUIRED"
-        marker."""
+        prefix."""
         text = " ".join(_MARKER.sub("", self.text).split())
         return text if len(text) <= TITLE_LENGTH else f"{text[: TITLE_LENGTH - 1]}…"
 
@@ -52,7 +53,7 @@ class ReleaseNote(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class EvaluatedNote(msgspec.Struct, frozen=True, kw_only=True):
-    """A release note with its verdict for one cluster.
+    """A release note, with pawl's assessment of whether it applies to one cluster.
 
     `evidence` lists the reasons for the verdict. `advisory` is set for a note that cannot harm the
     cluster during an upgrade, and names the readers that it addresses. `enforced_by` is the code of
@@ -68,7 +69,8 @@ class EvaluatedNote(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def warns(self) -> bool:
-        """Return whether the release note is an urgent advisory that could concern this cluster."""
+        """Return whether the release note should be shown as a warning: it is urgent but only
+        advisory, may apply to this cluster, and has not been acknowledged."""
         relevant = self.item.category in URGENT and self.verdict != "does not apply"
         return relevant and bool(self.advisory) and not self.acknowledged
 
@@ -96,7 +98,8 @@ class Acknowledgement(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
 
 
 class Checklist(msgspec.Struct, frozen=True, kw_only=True):
-    """The evaluated release notes between two versions.
+    """The release notes between two Kubernetes versions, each evaluated for whether it applies to
+    the cluster.
 
     `unread` lists the changelogs that were unavailable, and `manifests_unread` the manifest files
     that could not be read.

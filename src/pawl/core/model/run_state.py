@@ -37,20 +37,23 @@ from pawl.core.model.events import (
 ENDED = ("done", "aborted")
 """The final outcomes, after which a run cannot be resumed."""
 WAITING = "waiting"
-"""The outcome of a run that resumes in its next maintenance window."""
+"""The outcome of a run that has stopped and will resume in its next maintenance window."""
 MOVES = ("evict", "delete")
-"""The names of the journaled side effects that remove a pod from its node."""
+"""The names under which the journal records operations that remove a pod from its node."""
 GATES = "metric-checks"
-"""The value of `paused_by` when a metric check paused the run."""
+"""The value that is recorded as the initiator of a pause (`paused_by`) when a metric check paused
+the run."""
 USED_UP = "approval-used-up"
-"""The name of the journal evidence that invalidates a plan's earlier approvals. Its data is the
-plan's digest."""
+"""The name of the journal entry that invalidates all earlier approvals of a plan. The entry
+contains the plan's digest."""
 UNHEALTHY = "unhealthy-workloads"
-"""Name of the evidence that lists the workloads that were unhealthy at preflight."""
+"""The name of the journal entry that lists the workloads that were already unhealthy during the
+preflight checks."""
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):
-    """A change whose intent is in the journal but whose result is not, so it may have happened."""
+    """A change that the journal records as started but not as finished, so it may or may not have
+    been made."""
 
     step: str
     effect: str
@@ -58,7 +61,8 @@ class Effect(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Activity(msgspec.Struct, frozen=True, kw_only=True):
-    """The wait or change that a step is currently in ("" if unknown), and its Unix start time."""
+    """A description of what a step is currently doing or waiting for ("" if unknown), and the Unix
+    time at which that activity began."""
 
     description: str
     since: float
@@ -75,7 +79,8 @@ class MetricCheckState(msgspec.Struct, frozen=True, kw_only=True):
     verdict: str = ""
     why: str = ""
     ends: int = -1
-    """The number of step completions that the last evaluation covered, or -1 before the first."""
+    """The number of times that a step had completed when the metric checks were last evaluated, or
+    -1 before the first evaluation."""
     failed: tuple[str, ...] = ()
     accepted: tuple[str, ...] = ()
     waived: bool = False
@@ -89,7 +94,7 @@ class MetricCheckState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class StepState(msgspec.Struct, frozen=True, kw_only=True):
-    """The history of one step, with times in Unix time.
+    """The execution history of one step of a run. All timestamps are Unix times.
 
     `failures` counts from the last resume, so `pawl resume` restores the full number of attempts.
     """
@@ -106,13 +111,14 @@ class StepState(msgspec.Struct, frozen=True, kw_only=True):
     last_failure: str = ""
     note: str = ""
     moved: int = 0
-    """The number of pods that the step has moved, over all attempts."""
+    """The number of pods that the step has moved off its node, summed over all attempts."""
     number: int = 0
-    """The sequence number of the step's last completion. It orders steps even if clocks change."""
+    """The position of this step's latest completion among all step completions of the run. It is
+    used instead of timestamps to order steps, because clocks can change."""
 
     @property
     def seconds(self) -> float | None:
-        """Return how long the last attempt took, None if it has not ended."""
+        """Return the duration of the step's last attempt, or None if that attempt has not ended."""
         if self.started_at is None or self.ended_at is None:
             return None
         return self.ended_at - self.started_at
@@ -134,12 +140,12 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     outcome_why: str = ""
     steps: dict[str, StepState] = {}
     ends: int = 0
-    """The number of step completions so far."""
+    """The number of times that any step of the run has completed so far."""
     resumes: int = 0
     """The number of times that an operator has resumed the run."""
     resumed: int = 0
-    """The number of step completions (`ends`) at the time the current or most recent runner process
-    started."""
+    """The number of times that any step had completed when the run was last started or resumed by a
+    pawl process."""
     resumed_at: float | None = None
     """The Unix time at which the most recent runner process started, by its own clock."""
     waits: bool = True
@@ -160,7 +166,7 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     """The Unix time since which an unhealthy cluster has blocked the run. It is reset when a step
     starts or completes. Waits for approvals, metric checks and retries do not count."""
     unhealthy_step: str = ""
-    """The ID of the step that the unhealthy cluster keeps from starting."""
+    """The ID of the step that cannot start because the cluster is unhealthy."""
     activities: dict[str, Activity] = {}
     """The current activity of each running or waiting step, by step ID."""
     unfinished: tuple[Effect, ...] = ()
@@ -171,7 +177,7 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     """The nodes that stay cordoned at the old version because their drain failed, with the
     reason."""
     metric_checks: MetricCheckState | None = None
-    """The state of the metric checks, or None if they are not running."""
+    """The state of the run's metric checks, or None if they are not running."""
 
     def step(self, step_id: str) -> StepState:
         return self.steps.get(step_id) or StepState(id=step_id)
@@ -206,12 +212,14 @@ def fold(events: Iterable[AnyEvent]) -> RunState:
 
 
 def with_approvals(view: RunState, given: RunState) -> RunState:
-    """Return the run state with the approvals in `given`, which were granted by plan digest."""
+    """Return the run state with the approvals from `given` added. Those approvals were granted for
+    a plan's digest rather than for a particular run."""
     return replace(view, approvals=tuple(dict.fromkeys((*given.approvals, *view.approvals))))
 
 
 def mark_interrupted(view: RunState, active: Collection[str] = ()) -> RunState:
-    """Return the run state with running steps that are not in `active` marked as interrupted.
+    """Return a copy of the run state in which every step that is recorded as running, but is not
+    listed in `active`, is marked as interrupted.
 
     Their runner process died, or they stopped at a safe point.
     """
@@ -413,7 +421,8 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
 
 
 def _activities(view: RunState, event: AnyEvent) -> dict[str, Activity]:
-    """Return the activities after an event. An eviction does not replace the wait of its drain."""
+    """Return the current activity of each step after a journal event. A pod eviction is not shown
+    as an activity, so a step that drains a node keeps showing what it is waiting for."""
     activities = view.activities
     if isinstance(event, StepStarted | StepDone | StepFailed):
         activities = {s: a for s, a in activities.items() if view.step(s).running}
@@ -436,8 +445,8 @@ def _activities(view: RunState, event: AnyEvent) -> dict[str, Activity]:
 
 
 def _reopen(view: RunState) -> RunState:
-    """Clear the outcome of a stopped run after an operator command, so that a runner continues
-    it."""
+    """Clear the recorded outcome of a stopped run after an operator command, so that the run can
+    continue."""
     if view.outcome in (*ENDED, WAITING):
         return view
     return replace(view, outcome="", outcome_why="", ended_at=None)

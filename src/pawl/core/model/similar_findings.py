@@ -1,4 +1,5 @@
-"""Group findings that differ only by object, so that 100 nodes produce one line."""
+"""Group findings that differ only in the affected object, so that the same problem on 100 nodes is
+reported on one line."""
 
 from __future__ import annotations
 
@@ -18,29 +19,33 @@ _FIGURE = re.compile(
     r"|(?<=:)\d+(?=\)?$)",
     re.MULTILINE,
 )
-"""Matches measured values and line numbers, which are ignored when texts are compared."""
+"""Matches measured values and line numbers, which are ignored when the messages of findings are
+compared."""
 _SUBJECT = re.compile(r"(?:(.*?) )?(\S+)( \([^()]*\))?")
-"""Splits a subject into kind, name and location: "kubelet on", "worker-1", "
-(worker-1:/x.env:2)"."""
+"""Splits the subject of a finding into its kind, name and location, such as "kubelet on",
+"worker-1" and " (worker-1:/x.env:2)"."""
 _SOURCE = re.compile(r"(?:(PAWL-\S+(?: \w+ of)?) )?(.+?)( \([^()]*\))?")
-"""Splits the subject of a finding about an unavailable source into kind, name and location. The
-kind is the finding code and the name of the check, such as "scan of"."""
+"""Splits the subject of a finding about an unreadable data source into its kind, name and location.
+The kind consists of the finding code and the name of the check, such as "scan of"."""
 
 
 def merge_unread(unread: Iterable[Unread]) -> list[tuple[str, str]]:
-    """Return (source, reason) for unavailable sources, grouping those with the same cause."""
+    """Return (source, reason) pairs for the data sources that could not be read. Sources that
+    failed for the same reason are merged into one pair."""
     return merge_similar(((u.source, u.why) for u in unread), unread=True)
 
 
 def describe_unread(unread: Iterable[Unread]) -> str:
-    """Describe unavailable sources on one line: "nodes and 1 more (pods): timeout; host a: …"."""
+    """Describe the data sources that could not be read on one line, such as "nodes and 1 more
+    (pods): timeout; host a: …"."""
     return "; ".join(f"{source}: {why}" for source, why in merge_unread(unread))
 
 
 def merge_similar(
     pairs: Iterable[tuple[str, str]], *, unread: bool = False
 ) -> list[tuple[str, str]]:
-    """Merge (subject, text) pairs that differ only by object, preserving their order.
+    """Merge findings, given as (subject, message) pairs, that report the same problem for different
+    objects. Their order is preserved.
 
     A subject ends with the object's name ("node worker-1"), optionally followed by a location in
     parentheses. Texts are merged if they differ only in that name or in measured values, and the
@@ -75,7 +80,8 @@ def _without(name: str, text: str) -> str:
 
 
 def merge_reasons(messages: Iterable[str]) -> list[str]:
-    """Return the reasons of a refusal, with findings that differ only by object merged."""
+    """Return the reasons why pawl refused an operation, merging those that report the same problem
+    for different objects."""
     pairs = []
     for reason in messages:
         subject, _, text = reason.partition(": ")

@@ -120,7 +120,8 @@ def keeps_newer_patch(version: Version, target: Version, all_versions: Iterable[
 
 
 def has_reached(version: str | None, source: str, target: str) -> bool | None:
-    """Return whether `version` has reached or passed `target`, coming from `source`.
+    """Return whether a component that is being upgraded or downgraded from `source` to `target` has
+    reached or passed `target`. `version` is its current version.
 
     Returns None if the version is unknown or invalid.
     """

@@ -1,4 +1,4 @@
-"""The version table: every Kubernetes release at which pawl's behavior changes.
+"""Lists every Kubernetes version at which pawl has to behave differently.
 
 Each row is a release and its source. Code compares a version with a row and never with a literal,
 and shell scripts contain no versions. Paths are relative to kubernetes/kubernetes; `kubeadm/` is
@@ -49,16 +49,17 @@ CGROUP_V1_REJECTED_SINCE = Minor(1, 35)
 # kubeadm
 
 KUBEADM_NEW_REGISTRY_SINCE = Version.parse("1.24.9")
-"""The first kubeadm release whose default registry is registry.k8s.io. It uses the nested CoreDNS
-image path only with that registry. Only kubeadm 1.25 and late 1.24 releases migrate kubeadm-config
-(`MutateImageRepository` in kubeadm/phases/uploadconfig)."""
+"""The first kubeadm release whose default registry is registry.k8s.io. kubeadm uses the nested
+CoreDNS image path (coredns/coredns) only with that registry. Only kubeadm 1.25 and late 1.24
+releases update the registry in kubeadm-config (`MutateImageRepository` in
+kubeadm/phases/uploadconfig)."""
 KUBEADM_MASTER_TAINT_REMOVED = Minor(1, 25)
 """The minor version in which control plane nodes lose the node-role.kubernetes.io/master taint.
 Only kubeadm 1.25 removes it (`RemoveOldControlPlaneTaint` in
 kubeadm/phases/upgrade/postupgrade.go)."""
 KUBEADM_CLUSTER_ADMINS_MIGRATION = Minor(1, 29)
-"""The only kubeadm whose certificate renewal moves the API server's kubelet client certificate from
-system:masters to kubeadm:cluster-admins, a group that needs a ClusterRoleBinding
+"""The only kubeadm version whose certificate renewal moves the API server's kubelet client
+certificate from system:masters to kubeadm:cluster-admins, a group that needs a ClusterRoleBinding
 (`loadCertConfigMutators` in kubeadm/phases/certs/renewal/manager.go)."""
 KUBEADM_UPGRADE_PHASES_SINCE = Minor(1, 32)
 """The first kubeadm minor version in which `upgrade apply` has phases, and `upgrade node` has an
@@ -68,16 +69,18 @@ KUBEADM_PATCH_TARGETS = {
     "corednsdeployment": Minor(1, 31),
     "kubeproxydaemonset": Minor(1, 37),
 }
-"""The first kubeadm that accepts each patch target (kubeadm/util/patches/patches.go)."""
+"""For each component that kubeadm patches can target, the first kubeadm version that accepts that
+target (kubeadm/util/patches/patches.go)."""
 KUBEADM_CONFIG_APIS_REMOVED = {"v1beta2": Minor(1, 27), "v1beta3": Minor(1, 37), "v1beta4": None}
-"""The first kubeadm that cannot read each configuration API version, oldest version first
-(`validateSupportedVersion` in kubeadm/util/config/common.go)."""
+"""For each kubeadm configuration API version, oldest first, the first kubeadm version that can no
+longer read it (`validateSupportedVersion` in kubeadm/util/config/common.go)."""
 KUBEADM_KUBELET_FLAGS_REMOVED = {
     "container-runtime": Minor(1, 26),
     "pod-infra-container-image": Minor(1, 35),
 }
-"""Flags that an earlier kubeadm wrote to kubeadm-flags.env and that kubelets later reject, with
-the only kubeadm that removes each (kubeadm/phases/upgrade/postupgrade.go)."""
+"""Flags that older kubeadm versions wrote to kubeadm-flags.env and that newer kubelets reject. Each
+is listed with the only kubeadm version that removes it from the file
+(kubeadm/phases/upgrade/postupgrade.go)."""
 KUBEADM_COREDNS = {
     Minor(1, 24): "1.8.6",
     Minor(1, 25): "1.9.3",
@@ -94,4 +97,5 @@ KUBEADM_COREDNS = {
     Minor(1, 36): "1.14.2",
     Minor(1, 37): "1.14.6",
 }
-"""`CoreDNSVersion` in kubeadm/constants of each minor version's first release."""
+"""The CoreDNS version that kubeadm installs in the first release of each Kubernetes minor version
+(`CoreDNSVersion` in kubeadm/constants)."""

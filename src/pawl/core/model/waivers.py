@@ -38,8 +38,9 @@ operator may know more about a host or binary than pawl can observe, and a workl
 which pods and data may be lost."""
 UNUSED, EXPIRED = "PAWL-K004", "PAWL-K005"
 RELEASE_NOTE, UNKNOWN_TARGET = "PAWL-K001", "PAWL-K003"
-"""Finding codes that cannot be waived. An operator accepts a release note by acknowledging it, and
-an unknown target version with `--allow-untested`."""
+"""The codes of two findings that cannot be waived, because they are accepted in other ways. An
+operator accepts a release note by acknowledging it, and an unknown target version with
+`--allow-untested`."""
 UNSUPPORTED_VERSION = "PAWL-H032"
 
 
@@ -51,7 +52,8 @@ def is_waivable(code: str) -> bool:
 
 
 def format_blocker(blocker: Finding) -> str:
-    """Return the text of a blocker, followed by the command that waives it if it can be waived."""
+    """Return the message of a finding that blocks the upgrade, followed by the command that waives
+    the finding if it can be waived."""
     text = blocker.sentence()
     if not is_waivable(blocker.code) or "pawl waive" in blocker.remedy:
         return text
@@ -62,7 +64,8 @@ def format_blocker(blocker: Finding) -> str:
 
 
 class BaseWaiver(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, order=True):
-    """The fields shared by plan waivers (by finding code) and lint and scan waivers (by rule).
+    """The fields that all waivers share. Waivers for `pawl plan` identify a finding by its code,
+    and waivers for `pawl lint` and `pawl scan` identify it by its rule.
 
     `expires` is the last UTC day on which the waiver applies, such as "2027-01-31".
     """
@@ -166,7 +169,7 @@ def decode(data: object, where: str, codes: Iterable[str]) -> tuple[Waiver, ...]
 def mark(
     findings: Iterable[F], waivers: Sequence[E], today: str
 ) -> tuple[tuple[F, ...], set[E], set[E], set[E]]:
-    """Set `waived` on each finding that has a valid waiver on the date `today`.
+    """Mark each finding as waived if it matches a waiver that is still valid on the date `today`.
 
     Returns:
         All findings, and three sets of waivers: used, expired but matching, and matching nothing.
@@ -187,7 +190,7 @@ def mark(
 def apply(
     findings: Iterable[Finding], waivers: Sequence[Waiver], today: str
 ) -> tuple[tuple[Finding, ...], tuple[Waiver, ...]]:
-    """Apply the waivers, and return all findings and the waivers that were used.
+    """Apply the waivers to the findings, and return all findings and the waivers that were used.
 
     Expired and unused waivers are reported as warnings, because a stale waiver can hide a new
     problem.
@@ -212,7 +215,8 @@ def _waiver_warning(waiver: Waiver, code: str, problem: str, remedy: str) -> Fin
 
 
 def expiry_errors(waivers: Iterable[Waiver], today: str) -> tuple[str, ...]:
-    """Return an error for each waiver that has expired. Such a plan must not start."""
+    """Return an error message for each waiver that has expired. A plan that relies on an expired
+    waiver must not start."""
     return tuple(
         f"the waiver of {w.code} by {w.owner} expired on {w.expires}; make a new plan"
         for w in waivers

@@ -15,7 +15,8 @@ _AFTER = (b"", b" ", b"\t", b"\r", b"\n")
 """The bytes that may follow the `---` document separator; b"" is the end of the data."""
 
 _VALUE = rb"""[ \t]*:[ \t]+["']?([^\s"'#{}&*!|>\\]++)(?=["'\s]|\Z)"""
-r"""Matches a simple scalar. Values such as "batch\\/v1beta1" or batch/{{ .v }} need parsing."""
+r"""Matches a simple YAML scalar that can be read without a parser. Values such as "batch\\/v1beta1"
+or batch/{{ .v }} need full parsing."""
 
 _API = re.compile(rb"""^(?:apiVersion|"apiVersion"|'apiVersion')""" + _VALUE, re.M)
 _KIND = re.compile(rb"""^(?:kind|"kind"|'kind')""" + _VALUE, re.M)
@@ -115,7 +116,8 @@ def peek(chunk: Chunk) -> Peek:
 
 
 def _is_repeated(chunk: Chunk, key: bytes, first: re.Match[bytes]) -> bool:
-    """Return whether a top-level key appears twice. As in kubectl, the last value wins."""
+    """Return whether a top-level key appears twice in a YAML document. As in kubectl, the last
+    value wins."""
     return chunk.data.find(key, first.end(), chunk.end) >= 0
 
 

@@ -39,7 +39,7 @@ class Node:
 
     @property
     def is_empty(self) -> bool:
-        """Whether the node is null or empty, or contains only null and empty values."""
+        """Whether this YAML value is null or empty, or contains only null and empty values."""
         todo, seen = [self], set[int]()
         while todo:
             here = todo.pop()
@@ -55,14 +55,15 @@ class Node:
 
 
 MAX_VALUES, MAX_DEPTH = 20_000, 60
-"""The limits on the number of values and the nesting depth of one document.
+"""The limits on the number of values and the nesting depth of one YAML or JSON document.
 
 The largest component configuration seen so far has a few hundred values and a depth of ten.
 """
 
 
 def extent(node: Node) -> tuple[int, int, int]:
-    """Return a tree's number of values with aliases expanded, its depth and its distinct nodes.
+    """Measure a parsed YAML document. Return the number of values that it contains when its aliases
+    are expanded, its nesting depth, and the number of values without that expansion.
 
     YAML aliases share nodes, so a few lines can expand to an enormous number of values. This
     function visits each node only once.
@@ -85,7 +86,8 @@ def extent(node: Node) -> tuple[int, int, int]:
 
 
 def size_limit_error(node: Node) -> str | None:
-    """Return an error message if the tree is too large or too deep to traverse, else None."""
+    """Return an error message if a parsed YAML document is too large or too deeply nested to
+    traverse, otherwise None."""
     expanded, depth, _ = extent(node)
     if expanded > MAX_VALUES:
         return f"it contains more than {MAX_VALUES} values"
@@ -93,7 +95,8 @@ def size_limit_error(node: Node) -> str | None:
 
 
 def nodes_at(node: Node, path: str) -> Iterator[Node]:
-    """Yield the nodes at a dotted path; "[]" selects all list items and "{}" all map values."""
+    """Yield the values at a dotted path in a parsed YAML document. In the path, "[]" selects all
+    items of a list and "{}" selects all values of a map."""
     yield from _nodes_at(node, path.split("."))
 
 
@@ -117,7 +120,8 @@ def _nodes_at(node: Node, parts: list[str]) -> Iterator[Node]:
 
 
 def from_python(value: object, line: int) -> Node:
-    """Convert Python data to a node tree in which every node has the same line number."""
+    """Convert Python data to the tree structure of a parsed YAML document, giving every value the
+    same line number."""
     if isinstance(value, dict):
         return Node({str(k): from_python(v, line) for k, v in value.items()}, line)
     if isinstance(value, list):

@@ -81,7 +81,8 @@ def roll_back_kubeadm_add_ons(draft: Draft, action: UpgradeAddOns) -> None:
 
 
 def plan_configured_add_ons(draft: Draft, when: Literal["before", "after"]) -> None:
-    """Add an install step and a soak for each add-on in pawl.yaml that is scheduled for `when`."""
+    """Add an install step and a soak step to the plan for each add-on in pawl.yaml that is upgraded
+    at this stage. `when` is "before" or "after" the rest of the upgrade."""
     for add_on in add_ons_in_scope(draft.target, draft.config):
         if add_on.when != when or not is_outdated(add_on, draft.state):
             continue

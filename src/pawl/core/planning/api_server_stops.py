@@ -20,7 +20,8 @@ QUORUM_LOST = (
 
 
 def in_upgrade_order(state: ClusterState) -> list[ApiServer]:
-    """Return the API servers in upgrade order, with interrupted and unready servers first.
+    """Return the API servers in upgrade order. Servers that are not ready or whose upgrade was
+    interrupted come first.
 
     The holder of the virtual IP comes last, so that the address fails over only once, to a server
     that is already upgraded.
@@ -68,7 +69,8 @@ def with_api_server_impact(impact: str, host: str, state: ClusterState, config: 
 
 
 def _health_check_impact(server: Installed, balancer: LoadBalancerConfig) -> str:
-    """Describe the user impact when only the load balancer's health check removes a server."""
+    """Describe the user impact of restarting an API server that pawl cannot drain, and that the
+    load balancer removes only when its health check fails."""
     if balancer.misses_shutdown:
         return graceful_stop.missed_shutdown_impact(balancer)
     delay = graceful_stop.effective_delay_seconds(server)

@@ -16,11 +16,13 @@ from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Node
 from pawl.core.model.plan import Source
 
 ADDRESS = "address"
-"""The key in `Source.leaders` for the host that holds the virtual IP address of the API."""
+"""The key under which a plan records the host that holds the Kubernetes API's virtual IP address
+(in `Source.leaders`)."""
 
 
 def leaders(state: ClusterState) -> dict[str, str]:
-    """Return the leading host of etcd, of each controller, and of the virtual IP address."""
+    """Return the hosts that currently run the etcd leader and the leader of each controller, and
+    the host that holds the virtual IP address."""
     found = [("etcd", m.host) for m in state.members if m.leader]
     found += [(c.component, c.host) for c in state.controllers if c.leader]
     found += [(ADDRESS, b.host) for b in state.balancer if b.has_virtual_ip]
@@ -28,8 +30,8 @@ def leaders(state: ClusterState) -> dict[str, str]:
 
 
 def as_planned(state: ClusterState, source: Source | None) -> ClusterState:
-    """Return the cluster state with the leaders and cordons that the plan recorded in `source`, and
-    without the workers that have joined since then."""
+    """Return a copy of the cluster state in which leaders and node cordons are reset to what they
+    were when the plan was made (`source`). Workers that have joined since then are omitted."""
     if source is None:
         return state
     planned_leaders = source.leaders

@@ -29,7 +29,7 @@ def back_up(draft: Draft, step: str, why: str, prefer: str = "") -> None:
 
 
 def _snapshot_host(state: ClusterState, prefer: str) -> str:
-    """Return the host to take a snapshot from, or "" if no member is healthy.
+    """Return the host of the etcd member to take a snapshot from, or "" if no member is healthy.
 
     Unless `prefer` is healthy, choose a follower, which keeps the read load off the leader.
     """
@@ -42,7 +42,7 @@ def _snapshot_host(state: ClusterState, prefer: str) -> str:
 def add_point_of_no_return(
     draft: Draft, base: str, action: PointOfNoReturn, note: str = "", prefer: str = ""
 ) -> None:
-    """Add a point of no return, preceded by an etcd snapshot.
+    """Add two steps to the plan: an etcd snapshot, followed by a point of no return.
 
     Args:
         draft: The plan to extend.

@@ -1,4 +1,5 @@
-"""Plans the control plane upgrade: API servers, finalization, and then the controllers.
+"""Plans the control plane upgrade: install the new API servers, end their emulation of the old
+version, and then upgrade the controllers.
 
 If the new binary can emulate the previous minor version (1.32 and later), the upgrade has two
 steps. Every API server first runs the new binary with `--emulated-version` set to the old minor
@@ -113,7 +114,8 @@ def _oldest_effective(state: ClusterState, versions: list[Version]) -> Minor:
 
 
 def _any_serves(state: ClusterState, minor: Minor) -> bool:
-    """Return whether any API server already serves `minor`, which means finalization has begun."""
+    """Return whether any API server already serves the APIs of the new minor version, which means
+    that the upgrade has begun to be finalized."""
     return any(
         (m := effective_api_server_minor(a, state)) is not None and m >= minor
         for a in state.api_servers
@@ -125,7 +127,8 @@ def _api_server_hosts(state: ClusterState) -> tuple[str, ...]:
 
 
 def _hosts_losing_vip(state: ClusterState, target: Version) -> set[str]:
-    """Return the hosts that hold the virtual IP and will lose it when upgraded to `target`."""
+    """Return the hosts that hold the API's virtual IP address and must give it up when their API
+    server is upgraded to `target`."""
     behind = (a for a in state.api_servers if version_of(API_SERVER, a, state) != target)
     return {a.host for a in behind if state.holds_address(a.host)}
 
@@ -156,8 +159,9 @@ def _controllers_on(state: ClusterState, host: str) -> list[str]:
 
 
 def _needs_canary(draft: Draft, target: Version, versions: list[Version]) -> bool:
-    """Return whether a canary API server is needed, which is the case in a minor version upgrade
-    without emulation until the canary stage is complete."""
+    """Return whether the plan must first upgrade a single API server as a canary. This applies to a
+    minor version upgrade that does not use `--emulated-version`, until the canary stage is
+    complete."""
     new = target.minor_line
     if emulates(draft.target, target):
         return False
@@ -165,7 +169,8 @@ def _needs_canary(draft: Draft, target: Version, versions: list[Version]) -> boo
 
 
 def _plan_canary(draft: Draft, target: Version) -> None:
-    """Plan a snapshot, the canary API server, its soak and the point of no return.
+    """Add the canary steps to the plan: take an etcd snapshot, upgrade one API server, monitor it
+    for the soak time, and then pass the point of no return.
 
     A new plan for a cluster that already has its canary resumes with the soak.
     """
@@ -291,7 +296,8 @@ def _replace(draft: Draft, target: Version, emulate: str) -> None:
 
 
 def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: set[str]) -> None:
-    """Add the steps that end the emulation of the old minor version, in reverse upgrade order.
+    """Add the steps that restart each API server without `--emulated-version`, in the reverse of
+    the order in which the servers were upgraded.
 
     Clients keep a connection until the server closes it, so the most recently restarted server has
     almost no connections. With three servers, reversing the order interrupts a long-lived

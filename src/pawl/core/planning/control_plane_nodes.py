@@ -36,7 +36,7 @@ from pawl.core.preflight.versions import version_of
 
 def emulates(goal: Target, hop: Version) -> bool:
     """Return whether the API servers first emulate the previous minor version when they are
-    upgraded to `hop`."""
+    upgraded to the given version."""
     return goal.two_step and skew.can_emulate(hop, Minor(hop.major, hop.minor - 1))
 
 
@@ -63,7 +63,8 @@ def combined_restart_node(draft: Draft, host: str, target: Version) -> Node | No
 
 
 def finalize_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: Version) -> None:
-    """Add one step that finalizes an API server and upgrades its host's kubelet and controllers.
+    """Add one step that restarts an API server without `--emulated-version` and also upgrades the
+    kubelet and controllers on the same host.
 
     The step also upgrades the local etcd member if that upgrade was deferred to this restart.
     """

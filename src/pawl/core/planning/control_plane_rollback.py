@@ -19,11 +19,12 @@ from pawl.core.planning.draft import Draft
 from pawl.core.preflight.versions import version_of
 
 Versions = Mapping[tuple[str, str], Version]
-"""A version for each (component, host)."""
+"""Maps each (component, host) pair to the version to roll that component back to."""
 
 
 def roll_back_control_plane(draft: Draft, to: Versions, *, best_effort: bool = False) -> None:
-    """Add the steps that roll each (component, host) back to the version that `to` gives.
+    """Add the steps that roll API servers and controllers back to their previous versions. `to`
+    gives the version for each (component, host) pair.
 
     A replacement machine whose predecessor still exists is retired instead.
 
@@ -94,7 +95,8 @@ def _roll_back_api_servers(draft: Draft, state: ClusterState, to: Versions) -> N
 
 
 def _reinstate_old_machine(draft: Draft, old: str, new: str) -> None:
-    """Add the steps that return machine `old` to service and retire its replacement `new`.
+    """Add the steps that return the old control plane machine to service and remove the new machine
+    that replaced it.
 
     An interrupted retirement may already have stopped the old machine's components.
     """

@@ -1,4 +1,5 @@
-"""Predicts the downtime of pods that wait for their node during an in-place upgrade."""
+"""Predicts the downtime of pods that cannot move to another node, and so stay down while their node
+is upgraded in place."""
 
 from __future__ import annotations
 
@@ -15,7 +16,8 @@ from pawl.core.model.plan import Step
 def with_downtime(
     findings: Iterable[Finding], steps: Sequence[Step], moves: DrainForecast | None
 ) -> tuple[Finding, ...]:
-    """Add the predicted downtime to each PAWL-W121 finding.
+    """Add the predicted downtime to each finding about a pod that stays down while its node is
+    upgraded (PAWL-W121).
 
     The prediction is the duration of the longest step that drains one of the pod's nodes, plus the
     time that the pod needs to become Ready.

@@ -29,7 +29,7 @@ STAGE_DESCRIPTION = (
     "Stages the new binary on the host and checks that it accepts the current flags, before any "
     "component is stopped."
 )
-"""The description of a step that stages binaries on a host."""
+"""The text that a plan shows for a step that uploads new binaries to a host in advance."""
 
 
 @dataclass
@@ -57,7 +57,7 @@ class Draft:
     steps: list[Step] = field(default_factory=list)
     frontier: tuple[str, ...] = ()
     etcd_with_kubelets: Version | None = None
-    """The etcd version that members are upgraded to during their host's kubelet upgrade."""
+    """The etcd version to upgrade each member to in the same step as its host's kubelet."""
     before_soak: tuple[str, ...] | None = None
     """The IDs of the last steps before the etcd soak. Steps that may run during the soak depend
     only on these steps."""
@@ -66,11 +66,12 @@ class Draft:
     """The IDs of the steps in the parallel group that is being built, if any."""
 
     def includes(self, part: str) -> bool:
-        """Return whether the target includes this part ("etcd", "control-plane", "nodes")."""
+        """Return whether the requested upgrade includes this part of the cluster: "etcd",
+        "control-plane" or "nodes"."""
         return not self.target.only or part in self.target.only
 
     def refuse(self, problem: str, code: str = "P001") -> None:
-        """Record why no plan is possible.
+        """Record a reason why the requested upgrade cannot be planned.
 
         Args:
             problem: The cause, followed by the remedy.
@@ -93,7 +94,8 @@ class Draft:
         approval: str = "",
         keep: bool = False,
     ) -> None:
-        """Add a step, unless the projected cluster is already in the step's end state.
+        """Add a step to the plan, unless the cluster would already be in the state that the step
+        produces once the earlier steps have run.
 
         Args:
             step_id: The step's ID.
@@ -147,7 +149,8 @@ class Draft:
             self._parallel_group.append(step_id)
 
     def _assert_name_is_free(self, action: AddMachine) -> None:
-        """Refuse a replacement whose name belongs to a machine that replaces another host, or none.
+        """Reject the plan if the name chosen for a replacement machine is already used by an
+        unrelated machine.
 
         That machine would be mistaken for the replacement, and the pool would lose a machine.
         """
@@ -165,7 +168,8 @@ class Draft:
             )
 
     def _assert_invariants(self, step_id: str, action: AnyAction) -> None:
-        """Refuse a step that would violate a safety invariant.
+        """Reject the plan if a step would violate a safety invariant, such as etcd quorum or the
+        version skew policy.
 
         If the cause is another host that an interrupted run left out of service, report only that
         cause.
@@ -183,7 +187,8 @@ class Draft:
             )
 
     def _write_manifest(self, action: AnyAction) -> None:
-        """Record the shutdown settings that an API server's manifest gets at its first stop."""
+        """Record the graceful shutdown settings that pawl will add to an API server's manifest the
+        first time that the plan stops that server."""
         settings = api_server_stops.missing_shutdown_settings(action, self.state, self.config)
         if settings and action.host not in self.graceful_stops:
             self.graceful_stops[action.host] = settings

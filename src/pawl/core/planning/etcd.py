@@ -74,7 +74,7 @@ def pending_cluster_minor(state: ClusterState) -> Minor | None:
 
 
 def needs_downgrade(state: ClusterState, target: Version) -> bool:
-    """Return whether reaching `target` requires etcd's online downgrade procedure.
+    """Return whether moving etcd to version `target` requires its online downgrade procedure.
 
     It does once the cluster version is past the target's minor version. A downgrade never replaces
     machines.
@@ -84,7 +84,7 @@ def needs_downgrade(state: ClusterState, target: Version) -> bool:
 
 
 def plan_etcd(draft: Draft) -> None:
-    """Add the steps that move etcd to `draft.target.etcd`."""
+    """Add the steps that upgrade or downgrade etcd to the requested version."""
     if not draft.target.etcd:
         return
     target = Version.parse(draft.target.etcd)
@@ -134,7 +134,8 @@ def plan_etcd(draft: Draft) -> None:
 
 
 def _upgrades_with_kubelets(draft: Draft, target: Version) -> bool:
-    """Return whether every member can be upgraded to `target` during its kubelet upgrade."""
+    """Return whether every etcd member can be upgraded to `target` in the same step as the kubelet
+    on its host."""
     state, goal = draft.state, draft.target
     return (
         bool(goal.kubernetes)
@@ -150,7 +151,8 @@ def _upgrades_with_kubelets(draft: Draft, target: Version) -> bool:
 
 
 def complete_etcd(draft: Draft) -> None:
-    """Add the remaining etcd steps after the control plane kubelets are upgraded."""
+    """Add the etcd upgrade steps that remain to be done after the kubelets on the control plane
+    nodes have been upgraded."""
     target = draft.etcd_with_kubelets
     if target and _members_to_upgrade(draft.state, target):
         _hop(draft, target)  # An API server was finalized without its kubelet.
@@ -159,7 +161,7 @@ def complete_etcd(draft: Draft) -> None:
 
 
 def _members_to_upgrade(state: ClusterState, target: Version) -> list[EtcdMember]:
-    """Return the members that are older than `target` or unhealthy, in upgrade order."""
+    """Return the etcd members that are unhealthy or older than `target`, in upgrade order."""
     todo = [
         m
         for m in state.members
@@ -171,7 +173,8 @@ def _members_to_upgrade(state: ClusterState, target: Version) -> list[EtcdMember
 
 
 def _members_not_at(state: ClusterState, target: Version) -> list[EtcdMember]:
-    """Return the members that are unhealthy or run any version but `target`, in restart order."""
+    """Return the etcd members that are unhealthy or run a version other than `target`, in restart
+    order."""
     todo = [m for m in state.members if version_of("etcd", m, state) != target or not m.healthy]
     return sorted(todo, key=lambda m: (m.healthy, m.leader, m.host))
 
@@ -219,7 +222,8 @@ def _transfer_leadership(draft: Draft, leader: EtcdMember, target: Version) -> N
 
 
 def _hop(draft: Draft, target: Version) -> None:
-    """Add the steps that upgrade every outdated member to `target`, which is one hop away."""
+    """Add the steps that upgrade every outdated etcd member to `target`, which is at most one minor
+    version newer."""
     todo = _members_to_upgrade(draft.state, target)
     if not todo:
         return
@@ -353,7 +357,8 @@ def _converge(
 
 
 def _roll_back(draft: Draft, target: Version) -> None:
-    """Add the steps that roll members back to the old binary while keeping their current data."""
+    """Add the steps that roll etcd members back to the old binary while keeping their current
+    data."""
     state = draft.state
     todo = _members_not_at(state, target)
     if any(m.downgrade_target for m in state.members):
@@ -374,7 +379,8 @@ def _restart_with_older(draft: Draft, todo: list[EtcdMember], target: Version) -
 
 
 def _restart_each(draft: Draft, todo: list[EtcdMember], target: Version, why: str) -> None:
-    """Add a step that moves each member to `target`, transferring leadership away if necessary."""
+    """Add a step for each etcd member that restarts it at version `target`, first transferring
+    leadership to another member if necessary."""
     for member in todo:
         leader = draft.state.leader
         if leader is not None and leader.host == member.host and len(draft.state.voters) > 1:
@@ -389,7 +395,8 @@ def _restart_each(draft: Draft, todo: list[EtcdMember], target: Version, why: st
 
 
 def undo_downgrade(draft: Draft) -> None:
-    """Add the steps that return downgraded members to `draft.target.etcd`.
+    """Add the steps that revert an etcd downgrade by returning the downgraded members to the
+    version that they ran before.
 
     The cluster ran that version before, so there is no soak and no point of no return.
     """

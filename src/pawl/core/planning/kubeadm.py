@@ -1,4 +1,5 @@
-"""Plan image staging and the kubeadm-config update for clusters that kubeadm created."""
+"""Plan the steps that pre-pull container images and update kubeadm-config in clusters that kubeadm
+created."""
 
 from __future__ import annotations
 
@@ -15,7 +16,8 @@ from pawl.core.preflight import graceful_stop, interrupted
 
 
 def prepend_image_staging(draft: Draft, state: ClusterState) -> None:
-    """Insert one staging step for each kubeadm version in the plan, before all other steps.
+    """Insert steps at the start of the plan that pre-pull container images, one step for each
+    kubeadm version that the plan uses.
 
     Args:
         draft: The finished draft.

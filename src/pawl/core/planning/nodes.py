@@ -73,7 +73,7 @@ def plan_nodes(draft: Draft, target: Version) -> None:
 
 
 def _last_soak(draft: Draft, target: Version) -> None:
-    """Add a final soak, so that metric checks also cover the last batch of nodes."""
+    """Add a final soak step, so that metric checks also cover the last batch of upgraded nodes."""
     policy = draft.config.policy
     checks_enabled = draft.config.metrics is not None and policy.metric_checks.mode != "off"
     changed = any(isinstance(s.action, UpgradeNode | RetireNode) for s in draft.steps)
@@ -296,7 +296,8 @@ def disruption(draft: Draft, host: str, restarts: tuple[str, ...]) -> str:
 
 
 def kubeadm_subcommand(draft: Draft, node: Node, target: Version) -> Literal["", "apply", "node"]:
-    """Return how kubeadm upgrades the node: "apply" on the first control plane, else "node".
+    """Return the `kubeadm upgrade` subcommand for a node: "apply" for the first control plane node,
+    and "node" for all others.
 
     "apply" also writes the cluster's configuration. Return "" if kubeadm does not manage the
     cluster.
@@ -308,7 +309,8 @@ def kubeadm_subcommand(draft: Draft, node: Node, target: Version) -> Literal["",
 
 
 def _add_ons(draft: Draft, target: Version) -> tuple[str, ...]:
-    """Add the kubeadm add-on step, and return the IDs of the last steps before it.
+    """Add the step in which kubeadm upgrades kube-proxy and CoreDNS, and return the IDs of the
+    steps that directly precede it.
 
     Steps that only upload binaries can depend on those steps, so they do not have to wait for the
     kube-proxy rollout.
@@ -417,7 +419,7 @@ def _plan_kube_proxies(draft: Draft, pools: list[str], target: Version) -> None:
 
 
 def plan_kube_proxy(draft: Draft, node: Node, target: Version) -> None:
-    """Add the step that moves a node's kube-proxy to `target`.
+    """Add the step that changes kube-proxy on one node to version `target`.
 
     For a rollback, also add the step that stages the older binary.
     """
@@ -433,7 +435,8 @@ def plan_kube_proxy(draft: Draft, node: Node, target: Version) -> None:
 
 
 def remove_orphaned_machine(draft: Draft, name: str, target: Version) -> None:
-    """Add a step that deletes a partly created or partly removed machine that has no node."""
+    """Add a step that deletes a machine that has no Node object because its creation or removal was
+    interrupted."""
     draft.add(
         f"nodes/{target}/retire/{name}",
         RetireNode(node=name, machine=name),

@@ -1,4 +1,5 @@
-"""Render the one-screen summary of a plan. `render.text` has every step and checksum."""
+"""Render a summary of a plan that fits on one screen. The full listing, with every step and
+checksum, is in `render.text`."""
 
 from __future__ import annotations
 
@@ -22,11 +23,12 @@ ROLLBACK_METHODS = {
     "best-effort": "best effort",
     "snapshot": "etcd restore",
 }
-"""A short description of each `RollbackPath.name`."""
+"""Maps the name of each rollback method (`RollbackPath.name`) to a short description."""
 
 
 def text(plan: Plan) -> str:
-    """Return the versions, duration, downtime, phases, points of no return and findings."""
+    """Return a summary of a plan: its versions, duration, downtime, phases, points of no return and
+    findings."""
     lines = [render.title(plan), "", *render.aligned(_key_facts(plan), indent="  "), ""]
     lines += render.aligned([("PHASE", "STEPS", "TIME", "ROLLBACK"), *_phases(plan)], indent="  ")
     points = [
@@ -72,7 +74,8 @@ def _phases(plan: Plan) -> list[tuple[str, str, str, str]]:
 
 
 def _undo(steps: list[Step]) -> str:
-    """Describe how the changes of one phase are rolled back, and until which point."""
+    """Describe how the changes of one upgrade phase can be rolled back, and up to which point in
+    the upgrade that is possible."""
     methods: dict[str, None] = {}
     for step in steps:
         if isinstance(step.action, PointOfNoReturn) and methods:

@@ -1,4 +1,4 @@
-"""Compare a stored plan with the plan that this machine's planner produces for the same target.
+"""Compare a stored plan with a plan that is computed locally for the same upgrade.
 
 Every field must be equal, including fields that are added later, unless `_comparable` exempts it.
 """
@@ -21,7 +21,8 @@ from pawl.core.model.waivers import Waiver
 def differences(
     stored: Plan, local: Plan, state: ClusterState, waivers: Sequence[Waiver]
 ) -> list[str]:
-    """Return one sentence for each way in which `stored` would act differently from `local`.
+    """Return one sentence for each difference in behavior between a stored plan and the locally
+    computed plan for the same upgrade.
 
     Args:
         stored: The untrusted plan.
@@ -38,7 +39,7 @@ def differences(
 
 
 def _comparable(plan: Plan) -> Plan:
-    """Return the plan without the fields that need not be equal.
+    """Return a copy of the plan without the fields that are ignored when two plans are compared.
 
     Descriptions, estimates and findings are only displayed. `binaries` and waivers have their own
     comparisons below. `temporary_changes` depends on where pods run, and it only narrows what the
@@ -101,7 +102,8 @@ def _first_step_difference(stored: Sequence[Step], own: Sequence[Step]) -> list[
 
 
 def _checksum_differences(stored: Plan, local: Plan, state: ClusterState) -> Iterator[str]:
-    """Yield a message for each release whose checksums match neither the source nor the host."""
+    """Yield a message for each release whose checksums in the stored plan match neither those of
+    the locally computed plan nor the binaries on the host."""
     needed = [p for step in local.steps for p in step.action.installs(state)]
     needed += [p for row in local.binaries for p in _places(row)]
     wrong = [
@@ -129,7 +131,8 @@ def _places(row: Binaries) -> list[HostComponent]:
 
 
 def _waiver_differences(stored: Plan, local: Plan, waivers: Sequence[Waiver]) -> Iterator[str]:
-    """Yield a message for each waiver in `stored` that the local waiver file does not grant."""
+    """Yield a message for each waiver in the stored plan that the local waiver file does not
+    grant."""
     current = [w for w in waivers if w.expires >= iso_date(local.source.taken_at)]
     for found in stored.findings:
         covered = local.accepts(found.code, found.subject) or any(w.covers(found) for w in current)

@@ -67,7 +67,7 @@ def plan(
     experience: DurationHistory | None = None,
     as_of: Source | None = None,
 ) -> Plan:
-    """Return the plan that moves the cluster from `state` to `target`.
+    """Return the plan that upgrades the cluster from its current state to the requested versions.
 
     Args:
         state: The observed cluster state.
@@ -165,7 +165,8 @@ def plan(
 
 
 def _is_already_reported(problem: str, blockers: Sequence[Finding]) -> bool:
-    """Return whether a check already reported this planning problem."""
+    """Return whether a problem that the planner found has already been reported by a preflight
+    check."""
     if problem.startswith("PAWL-P004") and any(f.code in OUTAGES for f in blockers):
         return True  # while a component is down, every step that stops another one is unsafe
     bare = problem.partition(" ")[2].split(" is unsafe: ")[-1].split(" Check the components ")[0]
@@ -206,7 +207,8 @@ def _with_preflight(steps: list[Step]) -> tuple[Step, ...]:
 
 
 def _with_unique_approvals(steps: tuple[Step, ...]) -> tuple[Step, ...]:
-    """Give each point of no return a unique approval name when a plan has several hops.
+    """Give each point of no return a unique approval name when a plan upgrades through several
+    versions in sequence.
 
     The release is appended to the name, as in "etcd-last-member-3.7.1", so that a single approval
     cannot cover several hops.
@@ -243,7 +245,8 @@ def _kubernetes(draft: Draft, target: Version) -> None:
 
 
 def _upgrade_path(draft: Draft, target: Version) -> list[Version]:
-    """Return the releases that the control plane is upgraded through, ending with `target`.
+    """Return the sequence of Kubernetes versions that the control plane is upgraded through, ending
+    with `target`.
 
     If the release of an intermediate minor version is unknown, refuse the plan and return an empty
     list.
@@ -290,7 +293,8 @@ def _controllers_behind(state: ClusterState, minor: Minor) -> bool:
 
 
 def _upgrade_lagging_nodes(draft: Draft, hop: Version) -> None:
-    """Upgrade the nodes first if they would violate the skew policy with API servers at `hop`."""
+    """Add steps that upgrade the nodes first, if they would violate the version skew policy once
+    the API servers are upgraded to the next version."""
     span = skew.api_range(draft.state)
     if span is None:
         return
@@ -324,7 +328,8 @@ def source_of(state: ClusterState) -> Source:
 
 
 def fingerprint(state: ClusterState) -> str:
-    """Return the SHA-256 of the facts that shape a plan: machines, versions, roles, flags."""
+    """Return the SHA-256 hash of the cluster properties that determine a plan: machines, versions,
+    roles and flags."""
     facts: list[object] = [
         sorted(
             [m.host, m.member_id, m.version or "", m.cluster_version or "", m.leader, m.learner]

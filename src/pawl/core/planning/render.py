@@ -38,8 +38,8 @@ PHASES: dict[Phase, str] = {
 
 
 MAX_SIMILAR_STEPS, SHOWN_SIMILAR_STEPS = 12, 4
-"""More than `MAX_SIMILAR_STEPS` similar steps in a row are shortened to the first
-`SHOWN_SIMILAR_STEPS`."""
+"""If a plan has more than `MAX_SIMILAR_STEPS` similar steps in a row, its text output shows only
+the first `SHOWN_SIMILAR_STEPS` of them."""
 
 TEMPORARY_CHANGES = {
     "scale": RESOLUTIONS["scale"],
@@ -49,7 +49,8 @@ TEMPORARY_CHANGES = {
 
 
 def describe_target(plan: Plan) -> str:
-    """Return a plan's goal: "Kubernetes 1.36.0 -> 1.37.0, etcd 3.5.33 -> 3.6.14 (in-place)"."""
+    """Describe a plan's version changes, such as "Kubernetes 1.36.0 -> 1.37.0, etcd 3.5.33 ->
+    3.6.14 (in-place)"."""
     t = plan.target
     parts = []
     if t.kubernetes:
@@ -77,7 +78,8 @@ def title(plan: Plan) -> str:
 
 
 def duration(plan: Plan) -> str:
-    """Return a plan's length: "37 steps, about 10 min, of which 2 min is soaking"."""
+    """Describe a plan's step count and duration, such as "37 steps, about 10 min, of which 2 min is
+    soaking"."""
     soaks = sum(s.action.fixed_seconds or 0.0 for s in plan.steps)
     wall = format_duration(predict.wall_seconds(plan.steps))
     soaking = f", of which {format_duration(soaks)} is soaking" if soaks else ""
@@ -117,8 +119,8 @@ def points_of_no_return(plan: Plan) -> list[str]:
 
 
 def prediction_sources(plan: Plan) -> str:
-    """Return a line that names the sources of the predicted durations, or "" if all are
-    defaults."""
+    """Return a line that says where the plan's step duration estimates come from (earlier runs or
+    settings), or "" if all are built-in defaults."""
     counts = Counter(str(s.estimate_source) for s in plan.steps)
     sources = {"runs": "earlier runs of this cluster", "setting": "policy.durations"}
     parts = [f"{counted(counts[k], 'step')} from {how}" for k, how in sources.items() if counts[k]]
@@ -149,7 +151,8 @@ def findings(found: Iterable[Finding]) -> list[str]:
 
 
 def notes(plan: Plan) -> list[str]:
-    """Return the lines that show the plan's urgent release notes, with verdicts and evidence."""
+    """Return the lines that list the plan's urgent release notes, each with whether it applies to
+    the cluster and why."""
     lines: list[str] = []
     for j in plan.notes:
         lines.append(f"{j.item.version} {j.item.id}  {j.item.title}")
@@ -191,7 +194,8 @@ def aligned(rows: Sequence[Sequence[str]], indent: str = "") -> list[str]:
 
 
 def installs(plan: Plan) -> list[str]:
-    """Return one line for each release that is installed, with checksums and verification."""
+    """Return one line for each release that the plan installs, with its checksums and how they were
+    verified."""
     return [
         f"{b.component} {b.version}{f' for {b.architecture}' if b.architecture else ''}: "
         + ", ".join(
@@ -205,7 +209,8 @@ def installs(plan: Plan) -> list[str]:
 
 
 def pace_overrides(plan: Plan) -> list[str]:
-    """Return the eviction pace settings that differ from the defaults, such as "settle 20"."""
+    """Return the plan's pod eviction rate limits that differ from the defaults, each as a name and
+    a value, such as "settle 20"."""
     pace = asdict(plan.pace).items()
     return [f"{name} {value:g}" for name, value in pace if value != getattr(Pace(), name)]
 
@@ -238,7 +243,8 @@ def _step_lines(number: int, step: Step, shown: dict[str, list[str]]) -> list[st
 
 
 def _shortened(rendered: Iterable[tuple[type, list[str]]]) -> list[str]:
-    """Join the lines of (action type, lines) pairs, truncating long runs of similar steps."""
+    """Join the rendered lines of a plan's steps, abbreviating long sequences of similar steps. Each
+    step is given as an (action type, lines) pair."""
     lines: list[str] = []
     for (_, bare), row in groupby(rendered, key=lambda s: (s[0], len(s[1]) == 1)):
         steps = [step_lines for _, step_lines in row]
@@ -254,7 +260,8 @@ def _shortened(rendered: Iterable[tuple[type, list[str]]]) -> list[str]:
 
 
 def review_sections(plan: Plan) -> list[str]:
-    """Return the findings and workload changes that an approver accepts with the plan."""
+    """Return the findings and temporary workload changes that an operator accepts by approving the
+    plan."""
     lines = []
     if plan.findings:
         lines += ["", "Findings", *(f"  {line}" for line in findings(plan.findings))]

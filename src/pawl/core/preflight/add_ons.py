@@ -11,7 +11,7 @@ from pawl.core.model.version import has_reached
 
 
 def add_ons_in_scope(target: Target, config: Config) -> list[AddOnConfig]:
-    """Return the configured add-ons that an upgrade to `target` includes.
+    """Return the add-ons in pawl.yaml that are part of the requested upgrade.
 
     Add-ons with `when: before` are included if the control plane is upgraded. The others are
     included if the nodes of all pools are upgraded.

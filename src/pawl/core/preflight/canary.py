@@ -1,4 +1,5 @@
-"""The canary API server of a minor upgrade that cannot use `--emulated-version`.
+"""Identifies the canary API server, which is upgraded ahead of the others in a minor version
+upgrade that cannot use `--emulated-version`.
 
 One API server runs the new minor version during a soak, while the others and all controllers stay
 old. The canary can write fields and storage versions that the old release does not know, and
@@ -12,7 +13,8 @@ from pawl.core.model.version import Minor
 from pawl.core.preflight.versions import version_of
 
 BACKUP = "backup-before-canary"
-"""The last part of the ID of the step that takes a snapshot before the canary starts."""
+"""The suffix of the ID of the step that takes an etcd snapshot before the canary API server is
+upgraded."""
 
 
 def canary_host(state: ClusterState, minor: Minor) -> str | None:

@@ -12,7 +12,8 @@ WORKLOAD = "kube-system/Deployment/coredns"
 
 
 def migration_obstacle(state: ClusterState, minor: Minor) -> str | None:
-    """Return why the kubeadm of `minor` cannot migrate the running CoreDNS, or None if it can.
+    """Return the reason why kubeadm at the given minor version cannot migrate the running CoreDNS
+    configuration, or None if it can.
 
     kubeadm's migration library only upgrades from releases that it knows, and never downgrades.
     Otherwise both its CoreDNSMigration preflight check and its addon phase fail.

@@ -1,4 +1,4 @@
-"""Chooses the default etcd target for clusters in which kubeadm manages etcd.
+"""Chooses the etcd version to upgrade to by default in clusters in which kubeadm manages etcd.
 
 `kubeadm upgrade apply` upgrades a stacked etcd along with the control plane, and never downgrades
 it (kubeadm, `phases/upgrade/staticpods.go`). pawl follows the same rule.
@@ -19,12 +19,13 @@ from pawl.core.release_data.store import ReleaseData
 
 MINIMUM = "kubeadm minimum external"
 DEFAULT = "kubeadm default"
-"""Row names in the `requirements` table of the release data."""
+"""The names under which the release data's `requirements` table lists kubeadm's minimum and default
+etcd versions."""
 
 
 def required(knowledge: ReleaseData, requirement: str, minor: Minor) -> Version | None:
-    """Return the etcd version that the release data row `requirement` gives for a Kubernetes minor
-    version."""
+    """Look up the etcd version that kubeadm requires or installs by default for a Kubernetes minor
+    version. `requirement` names the row in the release data."""
     for row in knowledge.requirements:
         if (row.on, row.requirement, minor_of(row.minor)) == ("etcd", requirement, minor):
             return Version.parse(row.value)
@@ -53,7 +54,8 @@ def with_default(
     knowledge: ReleaseData,
     releases: Mapping[str, str],
 ) -> Target:
-    """Return the target with the etcd upgrade that its kubeadm would make, if there is one.
+    """Return the requested upgrade with an etcd version added, if the target version of kubeadm
+    would also upgrade etcd.
 
     Args:
         target: The target that the operator requested.
@@ -78,7 +80,8 @@ def with_default(
 
 
 def _follows_kubeadm(target: Target, state: ClusterState) -> bool:
-    """Return whether the target upgrades Kubernetes and leaves the choice of etcd to pawl."""
+    """Return whether the operator requested a Kubernetes upgrade and left it to pawl to choose the
+    etcd version."""
     if not target.kubernetes or target.etcd or target.etcd_choice == "keep":
         return False
     if target.only and not {"etcd", "control-plane"} <= set(target.only):
@@ -92,7 +95,7 @@ def _follows_kubeadm(target: Target, state: ClusterState) -> bool:
 
 
 def _nearest_safe(version: Version) -> Version:
-    """Return the oldest patch release from `version` on that has no known bug."""
+    """Return the oldest etcd patch release that is at least `version` and has no known bug."""
     while bugs := etcd.known_bugs(version):
         version = Version.parse(f"{version.minor_line}.{max(b.last for b in bugs).patch + 1}")
     return version

@@ -60,18 +60,21 @@ def detect_drift(plan: Plan, pending: Sequence[Step], state: ClusterState) -> st
 
 
 def unread_elsewhere(actions: Sequence[Action], state: ClusterState) -> tuple[Unread, ...]:
-    """Return the unreadable sources, except those on the hosts that these actions are changing."""
+    """Return the data sources that could not be read, except those on the hosts that these actions
+    are currently changing."""
     hosts = [action.place for action in actions if action.place]
     return tuple(u for u in state.unread if not any(is_about_host(u, name) for name in hosts))
 
 
 def is_about_host(unread: Unread, name: str) -> bool:
-    """Return whether an unreadable source belongs to host `name` (cp-1 does not match cp-10)."""
+    """Return whether a data source that could not be read belongs to the host `name`. Only whole
+    names match, so cp-1 does not match cp-10."""
     return bool(re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w-])", unread.source))
 
 
 def read_error_suffix(component: str, host: str, state: ClusterState) -> str:
-    """Return why a component could not be read, formatted as " (timed out)", or "" if unknown."""
+    """Return the reason why a component's state could not be read, as a message suffix such as "
+    (timed out)", or "" if the reason is unknown."""
     errors = (
         u.why for u in state.unread if u.source.startswith(component) and is_about_host(u, host)
     )

@@ -1,4 +1,5 @@
-"""Applies etcd's upgrade rules: hops, minimum patches, known bugs, removed flags, downgrades.
+"""Applies etcd's upgrade rules, which cover intermediate versions, minimum patch releases, known
+bugs, removed flags and downgrades.
 
 The rules themselves are release data (`pawl.core.release_data.etcd_rules`).
 """
@@ -15,16 +16,17 @@ from pawl.core.release_data import bundle, etcd_rules
 from pawl.core.release_data.etcd_rules import BadRange, Downgrade, Floor, RemovedEtcdFlag
 
 WITHOUT_ETCDUTL = Minor(3, 4)
-"""The only supported minor version that has no etcdutl (CHANGELOG-3.5)."""
+"""The only supported etcd minor version that does not include etcdutl (CHANGELOG-3.5)."""
 ETCDCTL_RESTORE_REMOVED = Minor(3, 6)
 """The first minor version whose etcdctl cannot restore snapshots (CHANGELOG-3.6)."""
 MAX_LAG_ENTRIES = 5000
-"""Maximum number of Raft entries by which a member may lag. etcd keeps this many entries for slow
-followers (DefaultSnapshotCatchUpEntries), and must send a snapshot to a member that lags more."""
+"""The maximum number of Raft entries by which an etcd member may lag behind the leader. etcd keeps
+this many entries for slow followers (DefaultSnapshotCatchUpEntries), and must send a snapshot to a
+member that lags more."""
 
 
 def snapshot_tools(version: Version) -> tuple[str, ...]:
-    """Return the binaries of a release that can restore a snapshot, the preferred one first."""
+    """Return the tools in an etcd release that can restore a snapshot, the preferred tool first."""
     etcdutl = ("etcdutl",) if version.minor_line > WITHOUT_ETCDUTL else ()
     return (*etcdutl, "etcdctl") if version.minor_line < ETCDCTL_RESTORE_REMOVED else etcdutl
 
@@ -36,7 +38,8 @@ def rules() -> etcd_rules.EtcdRules:
 
 
 def floor_for(into: Minor) -> Floor | None:
-    """Return the minimum version that members need before an upgrade to `into`, if any."""
+    """Return the minimum version that all etcd members must run before an upgrade to the minor
+    version `into`, or None if there is no minimum."""
     return next((f for f in rules().floors if f.into == into), None)
 
 
@@ -47,7 +50,8 @@ def known_bugs(version: Version) -> tuple[BadRange, ...]:
 def dropped_flags(
     flags: tuple[str, ...], target: Version
 ) -> tuple[tuple[str, RemovedEtcdFlag], ...]:
-    """Return the flags in use that a binary of `target` rejects, each with its rule."""
+    """Return the etcd flags in use that version `target` rejects, each with the rule that describes
+    its removal."""
     found = []
     for flag in flags:
         name = flag_facts.name_of(flag)
@@ -75,7 +79,8 @@ def downgrade_rule(source: Minor, target: Minor) -> Downgrade | None:
 def hops(
     lowest: Version, target: Version, releases: Mapping[Minor, Version]
 ) -> tuple[tuple[Version, ...], tuple[str, ...]]:
-    """Return the releases to upgrade etcd through, from `lowest` to `target`.
+    """Return the sequence of etcd releases to install in order to upgrade from version `lowest` to
+    version `target`.
 
     Each hop crosses one minor version. A patch release of the current minor version is added only
     if the next minor version requires it.

@@ -24,7 +24,8 @@ from pawl.core.model.version_table import WATCH_TERMINATION_SINCE
 DELAY = "--shutdown-delay-duration"
 WATCHES = "--shutdown-watch-termination-grace-period"
 DEFAULT_DELAY_SECONDS = 5
-"""The shutdown delay if pawl drains the load balancer itself, or if there is no load balancer."""
+"""An API server's shutdown delay in seconds if pawl itself removes the server from the load
+balancer, or if there is no load balancer."""
 DEFAULT_GRACE_SECONDS = 30
 """The default of terminationGracePeriodSeconds."""
 EXIT_SECONDS = 5
@@ -40,7 +41,8 @@ def required_delay_seconds(balancer: LoadBalancerConfig | None) -> int:
 
 
 def missed_shutdown_impact(balancer: LoadBalancerConfig) -> str:
-    """Return the user impact of a restart behind a load balancer that does not check /readyz."""
+    """Describe the user impact of restarting an API server behind a load balancer that does not
+    check /readyz."""
     if balancer.health_check == "none":
         return "new connections to it may be refused until it has restarted"
     return (
@@ -81,7 +83,8 @@ def grace_for(seconds: float) -> int:
 
 
 def recommended_settings(server: Installed, balancer: LoadBalancerConfig | None) -> GracefulStop:
-    """Return the recommended shutdown settings, without flags that the running release rejects."""
+    """Return the recommended graceful shutdown settings for an API server, omitting flags that its
+    running version rejects."""
     seconds = required_delay_seconds(balancer)
     grace = grace_for(seconds) if server.pod else 0
     minor = minor_of(server.version)
@@ -114,7 +117,8 @@ def missing_settings(
 
 
 def managed_flags(server: Installed, balancer: LoadBalancerConfig | None) -> tuple[str, ...]:
-    """Return the exact shutdown flags that a plan adds to a manifest that has none."""
+    """Return the graceful shutdown flags that a plan adds to an API server manifest that has
+    none."""
     others = flags.without_flag(flags.without_flag(server.flags, DELAY), WATCHES)
     settings = missing_settings(replace(server, flags=others), balancer, WATCH_TERMINATION_SINCE)
     return settings.flags if settings else ()

@@ -31,7 +31,8 @@ NEEDED = (
     "that would restore it."
 )
 END_FIRST = "Restore it by ending that run with `pawl abort`, or continue the run with `pawl run`."
-"""The message and remedy for an interrupted step that blocks a new plan."""
+"""The message and remedy that are shown when an interrupted step of an earlier run prevents a new
+plan."""
 RESUMED_BY_PLAN = "No action is required: the plan completes the interrupted step first."
 
 
@@ -48,7 +49,8 @@ def _live_component(host: str, component: str, state: ClusterState) -> Installed
 
 
 def _has_upgrade_evidence(host: str, component: str, state: ClusterState) -> bool:
-    """Return whether the host shows that pawl was upgrading the component.
+    """Return whether the state of a host indicates that pawl was in the middle of upgrading this
+    component.
 
     The evidence is either several versions on disk, or a record that pawl stopped the component.
     """
@@ -79,7 +81,8 @@ def _is_mid_upgrade(m: EtcdMember, state: ClusterState, target: str) -> bool:
 
 
 def is_member_interrupted(m: EtcdMember, state: ClusterState, target: Target) -> bool:
-    """Return whether an unfinished step stopped this unhealthy member or is rebuilding it."""
+    """Return whether this etcd member is unhealthy because an unfinished upgrade step stopped it or
+    is rebuilding it."""
     if m.healthy:
         return False
     if _live_component(m.host, "etcd", state).stopped_by_pawl:
@@ -112,7 +115,8 @@ def is_server_interrupted(a: ApiServer, state: ClusterState) -> bool:
 
 
 def is_controller_interrupted(c: Controller, state: ClusterState) -> bool:
-    """Return whether an unfinished step stopped this controller, or its new machine is booting."""
+    """Return whether this controller is down because an unfinished upgrade step stopped it, or
+    because its new machine is still booting."""
     if c.healthy and c.version is not None:
         return False
     if _stopped_cleanly(c.host, c.component, state) and (
@@ -129,7 +133,8 @@ def out_of_service(state: ClusterState, target: Target) -> list[str]:
 
 
 def is_node_interrupted(n: Node, state: ClusterState) -> bool:
-    """Return whether pawl cordoned the node, or it is an unfinished replacement and not Ready."""
+    """Return whether a node's state is explained by an unfinished upgrade step: either pawl
+    cordoned the node, or it is a new replacement node that is not Ready yet."""
     return markers.is_cordoned_by_pawl(n) or (not n.ready and _is_new(n.host or n.name, state))
 
 
@@ -144,12 +149,14 @@ def is_replaced(host: str, state: ClusterState) -> bool:
 
 
 def unexplained(state: ClusterState, target: Target) -> tuple[Unread, ...]:
-    """Return the unreadable sources that no interrupted step accounts for."""
+    """Return the data sources that could not be read, except those whose failure is explained by an
+    interrupted upgrade step."""
     return tuple(u for u in state.unread if not explained(u, state, target))
 
 
 def explained(unread: Unread, state: ClusterState, target: Target) -> bool:
-    """Return whether a source is unreadable only because an unfinished step stopped it."""
+    """Return whether a data source could not be read only because an unfinished upgrade step
+    stopped it."""
     hosts = out_of_service(state, target)
     hosts += [c.host for c in state.controllers if is_controller_interrupted(c, state)]
     hosts += [n.host or n.name for n in state.nodes if is_node_interrupted(n, state)]

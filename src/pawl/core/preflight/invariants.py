@@ -39,7 +39,8 @@ def violations(state: ClusterState) -> tuple[str, ...]:
 
 
 def broken_by(action: Action, state: ClusterState) -> tuple[str, ...]:
-    """Return the new invariant violations that an action would cause while or after it runs."""
+    """Return the safety rules that an action would newly violate, either while it runs or after it
+    completes."""
     before = set(violations(state))
     moments = (action.during(state), action.after(state))
     found = (v for moment in moments for v in violations(moment) if v not in before)

@@ -111,7 +111,8 @@ def manual_flags(component: str, flags: Iterable[str], config: KubeadmConfig) ->
 
 
 def _settings(component: str, flag: str) -> list[str]:
-    """Normalize a flag into a list of comparable settings.
+    """Normalize a command-line flag into a list of settings, so that equivalent flags compare as
+    equal.
 
     Feature gates are listed one by one. Old etcd flags are mapped to their new names, because pawl
     writes whichever name a release accepts (`facts.etcd_flags`).

@@ -1,4 +1,5 @@
-"""Decide on migrations that a single kubeadm release performs, and that a plan could skip."""
+"""Determine which of kubeadm's one-time migrations an upgrade needs. Only one kubeadm release
+performs each migration, so a plan could otherwise miss it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""The results of the lookups that pawl makes before planning, in addition to the cluster state.
+"""The additional data that pawl collects before planning, such as release notes and scan results,
+which is not part of the cluster state.
 
 The checks turn this evidence into findings. Skipped lookups are listed in `skipped_checks`, with
 the reason, and become part of the plan, so that a skipped check is never mistaken for a passed one.
@@ -18,7 +19,8 @@ from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
 
 
 class PlanEvidence(msgspec.Struct, frozen=True, kw_only=True):
-    """The evidence that the preflight checks use in addition to the cluster state.
+    """The data that the preflight checks use in addition to the cluster state, such as release
+    notes and scan results.
 
     Attributes:
         uses: The flags and configuration in use on each host.

@@ -10,7 +10,8 @@ from pawl.core.model.plan import Plan
 
 
 def pool_sizes(state: ClusterState) -> dict[str, int]:
-    """Return the size of each pool. A machine and its unfinished replacement count as one."""
+    """Return the number of machines in each node pool. A machine and its unfinished replacement
+    count as one."""
     pools = {n.host or n.name: state.pool_of(n) for n in state.nodes}
     pools = {host: pool for host, pool in pools.items() if pool != CONTROL_PLANE_POOL}
     pools |= {a.host: CONTROL_PLANE_POOL for a in state.api_servers}
@@ -20,7 +21,8 @@ def pool_sizes(state: ClusterState) -> dict[str, int]:
 
 
 def shrunken_pools(plan: Plan, state: ClusterState) -> list[str]:
-    """Return a sentence for each pool of the plan that is smaller than when the plan was made."""
+    """Return a message for each node pool that has fewer machines than it had when the plan was
+    made."""
     current = pool_sizes(state)
     return [
         f"Pool {pool} has shrunk from {size} to {current.get(pool, 0)}."
@@ -30,7 +32,8 @@ def shrunken_pools(plan: Plan, state: ClusterState) -> list[str]:
 
 
 def shrinkage_blocker(plan: Plan, state: ClusterState) -> str | None:
-    """Return why the run has not succeeded, if it removed machines and a pool has shrunk.
+    """Return an error message if the run removed machines and left a node pool smaller than before,
+    which means that the run has not succeeded.
 
     A run that removes no machine cannot be the cause, so an autoscaler does not fail it.
     """

@@ -20,7 +20,7 @@ from pawl.core.model.facts.cluster import ClusterState, EtcdMember
 
 
 def size(voters: int) -> int:
-    """Return how many voters must be up in a cluster of `voters`."""
+    """Return the quorum size of an etcd cluster with this number of voting members."""
     return voters // 2 + 1
 
 
@@ -35,7 +35,8 @@ def has_quorum(state: ClusterState) -> bool:
 
 
 def restart_causes_outage(state: ClusterState) -> bool:
-    """Return whether etcd has one or two voters, so that restarting one causes downtime."""
+    """Return whether etcd has only one or two voting members, so that restarting one causes
+    downtime."""
     return len(state.voters) in (1, 2)
 
 

@@ -22,8 +22,8 @@ OUTAGES = (UNREACHABLE, *(f"PAWL-{c}" for c in ("H009", "E001", "C001", "C007", 
 """The codes of findings that report an outage on one machine. A finding earlier in this list can be
 the cause of any later one."""
 REJECTED_SETTINGS = {f"PAWL-{c}" for c in ("U001", "U002", "U003", "U004", "U005", "U011", "E012")}
-"""The codes of findings about settings that the release data lists as unsupported. The target
-binary also reports these settings, as PAWL-C010."""
+"""The codes of findings about settings that the release data lists as unsupported. A trial run of
+the new binary reports the same settings again, as finding PAWL-C010."""
 CERTIFICATE = "PAWL-H003"
 BROKEN_FILES = ("PAWL-H014", "PAWL-H020")
 """The codes of findings about a missing or invalid file. Such a file is also reported as unreadable
@@ -66,7 +66,8 @@ def root_causes(
 
 
 def _merge_certificate_copies(blockers: list[Finding], state: ClusterState) -> list[Finding]:
-    """Report a certificate once, with the other files that contain it. A CA is on every host."""
+    """Merge the findings about copies of the same certificate into one finding that lists the other
+    files. For example, a CA certificate is on every host."""
     by_subject = {
         (f.subject, f.message.rpartition(")")[0]): f for f in blockers if f.code == CERTIFICATE
     }
@@ -92,7 +93,8 @@ def _merge_certificate_copies(blockers: list[Finding], state: ClusterState) -> l
 def _without_undecided_notes(
     blockers: list[Finding], notes: Iterable[EvaluatedNote]
 ) -> list[Finding]:
-    """Drop the release notes that could be ruled out if the unavailable sources were readable."""
+    """If some data sources could not be read, remove the findings for release notes that are not
+    known to apply, because the missing data might show that they do not."""
     if not {f.code for f in blockers} & {UNREACHABLE, UNREAD, UNREAD_CONFIGURATION}:
         return blockers
     undecided = {note.item.subject for note in notes if note.verdict != "applies"}
@@ -100,7 +102,8 @@ def _without_undecided_notes(
 
 
 def _merge_confirmations(blockers: list[Finding]) -> list[Finding]:
-    """Merge each error of a target binary into the finding for the setting at the same place."""
+    """Merge each error from a trial run of a new binary into the existing finding about the same
+    setting, so that the setting is reported once."""
     merged = [f for f in blockers if f.code != "PAWL-C010"]
     for error in (f for f in blockers if f.code == "PAWL-C010"):
         for index, cause in enumerate(merged):
@@ -115,8 +118,8 @@ def _merge_confirmations(blockers: list[Finding]) -> list[Finding]:
 
 
 def _without_pdbs_of_lost_nodes(blockers: list[Finding], state: ClusterState) -> list[Finding]:
-    """Drop the findings about exhausted PDBs (PAWL-W103) whose workload has a pod on a NotReady
-    node."""
+    """Remove the findings about PodDisruptionBudgets that allow no disruptions (PAWL-W103) if the
+    workload has a pod on a NotReady node."""
     lost = {f.subject.rpartition(" ")[2] for f in blockers if f.code == "PAWL-N001"}
     affected = {f"{w.namespace}/{w.kind}/{w.name}" for w in state.workloads if lost & set(w.nodes)}
     # The message of PAWL-W103 names the workload.
@@ -124,8 +127,8 @@ def _without_pdbs_of_lost_nodes(blockers: list[Finding], state: ClusterState) ->
 
 
 def _merge_outage(findings: Sequence[Finding]) -> dict[Finding, Finding | None]:
-    """Map the finding for the cause of a machine's outage to a merged finding, and the finding for
-    each symptom to None."""
+    """Merge the findings about one machine's outage into the finding for its root cause. Return a
+    map from that finding to the merged finding, and from each finding about a symptom to None."""
     outages = sorted(
         (f for f in findings if f.code in OUTAGES), key=lambda f: OUTAGES.index(f.code)
     )

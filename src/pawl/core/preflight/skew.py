@@ -38,7 +38,8 @@ NODE_OLDER_BEFORE_1_25 = 2
 
 
 def can_emulate(target: Version, minor: Minor) -> bool:
-    """Return whether the binary of `target` can emulate `minor`."""
+    """Return whether a Kubernetes binary of version `target` can emulate the minor version
+    `minor`."""
     return (
         minor >= EMULATION_FLOOR
         and minor < target.minor_line
@@ -72,7 +73,8 @@ def uses_local_api_server(host: str, component: str, state: ClusterState) -> boo
 
 
 def _local_api_ranges(state: ClusterState) -> dict[tuple[str, str], tuple[Minor, Minor] | None]:
-    """Return the API version range for each (host, component) that uses only its local API server.
+    """For each component that connects only to the API server on its own host, return the range of
+    minor versions that this API server serves, keyed by (host, component).
 
     The range is (oldest, newest), or None while that server does not respond.
     """

@@ -40,7 +40,8 @@ def version_of(
 def mixed_direction_blocker(
     components: str, versions: Collection[Version], target: Version
 ) -> str | None:
-    """Return an error message if `target` lies between the running versions, otherwise None.
+    """Return an error message if the target version is newer than some running versions and older
+    than others, otherwise None.
 
     Such a target would upgrade some components by a minor version, which needs a soak and an
     approval, and downgrade others, which has neither.

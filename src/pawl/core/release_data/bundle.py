@@ -1,4 +1,5 @@
-"""The release data bundle: its format, and the choice between built-in and installed data.
+"""Defines the file format of pawl's data about Kubernetes and etcd releases, and chooses between
+the built-in data and a separately installed update.
 
 A bundle is one JSON document that contains every table. It is not an archive, so nothing in it is
 ever used as a path, and one rename installs it.
@@ -40,11 +41,12 @@ _TABLES = (
     *("addon_compatibility", "checksums", "corefile"),
 )
 BUILT_IN: Mapping[str, Path] = {name: DATA / f"{name}.json" for name in _TABLES}
-"""The file in the package for each table."""
+"""Maps the name of each release data table to the JSON file that ships with pawl."""
 
 
 class Manifest(msgspec.Struct, frozen=True, kw_only=True):
-    """The identity of a bundle. `version` is YYYYMMDDNN: the build date and a serial number."""
+    """The metadata that identifies a bundle of release data. `version` has the form YYYYMMDDNN: the
+    build date followed by a serial number."""
 
     kind: Literal["pawl-release-data"]
     schema: int
@@ -52,24 +54,26 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Bundle(Manifest, frozen=True, kw_only=True):
-    """A manifest with its tables. Each table is decoded only when it is used."""
+    """A bundle of release data, which consists of version metadata and data tables. Each table is
+    decoded only when it is used."""
 
     tables: dict[str, msgspec.Raw]
 
 
 def built_in() -> Manifest:
-    """Return the manifest of the data that ships with pawl."""
+    """Return the version metadata of the release data that ships with pawl."""
     return msgspec.json.decode(MANIFEST.read_bytes(), type=Manifest)
 
 
 def pack() -> bytes:
-    """Return the built-in data as a bundle."""
+    """Return the release data that ships with pawl, in the same bundle format as an installed
+    update."""
     tables = {name: msgspec.Raw(path.read_bytes().strip()) for name, path in BUILT_IN.items()}
     return msgspec.json.encode(Bundle(**msgspec.structs.asdict(built_in()), tables=tables))
 
 
 def installed_path(environment: Mapping[str, str] = os.environ) -> Path:
-    """Return the path of the installed bundle.
+    """Return the path of the file in which an update of the release data is installed.
 
     It is not in the cache, because CI systems often share caches between trusted and untrusted
     jobs.
@@ -102,7 +106,8 @@ def read_protected(path: Path) -> bytes:
 
 
 def load(path: Path) -> Bundle | None:
-    """Return the bundle at `path`, or None if the built-in data takes precedence.
+    """Load the release data update that is installed at `path`, or return None if pawl's built-in
+    release data should be used instead.
 
     That is the case if there is no bundle, or if it is not newer or has another schema, as happens
     after an upgrade of pawl.
@@ -125,12 +130,13 @@ def load(path: Path) -> Bundle | None:
 
 @functools.cache
 def installed() -> Bundle | None:
-    """Return the installed bundle that this process uses, or None for the built-in data."""
+    """Return the installed release data update that this process uses, or None if it uses the
+    built-in data."""
     return load(installed_path())
 
 
 def version() -> int:
-    """Return the version of the data that this process uses."""
+    """Return the version of the release data that this process uses."""
     return (installed() or built_in()).version
 
 

@@ -1,4 +1,5 @@
-"""The checksums of known releases. They are release data, so no mirror can change them.
+"""The checksums of known Kubernetes and etcd releases. They are part of pawl's own release data, so
+a download mirror cannot alter them.
 
 A user's corrections do not apply to them. Custom builds need a SHA256SUMS file
 (docs/reference/artifacts.md).
@@ -51,7 +52,7 @@ def published_checksums(project: str, version: str, platform: str) -> ReleaseChe
 
 
 def published_releases(project: str, platform: str) -> set[Version]:
-    """Return the releases of a project that have checksums for the platform."""
+    """Return the Kubernetes or etcd releases for which pawl has checksums on the given platform."""
     return {
         Version.parse(v)
         for name, v, built in _checksums_by_release()

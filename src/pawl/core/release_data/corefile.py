@@ -25,7 +25,8 @@ _TOKEN = re.compile(r'"((?:[^"\\]|\\.)*)"|(\S+)')
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True):
-    """The status of a CoreDNS plugin or option from version `since` through `last`.
+    """Records whether a CoreDNS plugin or option is deprecated, ignored or removed in the CoreDNS
+    versions from `since` through `last`.
 
     `option` is "" if the row describes the plugin itself.
     """
@@ -139,7 +140,8 @@ def _tokens(text: str) -> Iterator[tuple[int, str]]:
 
 
 def changes(text: str, version: str, table: Table | None = None) -> tuple[Change, ...]:
-    """Return the Corefile settings that CoreDNS `version` has retired, most severe first.
+    """Return the Corefile settings that are deprecated, ignored or removed in CoreDNS `version`,
+    most severe first.
 
     A version that is newer than the migration data is treated as the newest known version.
     """
@@ -164,8 +166,8 @@ def uncovered(text: str, table: Table | None = None) -> tuple[str, ...]:
 
 
 def _row(table: Table, use: Use, coredns_version: Version) -> Row | None:
-    """Return the latest migration row that applies to a setting in CoreDNS version
-    `coredns_version`.
+    """Return the most recent entry in the CoreDNS migration data that applies to a Corefile setting
+    at the given CoreDNS version.
 
     A removal remains in effect until a later row overrides it.
     """

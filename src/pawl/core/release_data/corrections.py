@@ -127,7 +127,8 @@ def _duplicate_rows(decoded: Corrections) -> Iterator[str]:
 
 
 def _unmatched_drops(decoded: Corrections) -> Iterator[str]:
-    """Yield an error message for each `drop` entry that matches no row."""
+    """Yield an error message for each `drop` entry in a corrections file that does not match any
+    row of the release data."""
     for entry in decoded.drop:
         name, _, row_key = entry.partition(" ")
         if name not in KEYS:

@@ -16,7 +16,8 @@ class _Rule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class Floor(_Rule, frozen=True, kw_only=True):
-    """The minimum version (`at_least`) that all etcd members need before upgrading to `into`."""
+    """The minimum version (`at_least`) that all etcd members must run before they are upgraded to
+    the minor version `into`."""
 
     into: Minor
     at_least: Version
@@ -53,7 +54,8 @@ class RemovedEtcdFlag(_Rule, frozen=True, kw_only=True):
 
 
 class Downgrade(_Rule, frozen=True, kw_only=True):
-    """An online downgrade that etcd supports, to `at_least` or a later patch."""
+    """An online downgrade that etcd supports. The version to downgrade to must be `at_least` or a
+    later patch release."""
 
     source_minor: Minor
     target_minor: Minor

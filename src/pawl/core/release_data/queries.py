@@ -1,4 +1,5 @@
-"""Queries on the release data: the removals in each minor version, and their replacements.
+"""Queries on pawl's data about Kubernetes releases: what each minor version removes, and what
+replaces it.
 
 Queries for a minor version that the data does not cover are rejected, because an empty result would
 wrongly suggest that nothing was removed.
@@ -34,8 +35,8 @@ class Removal(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class UnreadableStorageVersion(msgspec.Struct, frozen=True, kw_only=True):
-    """An etcd storage version that API servers cannot read, starting with minor version
-    `unreadable`.
+    """An API version in which objects may be stored in etcd, and which API servers can no longer
+    read starting with the minor version `unreadable`.
 
     `pawl knowledge storage-versions` lists these rows.
     """
@@ -134,7 +135,8 @@ def removals(
 def unreadable_storage_versions(
     knowledge: ReleaseData, to: str = ""
 ) -> tuple[UnreadableStorageVersion, ...]:
-    """Return the etcd storage versions that an API server at minor version `to` cannot read.
+    """Return the API versions in which objects may be stored in etcd, but which an API server at
+    minor version `to` cannot read.
 
     `to` defaults to the newest known minor version.
     """
@@ -149,7 +151,8 @@ def unreadable_storage_versions(
 
 
 def as_removal(row: Api, target: str) -> Removal:
-    """Convert an API row to a `Removal`, with its best replacement at the target version."""
+    """Convert the release data entry for a removed API to a `Removal`, which includes the best
+    replacement API at the target version."""
     best = replacement(row, target)
     return replace(
         msgspec.convert(row, Removal, from_attributes=True),
@@ -159,7 +162,8 @@ def as_removal(row: Api, target: str) -> Removal:
 
 
 def replacement(row: Api, target: str) -> ReplacementApi | None:
-    """Return the best replacement API that `target` serves by default, or None if there is none.
+    """Return the best replacement for a removed API among those that Kubernetes version `target`
+    serves by default, or None if there is none.
 
     A row from a corrections file can set only `replacement`, without any candidates.
     """

@@ -21,7 +21,8 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ReplacementApi(msgspec.Struct, frozen=True, kw_only=True):
-    """A replacement for a removed API, served by default from `from_` to just before `until`.
+    """An API that replaces a removed API. It is served by default from Kubernetes version `from_`
+    up to, but not including, version `until`.
 
     `compatible` is true if both schemas have the same fields. `Conversion` describes any other
     differences.
@@ -115,8 +116,8 @@ class Conversion(Row, frozen=True, kw_only=True):
 
 
 class AddonApi(Row, frozen=True, kw_only=True):
-    """An add-on's API version that no longer serves `kinds`, starting with add-on version
-    `release`."""
+    """An API version of an add-on that no longer serves the resource kinds in `kinds`, starting
+    with the add-on version `release`."""
 
     addon: str
     release: str
@@ -126,7 +127,8 @@ class AddonApi(Row, frozen=True, kw_only=True):
 
 
 class FieldChange(Row, frozen=True, kw_only=True):
-    """A field that was removed or became required in a kind that is still served.
+    """An API field that was removed or became required, in a resource kind that Kubernetes still
+    serves.
 
     `where` maps "group/version/Kind", or "*" for all kinds, to field paths such as
     "spec.volumes[].ephemeral.readOnly".

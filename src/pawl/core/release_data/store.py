@@ -1,4 +1,5 @@
-"""Access to the release data. Each table is decoded on first use and merged with user corrections.
+"""Provides access to pawl's data about Kubernetes and etcd releases. Each table is decoded on first
+use and merged with the user's corrections.
 
 Reading these tables is the only I/O in the core packages. The data is constant for the lifetime of
 a process (see `pawl.core.release_data.bundle`).
@@ -37,7 +38,8 @@ missed about two patch releases."""
 
 
 def _lazy_table(name: str, kind: type[T]) -> functools.cached_property[tuple[T, ...]]:
-    """Return a cached property that decodes a table on first access and applies any corrections."""
+    """Return a cached property that decodes a release data table on first access and applies the
+    user's corrections to it."""
 
     def read(tables: ReleaseData) -> tuple[T, ...]:
         return tables.corrected_table(name, kind) if name in KEYS else table(name, kind)
@@ -67,7 +69,7 @@ class ReleaseData:
 
     @functools.cached_property
     def by_api(self) -> dict[tuple[str, str], Api]:
-        """The API rows, indexed by (apiVersion, kind)."""
+        """The lifecycle records of Kubernetes APIs, indexed by (apiVersion, kind)."""
         return {(row.api_version, row.kind): row for row in self.apis}
 
     @functools.cached_property
@@ -76,7 +78,7 @@ class ReleaseData:
 
     @functools.cached_property
     def by_flag(self) -> dict[tuple[str, str], Flag]:
-        """The flag rows, indexed by (component, flag)."""
+        """The lifecycle records of command-line flags, indexed by (component, flag)."""
         return {(row.component, row.flag): row for row in self.flags}
 
     @functools.cached_property
@@ -90,13 +92,15 @@ class ReleaseData:
 
     @functools.cached_property
     def built_in_groups(self) -> frozenset[str]:
-        """The API groups whose kinds are all known, excluding groups from user corrections."""
+        """The API groups for which the release data lists every kind. Groups that come only from
+        the user's corrections are excluded."""
         rows = table("apis", Api) if self._corrections.apis else self.apis
         return frozenset(row.group for row in rows)
 
     @functools.cached_property
     def notes_until(self) -> dict[str, str]:
-        """The latest patch release whose notes are included, for each minor version."""
+        """For each Kubernetes minor version, the latest patch release whose release notes are
+        included in pawl's data."""
         rows = table("sources", dict[str, Any])
         return next(dict(r["notes"]) for r in rows if "notes" in r)
 
@@ -128,7 +132,8 @@ class ReleaseData:
         return minor_sort_key(self.oldest) <= minor_sort_key(minor) <= minor_sort_key(self.newest)
 
     def covered_up_to(self, minor: str) -> str | None:
-        """Return the newest known minor version that is not newer than `minor`, if there is one."""
+        """Return the newest minor version that the release data covers and that is not newer than
+        `minor`, if there is one."""
         return (
             min(minor, self.newest, key=minor_sort_key)
             if minor_sort_key(minor) >= minor_sort_key(self.oldest)
@@ -136,7 +141,8 @@ class ReleaseData:
         )
 
     def corrected_table(self, name: str, kind: type[T]) -> tuple[T, ...]:
-        """Return a table with the user's corrections applied: rows dropped, replaced or added."""
+        """Return a release data table after applying the user's corrections, which drop, replace or
+        add rows."""
         _, key_of = KEYS[name]
         rows = {key_of(row): row for row in table(name, kind)}
         for entry in self._corrections.drop:

@@ -29,7 +29,8 @@ class Forecast(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def forecast(plan: Plan, view: RunState, now: float, policy: PolicyConfig) -> Forecast | None:
-    """Predict the schedule of a run that starts or resumes as early as it may.
+    """Predict when a run will start and finish if it starts or resumes as soon as its maintenance
+    windows allow.
 
     Approvals are assumed to be immediate. Return None if no window within a year is long enough.
     """

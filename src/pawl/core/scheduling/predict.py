@@ -22,8 +22,9 @@ from pawl.core.model.settings.balancing import BalancerTiming
 from pawl.core.scheduling.step_durations import DurationHistory, blend_duration, rounded
 
 MAX_CONCURRENT_UPLOADS = 2
-"""The number of binaries staged at once, so that one uploads while the other is verified on its
-host. More would not be faster, because uploads are limited by one CPU core of the runner."""
+"""The number of binaries that are staged on hosts concurrently, so that one is uploaded while
+another is verified on its host. More would not be faster, because uploads are limited by one CPU
+core of the machine that runs pawl."""
 
 
 def predict_step_seconds(
@@ -77,7 +78,7 @@ def schedule(
     spent: Mapping[str, float] | None = None,
     durations: Mapping[str, float] | None = None,
 ) -> dict[str, tuple[float, float]]:
-    """Return (start, end) for each remaining step, in seconds from now.
+    """Return the predicted start and end time of each remaining step, in seconds from now.
 
     Steps run in parallel where their dependencies allow it, with at most `MAX_CONCURRENT_UPLOADS`
     concurrent uploads.
@@ -105,7 +106,7 @@ def schedule(
 
 
 def wall_seconds(steps: Iterable[Step], done: Collection[str] = ()) -> float:
-    """Return the predicted length of a run of these steps."""
+    """Return the predicted total duration of a run that executes these steps."""
     return max((end for _, end in schedule(steps, done).values()), default=0.0)
 
 

@@ -17,14 +17,15 @@ from pawl.core.model.plan import Plan, Step
 from pawl.core.scheduling.predict import schedule
 
 PRIOR_SECONDS = 120.0
-"""The seconds of on-schedule work (A) that are added to both the actual and the predicted time when
-the run's pace is computed. This keeps the first steps from dominating the estimate, because one
-kind of step says little about others. In an upgrade whose first steps took twice as long as
-planned, the mean error of the estimate was two minutes with A = 30 s, and one minute with this
-value."""
+"""The seconds that are added to both the actual and the predicted elapsed time before their ratio
+is used to estimate a run's remaining time. This keeps the first steps from dominating the estimate,
+because one kind of step is a poor predictor of the others. In an upgrade whose first steps took
+twice as long as planned, the mean error of the estimate was two minutes with 30 s, and one minute
+with this value."""
 RUN_PACE_WEIGHT = 0.5
-"""The weight of the run's overall pace (actual time divided by predicted time) when the pace of one
-kind of step is estimated, expressed as a number of steps of that kind."""
+"""The weight of the whole run's ratio of actual to predicted time when that ratio is estimated for
+one kind of step. The whole run's ratio counts as much as this number of measured steps of that
+kind."""
 
 
 class RemainingTime:
@@ -54,7 +55,8 @@ class RemainingTime:
         return max((end for _, end in pending.values()), default=0.0)
 
     def predicted(self, now: float) -> dict[str, float]:
-        """Return the corrected duration in seconds of every step, as of Unix time `now`."""
+        """Return the estimated duration in seconds of every step, adjusted for how long steps have
+        actually taken up to the Unix time `now`."""
         known = dict(self._took)
         for step_id, began in self._began.items():
             if step_id in self._steps and now - began > self._steps[step_id].seconds:

@@ -34,7 +34,8 @@ _OVERRIDE_HINT = 'or override the schedule: pawl run --now "REASON".'
 
 
 class ScheduleDelay(msgspec.Struct, frozen=True, kw_only=True):
-    """The reason why work must wait for a maintenance window, and the Unix time of that window.
+    """The reason why a run or step must wait for a maintenance window, and the Unix time at which
+    that window opens.
 
     `until` is None if no window within a year is long enough.
     """
@@ -44,7 +45,8 @@ class ScheduleDelay(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def run_delay(plan: Plan, view: RunState, now: float, schedule: Schedule) -> ScheduleDelay | None:
-    """Return why the schedule keeps the run from starting or resuming now, or None if it may."""
+    """Return the reason why maintenance windows or change freezes prevent the run from starting or
+    resuming now, or None if they allow it."""
     pending = [s for s in plan.steps if not view.step(s.id).done]
     return step_delay(plan, pending[0], pending, view, now, schedule) if pending else None
 
@@ -52,7 +54,8 @@ def run_delay(plan: Plan, view: RunState, now: float, schedule: Schedule) -> Sch
 def step_delay(
     plan: Plan, step: Step, pending: Sequence[Step], view: RunState, now: float, schedule: Schedule
 ) -> ScheduleDelay | None:
-    """Return why the schedule keeps a step from starting now, or None if it may start.
+    """Return the reason why maintenance windows or change freezes prevent a step from starting now,
+    or None if they allow it.
 
     `pending` lists all steps that are not done. A step that only monitors may outlast the window,
     and so may the run if only such steps remain.
@@ -68,7 +71,7 @@ def step_delay(
 
 
 def should_resume(plan: Plan, view: RunState, now: float, schedule: Schedule) -> bool:
-    """Return whether a started run that has no runner process should be resumed now.
+    """Return whether an unfinished run that no pawl process is executing should be resumed now.
 
     A run resumes unless it needs an operator or must wait for a window. Runs that are aborted or
     have a half-done step ignore windows.
@@ -92,14 +95,16 @@ def is_exempt(plan: Plan, view: RunState, schedule: Schedule) -> bool:
 
 
 def window_end(schedule: Schedule, now: float) -> float:
-    """Return the Unix time at which the current window closes, or `now` if no window is open."""
+    """Return the Unix time at which the current maintenance window closes, or `now` if no window is
+    open."""
     return next((o.end for o in openings(schedule, now) if o.begin <= now), now)
 
 
 def delay_for(
     schedule: Schedule, seconds: float, now: float, *, what: str = "it", verb: str = "begins"
 ) -> ScheduleDelay | None:
-    """Return why work that takes `seconds` cannot start now, or None if it fits the open window.
+    """Return the reason why work that takes `seconds` cannot start now, or None if it fits into the
+    current maintenance window.
 
     `what` and `verb` are used in the message.
     """

@@ -15,16 +15,18 @@ from pawl.core.model.events import AnyEvent, RunStarted, StepDone, StepStarted
 from pawl.core.model.plan import Plan
 
 MAX_SAMPLES = 20
-"""The number of recent durations kept per kind of step: one run's worth in a 20-node cluster."""
+"""The number of recent durations that are kept for each kind of step. One upgrade of a 20-node
+cluster produces this many."""
 DEFAULT_WEIGHT = 2
-"""The number of samples that a step's default duration counts as when it is averaged with measured
-durations."""
+"""The weight of a step's default duration when it is averaged with measured durations. The default
+counts as this many measurements."""
 DurationHistory = Mapping[str, tuple[float, ...]]
 """Recent durations in seconds for each kind of step, newest first."""
 
 
 def measured_durations(plan: Plan, events: Iterable[AnyEvent]) -> list[tuple[str, float]]:
-    """Return (kind, seconds) for the last attempt of each completed step, in completion order.
+    """Return the kind of each completed step and the duration in seconds of its last attempt, in
+    order of completion.
 
     Only attempts that started and ended in the same runner process count. Soaks are skipped,
     because their duration is fixed.
@@ -55,7 +57,8 @@ def history_of_runs(runs: Iterable[tuple[Plan, Iterable[AnyEvent]]]) -> Duration
 
 
 def blend_duration(default: float, times: Sequence[float]) -> float:
-    """Return a predicted duration in seconds, blending the default with the measured `times`."""
+    """Return a step's predicted duration in seconds, by combining its default duration with the
+    measured durations in `times`."""
     if not times:
         return default
     samples = len(times)

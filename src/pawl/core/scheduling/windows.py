@@ -24,7 +24,8 @@ DAY = 86_400.0
 MONTH = 31 * DAY
 YEAR = 366 * DAY
 LOOKAHEAD = 13 * MONTH
-"""How many seconds ahead to search for windows. This is long enough to find yearly windows."""
+"""How many seconds ahead to search for maintenance windows. This is long enough to find windows
+that occur once a year."""
 _RULE = re.compile(r"FREQ=(YEARLY|MONTHLY|WEEKLY|DAILY)(;[A-Z]+=[-+0-9A-Z,]+)*")
 _NO_INTERVAL = re.compile(r";INTERVAL=(?!0*[1-9]\d*(;|$))")
 _UNTIL = re.compile(r"(?<=;UNTIL=)(\d{8})(T\d{6}Z)?(?=;|$)")
@@ -41,7 +42,8 @@ class Opening(msgspec.Struct, frozen=True, order=True):
 
 
 def openings(schedule: Schedule, now: float) -> tuple[Opening, ...]:
-    """Return the current and future open intervals in order, up to `LOOKAHEAD` seconds after `now`.
+    """Return the current and future time intervals in which the schedule allows changes, in order,
+    up to `LOOKAHEAD` seconds after `now`.
 
     If the schedule has no windows, the last interval may end at `FOREVER`.
     """
@@ -52,7 +54,8 @@ def openings(schedule: Schedule, now: float) -> tuple[Opening, ...]:
 
 @lru_cache(maxsize=4096)
 def _openings_for_year(schedule: Schedule, year: float) -> tuple[Opening, ...]:
-    """Return the open intervals that are relevant in a given year.
+    """Return the time intervals in and around a given year in which the maintenance windows and
+    change freezes allow changes.
 
     The result is cached, because a campaign queries it for every cluster, months in advance.
     """
@@ -66,8 +69,8 @@ def _openings_for_year(schedule: Schedule, year: float) -> tuple[Opening, ...]:
 
 @lru_cache(maxsize=4096)
 def _union(windows: tuple[Window, ...], year: float) -> Sequence[Opening]:
-    """Return the intervals in which any of the windows is open, cached because clusters share
-    them."""
+    """Return the time intervals in which at least one of the maintenance windows is open. The
+    result is cached, because many clusters share the same windows."""
     since, until = year * YEAR, (year + 1) * YEAR + LOOKAHEAD
     return _merge(o for w in windows for o in _occurrences(w, since, until))
 
@@ -88,7 +91,8 @@ def intersect(first: Sequence[Opening], second: Sequence[Opening]) -> list[Openi
 
 @lru_cache(maxsize=4096)
 def bounds(freeze: Freeze, zone: str) -> tuple[float, float]:
-    """Return the start and end of a freeze in Unix time, using `zone` if the freeze has none.
+    """Return the start and end of a change freeze in Unix time. `zone` is the time zone to use if
+    the freeze does not specify one.
 
     Raises:
         ValueError: The start or end is not a valid date or time.
@@ -136,7 +140,8 @@ def window_errors(window: Window) -> Iterator[str]:
 
 
 def freeze_errors(freeze: Freeze) -> Iterator[str]:
-    """Yield an error message, with a remedy, for each problem in a freeze."""
+    """Yield an error message, with a remedy, for each problem in the definition of a change
+    freeze."""
     if problem := freeze.zone and time_zone_error(freeze.zone):
         yield problem
         return
@@ -185,7 +190,8 @@ def format_local_time(at: float, zone: str) -> str:
 
 
 def _occurrences(window: Window, since: float, until: float) -> Iterator[Opening]:
-    """Yield the occurrences of a window that end after `since` and start before `until`."""
+    """Yield the occurrences of a recurring maintenance window that end after `since` and start
+    before `until`."""
     from dateutil.rrule import rrulestr
 
     rule, first = _recurrence(window)
@@ -208,7 +214,7 @@ def _plain(rule: str) -> str:
 
 
 def _recurrence(window: Window) -> tuple[str, datetime]:
-    """Return a window's recurrence rule and start time, both in local wall-clock time.
+    """Return a maintenance window's recurrence rule and start time, both in local wall-clock time.
 
     Calendars give UNTIL either in UTC or as an inclusive date, and both forms are converted.
 
@@ -230,7 +236,7 @@ def _recurrence(window: Window) -> tuple[str, datetime]:
 
 
 def _matches_any_date(window: Window) -> bool:
-    """Return whether the window's recurrence rule matches any date.
+    """Return whether a maintenance window's recurrence rule matches any date.
 
     dateutil tries every day up to the year 9999 before it gives up, which takes 20 s from the
     present. The search therefore starts in a year shortly before 9999 that has the same calendar.

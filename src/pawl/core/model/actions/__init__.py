@@ -1,4 +1,4 @@
-"""All kinds of step, as one tagged union of plain data.
+"""Defines every kind of action that a plan step can perform, as one tagged union of data classes.
 
 An action contains only names and versions, never code, credentials or callbacks. Its class
 describes the action's effect on the cluster state (see `action.Action`). Decoding fails on an
@@ -65,4 +65,4 @@ AnyAction = (
 )
 
 KINDS: dict[str, type[Action]] = {str(k.__struct_config__.tag): k for k in get_args(AnyAction)}
-"""The action classes by their JSON tag."""
+"""Maps the `kind` tag of an action in a plan's JSON to the class of that action."""

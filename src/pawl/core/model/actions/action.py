@@ -24,14 +24,15 @@ from pawl.core.model.version import Minor, Version, has_reached
 class Action(
     msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, tag_field="kind"
 ):
-    """The base class of all actions. Its defaults describe a step that changes nothing.
+    """The base class of actions, which describe what a plan step does. The default implementations
+    describe a step that changes nothing.
 
     The JSON field `kind` holds the tag.
     """
 
     SECONDS: ClassVar[float]
-    """The step's expected duration in seconds: the median measured in the lab (nine machines on two
-    cores) or, for a step that mostly waits, the length of that wait."""
+    """The step's expected duration in seconds. This is the median measured on a test cluster (nine
+    machines on two cores) or, for a step that mostly waits, the length of that wait."""
     SECONDS_WITHOUT_DRAIN: ClassVar[float] = 0.0
     """The expected duration in seconds, excluding the time to drain the node's pods."""
     MUST_PERSIST: ClassVar[bool] = False
@@ -47,7 +48,7 @@ class Action(
 
     @property
     def kind(self) -> str:
-        """The JSON tag of the action."""
+        """The name that identifies this type of action in a plan's JSON."""
         return str(self.__struct_config__.tag)
 
     @property
@@ -57,17 +58,18 @@ class Action(
 
     @property
     def host(self) -> str:
-        """Return the host that the step changes, or ""."""
+        """Return the name of the host that the step changes, or "" if it changes no host."""
         return ""
 
     @property
     def node(self) -> str:
-        """Return the node that the step drains, or ""."""
+        """Return the name of the node that the step drains, or "" if it drains no node."""
         return ""
 
     @property
     def source(self) -> str:
-        """Return the version before the step, or "" if it is unknown or the step changes none."""
+        """Return the component's version before the step, or "" if that version is unknown or the
+        step changes no version."""
         return ""
 
     @property
@@ -82,11 +84,12 @@ class Action(
 
     @property
     def affected_hosts(self) -> tuple[str, ...]:
-        """Return the hosts to refresh before and after the step. Alerts about them are expected."""
+        """Return the hosts that the step affects. pawl reads their state again before and after the
+        step, and treats alerts about them as expected."""
         return (self.place,) if self.place else ()
 
     def is_complete(self, state: ClusterState) -> bool | None:
-        """Return whether the step's end state holds.
+        """Return whether the cluster is already in the state that the step is meant to produce.
 
         Returns None if the cluster state does not show this, because a source was unavailable or
         only the journal records the step. Such a step is repeated after an interruption.
@@ -94,12 +97,12 @@ class Action(
         return None
 
     def during(self, state: ClusterState) -> ClusterState:
-        """Predict the state at the step's most disruptive point, when its components are
+        """Predict the cluster state at the step's most disruptive point, when its components are
         stopped."""
         return state
 
     def after(self, state: ClusterState) -> ClusterState:
-        """Predict the state after the step."""
+        """Predict the cluster state after the step has completed."""
         return state
 
     def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
@@ -124,7 +127,8 @@ class Action(
 
 
 class AddMachine(Action, frozen=True, kw_only=True):
-    """Create a machine at version `target` to replace `replaces`, which runs `source`."""
+    """Create a machine that runs version `target`, as a replacement for the host or node named in
+    `replaces`, which runs version `source`."""
 
     machine: Name
     pool: Name
@@ -137,7 +141,8 @@ class AddMachine(Action, frozen=True, kw_only=True):
         return self.machine
 
     def predecessor_id(self, state: ClusterState) -> str:
-        """Return the value that the provider records in `Machine.replaces`."""
+        """Return the ID of the host that is being replaced, as the machine provider records it on
+        the new machine (`Machine.replaces`)."""
         node = state.node(self.replaces)
         return markers.identity(state, (node.host if node else "") or self.replaces)
 
@@ -148,7 +153,8 @@ class AddMachine(Action, frozen=True, kw_only=True):
         return self.with_machine(state, ready=True)
 
     def with_machine(self, state: ClusterState, *, ready: bool) -> ClusterState:
-        """Return the state with the new machine added, either ready or still booting."""
+        """Return a copy of the cluster state with the new machine added, either ready or still
+        booting."""
         raise NotImplementedError
 
 
@@ -157,8 +163,9 @@ class Swap(Action, frozen=True, kw_only=True):
 
     MUST_PERSIST = True
     STATIC_POD_SECONDS: ClassVar[float] = 10.0
-    """The additional duration if the component is a static pod. Measured with three control planes
-    on two cores: 23 to 26 s in total for an etcd member, and 21 to 24 s for an API server."""
+    """The additional seconds that the step takes if the component runs as a static pod. With three
+    control plane nodes on two cores, the whole step took 23 to 26 s for an etcd member, and 21 to
+    24 s for an API server."""
 
     @property
     def component(self) -> str:
@@ -174,7 +181,8 @@ class Swap(Action, frozen=True, kw_only=True):
         return ""
 
     def runs(self, state: ClusterState) -> str | None:
-        """Return the version that is running, or None if the component does not respond."""
+        """Return the version that the component is running, or None if the component does not
+        respond."""
         raise NotImplementedError
 
     def reports_other_version(self, state: ClusterState) -> bool:
@@ -190,11 +198,13 @@ class Swap(Action, frozen=True, kw_only=True):
         return self.STATIC_POD_SECONDS if pod else 0.0
 
     def is_at_target(self, state: ClusterState) -> bool | None:
-        """Return whether the running version has reached or passed the target."""
+        """Return whether the component's running version has reached or passed the step's target
+        version."""
         return has_reached(self.runs(state), self.source, self.target)
 
     def has_planned_emulation(self, minor: Minor | None) -> bool:
-        """Return whether the effective minor version `minor` is the planned one or later.
+        """Return whether the minor version that a component serves or emulates (`minor`) is at
+        least the one that the step plans for it.
 
         For a rollback this is always true, because the binary version decides.
         """
@@ -216,12 +226,14 @@ def host_components(host: str, version: str, *components: str) -> tuple[HostComp
 
 
 def all_of(*results: bool | None) -> bool | None:
-    """Return False if any is False, else None if any is None, else True."""
+    """Combine results with a three-valued AND, in which None means unknown. Return False if any
+    result is False, otherwise None if any is None, and otherwise True."""
     if any(a is False for a in results):
         return False
     return None if any(a is None for a in results) else True
 
 
 def is_unread(state: ClusterState, *sources: str) -> bool:
-    """Return whether any of these sources could not be read, so that absence proves nothing."""
+    """Return whether any of these data sources could not be read. If so, an object that is missing
+    from the cluster state may still exist."""
     return any(u.source in sources for u in state.unread)

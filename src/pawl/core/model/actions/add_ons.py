@@ -23,7 +23,8 @@ def _rollout_seconds(workload: str, state: ClusterState) -> float:
 
 
 class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
-    """Upgrade kube-proxy and CoreDNS with the target's kubeadm, and wait for their rollouts.
+    """Upgrade kube-proxy and CoreDNS with the target version of kubeadm, and wait for their
+    rollouts.
 
     kubeadm runs on the control plane `host`. `old` maps each workload that it updates to the
     workload's previous images.
@@ -37,12 +38,13 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
 
     @property
     def affected_hosts(self) -> tuple[str, ...]:
-        """Return no hosts. The step mostly waits, so binaries can be staged at the same time."""
+        """Return the hosts that this step affects, which is an empty tuple. The step mostly waits
+        for add-on rollouts, so other steps may upload binaries to any host at the same time."""
         return ()
 
     def after(self, state: ClusterState) -> ClusterState:
-        """Predict kube-proxy at `target`. CoreDNS gets no images, because kubeadm picks its
-        version."""
+        """Predict the cluster state after the add-on upgrade, with kube-proxy at the target
+        version. The CoreDNS images are left empty, because kubeadm chooses the CoreDNS version."""
         for workload, old in self.old.items():
             new = add_ons.at_release(old, self.target) if workload == add_ons.KUBE_PROXY else ()
             new = add_ons.as_kubeadm_names(new, self.target)
@@ -50,14 +52,16 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
         return state
 
     def changed(self, state: ClusterState) -> dict[str, Images]:
-        """Return the entries of `old` whose workloads now have different images."""
+        """Return the previous container images of each add-on workload whose images have changed
+        since the plan was made."""
         current = {a.workload: a.images for a in state.add_ons}
         return {
             w: previous for w, previous in self.old.items() if current.get(w, previous) != previous
         }
 
     def rollout_seconds(self, state: ClusterState) -> float:
-        """Estimate kube-proxy's rollout: all control planes at once, then one worker at a time."""
+        """Estimate the seconds that the kube-proxy rollout takes. It updates all control plane
+        nodes at once, and then one worker at a time."""
         others = len(add_ons.workers(state))
         return SECONDS_PER_POD * (1 + (others if add_ons.KUBE_PROXY in self.old else 0))
 
@@ -86,7 +90,8 @@ class SetAddOnImages(Action, frozen=True, kw_only=True, tag="set-add-on-images")
 
 
 class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
-    """Run an add-on's install command to change it from `old` to `new`, and wait for its rollout.
+    """Run an add-on's install command to change the add-on from version `old` to version `new`, and
+    wait for its rollout.
 
     `install` is the approved command from pawl.yaml, with the placeholder `{version}`.
     """
@@ -105,8 +110,8 @@ class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
         return Version.parse(self.new) < Version.parse(self.old)
 
     def is_complete(self, state: ClusterState) -> bool | None:
-        """Return False if the add-on runs a version other than the new one, and otherwise None
-        (unknown).
+        """Return whether the add-on installation is complete: False if the add-on runs a version
+        other than the new one, and otherwise None, which means unknown.
 
         Only the journal shows whether the command has also updated the add-on's other objects.
         """

@@ -74,7 +74,8 @@ class UpgradeApiServer(RollApiServer, frozen=True, kw_only=True, tag="upgrade-ap
 
 
 class FinalizeApiServer(RollApiServer, frozen=True, kw_only=True, tag="finalize-api-server"):
-    """Restart an API server without `--emulated-version`, so that it serves the target's APIs."""
+    """Restart an API server without `--emulated-version`, so that it serves the APIs of the new
+    Kubernetes version."""
 
     host: Name
     target: VersionText

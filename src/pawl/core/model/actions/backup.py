@@ -7,7 +7,8 @@ from pawl.core.model.names import Name
 
 
 class BackupEtcd(Action, frozen=True, kw_only=True, tag="backup-etcd"):
-    """Save a snapshot from the member on `host`, and verify it with a test restore."""
+    """Save an etcd snapshot from the member on `host`, and verify the snapshot with a test
+    restore."""
 
     SECONDS = 1.0  # Measured for 126 MB: 0.9 s to save and 0.7 s to restore.
 

@@ -8,7 +8,8 @@ from pawl.core.model.actions.action import Action
 from pawl.core.model.names import Name, OptionalVersion, VersionText
 
 FINAL_SOAK = "final"
-"""The name of the soak that follows the last nodes, and holds back no further upgrade."""
+"""The name of the final soak, which monitors the cluster after the last nodes are upgraded. No
+further upgrade step waits for it."""
 
 
 class Preflight(Action, frozen=True, kw_only=True, tag="preflight"):
@@ -19,7 +20,8 @@ class Preflight(Action, frozen=True, kw_only=True, tag="preflight"):
 
 
 class CheckpointCondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A condition that must hold at the start and the end of a soak or approval.
+    """A condition on the running component versions that must hold when a soak or approval step
+    starts and when it ends.
 
     `component` must run `version` or later on every host in `new`, and on no host in `held_back`.
     If `emulated_version` is set, the API servers in `new` must still emulate that minor version.
@@ -33,7 +35,8 @@ class CheckpointCondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unkn
 
 
 class Gate(Action, frozen=True, kw_only=True):
-    """The base class of soaks and approvals, which hold back the steps that follow them."""
+    """The base class of soak and approval steps. Later steps of the plan cannot start until such a
+    step completes."""
 
     SECONDS = 0.0
     NON_DISRUPTIVE = True
@@ -56,7 +59,8 @@ class Soak(Gate, frozen=True, kw_only=True, tag="soak"):
 
 
 class PointOfNoReturn(Gate, frozen=True, kw_only=True, tag="point-of-no-return"):
-    """Wait for the named approval. `consequence` describes the rollback path that it ends."""
+    """Wait for an operator to approve a point of no return. `consequence` describes the rollback
+    option that is lost after this step."""
 
     approval: str
     consequence: str

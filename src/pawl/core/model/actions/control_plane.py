@@ -36,7 +36,8 @@ class AddControlPlane(AddMachine, frozen=True, kw_only=True, tag="add-control-pl
         return host_components(self.machine, self.target, CONTROL_PLANE[0], *controllers)
 
     def with_machine(self, state: ClusterState, *, ready: bool) -> ClusterState:
-        """Return the state with the new machine, which runs all components at the target version.
+        """Return a copy of the cluster state with the new control plane machine, which runs all
+        components at the target version.
 
         The components emulate the planned minor version. The API server receives traffic only if
         `ready` is true.

@@ -17,7 +17,8 @@ from pawl.core.model.names import Name
 class UpgradeControlPlaneNode(
     UpgradeNode, frozen=True, kw_only=True, tag="upgrade-control-plane-node"
 ):
-    """Drain a control plane node, stop its static pods, and start them under the new kubelet.
+    """Drain a control plane node, stop its static pods, upgrade its kubelet, and start the static
+    pods again.
 
     A kubelet of a new minor version restarts all static pods anyway. `changes` are applied during
     that restart at no extra cost: ending the API server's emulation, upgrading the controllers, and
@@ -38,7 +39,8 @@ class UpgradeControlPlaneNode(
     def parts_without_api_server(
         self,
     ) -> tuple[UpgradeNode | UpgradeController | UpgradeEtcdMember, ...]:
-        """Return the kubelet, controller and etcd changes as separate actions.
+        """Split this combined upgrade of a control plane node into separate actions for the
+        kubelet, the controllers and etcd.
 
         These can be rolled back without rolling back the API server.
         """

@@ -15,7 +15,8 @@ STORAGE_VERSION_SINCE = Minor(3, 6)
 
 
 class MoveEtcdLeader(Action, frozen=True, kw_only=True, tag="move-etcd-leader"):
-    """Transfer leadership from `away_from` to a healthy, up-to-date and upgraded voting member."""
+    """Transfer etcd leadership from the member on host `away_from` to a voting member that is
+    healthy, caught up and already upgraded."""
 
     SECONDS = 0.8  # The transfer takes under 0.1 s; the rest is verification.
 
@@ -36,7 +37,8 @@ class MoveEtcdLeader(Action, frozen=True, kw_only=True, tag="move-etcd-leader"):
 
 
 class ConvergeEtcd(Action, frozen=True, kw_only=True, tag="converge-etcd"):
-    """Wait until all members report cluster version `minor`, then verify member IDs and alarms.
+    """Wait until all etcd members report `minor` as the cluster version, then verify the member IDs
+    and check for alarms.
 
     From etcd 3.6, the storage version must match too. The members' data was already compared after
     the last member restarted. `down` marks the end of a downgrade, where all binaries must also be
@@ -49,7 +51,8 @@ class ConvergeEtcd(Action, frozen=True, kw_only=True, tag="converge-etcd"):
     down: bool = False
 
     def is_complete(self, state: ClusterState) -> bool | None:
-        """Return whether every member has the expected cluster version and storage version.
+        """Return whether every etcd member reports the expected cluster version and storage
+        version.
 
         In an upgrade, a newer version also counts. In a downgrade, the binaries must be downgraded
         too.
@@ -68,7 +71,8 @@ class ConvergeEtcd(Action, frozen=True, kw_only=True, tag="converge-etcd"):
         return all(m is not None and m >= expected for m in (*stored, *clusters))
 
     def after(self, state: ClusterState) -> ClusterState:
-        """Predict the new cluster version, which the members set automatically."""
+        """Predict the state after etcd changes its cluster version, which the members do
+        automatically."""
         version = f"{self.minor}.0"
 
         def converged(m: EtcdMember) -> EtcdMember:
@@ -79,14 +83,16 @@ class ConvergeEtcd(Action, frozen=True, kw_only=True, tag="converge-etcd"):
 
 
 class EnableEtcdDowngrade(Action, frozen=True, kw_only=True, tag="enable-etcd-downgrade"):
-    """Validate and enable an etcd downgrade, then wait until every storage version is `minor`."""
+    """Validate and enable an etcd downgrade, then wait until every member reports the target minor
+    version as its storage version."""
 
     SECONDS = 5.0  # Measured: 4.1 s.
 
     minor: VersionText
 
     def is_complete(self, state: ClusterState) -> bool | None:
-        """Return whether all members are at or below the target minor version.
+        """Return whether the cluster version and storage version of every etcd member are at or
+        below the minor version that the downgrade targets.
 
         Members of 3.5 and older report no storage version, so their binary version is used instead.
         """
@@ -126,7 +132,8 @@ def _all_members_respond(state: ClusterState) -> bool:
 
 
 def storage_version_of(binary: str, cluster: str | None) -> str | None:
-    """Return the storage version that a member reports: the cluster version, or None before 3.6."""
+    """Return the storage version that an etcd member is expected to report. It equals the cluster
+    version, or is None before etcd 3.6."""
     if Minor.parse(binary) < STORAGE_VERSION_SINCE:
         return None
     return cluster or f"{Minor.parse(binary)}.0"

@@ -51,8 +51,8 @@ class SwapMember(Swap, frozen=True, kw_only=True):
 
 
 class UpgradeEtcdMember(SwapMember, frozen=True, kw_only=True, tag="upgrade-etcd-member"):
-    """Stop a member, replace its binary, start it on the same data, and wait until it catches
-    up."""
+    """Stop an etcd member, replace its binary, start it on the same data, and wait until it catches
+    up with the leader."""
 
     # etcd waits 7 s (its request timeout) for the API servers' watches to close before it stops,
     # and the two quorum checks are 2 s apart.
@@ -78,7 +78,7 @@ class UpgradeEtcdMember(SwapMember, frozen=True, kw_only=True, tag="upgrade-etcd
 
 
 class ReplaceEtcdMachine(SwapMember, frozen=True, kw_only=True, tag="replace-etcd-machine"):
-    """Recreate a member's machine from the new image, keeping its data disk and address."""
+    """Recreate an etcd member's machine from the new image, keeping its data disk and address."""
 
     SECONDS = 20.0
 

@@ -1,4 +1,5 @@
-"""Steps that replace the parts of `kubeadm upgrade` that pawl skips."""
+"""Steps that do the work of `kubeadm upgrade` phases that pawl does not run: pulling images and
+updating kubeadm-config."""
 
 from __future__ import annotations
 

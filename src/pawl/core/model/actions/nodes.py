@@ -55,7 +55,8 @@ def _components(state: ClusterState) -> tuple[str, ...]:
 
 
 class TaintNodes(Action, frozen=True, kw_only=True, tag="cordon-nodes"):
-    """Add pawl's NoSchedule taint to all old nodes, so that no pod has to move twice."""
+    """Add pawl's NoSchedule taint to all old nodes, so that an evicted pod is not scheduled onto
+    another old node and evicted again."""
 
     SECONDS = 0.5
 
@@ -157,8 +158,8 @@ class UpgradeNode(Swap, frozen=True, kw_only=True, tag="upgrade-node"):
 
     @property
     def restarted_pods(self) -> tuple[str, ...]:
-        """Return the static pods that the new kubelet always restarts. A patch upgrade restarts
-        none."""
+        """Return the static pods that are restarted as a side effect of upgrading the node's
+        kubelet. A patch upgrade of the kubelet restarts none."""
         same = self.source and Minor.parse(self.source) == Minor.parse(self.target)
         return () if same else self.restarts
 
@@ -177,8 +178,8 @@ class UpgradeNode(Swap, frozen=True, kw_only=True, tag="upgrade-node"):
         return node.kubelet if node else None
 
     def reports_other_version(self, state: ClusterState) -> bool:
-        """Return False, because the Node object shows the old version until the kubelet next
-        updates its status."""
+        """Return whether the kubelet reports an unexpected version. This is always False, because
+        the Node object shows the old version until the kubelet next updates its status."""
         return False
 
     def on(self, state: ClusterState) -> str:

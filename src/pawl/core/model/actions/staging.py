@@ -25,7 +25,8 @@ class StageBinaries(Action, frozen=True, kw_only=True, tag="stage-binaries"):
     version: VersionText
 
     def is_staged(self, state: ClusterState, binaries: Collection[Binaries]) -> bool:
-        """Return whether the files on the host have the plan's checksums."""
+        """Return whether the binaries that were uploaded to the host match the checksums in the
+        plan."""
         (place,) = self.installs(state)
         host, expected = state.host(self.host), approved_checksums(binaries, place)
         ready = host.component(self.component).staged if host and host.reachable else {}

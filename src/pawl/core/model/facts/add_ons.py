@@ -26,7 +26,8 @@ KUBEADM_ADD_ONS: dict[str, KubeadmName] = {
     KUBE_PROXY: "kube-proxy",
     "kube-system/Deployment/coredns": "coredns",
 }
-"""Maps each workload to its name in `kubeadm upgrade node phase addon`."""
+"""Maps the workload of each kubeadm add-on to the add-on's name in `kubeadm upgrade node phase
+addon`."""
 
 
 def add_on_workloads(config: Config) -> tuple[str, ...]:
@@ -36,7 +37,8 @@ def add_on_workloads(config: Config) -> tuple[str, ...]:
 
 
 def name_of(workload: str) -> str:
-    """Return "cilium" for "kube-system/DaemonSet/cilium"."""
+    """Return the short name of an add-on's workload, such as "cilium" for
+    "kube-system/DaemonSet/cilium"."""
     return workload.rpartition("/")[2]
 
 
@@ -46,14 +48,15 @@ def release_of(add_on: AddOn | None) -> str:
 
 
 def at_release(images: Images, release: str) -> Images:
-    """Return the images with the first container's tag set to `release`, if that tag is a
-    version."""
+    """Return a workload's container images with the first container's tag changed to the version
+    `release`. A tag that is not a version is left unchanged."""
     (name, image), *others = images
     return ((name, image_of(image, release) if version_of(image) else image), *others)
 
 
 def as_kubeadm_names(images: Images, kubeadm: str) -> Images:
-    """Return the images with the frozen registry replaced, if this kubeadm version replaces it."""
+    """Return the container images with the frozen k8s.gcr.io registry replaced by registry.k8s.io,
+    if this version of kubeadm makes that replacement."""
     if Version.parse(kubeadm) < KUBEADM_NEW_REGISTRY_SINCE:
         return images
     return tuple(
@@ -63,7 +66,8 @@ def as_kubeadm_names(images: Images, kubeadm: str) -> Images:
 
 
 def with_add_on(state: ClusterState, add_on: AddOn) -> ClusterState:
-    """Return the state with this add-on replacing the entry for the same workload."""
+    """Return a copy of the cluster state in which this add-on replaces the existing entry for the
+    same workload."""
     add_ons = (add_on if a.workload == add_on.workload else a for a in state.add_ons)
     return replace(state, add_ons=tuple(add_ons))
 

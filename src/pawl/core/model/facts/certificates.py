@@ -28,8 +28,8 @@ SIGNED_BY_ETCD_CA = frozenset(
 )
 FRONT_PROXY = f"{_DIRECTORY}/pki/front-proxy-client.crt"
 SIGNING_KEY_FLAG = "--cluster-signing-key-file"
-"""kubeadm leaves this controller manager flag empty if the cluster CA's key is not on the host
-(cmd/kubeadm/app/phases/controlplane/manifests.go)."""
+"""The controller manager flag that kubeadm leaves empty if the cluster CA's private key is not on
+the host (cmd/kubeadm/app/phases/controlplane/manifests.go)."""
 YEAR = 365 * 86_400.0
 """kubeadm's default certificate validity, in seconds."""
 

@@ -22,17 +22,20 @@ CONTROL_PLANE_POOL = "control-plane"
 """The role of a control plane host, which is also the name of its node pool."""
 INSPECTION_FAILED = "accepted the SSH connection, but the inspection script failed"
 NOT_ROOT = "cannot become root"
-"""Phrases in `Unread.why` that identify a host whose SSH server did answer."""
+"""Phrases in a read error (`Unread.why`) that show that the host's SSH server responded, although
+the host could not be inspected."""
 
 
 class Unread(Fact, frozen=True, kw_only=True):
-    """A source that could not be read. `why` explains the failure to the operator."""
+    """A data source, such as a host or an API, that pawl could not read. `why` explains the failure
+    to the operator."""
 
     source: str
     why: str
 
     def __post_init__(self) -> None:
-        """Escape both fields, because they contain text from hosts, servers and objects."""
+        """Escape control characters in the source name and the error message, because both contain
+        untrusted text from hosts, servers and Kubernetes objects."""
         for name in ("source", "why"):
             force_setattr(self, name, single_line(getattr(self, name)))
 
@@ -181,7 +184,8 @@ class Certificate(Fact, frozen=True, kw_only=True):
     rotated: bool = False
 
     def needs_renewal(self, now: float, days: float) -> bool:
-        """Return whether the certificate is needed, expires within `days`, and will not be rotated.
+        """Return whether the certificate is needed, expires within `days` days, and will not be
+        rotated automatically.
 
         The kubelet rotates a certificate after 70 to 90% of its lifetime, so rotation has failed if
         less than 10% is left (k8s.io/client-go/util/certificate, `nextRotationDeadline`).
@@ -239,7 +243,8 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def etcd_settings(self) -> EtcdSettings:
-        """Return etcd's settings; only those in `flags` if the other sources were not read."""
+        """Return etcd's settings from all configuration sources. If only its flags were read,
+        return the settings in those flags."""
         if self.settings is not None:
             return self.settings
         source: Source = "environment" if self.by_environment else "flag"
@@ -250,14 +255,16 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def fixed_settings(self) -> tuple[Setting, ...]:
-        """Return etcd's settings that are defined outside `flags`, which pawl does not edit."""
+        """Return the etcd settings that pawl cannot edit, because they are defined somewhere other
+        than the flags that pawl manages."""
         source = "environment" if self.by_environment else "flag"
         editable = {(flag.partition("=")[0], source) for flag in self.flags}
         return tuple(s for s in self.etcd_settings.given if (s.name, s.source) not in editable)
 
     @property
     def version(self) -> str:
-        """Return the running version or, if the component is stopped, the selected version."""
+        """Return the component's running version or, if it is stopped, the version that its next
+        start would run."""
         return self.running_version or self.selected_version
 
     @property
@@ -305,7 +312,8 @@ class Host(Fact, frozen=True, kw_only=True):
     manifests: dict[str, tuple[str, ...]] = {}
     missing: dict[str, str] = {}
     missing_tools: tuple[str, ...] = ()
-    """Tools that pawl's scripts need. Includes crictl only if ctr cannot replace it."""
+    """The tools that pawl's scripts need and that are missing from the host. crictl is listed only
+    if ctr cannot be used instead."""
     clock_offset: float | None = None
     cgroup_version: int | None = None
     kernel: str = ""
@@ -323,13 +331,14 @@ class Host(Fact, frozen=True, kw_only=True):
         return CONTROL_PLANE_POOL if CONTROL_PLANE_POOL in self.roles else self.pool
 
     def component(self, component: str) -> Installed:
-        """Return the component on this host, or an empty `Installed` if it is not there."""
+        """Return the installation details of a component on this host, or an empty `Installed` if
+        the component is not installed."""
         found = (i for i in self.installed if i.component == component)
         return next(found, Installed(component=component))
 
 
 class Machine(Fact, frozen=True, kw_only=True):
-    """A machine as reported by its provider.
+    """A virtual machine, as reported by the infrastructure provider that manages it.
 
     Attributes:
         versions: The component versions in the machine's image.
@@ -380,7 +389,8 @@ class ClusterState(Fact, frozen=True, kw_only=True):
         return next((h for h in self.hosts if h.name == name), None)
 
     def installed(self, host: str, component: str) -> Installed:
-        """Return the component on a host, or an empty `Installed` if either is unknown."""
+        """Return the installation details of a component on a host, or an empty `Installed` if the
+        host or the component is unknown."""
         found = self.host(host)
         return found.component(component) if found else Installed(component=component)
 
@@ -423,7 +433,8 @@ class ClusterState(Fact, frozen=True, kw_only=True):
         return entry is not None and entry.has_virtual_ip
 
     def in_balancer(self, host: str) -> bool:
-        """Return whether the load balancer sends traffic to this host. True if there is none."""
+        """Return whether the API load balancer sends traffic to this host. Return True if the
+        cluster has no load balancer."""
         entry = self.balancer_member(host)
         is_enabled = entry is not None and entry.admin == "ready" and entry.check != "down"
         return is_enabled or not self.balancer
@@ -433,7 +444,8 @@ class ClusterState(Fact, frozen=True, kw_only=True):
 
     @property
     def replaced_by(self) -> str:
-        """Describe any process other than pawl that may replace machines now, or return ""."""
+        """Return a description of any process other than pawl that may currently replace the
+        cluster's machines, or "" if there is none."""
         return next((m.replaced_by for m in self.machines if m.replaced_by), "")
 
     @property

@@ -1,4 +1,5 @@
-"""Find the revision for which an etcd member has a cached hash, from the member's metrics.
+"""Use an etcd member's metrics to find the revision for which the member has cached a hash of its
+key-value store.
 
 During a compaction, a member hashes the retained keys in batches and caches the result (etcd 3.7.1,
 server/storage/mvcc/kvstore_compaction.go and hash.go; also tested with 3.5.33 and 3.6.14). HashKV
@@ -19,8 +20,8 @@ second one covers all writes from before the start."""
 
 
 def hashed_revision(metrics: str) -> int:
-    """Return the revision of the last compaction, or 0 if its hash does not yet cover all writes
-    from before the member started."""
+    """Return the revision of an etcd member's last compaction, for which it has cached a hash of
+    its data. Return 0 if that hash does not yet cover all writes from before the member started."""
     values = dict.fromkeys((REVISION_METRIC, COMPACTIONS_METRIC), 0)
     for line in metrics.splitlines():
         name, _, value = line.partition(" ")
@@ -30,6 +31,7 @@ def hashed_revision(metrics: str) -> int:
 
 
 def common_hashed_revision(revisions: Iterable[int]) -> int:
-    """Return the `hashed_revision` that all members share, or 0 if they differ."""
+    """Return the revision for which all etcd members have cached a hash of their data, or 0 if
+    their revisions differ."""
     found = set(revisions)
     return found.pop() if len(found) == 1 else 0

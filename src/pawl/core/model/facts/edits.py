@@ -52,12 +52,14 @@ def machine(state: ClusterState, name: str, **changes: object) -> ClusterState:
 
 
 def _with(changes: dict[str, object], facts: tuple[F, ...], key: str, value: str) -> tuple[F, ...]:
-    """Return the items, with `changes` applied to those whose field `key` equals `value`."""
+    """Return a copy of the items in which the field values in `changes` are applied to each item
+    whose field `key` equals `value`."""
     return tuple(replace(f, **changes) if getattr(f, key) == value else f for f in facts)
 
 
 def installed(state: ClusterState, name: str, component: str, /, **changes: object) -> ClusterState:
-    """Update a component on a host, adding the component if it is not there."""
+    """Return a copy of the cluster state with a component on a host updated, or added if the host
+    does not have it."""
     found = state.host(name)
     if found is None:
         return state
@@ -90,20 +92,22 @@ def is_leader(state: ClusterState, host: str) -> bool:
 
 
 def leader(state: ClusterState, host: str) -> ClusterState:
-    """Make the etcd member on this host the only leader."""
+    """Return a copy of the cluster state in which the etcd member on this host is the only
+    leader."""
     return replace(state, members=tuple(replace(m, leader=m.host == host) for m in state.members))
 
 
 def move_leader(state: ClusterState, source: str, prefer: tuple[str, ...] = ()) -> ClusterState:
-    """Move etcd leadership from `source` to a healthy voting member, preferring those in
-    `prefer`."""
+    """Return a copy of the cluster state in which etcd leadership has moved from host `source` to a
+    healthy voting member, preferably one on a host in `prefer`."""
     others = [m.host for m in state.voters if m.host != source and m.healthy]
     candidates = [h for h in prefer if h in others] + others
     return leader(state, candidates[0]) if candidates else state
 
 
 def etcd_down(state: ClusterState, host: str) -> ClusterState:
-    """Mark the etcd member on this host as stopped, and move its leadership."""
+    """Return a copy of the cluster state in which the etcd member on this host is stopped and, if
+    it was the leader, another member leads."""
     if is_leader(state, host):
         state = move_leader(state, host)
     versions = dict.fromkeys(("version", "cluster_version", "storage_version"))
@@ -126,7 +130,8 @@ def add_machine(
     component_flags: tuple[str, ...] = (),
     replaces: str = "",
 ) -> ClusterState:
-    """Add a machine that runs these components at this version."""
+    """Return a copy of the cluster state with a new machine that runs these components at this
+    version."""
     ready: dict[str, FileChecksums] = {version: {}}
     found = tuple(
         Installed(
@@ -155,7 +160,8 @@ def add_machine(
 
 
 def remove_machine(state: ClusterState, name: str) -> ClusterState:
-    """Remove a machine with its control plane components and its load balancer entry."""
+    """Return a copy of the cluster state without a machine, its control plane components and its
+    load balancer entry."""
     return replace(
         state,
         hosts=tuple(h for h in state.hosts if h.name != name),

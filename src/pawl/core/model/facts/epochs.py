@@ -1,4 +1,4 @@
-"""Decide which fencing epochs are plausible.
+"""Detect fencing epochs that are too high to have been written by a pawl process.
 
 Each pawl process uses a higher epoch than the last, and hosts reject lower ones. The Lease and the
 journal store the last epoch. A host may have seen a higher one, because a process that cannot reach
@@ -25,12 +25,14 @@ which is an int32 (coordination.k8s.io/v1)."""
 
 
 def is_implausible(epoch: int, known: int) -> bool:
-    """Return whether an epoch is too far above the last known one to come from a pawl process."""
+    """Return whether a fencing epoch is so far above the last known epoch that no pawl process
+    could have written it."""
     return epoch > min(known + MAX_JUMP, MAX_EPOCH)
 
 
 def highest(known: int, reported: Collection[int]) -> int:
-    """Return the highest plausible epoch, which the next process must exceed.
+    """Return the highest fencing epoch in use, ignoring implausibly high values. The next pawl
+    process must use a higher epoch.
 
     `known` comes from the Lease and the journal, and `reported` from the hosts. An epoch that a
     majority of hosts reports is also trusted, because the Lease and the journal can both be lost.

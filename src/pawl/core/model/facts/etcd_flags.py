@@ -78,7 +78,7 @@ def for_version(version: str, in_use: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def with_new_names(in_use: tuple[str, ...]) -> tuple[str, ...]:
-    """Replace the experimental flags with their etcd 3.7 equivalents."""
+    """Replace etcd's `--experimental-*` flags with their etcd 3.7 equivalents."""
     result = in_use
     for flag in in_use:
         name, _, value = flag.partition("=")
@@ -121,7 +121,8 @@ def _with_old_names(in_use: tuple[str, ...]) -> tuple[str, ...]:
 def missing_from_initial_cluster(
     in_use: Sequence[str], members: Sequence[EtcdMember]
 ) -> tuple[str, ...]:
-    """Return the members that `--initial-cluster` omits, or () if the flag is not set.
+    """Return the etcd members that are missing from the `--initial-cluster` flag, or () if the flag
+    is not set.
 
     etcd uses the flag only when it has no data. `kubeadm upgrade` lists only the local member, so a
     member that loses its data bootstraps an empty cluster and reports healthy (seen with 3.6.14).
@@ -132,7 +133,8 @@ def missing_from_initial_cluster(
 
 
 def with_all_members(members: Sequence[EtcdMember], in_use: tuple[str, ...]) -> tuple[str, ...]:
-    """Set `--initial-cluster` so that a member without data cannot bootstrap a new cluster.
+    """Set `--initial-cluster` so that an etcd member that has lost its data cannot bootstrap a new
+    cluster.
 
     The flags are returned unchanged if they already list every member.
     """
@@ -159,7 +161,7 @@ def next_start(
     in_use: tuple[str, ...],
     etcd: Installed | None = None,
 ) -> tuple[str, ...]:
-    """Return the flags with which a member starts the given release.
+    """Return the flags that an etcd member will use when it starts with the given version.
 
     Args:
         version: The etcd release.
@@ -177,7 +179,8 @@ def next_start(
 
 
 def for_validation(version: str, members: Sequence[EtcdMember], etcd: Installed) -> tuple[str, ...]:
-    """Return the flags to test a new binary with.
+    """Return the flags for a trial run of a new etcd binary, which tests whether it accepts the
+    member's configuration.
 
     etcd validates its URL settings as a group, so those from other sources are included.
     """
@@ -190,5 +193,6 @@ def for_validation(version: str, members: Sequence[EtcdMember], etcd: Installed)
 
 
 def for_rollback(version: str, before: tuple[str, ...], in_use: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the flags for a rollback to `version`: those from before the step, if known."""
+    """Return the flags for rolling an etcd member back to `version`. They are based on the flags
+    from before the upgrade or, if those are unknown, on the current flags."""
     return for_version(version, before or in_use)

@@ -18,7 +18,8 @@ CONFIG_FILE = "--config-file"
 
 
 class Setting(msgspec.Struct, frozen=True, kw_only=True):
-    """One setting, named as a flag ("--data-dir"). `where` is the file or unit that defines it."""
+    """One etcd setting, named like its flag ("--data-dir"). `where` is the file or systemd unit
+    that defines it."""
 
     name: str
     value: str
@@ -32,7 +33,7 @@ class Setting(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class EtcdSettings(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The settings that a member uses at its next start.
+    """The settings that an etcd member will use at its next start.
 
     All paths are host paths: for a static pod they are translated through its volume mounts. A
     path is empty if it is unknown, or if it is in the image or in a volume other than a hostPath.
@@ -57,7 +58,8 @@ class EtcdSettings(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
     @property
     def effective(self) -> dict[str, Setting]:
-        """Return the settings that apply, by name."""
+        """Return the etcd settings that take effect, by name, after applying the precedence of the
+        configuration file, flags and environment variables."""
         direct = {
             s.name: s
             for source in ("environment", "flag")
@@ -72,19 +74,21 @@ class EtcdSettings(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
     @property
     def flags(self) -> tuple[str, ...]:
-        """Return the settings that apply, in the form `--name=value`."""
+        """Return the etcd settings that take effect, each formatted as `--name=value`."""
         return tuple(s.flag for s in self.effective.values())
 
     @property
     def conflicts(self) -> tuple[Setting, ...]:
-        """Return the variables that prevent etcd from starting because a flag shadows them."""
+        """Return the environment variables that prevent etcd from starting because the same setting
+        is also passed as a flag."""
         if self.value(CONFIG_FILE):
             return ()
         names = {s.name for s in self.given if s.source == "flag"}
         return tuple(s for s in self.given if s.source == "environment" and s.name in names)
 
     def directories(self, default: str) -> tuple[str, ...]:
-        """Return the data directory (`default` if unknown) and any storage mounted elsewhere."""
+        """Return the paths where etcd stores data: its data directory (`default` if that is
+        unknown) and any storage that is mounted elsewhere."""
         found = [self.data_dir or default]
         for path in (self.member_dir, self.snap_dir, self.wal_dir):
             if path and not any(f"{path}/".startswith(f"{parent}/") for parent in found):

@@ -22,8 +22,9 @@ LISTS = frozenset(
         "--runtime-config",
     }
 )
-"""Flags that pawl reads whose occurrences add up (pflag's StringSlice and the map flags of
-k8s.io/component-base). For all other flags, the last occurrence wins."""
+"""The repeatable flags that pawl reads: their values are combined if the flag appears several times
+(pflag's StringSlice and the map flags of k8s.io/component-base). For all other flags, the last
+occurrence wins."""
 _PLAIN = re.compile(r"[^\s\"'\\$`]+")
 
 
@@ -41,7 +42,8 @@ def normalize(arguments: Iterable[str]) -> tuple[str, ...]:
 
 
 def is_safe_for_systemd(flag: str) -> bool:
-    """Return whether systemd passes the flag unchanged from an environment variable.
+    """Return whether a flag can be stored in an environment variable of a systemd unit and still
+    reach the process unchanged.
 
     systemd splits at whitespace and interprets quotes, backslashes and $, so pawl never writes a
     flag that contains them.
@@ -66,7 +68,8 @@ def value_of(flags: Iterable[str], name: str) -> str | None:
 
 
 def with_flag(flags: Iterable[str], name: str, value: str) -> tuple[str, ...]:
-    """Set `name=value`, keeping the flag's position or appending it."""
+    """Return the flags with `name=value` set. An existing flag keeps its position, and a new flag
+    is appended."""
     listed = tuple(flags)
     flag = f"{name}={value}"
     if value_of(listed, name) is None:

@@ -30,7 +30,8 @@ def version_of(image: str) -> str:
 
 
 def image_of(image: str, version: str) -> str:
-    """Return the reference for another version, with the same registry, name and tag format.
+    """Return the container image reference for another version, with the same registry, name and
+    tag format.
 
     Any digest is dropped, because it belongs to the old version. The plan pins the checksums of the
     binaries instead.
@@ -55,7 +56,8 @@ def is_image_name(text: str) -> bool:
 
 
 def short_name(image: str) -> str:
-    """Return "coredns" for "registry.k8s.io/coredns/coredns:v1.14.6"."""
+    """Return the short name of a container image, such as "coredns" for
+    "registry.k8s.io/coredns/coredns:v1.14.6"."""
     return image.rpartition("/")[2].partition(":")[0]
 
 

@@ -8,13 +8,13 @@ from pawl.core.model.facts.cluster import Host, Node
 
 
 def host_of(identity: str) -> str:
-    """Return the short host name in a holder identity ("HOST_UUID"), or "" if there is no
-    holder."""
+    """Return the short host name in a Lease's holderIdentity ("HOST_UUID"), or "" if the Lease has
+    no holder."""
     return identity.partition("_")[0].partition(".")[0]
 
 
 def belongs_to(identity: str, *names: str) -> bool:
-    """Return whether the host in an identity matches one of these names.
+    """Return whether the host name in a Lease's holderIdentity matches one of these names.
 
     The comparison ignores case, and the domain if only one side has it.
     """
@@ -26,7 +26,8 @@ def belongs_to(identity: str, *names: str) -> bool:
 
 
 def names_of(host: str, hosts: Sequence[Host], nodes: Iterable[Node]) -> tuple[str, ...]:
-    """Return the names that a host may use in a holder identity.
+    """Return the names under which a host may appear in the holderIdentity of a leader election
+    Lease.
 
     These are its name in pawl.yaml, its node name, and its hostname. The hostname is omitted if
     another host has the same one, as cloned machines do.

@@ -18,19 +18,22 @@ CORDON = Taint(key="node.kubernetes.io/unschedulable", effect="NoSchedule")
 """The taint that Kubernetes adds to a cordoned node."""
 
 UPGRADE_TAINT = Taint(key="pawl/cordoned", value="upgrade", effect="NoSchedule")
-"""Added to every old node of a pool that is being replaced, so that no pod has to move twice."""
+"""The taint that pawl adds to every old node of a pool that is being replaced, so that an evicted
+pod is not scheduled onto another old node."""
 
 DELETION_TAINT = Taint(key="ToBeDeletedByClusterAutoscaler", value="pawl", effect="NoSchedule")
-"""Added to a node whose machine is about to be deleted. kube-proxy's health check returns 503 on a
-node with this taint key (KEP-3836), so load balancers stop sending traffic to it. The value
-distinguishes it from the Cluster Autoscaler's taint, whose value is a timestamp."""
+"""The taint that pawl adds to a node whose machine is about to be deleted. kube-proxy's health
+check returns 503 on a node with this taint key (KEP-3836), so load balancers stop sending traffic
+to it. The value distinguishes it from the Cluster Autoscaler's taint, whose value is a
+timestamp."""
 
 DETACHED = "pawl.dev/detached"
 """The label on a pod that pawl detached from its ReplicaSet, so that its replacement is Ready
 before it is evicted. The value is the pod template hash, which is needed to reattach it."""
 DETACHED_BY = "pawl.dev/detached-by"
 DETACHED_FROM = "pawl.dev/detached-from"
-"""The annotations on a detached pod: the responsible run, and the ReplicaSet's "Kind/name"."""
+"""The annotations on a pod that pawl detached from its ReplicaSet. They record the run that
+detached the pod, and the ReplicaSet as "Kind/name"."""
 
 TEMPORARY_CHANGE = "pawl.dev/temporary-change"
 """The label on an object that pawl changes temporarily while it moves pods. Its values are "scale"
@@ -38,7 +41,8 @@ TEMPORARY_CHANGE = "pawl.dev/temporary-change"
 unhealthy pods) and "deletion-cost" (the pod to delete with the extra replica)."""
 TEMPORARY_CHANGE_BY = "pawl.dev/temporary-change-by"
 TEMPORARY_CHANGE_PREVIOUS = "pawl.dev/temporary-change-previous"
-"""The labels that record the responsible run and the previous value."""
+"""The labels on a temporarily changed object that record which run made the change and the value
+before the change."""
 DELETION_COST_CHANGE = "deletion-cost"
 
 _GENERATION = re.compile(r"-v1\d{3,}$")
@@ -78,7 +82,7 @@ def fields_without_markers(node: Node) -> dict[str, object]:
 
 
 def successor_name(name: str, version: str) -> str:
-    """Return the name of the machine that replaces `name` at `version`.
+    """Return the name for a new machine that runs `version` and replaces the machine `name`.
 
     worker-1 becomes worker-1-v1370, which later becomes worker-1-v1380. The name is deterministic,
     so planning again after a crash never creates a second replacement.
@@ -88,13 +92,14 @@ def successor_name(name: str, version: str) -> str:
 
 
 def base_name(name: str) -> str:
-    """Return the name without the suffix that `successor_name` appends. A name never proves
-    ownership."""
+    """Return a machine's name without the version suffix that pawl appends to replacement machines.
+    The name alone never proves that pawl created a machine."""
     return _GENERATION.sub("", name)
 
 
 def identity(state: ClusterState, host: str) -> str:
-    """Return the provider's ID of a host, or the host's name if the provider has none."""
+    """Return the ID that the infrastructure provider assigned to a host, or the host's name if it
+    has no such ID."""
     machine = state.machine(host)
     return (machine.identity if machine else "") or host
 

@@ -14,7 +14,8 @@ from pawl.core.model.settings.layout import STATIC_PODS
 
 
 def is_only_etcd_endpoint(member: EtcdMember, state: ClusterState) -> bool:
-    """Return whether this member is the only --etcd-servers entry of the API server on its host.
+    """Return whether this etcd member is the only entry in the --etcd-servers flag of the API
+    server on the same host.
 
     Stopping the member then also takes that API server out of service.
     """

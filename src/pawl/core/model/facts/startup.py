@@ -49,8 +49,8 @@ class Authority(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ApiServerTrust(msgspec.Struct, frozen=True, kw_only=True):
-    """The certificate authorities that an API server trusts and is verified by. An empty field
-    means that they are unknown.
+    """The certificate authorities that an API server trusts for client certificates, and those that
+    clients use to verify the API server. An empty field means that they are unknown.
 
     Attributes:
         client_cas: The authorities in its `--client-ca-file`.

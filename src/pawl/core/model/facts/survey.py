@@ -84,7 +84,7 @@ class SurveyedHost(Fact, frozen=True, kw_only=True):
     unpackaged: bool = False
 
     def component(self, component: str) -> SurveyedComponent | None:
-        """Return the component if it runs on this host, and otherwise None."""
+        """Return the details of the named component if it runs on this host, and otherwise None."""
         return next((p for p in self.components if p.component == component), None)
 
 

@@ -17,18 +17,20 @@ class DisruptionBudget(Fact, frozen=True, kw_only=True):
     max_unavailable: str = ""
     min_available: str = ""
     selected: tuple[str, ...] = ()
-    """The selected pods, as "namespace/name"."""
+    """The pods that the PodDisruptionBudget selects, as "namespace/name"."""
     sync_failed: str = ""
-    """Why the controller cannot compute the status (condition DisruptionAllowed, reason
-    SyncFailed)."""
+    """The reason why the disruption controller cannot compute the PodDisruptionBudget's status
+    (condition DisruptionAllowed, reason SyncFailed)."""
     observed: bool = True
-    """Whether the controller has computed the status at least once."""
+    """Whether the disruption controller has computed the PodDisruptionBudget's status at least
+    once."""
     operator: str = ""
     """The custom resource ("Kind/name") whose operator can unblock the PDB during a drain, or
     ""."""
     resolvable: bool = False
-    """Whether a surge pod or a database switchover is likely to make the PDB allow an eviction. The
-    drain forecast makes the final decision."""
+    """Whether an extra (surge) pod or a database switchover is likely to make the
+    PodDisruptionBudget allow an eviction. pawl's analysis of the planned drains makes the final
+    decision."""
 
 
 class Workload(Fact, frozen=True, kw_only=True):

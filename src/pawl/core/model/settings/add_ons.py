@@ -39,5 +39,5 @@ class AddOnConfig(Section, frozen=True, kw_only=True):
 
     @property
     def release(self) -> str:
-        """Return `version` without a leading "v"."""
+        """Return the add-on's target version without a leading "v"."""
         return self.version.removeprefix("v")

@@ -28,7 +28,8 @@ from pawl.core.model.settings.watch import WatchConfig
 from pawl.core.model.settings.web_ui import WebUiConfig
 
 CLUSTER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
-"""Valid cluster names. The name is used in file names, both locally and on the hosts."""
+"""Matches valid cluster names. A cluster name is used in file names, both locally and on the
+hosts."""
 
 
 def sanitize_cluster_name(cluster: str) -> str:

@@ -39,7 +39,8 @@ class Wave(Section, frozen=True, kw_only=True):
     groups may."""
 
     def has(self, cluster: str) -> bool:
-        """Return whether the cluster matches one of the wave's names or patterns."""
+        """Return whether a cluster belongs to this upgrade wave, by matching it against the wave's
+        cluster names and glob patterns."""
         return any(fnmatchcase(cluster, pattern) for pattern in self.clusters)
 
 
@@ -82,7 +83,7 @@ class Fleet(Section, frozen=True, kw_only=True):
     web_ui: WebUiConfig = field(default_factory=WebUiConfig)
 
     def wave_of(self, cluster: str) -> Wave | None:
-        """Return the first wave that matches the cluster, or None."""
+        """Return the first upgrade wave whose names or patterns match the cluster, or None."""
         return next((w for w in self.waves if w.has(cluster)), None)
 
     def skip_reason(self, cluster: str) -> str:

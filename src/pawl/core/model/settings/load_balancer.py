@@ -61,12 +61,14 @@ class LoadBalancerConfig(Section, frozen=True, kw_only=True):
 
     @property
     def is_managed(self) -> bool:
-        """Return whether pawl drains API servers from this load balancer explicitly."""
+        """Return whether pawl itself removes an API server from this load balancer before stopping
+        the server."""
         return self.kind not in ("health", "local")
 
     @property
     def detects_shutdown(self) -> bool:
-        """Return whether the load balancer removes an API server during its shutdown delay."""
+        """Return whether the load balancer's health check detects that an API server is shutting
+        down, and removes the server during its shutdown delay."""
         return self.kind == "health" and self.health_check.rstrip("/") in _SHUTDOWN_CHECKS
 
     @property

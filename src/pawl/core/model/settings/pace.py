@@ -50,5 +50,6 @@ class Pace(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
         return max(self.min_starts, math.floor(self.max_starts_ratio * pods))
 
     def clients(self, pods: int) -> int:
-        """Return how many of a backing service's `pods` clients may reconnect at the same time."""
+        """Return how many client pods of a backing service, such as a database, may reconnect at
+        the same time. `pods` is the total number of client pods."""
         return max(1, math.floor(self.max_reconnect_ratio * pods))

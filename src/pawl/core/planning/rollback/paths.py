@@ -25,20 +25,21 @@ NOTHING = RollbackPath(
 )
 SNAPSHOT = "snapshot"
 EVIDENCE = "rollback-advice"
-"""The journal evidence name for the rollback advice (`rollback_advice`) of a run that stops
-early."""
+"""The name of the journal entry that stores rollback instructions (see `rollback_advice`) when a
+run stops before it is complete."""
 
 
 class RollbackOption(msgspec.Struct, frozen=True, kw_only=True):
-    """An available rollback path. `to_step` is the ID of the last step not reverted, or "" for
-    none."""
+    """A rollback option that is currently available. `to_step` is the ID of the last step whose
+    changes are kept, or "" if all steps are reverted."""
 
     path: RollbackPath
     to_step: str
 
     @property
     def restores(self) -> bool:
-        """Return whether this path restores the etcd snapshot that step `kept` took."""
+        """Return whether this rollback restores an etcd snapshot, namely the one taken by the step
+        `to_step`."""
         return self.path.name == SNAPSHOT
 
 
@@ -62,7 +63,7 @@ def with_rollback_paths(steps: Sequence[Step], state: ClusterState) -> tuple[Ste
 
 
 def _snapshots(why: str, backups: Sequence[str]) -> list[RollbackOption]:
-    """Return the rollback paths that restore a snapshot, the newest snapshot first.
+    """Return the rollback options that restore an etcd snapshot, the newest snapshot first.
 
     Args:
         why: The reason why a snapshot is needed.
@@ -121,7 +122,8 @@ def available_rollbacks(
 
 
 def _restored(plan: Plan, view: RunState, step_id: str, why: str) -> list[RollbackOption]:
-    """Return the rollback paths that restore a snapshot from before this step ("" for no step)."""
+    """Return the rollback options that restore an etcd snapshot taken before the given step, or an
+    empty list if the step ID is ""."""
     if not step_id:
         return []
     before = takewhile(lambda step: step.id != step_id, plan.steps)
@@ -146,7 +148,8 @@ def rollback_advice(plan: Plan, view: RunState, state: ClusterState) -> str:
 def steps_to_undo(
     steps: Sequence[Step], view: RunState, state: ClusterState
 ) -> Iterator[tuple[Step, StepRollback]]:
-    """Yield each step whose changes are still in effect, with its rollback, newest first."""
+    """Yield each step whose changes are still in effect, together with a description of how to roll
+    it back, newest step first."""
     for step in reversed(steps):
         progress = view.step(step.id)
         if (progress.attempts or progress.done) and (rollback := rollback_of(step.action, state)):
@@ -154,7 +157,8 @@ def steps_to_undo(
 
 
 def _parts(plan: Plan) -> Iterator[tuple[str, list[Step]]]:
-    """Yield (ID of the preceding step, steps) for each part of the plan, last part first.
+    """Split a plan into groups of consecutive steps that upgrade one component to one version.
+    Yield each group, last group first, as (ID of the step before the group, steps of the group).
 
     A part is one hop of one component, such as "etcd/3.6.14".
     """
@@ -171,5 +175,6 @@ def _parts(plan: Plan) -> Iterator[tuple[str, list[Step]]]:
 
 
 def _combine(exits: Sequence[RollbackPath]) -> RollbackPath:
-    """Combine consecutive rollback paths into a single path."""
+    """Combine the rollback descriptions of consecutive parts of a plan into a single
+    description."""
     return RollbackPath(name=exits[-1].name, description=" ".join(e.description for e in exits))

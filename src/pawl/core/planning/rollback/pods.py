@@ -13,7 +13,8 @@ from pawl.core.model.settings.layout import RESTORE_MANIFESTS, LayoutConfig
 
 
 def _one_line(name: str) -> str:
-    """Return a script of this package on one line, because operators read and copy the commands."""
+    """Read a shell script that ships with this package and join it into one line, because operators
+    read and copy the resulting commands."""
     text = resources.files("pawl.core.planning.rollback").joinpath(name).read_text()
     lines = [line.strip() for line in text.splitlines() if not line.lstrip().startswith("#")]
     continued = ("{", "then", "else", "do", "&&", "||")
@@ -26,12 +27,13 @@ LIST = _one_line("containers.sh") + "; "
 a container of the same name, and extend PATH because `sudo` may not find crictl (adapters/hosts).
 """
 STOP = LIST + _one_line("stop_pod.sh")
-"""A script that stops a static pod. It fails if the container runtime does not respond, because
-etcd might still be writing. $4 is the directory where an interrupted upgrade keeps a stopped pod's
-manifest."""
+"""A shell script that stops a static pod. It fails if the container runtime does not respond,
+because etcd might still be writing. Its argument $4 is the directory where an interrupted upgrade
+keeps a stopped pod's manifest."""
 CHOOSE = _one_line("set_pod_image.sh")
-"""Changes a manifest's image tag, keeping its format as `facts.images.image_of` does. The temporary
-file starts with a dot, because the kubelet reads every other file in its directory."""
+"""A shell script that changes the image tag in a static pod manifest, keeping the tag's format as
+`facts.images.image_of` does. Its temporary file has a name that starts with a dot, because the
+kubelet reads every other file in the manifest directory."""
 START = LIST + _one_line("start_pod.sh")
 
 

@@ -46,7 +46,8 @@ BUMP = 1_000_000_000
 caches (etcd-io/etcd#16029). The number is from etcd's recovery guide: a week of 1,500 writes per
 second."""
 BUMP_SINCE = {Minor(3, 4): Version.parse("3.4.28"), Minor(3, 5): Version.parse("3.5.10")}
-"""The first releases with `--bump-revision` (etcd's CHANGELOG-3.4 and CHANGELOG-3.5)."""
+"""The first etcd releases whose snapshot restore supports `--bump-revision` (etcd's CHANGELOG-3.4
+and CHANGELOG-3.5)."""
 UPLOAD = (
     'umask 077; mkdir -p -- "${1%/*}" && dd bs=1M iflag=fullblock oflag=dsync status=none of="$1"'
 )
@@ -66,7 +67,8 @@ class RestoreStep(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Member(msgspec.Struct, frozen=True, kw_only=True):
-    """A member to restore. Paths are host paths; `wal_dir` is empty if it is in `member_dir`."""
+    """An etcd member to restore from a snapshot. Its paths refer to the host's file system.
+    `wal_dir` is empty if the write-ahead log is inside `member_dir`."""
 
     host: str
     name: str
@@ -76,7 +78,8 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Restore(msgspec.Struct, frozen=True, kw_only=True):
-    """The parameters of one restore, which must not change when it is resumed.
+    """The parameters of one etcd snapshot restore, which must not change when an interrupted
+    restore is resumed.
 
     Attributes:
         sha256: The checksum of the snapshot.
@@ -92,7 +95,7 @@ class Restore(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def stamp(self) -> str:
-        """Return the time of the restore in the format that is used in directory names."""
+        """Return the time of the etcd restore, formatted for use in directory names."""
         return time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self.at))
 
     @property
@@ -102,7 +105,8 @@ class Restore(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True):
-    """A command to run as root on a host. Its input is the snapshot, `MEMBER_SCRIPT` or empty."""
+    """A command to run as root on a host during an etcd restore. Its standard input is the
+    snapshot, the script `MEMBER_SCRIPT`, or empty."""
 
     argv: Sequence[str]
     stdin: Literal["snapshot", "script", ""] = ""
@@ -111,7 +115,8 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
 def versions_after_restore(
     plan: Plan, state: ClusterState, snapshot: BackupRecord
 ) -> RestoredVersions:
-    """Return the version that each (component, host) must run after this snapshot is restored.
+    """Return the version that each component on each host must run after this etcd snapshot is
+    restored.
 
     etcd returns to the version that took the snapshot. Control plane components return to the
     version that they ran before the snapshot's hop.
@@ -135,7 +140,8 @@ def _host(action: UpgradeApiServer | AddControlPlane) -> str:
 
 
 def bump_for(version: str, current_revision: int = 0) -> int:
-    """Return how far to raise the restored revision; 0 if this etcd release cannot raise it.
+    """Return the amount by which to increase etcd's revision during a snapshot restore, or 0 if
+    this etcd release does not support that.
 
     The current revision is included because an earlier restore may already have raised it.
     """
@@ -144,7 +150,8 @@ def bump_for(version: str, current_revision: int = 0) -> int:
 
 
 def member_id(peer_urls: Sequence[str], token: str) -> int:
-    """Return the ID that a restore with this token gives to the member with these peer URLs.
+    """Return the member ID that etcd assigns in a snapshot restore, given the cluster token and the
+    member's peer URLs.
 
     Source: etcd, server/etcdserver/api/membership/member.go, `computeMemberID`.
     """
@@ -153,7 +160,8 @@ def member_id(peer_urls: Sequence[str], token: str) -> int:
 
 
 def members_of(state: ClusterState, config: Config) -> tuple[Member, ...]:
-    """Return the members to restore, from etcd's member list or, without quorum, their settings.
+    """Return the etcd members to restore. They are taken from etcd's member list or, if etcd has
+    lost quorum, from each member's configuration.
 
     Raises:
         Refused: A member's host, identity or storage is unknown or unsupported.
@@ -208,7 +216,7 @@ def _member(host: str, state: ClusterState, config: Config) -> Member:
 def restore_steps(
     state: ClusterState, versions: RestoredVersions, members: Sequence[str] = ()
 ) -> tuple[RestoreStep, ...]:
-    """Return the steps of a restore.
+    """Return the steps of an etcd snapshot restore.
 
     Args:
         state: The cluster. Its API may be down.
@@ -243,7 +251,7 @@ def restore_steps(
 
 
 def describe(order: RestoreStep) -> str:
-    """Return a progress message for a step."""
+    """Return the progress message for one step of an etcd snapshot restore."""
     return {
         "prepare": f"Restoring the snapshot next to the current data on {order.host}",
         "stop": f"Stopping {order.component} on {order.host}",
@@ -257,7 +265,8 @@ def describe(order: RestoreStep) -> str:
 def commands(
     order: RestoreStep, restore: Restore, config: Config, tools: str = ""
 ) -> Iterator[Command]:
-    """Yield the commands of a step. "verify" has none, because it runs on the workstation.
+    """Yield the commands to run on a host for one step of an etcd snapshot restore. The "verify"
+    step has none, because it runs on the operator's workstation.
 
     `tools` is the host's directory with etcdutl; by default that of the staged `order.version`.
     """
@@ -312,7 +321,8 @@ def script(
     versions: RestoredVersions,
     verifier: Sequence[str] = ("pawl", "etcd", "verify"),
 ) -> str:
-    """Return the restore as a shell script for the workstation.
+    """Return the etcd snapshot restore procedure as a shell script that an operator can run from
+    their workstation.
 
     `verifier` is the command line of `pawl etcd verify` for this cluster.
     """

@@ -54,13 +54,14 @@ from pawl.core.preflight import canary
 PREFIX = "rollback/"
 
 RestoredVersions = Mapping[tuple[str, str], str]
-"""The version that each (component, host) runs after a snapshot restore."""
+"""The version that each component on each host runs after an etcd snapshot restore."""
 
 
 def plan_rollback(
     plan: Plan, view: RunState, state: ClusterState, config: Config, kept: str = ""
 ) -> Plan:
-    """Return a plan that rolls back the changes that `plan` made after step `kept`.
+    """Return a rollback plan that reverts the changes that an upgrade plan made after the step with
+    the ID `kept`.
 
     An empty `kept` rolls back the whole run.
 
@@ -113,7 +114,8 @@ def plan_before_restore(
     kept: str,
     restored: RestoredVersions,
 ) -> Plan | None:
-    """Return the plan to run before restoring the snapshot of step `kept`, or None if not needed.
+    """Return the rollback plan that must run before an etcd snapshot is restored, or None if none
+    is needed. `kept` is the ID of the step that took the snapshot.
 
     The plan rolls back all later changes that can be reverted without data loss, and stages the
     binaries in `restored`. It skips etcd members, because the restore replaces their data anyway.
@@ -130,7 +132,8 @@ def plan_before_restore(
 
 
 def _split(action: AnyAction) -> tuple[AnyAction, ...]:
-    """Split a combined action into the parts that are rolled back separately."""
+    """Split an action that upgrades several components of a control plane node into separate
+    actions that can be rolled back individually."""
     return (
         action.parts_without_api_server
         if isinstance(action, UpgradeControlPlaneNode)
@@ -162,7 +165,8 @@ def _plan(
     to_stage: RestoredVersions | None = None,
     warnings: tuple[Finding, ...] = (),
 ) -> Plan | None:
-    """Return a plan that reverts `actions` (newest first) and stages the binaries in `to_stage`.
+    """Return a rollback plan that reverts `actions` (newest first) and uploads the binaries in
+    `to_stage` to their hosts.
 
     Return None if the plan would have no steps.
     """
@@ -210,7 +214,8 @@ def _plan(
 
 
 def _as_rollback_step(step: Step) -> Step:
-    """Return the step with prefixed IDs that distinguish it from the upgrade's steps."""
+    """Return a copy of a rollback step with a prefix added to its ID and to the IDs of its
+    dependencies, to distinguish them from the steps of the upgrade."""
     no_rollback = replace(
         NOTHING, description="This is already a rollback. To upgrade again, make a new plan."
     )
@@ -220,7 +225,8 @@ def _as_rollback_step(step: Step) -> Step:
 
 
 def _target(plan: Plan, actions: list[AnyAction], state: ClusterState) -> Target:
-    """Return a target with the versions that the cluster ran before these actions.
+    """Return the target versions for a rollback, which are the versions that the cluster ran before
+    these actions.
 
     `actions` is ordered newest first, so the oldest action determines each version. Replaced etcd
     machines are replaced again with the old image, except in an online downgrade, which must be

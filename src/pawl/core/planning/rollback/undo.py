@@ -46,7 +46,7 @@ from pawl.core.preflight.versions import version_of
 
 AddedOrRetired = AddNode | RetireNode | AddControlPlane | RetireControlPlane
 BEST_EFFORT = "best-effort"
-"""The name of the rollback path of a canary API server."""
+"""The name of the rollback method for a canary API server, which is only best effort."""
 
 
 class StepRollback(NamedTuple):
@@ -150,7 +150,7 @@ def _etcd(action: SwapMember, state: ClusterState) -> StepRollback:
 
 
 def _is_downgrading(state: ClusterState) -> bool:
-    """Return whether a downgrade is enabled and a member still runs the newer binary."""
+    """Return whether an etcd downgrade is enabled and a member still runs the newer binary."""
     pinned = [m for x in state.members if (m := minor_of(x.downgrade_target or ""))]
     running = [m for x in state.members if (m := minor_of(x.version or ""))]
     return bool(pinned) and (len(running) < len(state.members) or max(running) > min(pinned))
@@ -172,8 +172,8 @@ def _server(host: str, state: ClusterState) -> ApiServer | None:
 
 
 def _blocked_if_serving(host: str, minor: Minor, state: ClusterState) -> StepRollback | None:
-    """Return an unavailable rollback if the host's API server serves `minor` or later, else
-    None."""
+    """Return a result that marks rollback as impossible if the API server on the host already
+    serves the minor version `minor` or a later one. Otherwise, return None."""
     server = _server(host, state)
     if server is not None and server.version is None:  # Stopped: use its last known version.
         last = version_of("kube-apiserver", server, state)
@@ -282,7 +282,7 @@ _OLD_NODES = _available(
 
 
 def old_and_new_machine(action: AddedOrRetired) -> tuple[str, str]:
-    """Return the names of the old machine and its replacement."""
+    """Return the names of a replaced machine and of the new machine that replaces it."""
     match action:
         case AddNode() | AddControlPlane():
             return action.replaces, action.machine

@@ -45,7 +45,7 @@ SUBJECTS = (
     notes,
     release_data,
 )
-"""The modules that register their checks on import."""
+"""The modules that register their preflight checks when they are imported."""
 
 CODES: dict[str, str] = {
     **REGISTRY.codes,
@@ -64,12 +64,12 @@ CODES: dict[str, str] = {
     "PAWL-K009": "a release data bundle is older than the data in use",
     "PAWL-K010": "the plan was made with other release data",
 }
-"""The title of every finding code. The planner reports the P codes, and `pawl.core.model.waivers`
-reports K004 and K005."""
+"""Maps every finding code to its title. This includes codes that no preflight check reports: the
+planner reports those that start with P, and `pawl.core.model.waivers` reports K004 and K005."""
 
 
 def run(facts: Facts) -> tuple[Finding, ...]:
-    """Run all checks and return their findings, deduplicated and with blockers first.
+    """Run all preflight checks and return their findings, deduplicated and with blockers first.
 
     The result includes the findings about workload moves (PAWL-W103 and above,
     docs/reference/findings.md).

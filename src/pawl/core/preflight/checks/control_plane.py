@@ -147,7 +147,8 @@ def skew_now(facts: Facts) -> Iterator[Finding]:
 
 
 def _upgraded(facts: Facts) -> ClusterState:
-    """Return the cluster state with the versions that it will run after the upgrade."""
+    """Return a copy of the cluster state in which the components have the versions that they will
+    run after the upgrade."""
     state, target = facts.state, facts.target.kubernetes
     if facts.touches_control_plane:
         minor = str(Version.parse(target).minor_line)
@@ -396,7 +397,8 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
 
 @check(C027="servers in haproxy.cfg cannot be replaced safely")
 def haproxy_rewrite(facts: Facts) -> Iterator[Finding]:
-    """Check that pawl can add and remove servers, if the plan replaces control plane machines."""
+    """Check that pawl can add API servers to the load balancer and remove them, if the plan
+    replaces control plane machines."""
     balancer = facts.config.load_balancer
     problem = next((m.rewrite_blocker for m in facts.state.balancer if m.rewrite_blocker), None)
     if problem and facts.touches_control_plane and facts.target.control_plane_strategy == "replace":

@@ -18,8 +18,9 @@ from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 from pawl.core.release_data.etcd_rules import RemovedEtcdFlag
 
 DEFAULT_QUOTA = 2 * 1024**3
-"""The quota in bytes if `--quota-backend-bytes` is 0 or unset (etcd docs, system limits). A
-negative value disables the quota (etcd, server/storage/quota.go)."""
+"""etcd's default database size quota in bytes, which applies if `--quota-backend-bytes` is 0 or
+unset (etcd docs, system limits). A negative flag value disables the quota (etcd,
+server/storage/quota.go)."""
 
 
 def _version(member: EtcdMember) -> Version | None:
@@ -36,7 +37,8 @@ def _subject(member: EtcdMember) -> str:
     E019="an interrupted step left an etcd member stopped",
 )
 def members_up(facts: Facts) -> Iterator[Finding]:
-    """Report unhealthy etcd members. Every plan needs all members, because every step writes."""
+    """Report unhealthy etcd members. Every plan requires all members to be healthy, because every
+    step writes to etcd."""
     for m in facts.state.members:
         if m.learner:
             continue
@@ -291,7 +293,8 @@ def dropped(facts: Facts) -> Iterator[Finding]:
 def _refused(
     host: str, installed: Installed, setting: Setting, row: RemovedEtcdFlag, remedy: str
 ) -> Iterator[Finding]:
-    """Report a removed setting that the operator has to change."""
+    """Report an etcd setting that the target version has removed and that the operator has to
+    change manually."""
     name, current = setting.name, minor_of(installed.version)
     if "=" in row.name:  # etcd rejects this value from any source
         name = row.name
@@ -379,7 +382,7 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
 
 @check(E031="an etcd member's configured data directory has no data")
 def data_directory(facts: Facts) -> Iterator[Finding]:
-    """Find running members whose data directory setting was changed after they started."""
+    """Report running etcd members whose data directory setting was changed after they started."""
     in_place = facts.touches_etcd and facts.target.etcd_strategy == "in-place"
     for host in facts.state.hosts:
         member, directory = (

@@ -1,4 +1,4 @@
-"""Compare the etcd version that a plan ends with against the target Kubernetes version."""
+"""Check that the etcd version after the upgrade is suitable for the target Kubernetes version."""
 
 from __future__ import annotations
 
@@ -19,7 +19,8 @@ from pawl.core.release_data.rows import latest_patches_by_minor
     E034="kubeadm-config pins another etcd version",
 )
 def kubeadm_etcd(facts: Facts) -> Iterator[Finding]:
-    """Explain an etcd target that pawl chose, and warn if `imageTag` differs from the target."""
+    """Explain why pawl chose the target etcd version, if the operator did not specify one, and warn
+    if `imageTag` in kubeadm-config differs from that version."""
     if not facts.touches_etcd:
         return
     target = Version.parse(facts.target.etcd)
@@ -53,7 +54,8 @@ def kubeadm_etcd(facts: Facts) -> Iterator[Finding]:
 
 @check(E025="etcd stays on an outdated release")
 def outdated_etcd(facts: Facts) -> Iterator[Finding]:
-    """Warn once if etcd stays older than the target's kubeadm expects, or has a known bug.
+    """Report a single warning if the etcd version after the upgrade is older than the target
+    version of kubeadm expects, or has a known bug.
 
     This is not a blocker: kube-apiserver starts with an older etcd, and kubeadm enforces its
     minimum version only in `init` and `join` (`ExternalEtcdVersionCheck`).

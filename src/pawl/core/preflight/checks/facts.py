@@ -24,7 +24,8 @@ from pawl.core.release_data.store import ReleaseData, default_release_data
 
 @dataclass(frozen=True, slots=True)
 class FlagRejection:
-    """An error that a target binary printed when it was tested with the flags in use on `host`.
+    """An error that a component's new binary printed in a trial run with the flags that are
+    currently in use on `host`.
 
     `where` is the location of the rejected setting, or "" if the error does not identify it.
     """
@@ -104,7 +105,8 @@ class Registry:
     codes: dict[str, str] = field(default_factory=dict)
 
     def check(self, **codes: str) -> Callable[[Check], Check]:
-        """Register a check with its codes: `@check(E001="a member is down")`."""
+        """Return a decorator that registers a preflight check with the codes and titles of its
+        findings, as in `@check(E001="a member is down")`."""
 
         def register(function: Check) -> Check:
             for code, title in codes.items():

@@ -162,7 +162,8 @@ def selected_versions(facts: Facts) -> Iterator[Finding]:
 
 @check(H010="a host has an invalid fencing epoch")
 def fences(facts: Facts) -> Iterator[Finding]:
-    """Report hosts whose fencing epoch is implausibly high, so they reject every pawl process."""
+    """Report hosts whose stored fencing epoch is implausibly high, which makes them reject commands
+    from every pawl process."""
     reached = [h for h in facts.state.hosts if h.reachable]
     highest = epochs.highest(0, [h.epoch for h in reached])
     for host in reached:

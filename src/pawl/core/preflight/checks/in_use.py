@@ -34,7 +34,8 @@ def target_minor(facts: Facts) -> str:
 
 
 def upgraded_components(facts: Facts) -> Iterator[tuple[HostUse, str]]:
-    """Yield each (host, component) that the plan restarts at a new minor version."""
+    """Yield a (host, component) pair for each component that the plan restarts at a new minor
+    version."""
     for use in facts.evidence.uses if facts.evidence else ():
         host = facts.state.host(use.host)
         in_pool = not facts.target.pool or (host and host.node_pool == facts.target.pool)
@@ -85,7 +86,7 @@ def served_apis(facts: Facts) -> Iterator[Finding]:
 
 @check(U012="a component's configuration could not be read")
 def unread(facts: Facts) -> Iterator[Finding]:
-    """Find configuration on hosts that could not be read."""
+    """Report component configuration on the hosts that pawl could not read."""
     for use in facts.evidence.uses if facts.evidence else ():
         for source in use.unread:
             yield finding(

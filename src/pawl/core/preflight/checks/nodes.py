@@ -97,7 +97,8 @@ def replaceable(facts: Facts) -> Iterator[Finding]:
 
 @check(N007="no other node can run the evicted pods")
 def spare_capacity(facts: Facts) -> Iterator[Finding]:
-    """Find clusters without a second schedulable node for the pods of a drained one."""
+    """Report a cluster that has no second schedulable node to receive the pods of a drained
+    node."""
     if not facts.touches_nodes or facts.target.node_strategy != "in-place":
         return
     schedulable = [
@@ -131,7 +132,8 @@ def spare_capacity(facts: Facts) -> Iterator[Finding]:
 
 @check(N009="a node runs on an unknown host")
 def known_hosts(facts: Facts) -> Iterator[Finding]:
-    """Report nodes to upgrade whose host is not in pawl.yaml, where the run would stop midway.
+    """Report nodes that must be upgraded but whose host is not listed in pawl.yaml. The run would
+    stop when it reached such a node.
 
     The check applies only at plan time, because a run ignores nodes that joined after planning.
     """
@@ -175,7 +177,8 @@ def unsupported_nodes(facts: Facts) -> Iterator[Finding]:
 
 @check(N008="a soak is too short to measure the pods on upgraded nodes")
 def soak_lengths(facts: Facts) -> Iterator[Finding]:
-    """Report soaks that end before metric checks can measure the pods on upgraded nodes.
+    """Report soak times that are too short for the metric checks to measure the pods on upgraded
+    nodes.
 
     A final soak of 0 seconds is accepted, because that value disables the soak on purpose.
     """

@@ -1,4 +1,5 @@
-"""Reports the results of the release note, scan and inventory lookups made before planning."""
+"""Reports the results of the release note review, `pawl scan` and `pawl inventory`, which run
+before a plan is made."""
 
 from __future__ import annotations
 
@@ -14,7 +15,8 @@ from pawl.core.preflight.plan_evidence import PlanEvidence
 
 @check(K001="an urgent release note needs an acknowledgement", K006="a release note is an advisory")
 def release_notes(facts: Facts) -> Iterator[Finding]:
-    """Report the urgent release notes that need an acknowledgement, and the advisories."""
+    """Report the urgent release notes that an operator must acknowledge, and those that are only
+    advisory."""
     yield from note_findings(facts.evidence.notes if facts.evidence else ())
 
 
@@ -37,7 +39,7 @@ def notes_read(facts: Facts) -> Iterator[Finding]:
 
 
 def _unreadable_source(code: str, command: str, unread: Unread) -> Finding:
-    """Return the finding for a source that the scan or the inventory could not read.
+    """Return the finding for a data source that `pawl scan` or `pawl inventory` could not read.
 
     `command` is "scan" or "inventory", which is also the name of its docs page and its --no-
     option.
@@ -55,7 +57,7 @@ def _unreadable_source(code: str, command: str, unread: Unread) -> Finding:
 
 @check(S000="the scan could not read a source")
 def scan_read(facts: Facts) -> Iterator[Finding]:
-    """Find sources that the scan could not read."""
+    """Report the data sources that `pawl scan` could not read."""
     for unread in facts.evidence.scan_unread if facts.evidence else ():
         yield _unreadable_source("S000", "scan", unread)
 
@@ -68,7 +70,8 @@ def scanned(facts: Facts) -> Iterator[Finding]:
 
 @check(A000="the inventory could not read a source")
 def inventory_read(facts: Facts) -> Iterator[Finding]:
-    """Find sources that the inventory could not read: they may hide an add-on."""
+    """Report the data sources that `pawl inventory` could not read, because an installed add-on may
+    have been missed as a result."""
     for unread in facts.evidence.inventory_unread if facts.evidence else ():
         yield _unreadable_source("A000", "inventory", unread)
 
@@ -95,8 +98,8 @@ def untested_binaries(facts: Facts) -> Iterator[Finding]:
 
 
 def note_findings(notes: Iterable[EvaluatedNote]) -> Iterator[Finding]:
-    """Yield a blocker for each release note that needs an acknowledgement, and a warning for each
-    advisory.
+    """Yield a blocking finding for each release note that an operator must acknowledge, and a
+    warning for each release note that is only advisory.
 
     A note is skipped if a preflight check reports the same cause with a more precise remedy.
     """

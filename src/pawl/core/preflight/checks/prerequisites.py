@@ -69,7 +69,8 @@ def runtime_client(facts: Facts) -> Iterator[Finding]:
 
 @check(H031="a required tool is not installed on a host")
 def required_tools(facts: Facts) -> Iterator[Finding]:
-    """Find hosts without a tool that pawl's scripts run. Only static pods need `ctr`."""
+    """Report hosts that lack a tool that pawl's scripts use. `ctr` is required only on hosts with
+    static pods."""
     for host in facts.state.hosts:
         optional = (
             {"crictl"} if stacked.static_pods_of(host.name, facts.state) else {"crictl", "ctr"}

@@ -1,4 +1,5 @@
-"""Check that the release data covers the target and is current."""
+"""Check that pawl's data about Kubernetes and etcd releases covers the target versions and is up to
+date."""
 
 from __future__ import annotations
 
@@ -19,7 +20,8 @@ UNCHECKED = {
 
 
 def unknown_minors(facts: Facts) -> dict[str, Minor]:
-    """Return the target minor versions that the release data does not cover, by project."""
+    """Return the target minor versions of Kubernetes and etcd that pawl's release data does not
+    cover, keyed by project name."""
     target, data, found = facts.target, facts.knowledge, {}
     if target.kubernetes and not data.covers(str(Minor.parse(target.kubernetes))):
         found["Kubernetes"] = Minor.parse(target.kubernetes)

@@ -1,4 +1,5 @@
-"""Checks of the target's host requirements: container runtime, cgroups, kernel, cloud provider.
+"""Checks that the hosts meet the target version's requirements for the container runtime, cgroups,
+kernel and cloud provider.
 
 The requirements and their sources are in the `requirements` table of `pawl.core.release_data`. An
 unmet requirement is a blocker if a component would not start, and a warning if it only ends
@@ -89,7 +90,8 @@ def _nodes(facts: Facts) -> Iterator[Node]:
 def _unmet(
     facts: Facts, name: str, version: tuple[int, ...], kubelet: str, target: str
 ) -> VersionRequirement | None:
-    """Return a requirement that the runtime version does not meet, or None.
+    """Return a version requirement that the node's container runtime does not meet, or None if it
+    meets all of them.
 
     Prefer the first requirement introduced after the kubelet's current minor version. Otherwise
     return the newest requirement that is already unmet.
@@ -202,7 +204,8 @@ def kernels(facts: Facts) -> Iterator[Finding]:
 
 
 def _enabled_at(use: HostUse, component: str, requirement: str) -> str:
-    """Return the file location that enables a kernel-dependent feature, or "" if it is off."""
+    """Return the location of the setting that enables a Kubernetes feature with a minimum kernel
+    version, or "" if the feature is disabled."""
     if requirement == "nftables kube proxy" and component == "kube-proxy":
         for flag in use.of(component):
             if flag.name == "proxy-mode" and flag.value == "nftables":

@@ -124,7 +124,8 @@ def _renewal_remedy(certificate: Certificate, host: Host, now: float) -> str:
 
 
 def _renewed(host: Host, renewed: Collection[Certificate], now: float) -> Finding:
-    """Return the finding that lists the certificates that the plan renews, by expiry date."""
+    """Return a finding that lists the certificates that the plan will renew, ordered by expiry
+    date."""
     days: dict[int, list[str]] = {}
     for c in sorted(renewed, key=lambda c: (c.not_after, c.where)):
         names = days.setdefault(round((c.not_after - now) / _DAY), [])
@@ -175,7 +176,8 @@ def files(facts: Facts) -> Iterator[Finding]:
 
 @check(H021="a kubelet would restart with a different node name")
 def node_names(facts: Facts) -> Iterator[Finding]:
-    """Find kubelets whose hostname, `--hostname-override` or certificate is for another node."""
+    """Report kubelets whose hostname, `--hostname-override` or client certificate does not match
+    the name of their node."""
     restarts = _restart_test(facts)
     nodes = {node.host: node.name for node in facts.state.nodes}
     for host in facts.state.hosts:
@@ -210,7 +212,8 @@ def node_names(facts: Facts) -> Iterator[Finding]:
 
 @check(H025="a kubelet and the API servers would not trust each other")
 def mutual_trust(facts: Facts) -> Iterator[Finding]:
-    """Find kubelets whose credentials on disk belong to another certificate authority."""
+    """Report kubelets whose credentials on disk belong to a certificate authority other than the
+    one that the cluster uses."""
     servers = [host.api_server_trust for host in facts.state.hosts if host.api_server_trust]
     restarts = _restart_test(facts)
     for host in facts.state.hosts if servers else ():
@@ -282,7 +285,8 @@ def host_requirements(facts: Facts) -> Iterator[Finding]:
 
 @check(H024="a static pod manifest cannot be edited safely")
 def manifest_edits(facts: Facts) -> Iterator[Finding]:
-    """Find manifests in which a trial edit changed more than the image and the flags."""
+    """Report static pod manifests that pawl cannot edit safely, because a trial edit changed more
+    than the image and the flags."""
     edited = {
         "etcd": facts.touches_etcd,
         "kube-apiserver": facts.touches_etcd or facts.touches_control_plane,
@@ -306,7 +310,8 @@ def manifest_edits(facts: Facts) -> Iterator[Finding]:
 def restart_blockers(
     host: Host, state: ClusterState, target: Target, config: Config
 ) -> tuple[Finding, ...]:
-    """Return the blockers that would keep a running component of the host from starting again.
+    """Return findings for the problems that would prevent a running component on this host from
+    starting again after a stop.
 
     During a run, a certificate blocks only once it has expired. Components that are not running
     are left out, because refusing to start them would only prolong their downtime.

@@ -113,7 +113,8 @@ def budgets(facts: Facts) -> Iterator[Finding]:
 
 
 def _forecast(moves: DrainForecast, b: DisruptionBudget, subject: str) -> Iterator[Finding]:
-    """Yield the finding for a PDB whose pods the plan moves, including the planned resolution."""
+    """Yield the finding for a PodDisruptionBudget that would block a planned drain, including how
+    the plan resolves the problem if it can."""
     forecast = moves.budgets.get(f"{b.namespace}/{b.name}")
     if forecast is not None:
         resolution = (
@@ -218,7 +219,7 @@ def _kubeadm_upgrades(facts: Facts, workload: str) -> bool:
 
 
 def _reported_elsewhere(facts: Facts, workload: str) -> bool:
-    """Return whether a more specific finding already reports this unhealthy workload."""
+    """Return whether an unhealthy workload is already reported by a more specific finding."""
     if any(a.workload == workload for a in add_ons_in_scope(facts.target, facts.config)):
         return True  # PAWL-N012
     if facts.moves is None:
@@ -271,7 +272,8 @@ def webhooks(facts: Facts) -> Iterator[Finding]:
 
 
 def _rejects_upgrade_requests(facts: Facts, w: Webhook) -> bool:
-    """Return whether a webhook without a backend matches requests that this plan depends on.
+    """Return whether an admission webhook whose backend is down would reject API requests that the
+    upgrade needs to make.
 
     Every run writes a Lease. Only a Kubernetes upgrade replaces pods.
     """

@@ -1,4 +1,5 @@
-"""Convert parsed component configuration files to facts with line numbers.
+"""Extract the settings from parsed component configuration files, with the line number of each
+setting.
 
 Only the files that a component's own flags reference (`FILES`) are inspected.
 """
@@ -34,7 +35,8 @@ SECRET_FILES: dict[str, str] = {
     "authorization-webhook-config-file": "exec plugin",
     "audit-webhook-config-file": "exec plugin",
 }
-"""Flags that point to a file with secrets. Only kinds, versions and provider names are read."""
+"""Flags that point to a file that contains secrets. From such a file, pawl reads only the kind, the
+API version and the names of encryption providers."""
 
 PROVIDERS = ("identity", "aescbc", "aesgcm", "secretbox", "kms")
 _SECRET_KEY = re.compile(r"token|secret|password|header|certificate-authority-data", re.I)
@@ -50,7 +52,8 @@ _API_REFERENCE = re.compile(
 
 
 def referenced_files(flags: Iterable[FlagUse]) -> Iterator[tuple[str, str, str, bool, str]]:
-    """Yield (component, role, path, has secrets, flag name) for each file named by a flag."""
+    """Yield each configuration file that a component's flags refer to, as a tuple of the component,
+    the file's purpose, its path, whether it contains secrets, and the flag name."""
     seen: set[tuple[str, str, str]] = set()
     for flag in flags:
         role, secret = FILES.get(flag.name, ""), False
@@ -64,7 +67,8 @@ def referenced_files(flags: Iterable[FlagUse]) -> Iterator[tuple[str, str, str, 
 
 
 def document(node: Node, component: str, role: str, path: str) -> Document:
-    """Convert a parsed configuration file to a `Document`, omitting values that may be secrets."""
+    """Extract the settings from a parsed configuration file into a `Document`, omitting values that
+    may be secrets."""
     settings: list[Setting] = []
     for key, scalar in _flatten(node, ""):
         if key not in ("apiVersion", "kind") and not _SECRET_KEY.search(key):
@@ -107,7 +111,8 @@ _HIT = re.compile(
 
 
 def secret_document(hits: str, component: str, role: str, path: str) -> Document:
-    """Build a `Document` for a file with secrets from `NUMBER:MATCH` search results.
+    """Describe a configuration file that contains secrets, using only the output of a search for
+    its non-secret fields. Each line of that output has the form `NUMBER:MATCH`.
 
     Only these matches leave the host, never the file itself.
     """

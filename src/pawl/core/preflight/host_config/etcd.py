@@ -24,7 +24,8 @@ Source: server/embed/config.go, `configJSON`.
 """
 
 Environment = Mapping[str, tuple[str, str]]
-"""The value of each variable and the file or unit that defines it, by name."""
+"""Maps the name of each environment variable to its value and the file or systemd unit that defines
+it."""
 
 
 class Launch(msgspec.Struct, frozen=True, kw_only=True):
@@ -41,7 +42,8 @@ class Launch(msgspec.Struct, frozen=True, kw_only=True):
     mounts: dict[str, str] | None = None
 
     def host_path(self, path: str) -> str:
-        """Translate a path in etcd's settings to a host path; return "" if there is none."""
+        """Translate a path in etcd's settings to the corresponding path on the host, or return ""
+        if there is no such path."""
         absolute = posixpath.normpath(posixpath.join(self.directory, path))
         if not path or not absolute.startswith("/") or not absolute.isprintable():
             return ""
@@ -106,7 +108,8 @@ def file_settings(document: Node, path: str) -> tuple[Setting, ...]:
 
 
 def resolve(launch: Launch, from_file: Sequence[Setting] = ()) -> EtcdSettings:
-    """Combine all sources into a member's settings, with paths translated to the host."""
+    """Combine an etcd member's flags, environment variables and configuration file into one set of
+    settings, with paths translated to paths on the host."""
     settings = EtcdSettings(given=(*launch.settings, *from_file))
     # etcd defaults to NAME.etcd in its working directory (server/etcdmain/etcd.go).
     data = settings.value("--data-dir") or f"{settings.value('--name') or 'default'}.etcd"
@@ -130,7 +133,8 @@ def _command(container: Node) -> list[str]:
 
 
 def _expand(pattern: str, text: str, environment: Environment) -> str:
-    """Replace references to variables. The length is capped because references can nest."""
+    """Expand references to environment variables in the text. The length of the result is capped,
+    because references can be nested."""
     pieces = re.split(pattern, text)
     expanded = ""
     for index, piece in enumerate(pieces):

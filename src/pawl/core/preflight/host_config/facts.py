@@ -62,7 +62,8 @@ class Document(Fact, frozen=True, kw_only=True):
         return next((s for s in self.settings if s.key == key), None)
 
     def objects(self) -> Iterator[tuple[str, str, int]]:
-        """Yield the (apiVersion, kind, line) of the document and of every nested object."""
+        """Yield the apiVersion, kind and line number of a configuration file's top-level object and
+        of every object nested in it."""
         if self.api_version or self.kind:
             yield self.api_version, self.kind, self.line
         kinds = {s.key.removesuffix(".kind"): s for s in self.settings if s.key.endswith(".kind")}
@@ -116,7 +117,8 @@ class HostUse(Fact, frozen=True, kw_only=True):
         return tuple(f for f in self.flags if f.component == component)
 
     def config(self, component: str) -> tuple[Document, ...]:
-        """Return the component's own configuration: the base file first, then its drop-ins."""
+        """Return the component's own configuration files: the main file first, then its drop-in
+        files."""
         return tuple(d for d in self.documents if d.component == component and d.role == "config")
 
 

@@ -31,7 +31,7 @@ class Unit:
         self._assigned: dict[str, tuple[list[Token], str]] = {}
 
     def fragment(self, text: str, path: str) -> None:
-        """Read a unit file or drop-in."""
+        """Add the settings from a systemd unit file or drop-in file."""
         section = ""
         for directive, words in _assignments(text, _words):
             if directive.startswith("["):
@@ -48,7 +48,7 @@ class Unit:
                     self._assign(name, [(v, line) for v in _split(value)], path)
 
     def environment(self, text: str, path: str) -> None:
-        """Read a file that the unit references with EnvironmentFile."""
+        """Add the variables from a file that the systemd unit references with EnvironmentFile."""
         for name, words in _assignments(text, _split):
             self._assign(name, words, path)
 
@@ -93,7 +93,8 @@ class Unit:
 
 
 def is_behavior_variable(name: str) -> bool:
-    """Return whether a variable may change a component's behavior and is not a secret."""
+    """Return whether an environment variable may change a component's behavior and is not a
+    secret."""
     return name.startswith("KUBE_") and not re.search(r"TOKEN|SECRET|PASSWORD|KEY|ARGS|OPTS", name)
 
 
@@ -126,7 +127,8 @@ def _split_script(word: str) -> list[str]:
 
 
 def component_of(words: Sequence[str]) -> str:
-    """Return the component that a command line starts, even through a shell or a wrapper.
+    """Return the name of the component that a command line starts, even if it is started through a
+    shell or a wrapper.
 
     Flags and directories that are named after a component do not count. For example, CSI drivers
     run with `--kubelet-dir=/var/lib/kubelet`.
@@ -139,7 +141,8 @@ def component_of(words: Sequence[str]) -> str:
 
 
 def _assignments(text: str, split: Callable[[str], list[str]]) -> Iterator[tuple[str, list[Token]]]:
-    """Yield (name, value tokens) for each assignment, and ("[Service]", []) for a section."""
+    """Parse a systemd unit or environment file, and yield (name, words of the value) for each
+    assignment. A section header is yielded with no words, as in ("[Service]", [])."""
     name, words = "", list[Token]()
     for number, line, continues in _lines(text):
         if not name:
@@ -159,7 +162,8 @@ def _assignments(text: str, split: Callable[[str], list[str]]) -> Iterator[tuple
 
 
 def _lines(text: str) -> Iterator[tuple[int, str, bool]]:
-    """Yield (line number, text, whether it continues on the next line), skipping comments."""
+    """Yield each line of a systemd unit or environment file as (line number, text, whether it
+    continues on the next line), skipping comments."""
     continues = False
     for number, raw in enumerate(text.splitlines(), 1):
         line = raw.strip()
@@ -182,7 +186,8 @@ def _split(value: str) -> list[str]:
 
 
 def merged(files: Sequence[FlagUse], running: Mapping[int, Sequence[FlagUse]]) -> list[FlagUse]:
-    """Combine the flags from files with additional flags of running processes, keyed by PID."""
+    """Return the flags found in configuration files, plus any additional flags that the running
+    processes use. `running` maps each PID to the flags of that process."""
     known = {(f.component, f.flag) for f in files}
     found = list(files)
     for pid, flags in running.items():
