@@ -30,15 +30,15 @@ Every command accepts `-v` and `-vv` for
 | --- | --- |
 | 0 | The command succeeded without warnings. |
 | 1 | There are warnings, a health check failed, an approval is missing, or the run is paused. |
-| 2 | There are blockers or the command was refused, so nothing was changed. Also: an aborted run. |
+| 2 | Blockers were found or the command was refused (nothing changed), or the run was aborted. |
 | 3 | Some data could not be read, so the result is incomplete. |
 | 4 | The command line or the configuration is invalid, or the run failed. |
 | 75 | Another pawl process is using this cluster. Retry later, for example after 15 seconds. |
 | 130 | The command was stopped safely by a signal. |
 | 141 | The output pipe was closed. |
 
-If several codes apply, 2 takes precedence over 3, and 3 over 1. Command-specific meanings are
-described with each command below.
+If several exit codes apply, code 2 takes precedence over 3, and code 3 over 1. Command-specific
+meanings are described with each command below.
 
 ## Environment
 

@@ -146,8 +146,8 @@ _PAGE = """\
 | --- | --- |
 | **tested on a real cluster** | A [test cluster](../project/lab.md) completed the upgrade under \
 load, with no lost etcd writes and no failed API requests ([results](#results-on-real-clusters)). |
-| simulated | A test plans and runs the upgrade in pawl's simulator. This checks the order of \
-steps, quorum and version skew. It runs no real binaries and no host scripts. |
+| simulated | A test plans and runs the upgrade in pawl's simulator, checking the order of \
+steps, quorum and version skew. The simulator runs no real binaries and no host scripts. |
 | unsupported | The upgrade is neither tested nor simulated. For a newer version, see \
 [untested minor versions](../how-to/release-data.md#plan-an-untested-minor-version). |
 
@@ -156,15 +156,16 @@ versions are within the supported range.
 
 ## Kubernetes
 
-For targets from {first_emulating} on, the API servers emulate the old minor version first and can \
-be rolled back safely. Earlier targets use a \
-[canary API server](../explanation/planning.md), whose rollback is best effort.
+In an upgrade to Kubernetes {first_emulating} or later, the API servers first emulate the old \
+minor version and can be rolled back safely. In an upgrade to an older version, pawl first \
+upgrades one API server as a [canary](../explanation/planning.md). Rolling back that canary is not \
+guaranteed to work.
 
 {kubernetes}
 
 ## etcd
 
-The columns are the cluster's layout. etcd runs as a static pod with kubeadm, and as a systemd \
+Each column is an installation method. etcd runs as a static pod with kubeadm, and as a systemd \
 unit otherwise.
 
 {etcd}

@@ -57,8 +57,8 @@ def inventory(
 ) -> int:
     """List Kubernetes API clients with their owner, chart, library and upgrade compatibility.
 
-    Reads RBAC objects, workloads, Helm releases (but not their values) and CRDs. If they are
-    accessible, it also reads audit logs and the binaries that pods run. This command is read-only.
+    Reads RBAC objects, workloads, Helm releases (but not their values) and CRDs. pawl also reads
+    audit logs and the binaries that pods run, if it has access to them. This command is read-only.
 
     Exit codes: 0 no findings, 1 warnings, 2 blockers, 3 a source could not be read, 4 error.
 

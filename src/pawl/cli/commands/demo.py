@@ -155,8 +155,8 @@ def demo(
 ) -> int:
     """Upgrade a simulated cluster in a few seconds, without root or network access.
 
-    The demo runs real pawl commands, and only the cluster is simulated. It leaves a directory in
-    which you can run status, plan, upgrade, rollback, report, serve and other commands yourself.
+    The demo runs real pawl commands, and only the cluster is simulated. The demo leaves a directory
+    in which you can run status, plan, upgrade, rollback, report, serve and other commands yourself.
 
     For example:
 
@@ -171,7 +171,7 @@ def demo(
     scenario
         What happens during the upgrade.
     directory
-        The directory for the simulated cluster. An earlier demo in it is replaced.
+        The directory for the simulated cluster. An earlier demo in that directory is replaced.
     speed
         Simulated seconds per real second.
     """

@@ -25,7 +25,8 @@ async def snapshot(
 ) -> int:
     """Save a snapshot of etcd on this machine, and verify its checksum.
 
-    The file contains every Secret of the cluster, so only you can read it. pawl never deletes it.
+    The file contains every Secret of the cluster, so pawl makes it readable only by you. pawl never
+    deletes the snapshot.
 
     For example:
 
@@ -35,7 +36,7 @@ async def snapshot(
     Parameters
     ----------
     directory
-        Where to save it; by default `backup.directory` of pawl.yaml.
+        The directory for the snapshot. Defaults to `backup.directory` in pawl.yaml.
     """
     async with wiring.open_session(config) as session:
         saved = await etcd_restore.save(session, directory, _report)
@@ -59,10 +60,10 @@ def restore(
     """Restore a snapshot on every etcd member. All writes since the snapshot are lost.
 
     The API is down during the restore. pawl verifies the restored revision on every member before
-    it starts the API servers, and keeps the previous data on each host. It also works while etcd
-    or the API is down. If it is interrupted, run the same command again.
+    it starts the API servers, and keeps the previous data on each host. The restore also works
+    while etcd or the API is down. If the restore is interrupted, run the same command again.
 
-    It does not change any version. To undo an upgrade, use `pawl rollback`.
+    A restore does not change the version of any component. To undo an upgrade, use `pawl rollback`.
 
     Exit codes: 0 restored, 1 restored with warnings, 2 refused, 4 failed.
 

@@ -60,8 +60,9 @@ async def plan(
 ) -> int:
     """Print when each cluster's upgrade would start and finish. No approval is needed.
 
-    Durations are predicted from the clusters' plans; "about" marks a cluster without a plan. The
-    exit code is 1 if a cluster would never start or has an invalid pawl.yaml; the reason is shown.
+    Durations are predicted from the clusters' plans. For a cluster that has no plan yet, the
+    estimate is labeled "about". The exit code is 1 if a cluster would never start or has an invalid
+    pawl.yaml, and the output shows the reason.
 
     For example:
 
@@ -156,9 +157,9 @@ async def run(
 ) -> int:
     """Start each run that is due as a background process, and exit.
 
-    Run this command periodically from cron or a timer. It is idempotent: each call starts only the
-    runs that have become due. A cluster needs an approved plan. If the process of a run started by
-    this command was killed, the run is resumed.
+    Run this command periodically from cron or a timer. The command is idempotent: each call starts
+    only the runs that have become due. A cluster needs an approved plan. If this command started a
+    run and that run's process was killed, the next call resumes the run.
 
     For example:
 
@@ -188,9 +189,10 @@ async def run(
 async def work(*clusters: str, fleet: FleetFile = DEFAULT_FLEET_FILE) -> int:
     """Run a worker that starts due runs and takes over the runs of stopped workers.
 
-    You can run any number of workers on any machines; if one fails, the others continue. They share
-    one database for the journals (`store` in each pawl.yaml). The first signal hands over the runs
-    at their next safe points. A second signal stops the worker immediately, which is also safe.
+    You can run any number of workers on any machines; if one fails, the others continue. The
+    workers share one database for the journals (`store` in each pawl.yaml). On the first SIGTERM or
+    Ctrl-C, the worker stops its runs at their next safe points, so that other workers can take them
+    over. A second signal stops the worker immediately, and the runs can still be resumed.
 
     For example:
 

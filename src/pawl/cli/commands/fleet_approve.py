@@ -41,9 +41,10 @@ def approve_wave(
 ) -> int:
     """Review and approve all plans in a wave that are waiting for approval.
 
-    Equivalent plans are shown as one group, and the others with their differences, before a
-    confirmation prompt. Only the plans shown are approved, even if new ones appear in the meantime.
-    Each cluster records its own approval, as with `pawl approve`. Exit code 1 means you declined.
+    Before it prompts for confirmation, pawl shows equivalent plans as one group, and shows how the
+    remaining plans differ. Only the plans shown are approved, even if new ones appear in the
+    meantime. Each cluster records its own approval, as with `pawl approve`. Exit code 1 means you
+    declined.
 
     For example:
 

@@ -77,8 +77,8 @@ async def apply(
 ) -> int:
     """Upgrade to the versions merged to the protected branch. The merge counts as the approval.
 
-    If the CI job is killed, restart it; it continues from the cluster's current state. The exit
-    codes are the same as for `pawl run`.
+    If the CI job is killed, restart the job. The upgrade continues from the cluster's current
+    state. The exit codes are the same as for `pawl run`.
 
     For example:
 
@@ -87,7 +87,7 @@ async def apply(
     Parameters
     ----------
     branch
-        The protected branch. Set it in the CI job; pawl.yaml cannot override it.
+        The protected branch. Set this option in the CI job, because pawl.yaml cannot override it.
     reapply
         Apply the merge even if its run was aborted or rolled back, or the cluster is now newer.
     """
@@ -125,8 +125,9 @@ async def promote_(
     """Promote one environment's versions to the next, with the run report as evidence.
 
     Creates a branch with one commit, leaves the working tree unchanged, and prints how to open the
-    pull request. Refuses (exit code 2) if the run is unfinished, failed, missed a target, or has
-    not soaked long enough.
+    pull request. pawl refuses the promotion (exit code 2) if the run in the source environment is
+    unfinished, failed, or missed an availability or latency target. pawl also refuses if that run
+    completed less than `gitops.soak` ago.
 
     For example:
 

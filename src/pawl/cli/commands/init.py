@@ -75,11 +75,11 @@ def init(
     kubeconfig
         The cluster's kubeconfig. Defaults to $KUBECONFIG, then ~/.kube/config.
     context
-        The kubeconfig context to use instead of the current one. It is copied to pki/kubeconfig, so
-        `kubectl config use-context` does not affect pawl.
+        The kubeconfig context to use instead of the current one. The context is copied to
+        pki/kubeconfig, so `kubectl config use-context` does not affect pawl.
     inventory
         An Ansible inventory, such as kubespray's, that supplies the default SSH user, port, key and
-        jump host. If it sets no user, the current user is used, as in Ansible.
+        jump host. If the inventory sets no user, the current user is used, as in Ansible.
     ssh_user
         The SSH user. Defaults to root; any other user needs passwordless sudo.
     ssh_key

@@ -194,7 +194,9 @@ def plan(
     ] = True,
     binaries: Annotated[bool, Parameter(help="Test the target binaries on this machine.")] = True,
     changelog: Annotated[bool, Parameter(help="Check the urgent release notes.")] = True,
-    inventory: Annotated[bool, Parameter(help="Check add-on compatibility for each hop.")] = True,
+    inventory: Annotated[
+        bool, Parameter(help="Check add-on compatibility with each minor version.")
+    ] = True,
     from_state: Annotated[
         Path | None, Parameter(help="Plan offline from the saved output of `pawl status -o json`.")
     ] = None,
@@ -215,8 +217,8 @@ def plan(
     instead (exit code 2, or 3 if the only reason is that some data could not be read).
 
     pawl first checks what the upgrade would break by examining the hosts, the API objects, the
-    release notes, the add-ons and the new binaries. Options such as --no-scan skip a check, which
-    is recorded in the plan.
+    release notes, the add-ons and the new binaries. Options such as --no-scan skip a check, and the
+    plan records each skipped check.
 
     For example:
 

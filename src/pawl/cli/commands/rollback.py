@@ -34,13 +34,13 @@ async def rollback(
 ) -> int:
     """Show the nearest available rollback path. With --yes, run it.
 
-    By default, only the latest phase of the run (for example, the nodes) is rolled back. Paths that
-    roll back further are listed with their commands. Without --yes, the rollback is saved as a plan
-    that you can approve and run like any other; -o json prints it. If the run is in progress, run
-    `pawl pause` first.
+    By default, only the latest phase of the run (for example, the nodes) is rolled back. pawl also
+    lists the commands that roll back more of the run. Without --yes, the rollback is saved as a
+    plan that you can approve and run like any other plan. Pass -o json to print that plan. If the
+    run is in progress, run `pawl pause` first.
 
     If the rollback requires an etcd snapshot, the restore commands are printed as a script. pawl
-    does not run it, because all writes since the snapshot would be lost.
+    does not run the script, because all writes since the snapshot would be lost.
 
     For example:
 

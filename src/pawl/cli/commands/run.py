@@ -45,8 +45,9 @@ async def approve(
 ) -> int:
     """Approve a plan, or a point of no return in it, by the plan's digest.
 
-    Given the ID of a completed run, accept its problems instead: a failed post-run check or a
-    missed target. In a fleet, such problems block the next wave until they are accepted.
+    If you pass the ID of a completed run instead of a digest, you accept that run's problems, such
+    as a failed post-run check or a missed availability target. In a fleet, such problems block the
+    next wave until they are accepted.
 
     For example:
 
@@ -117,9 +118,9 @@ async def run(
 ) -> int:
     """Run an approved plan, or continue a run that was stopped or killed.
 
-    Ctrl-C stops the run at the next safe point and prints how to continue. A second Ctrl-C stops it
-    immediately, which is also safe. `-o table` shows a live view, or plain lines without a
-    terminal. `-o json` prints one event per line (with --dry-run, one change per line).
+    Ctrl-C stops the run at the next safe point and prints how to continue. A second Ctrl-C stops
+    the run immediately, and you can still resume it. `-o table` shows a live view, or plain lines
+    without a terminal. `-o json` prints one event per line (with --dry-run, one change per line).
 
     Exit codes: 0 done, 1 paused or waiting for a window or an approval, 2 refused or aborted,
     3 done but a verification pack could not run afterward, 4 failed, 75 another pawl process is
@@ -295,7 +296,7 @@ async def resume(
     output: Annotated[ProgressFormat, OUTPUT] = "table",
     config: ConfigFile = None,
 ) -> int:
-    """Resume a paused or failed run. A failed step is retried with its attempts reset.
+    """Resume a paused or failed run. A failed step is retried, and its retry count is reset.
 
     For example:
 
@@ -338,9 +339,9 @@ async def resume(
 async def abort(run: str = "", /, *, reason: str = "", config: ConfigFile = None) -> int:
     """Abort a run, and revert its cordons, taints and load balancer changes.
 
-    An aborted run cannot be resumed. Upgraded components stay upgraded; use `pawl rollback` to undo
-    that, if a rollback path is available. The exit code is 0 if all temporary changes were
-    reverted, and 4 otherwise.
+    An aborted run cannot be resumed. Upgraded components stay upgraded; use `pawl rollback` to
+    restore their old versions, if a rollback path is available. The exit code is 0 if all temporary
+    changes were reverted, and 4 otherwise.
 
     For example:
 

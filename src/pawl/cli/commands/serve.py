@@ -22,9 +22,10 @@ FLEET = Path("fleet.yaml")
 def serve(*files: Path, listen: str = "", run: Annotated[bool, SWITCH] = False) -> int:
     """Serve a web UI with the live status of clusters, listing those that need attention first.
 
-    By default it shows ./fleet.yaml, or else the cluster in pawl.yaml, listens only on localhost,
-    and is read-only. fleet.yaml defines who may approve and start runs. Runs are separate processes
-    that outlive the server. Requires pawl's `web` extra.
+    By default, the web UI shows the clusters in ./fleet.yaml, or the cluster in pawl.yaml if there
+    is no fleet.yaml. Unless you configure sign-in, the web UI listens only on localhost and is
+    read-only. fleet.yaml defines who may approve and start runs. Runs are separate processes that
+    continue if you stop the server. Requires pawl's `web` extra.
 
     For example:
 

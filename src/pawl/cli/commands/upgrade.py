@@ -43,12 +43,13 @@ async def upgrade(
 ) -> int:
     """Plan an upgrade, ask for confirmation, run it, and print a summary of the report.
 
-    This command combines `pawl plan`, `pawl approve`, `pawl run` and `pawl report`. Use those for
-    more options, or if another person approves the plan. pawl asks again at each point of no
-    return, and pauses the run if you decline. Without a terminal and without --yes, it prints the
-    plan and exits with code 1.
+    This command combines `pawl plan`, `pawl approve`, `pawl run` and `pawl report`. Use the
+    separate commands for more options, or if another person approves the plan. pawl asks again at
+    each point of no return, and pauses the run if you decline. Without a terminal and without
+    --yes, pawl prints the plan and exits with code 1.
 
-    The exit codes are those of `pawl run`. A completed run that missed a target exits with 1.
+    The exit codes are those of `pawl run`, except that a completed run also returns 1 if it missed
+    an availability or latency target.
 
     For example:
 

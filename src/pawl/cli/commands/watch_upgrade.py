@@ -29,9 +29,10 @@ async def watch_upgrade(
 ) -> int:
     """Run another tool's upgrade command, measure the user impact, and write a report.
 
-    The command runs directly in this terminal, without a shell. It prints its own output and
-    receives Ctrl-C. pawl exits with the command's exit code and writes the report even if it fails.
-    A few seconds are measured before the command starts, as the baseline for the report.
+    The command runs directly in this terminal, without a shell. The command prints its own output
+    and receives Ctrl-C. pawl exits with the command's exit code, and writes the report even if the
+    command fails. Before the command starts, pawl measures the cluster for a few seconds as a
+    baseline for the report.
 
     For example:
 

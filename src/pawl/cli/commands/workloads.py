@@ -29,11 +29,12 @@ def workloads(
 ) -> int:
     """Show how each pod will be moved off the old nodes, and what would block the move.
 
-    This command is read-only. It shows the method, cost and order of each workload's move, anything
-    that would block a drain indefinitely, and the pods that do not fit on the new nodes.
+    This command is read-only. For each workload, pawl shows the method, cost and order of the move.
+    pawl also lists anything that would block a drain indefinitely, and the pods that do not fit on
+    the new nodes.
 
     Exit codes: 0 no problems, 1 warnings, 2 blockers that need manual action, 3 some data could not
-    be read, 4 error. If several apply, 2 takes precedence over 3, and 3 over 1.
+    be read, 4 error. If several exit codes apply, 2 takes precedence over 3, and 3 over 1.
 
     For example:
 
@@ -43,8 +44,8 @@ def workloads(
     Parameters
     ----------
     to
-        The Kubernetes minor version or release for the new nodes. Nodes that already run it are not
-        replaced.
+        The Kubernetes minor version or release for the new nodes. Nodes that already run that
+        version are not replaced.
     node
         Replace only this node; repeatable. Default: every worker.
     surge

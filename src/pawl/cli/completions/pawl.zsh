@@ -45,7 +45,7 @@ _cyclopts_pawl() {
         'approve:Approve a plan, or a point of no return in it, by the plan'\''s digest.'
         'run:Run an approved plan, or continue a run that was stopped or killed.'
         'pause:Pause a run at its next safe point. The current step finishes and no new step s…'
-        'resume:Resume a paused or failed run. A failed step is retried with its attempts reset.'
+        'resume:Resume a paused or failed run. A failed step is retried, and its retry count is…'
         'abort:Abort a run, and revert its cordons, taints and load balancer changes.'
         'rollback:Show the nearest available rollback path. With --yes, run it.'
         'runs:List runs and their status, newest first.'
@@ -224,7 +224,7 @@ _cyclopts_pawl() {
                   esac
                   _arguments \
                     '1:The environment'\''s directory, with its pawl.yaml.:_files' \
-                    '*--branch[The protected branch. Set it in the CI job; pawl.yaml cannot override it.]:branch' \
+                    '*--branch[The protected branch. Set this option in the CI job, because pawl.yaml cannot o…]:branch' \
                     '--reapply[Apply the merge even if its run was aborted or rolled back, or the cluster is n…]' \
                     '--probe[Measure the user impact, as in pawl run.]' \
                     '--no-probe[Measure the user impact, as in pawl run.]' \
@@ -847,7 +847,7 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '*--directory[Where to save it; by default backup.directory of pawl.yaml.]:directory:_files' \
+                    '*--directory[The directory for the snapshot. Defaults to backup.directory in pawl.yaml.]:directory:_files' \
                     "*--output[The output format.]:output:(table json yaml)" \
                     "*-o[The output format.]:o:(table json yaml)" \
                     '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
@@ -1465,7 +1465,7 @@ _cyclopts_pawl() {
           esac
           _arguments \
             "1:What happens during the upgrade.:(upgrade crash bad-release blocked-drain sandbox)" \
-            '*--dir[The directory for the simulated cluster. An earlier demo in it is replaced.]:dir:_files' \
+            '*--dir[The directory for the simulated cluster. An earlier demo in that directory is r…]:dir:_files' \
             '*--speed[Simulated seconds per real second.]:speed' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
@@ -1509,7 +1509,7 @@ _cyclopts_pawl() {
             '1:A file that lists the hosts, or \"-\" for standard input. By default, hosts are d…:_files' \
             '*--kubeconfig[The cluster'\''s kubeconfig. Defaults to \$KUBECONFIG, then ~/.kube/config.]:kubeconfig:_files' \
             '*-k[The cluster'\''s kubeconfig. Defaults to \$KUBECONFIG, then ~/.kube/config.]:k:_files' \
-            '*--context[The kubeconfig context to use instead of the current one. It is copied to pki/k…]:context' \
+            '*--context[The kubeconfig context to use instead of the current one. The context is copied…]:context' \
             '*--inventory[An Ansible inventory, such as kubespray'\''s, that supplies the default SSH user, …]:inventory:_files' \
             '*--ssh-user[The SSH user. Defaults to root; any other user needs passwordless sudo.]:ssh-user' \
             '*--ssh-key[A private key without a passphrase. Defaults to the first of ~/.ssh/id_ed25519,…]:ssh-key:_files' \
@@ -1614,8 +1614,8 @@ _cyclopts_pawl() {
             '--no-binaries[Test the target binaries on this machine.]' \
             '--changelog[Check the urgent release notes.]' \
             '--no-changelog[Check the urgent release notes.]' \
-            '--inventory[Check add-on compatibility for each hop.]' \
-            '--no-inventory[Check add-on compatibility for each hop.]' \
+            '--inventory[Check add-on compatibility with each minor version.]' \
+            '--no-inventory[Check add-on compatibility with each minor version.]' \
             '*--from-state[Plan offline from the saved output of pawl status -o json.]:from-state:_files' \
             '*--by[The author'\''s user name in the web UI. Defaults to the current user.]:by' \
             '*--out[Also write the plan to this file as JSON.]:out:_files' \

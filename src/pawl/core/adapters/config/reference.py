@@ -27,8 +27,9 @@ once. For validation in your editor, run `pawl config schema > pawl.schema.json`
 comment to pawl.yaml: `# yaml-language-server: $schema=pawl.schema.json`.
 
 pawl uses the file given with `--config`, then `$PAWL_CONFIG`, then `./pawl.yaml`. Local paths are
-relative to the file, and `~` is your home directory. The file never contains secrets. It contains
-the paths of secret files, which must be readable only by their owner. Sizes are in bytes.
+relative to the file, and `~` is your home directory. The file never contains secrets. pawl.yaml
+contains only the paths of secret files, which must be readable only by their owner. Sizes are in
+bytes.
 
 Write durations with the units `ms`, `s`, `m`, `h` and `d`, such as `500ms`, `90s` or `1h30m`. A
 number without a unit means seconds.
@@ -47,8 +48,8 @@ load_balancer: {host: lb}
 backup: {directory: backups}
 ```
 
-pawl also validates the contents of key, certificate and known_hosts files. For example, it reports
-a key that has a passphrase or does not match its certificate.
+pawl also validates the contents of key, certificate and known_hosts files. For example, pawl
+reports a key that has a passphrase or does not match its certificate.
 
 Each error names the setting, the problem and the fix:
 

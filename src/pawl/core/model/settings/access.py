@@ -16,7 +16,7 @@ class SshConfig(Section, frozen=True, kw_only=True):
     """Path to an SSH private key without a passphrase. Optional if `agent` or `config` is set. If a
     host rejects id_ed25519, pawl also tries id_ecdsa and id_rsa from the same directory."""
     known_hosts: AccessFile
-    """Path to the known_hosts file with the hosts' public keys. It is reread for each
+    """Path to the known_hosts file with the hosts' public keys. pawl rereads the file for each
     connection."""
     jump: str = ""
     """Jump host (bastion) for all SSH connections, as `user@host:port`. The user and port default
@@ -29,9 +29,10 @@ class SshConfig(Section, frozen=True, kw_only=True):
     """Use keys from the SSH agent ($SSH_AUTH_SOCK). The agent must also be available when you
     resume a run."""
     config: AccessFile = ""
-    """Path to an OpenSSH client configuration, such as `~/.ssh/config`. Its options for the hosts'
-    addresses (HostName, IdentityFile, ProxyJump and so on) apply unless this section overrides
-    them. Jump hosts from that file are verified against `~/.ssh/known_hosts`."""
+    """Path to an OpenSSH client configuration, such as `~/.ssh/config`. pawl applies the options
+    that this file sets for each host's address, such as HostName, IdentityFile and ProxyJump.
+    Settings in the `ssh` section take precedence. Jump hosts from that file are verified against
+    `~/.ssh/known_hosts`."""
 
 
 class EtcdConfig(Section, frozen=True, kw_only=True):
@@ -57,7 +58,8 @@ class ApiConfig(Section, frozen=True, kw_only=True):
     endpoint: str
     """HTTPS URL that clients use to reach the Kubernetes API, usually the load balancer."""
     kubeconfig: SecretFile
-    """Path to an administrator kubeconfig, which pawl uses to read and change the cluster. If it
-    specifies no CA, the system trust store is used. `insecure-skip-tls-verify` is rejected."""
+    """Path to an administrator kubeconfig, which pawl uses to read and change the cluster. If the
+    kubeconfig specifies no CA, the system trust store is used. `insecure-skip-tls-verify` is
+    rejected."""
     port: Port = 6443
     """Port on which each API server listens at its own address."""

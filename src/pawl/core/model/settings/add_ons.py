@@ -27,8 +27,8 @@ class AddOnConfig(Section, frozen=True, kw_only=True):
     version or a newer one."""
     install: tuple[str, ...]
     """Command that installs the add-on, with `{version}` as a placeholder. To roll back, pawl runs
-    it with the previous version. The command runs locally in the directory of pawl.yaml, without a
-    shell, and must be idempotent."""
+    the command with the previous version. The command runs locally in the directory of pawl.yaml,
+    without a shell, and must be idempotent."""
     dry_run: tuple[str, ...]
     """Arguments that turn the install command into a dry run, such as `[--dry-run=server]`. pawl
     dry-runs both the new and the previous version before it installs the new one."""

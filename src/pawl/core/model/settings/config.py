@@ -41,19 +41,19 @@ def sanitize_cluster_name(cluster: str) -> str:
 
 
 class FindingsConfig(Section, frozen=True, kw_only=True):
-    """Checks that `pawl plan` runs in addition to inspecting the live cluster state. All are
-    enabled by default, and every plan lists the disabled ones. `waivers`, `corrections` and
+    """Checks that `pawl plan` runs in addition to inspecting the live cluster state. All checks are
+    enabled by default, and every plan lists the disabled checks. `waivers`, `corrections` and
     `addons` are file paths (see docs/reference/findings.md, docs/project/release-tables.md and
     docs/how-to/inventory.md). A missing waivers file is treated as empty."""
 
     skip: tuple[Literal["scan", "hosts", "binaries", "changelog", "inventory"], ...] = ()
     """Checks to disable. `scan` inspects API objects, Helm releases, metrics and audit logs, like
     `pawl scan`. `hosts` checks the flags and configuration files on the hosts. `binaries` validates
-    them against the target version's binaries. `changelog` reports urgent release notes.
-    `inventory` checks the compatibility of add-ons and charts, like `pawl inventory`."""
+    those flags and files against the target version's binaries. `changelog` reports urgent release
+    notes. `inventory` checks the compatibility of add-ons and charts, like `pawl inventory`."""
     addons: tuple[LocalFile, ...] = ()
     """Files with your own add-on compatibility entries. `pawl inventory` and `pawl watch` also use
-    them."""
+    these files."""
     waivers: LocalPath = ".pawl-waivers.yaml"
     """File that lists accepted findings, each with an owner and an expiry date."""
     corrections: LocalFile = ""
@@ -62,7 +62,7 @@ class FindingsConfig(Section, frozen=True, kw_only=True):
 
 class SimulatorConfig(Section, frozen=True, kw_only=True):
     """If this section is present, commands act on the simulated cluster that `pawl demo` has saved
-    in the `state` directory. They connect to no host and need no credentials."""
+    in the `state` directory. Commands then connect to no host and need no credentials."""
 
     speed: Annotated[float, Meta(ge=1)] = 60.0
     """Simulated seconds per real second during a run."""
@@ -73,7 +73,8 @@ class Config(Section, frozen=True, kw_only=True):
 
     cluster: str
     """Cluster name, made of letters, digits, `.`, `_` and `-`. A plan is valid only for the cluster
-    it names, and hosts shared by several clusters use the name to distinguish them."""
+    with this name. If several clusters share a host, the name distinguishes their files on that
+    host."""
     hosts: tuple[HostConfig, ...]
     """All hosts of the cluster."""
     ssh: SshConfig

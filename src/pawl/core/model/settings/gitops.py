@@ -11,11 +11,11 @@ class GitopsConfig(Section, frozen=True, kw_only=True):
     """Settings for upgrading this cluster through pull requests. See docs/how-to/gitops.md."""
 
     branch: str = "main"
-    """The target branch of the pull requests that `promote` and `revert` prepare. `pawl gitops
-    apply` ignores it and takes `--branch` from the CI job."""
+    """The target branch of the pull requests that `promote` and `revert` prepare.
+    `pawl gitops apply` ignores this setting and takes `--branch` from the CI job."""
     versions: LocalPath = "versions.auto.tfvars.json"
     """The file that an upgrade pull request changes, with content such as `{"etcd": "3.6.14",
-    "kubernetes": "1.37.0"}`. It may contain other values too."""
+    "kubernetes": "1.37.0"}`. The file may contain other values too."""
     replaces: tuple[Literal["etcd", "control-plane", "nodes"], ...] = ()
     """Parts of the cluster that are upgraded by replacing their machines. The other parts are
     upgraded in place."""

@@ -40,8 +40,8 @@ class BinaryConfig(Section, frozen=True, kw_only=True):
     file: str
     """Path to the binary. The file name must match the component name."""
     flags: str = ""
-    """The unit's EnvironmentFile, which holds the flags. Optional for etcd: without it, pawl reads
-    etcd's settings but never edits them."""
+    """The unit's EnvironmentFile, which holds the flags. The setting is optional for etcd. If it is
+    unset, pawl reads etcd's settings but never edits them."""
     variable: str = "FLAGS"
     """Variable in the EnvironmentFile that holds the flags. If each flag has its own variable, set
     this to their common prefix, such as `ETCD_` for ETCD_NAME."""
@@ -71,8 +71,8 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
     unit: str = "{component}.service"
     """Name of a component's systemd unit."""
     binaries: dict[str, BinaryConfig] = field(default_factory=dict)
-    """Overrides, by component name, for components that are not installed the way `kind` implies.
-    See docs/how-to/kubespray.md."""
+    """Overrides, by component name, for components that are installed differently from the rest of
+    the layout. See docs/how-to/kubespray.md."""
     epoch_file: str = "/var/lib/pawl/{cluster}.epoch"
     """File in which a host stores the highest fencing epoch that it has accepted (see
     docs/explanation/concepts.md). `{cluster}` expands to the cluster name, because two clusters can

@@ -16,13 +16,14 @@ _SHUTDOWN_CHECKS = ("/readyz", "/readyz/shutdown")
 class LoadBalancerConfig(Section, frozen=True, kw_only=True):
     """The load balancer in front of the API servers. `haproxy`: pawl controls HAProxy through its
     runtime socket over SSH. `health`: any load balancer that pawl cannot drain, such as a cloud
-    provider's. If it checks /readyz, it removes an API server during that server's shutdown delay.
-    If `address` is also set, the load balancer runs on each control plane node, and pawl moves the
-    virtual IP away before it changes a node. `local`: a proxy that tries the next API server when a
-    connection is refused, such as kubespray's per-node proxy or nginx (`stream`). `virtual-ip`: a
-    virtual IP managed by keepalived or kube-vip, which pawl moves off a node before it stops the
-    API server. `aws-nlb` and `aws-elb`: an AWS Network or Classic Load Balancer, whose targets pawl
-    deregisters and registers through the AWS API (see docs/how-to/aws.md)."""
+    provider's. If such a load balancer checks /readyz, it stops using an API server during that
+    server's shutdown delay. If you set `address` with the kind `health`, the load balancer runs on
+    each control plane node, and pawl moves the virtual IP away before it changes a node. `local`: a
+    proxy that tries the next API server when a connection is refused, such as kubespray's per-node
+    proxy or nginx (`stream`). `virtual-ip`: a virtual IP managed by keepalived or kube-vip, which
+    pawl moves off a node before it stops the API server. `aws-nlb` and `aws-elb`: an AWS Network or
+    Classic Load Balancer, whose targets pawl deregisters and registers through the AWS API (see
+    docs/how-to/aws.md)."""
 
     kind: balancing.Kind = "haproxy"
     """Type of the load balancer."""
@@ -47,17 +48,18 @@ class LoadBalancerConfig(Section, frozen=True, kw_only=True):
     socket: str = "/run/haproxy/admin.sock"
     """Path to HAProxy's runtime socket, which must have `level admin`."""
     config: str = "/etc/haproxy/haproxy.cfg"
-    """Path to HAProxy's configuration file. pawl updates it when it adds or removes servers."""
+    """Path to HAProxy's configuration file. pawl updates the file when it adds or removes
+    servers."""
     drain_delay: Seconds | None = None
-    """Minimum time that an API server keeps serving after it is drained. The defaults of this
-    and the next two settings depend on `kind`: 1s, 10s and 0s for `haproxy`; 3m, 5m and 4m for
-    `aws-nlb`; 30s, 5m and 30s for `aws-elb`."""
+    """Minimum time that an API server keeps serving after it is drained. Defaults to 1s for
+    `haproxy`, 3m for `aws-nlb` and 30s for `aws-elb`."""
     drain_timeout: Seconds | None = None
-    """Time after which a drained API server is stopped even if it still receives new
-    connections."""
+    """Time after which a drained API server is stopped even if it still receives new connections.
+    Defaults to 10s for `haproxy`, and 5m for `aws-nlb` and `aws-elb`."""
     registration_time: Seconds | None = None
-    """Time until the load balancer sends connections to an API server that is ready again. Used
-    for the plan's duration estimate."""
+    """Time until the load balancer sends connections to an API server that is ready again. Used for
+    the plan's duration estimate. Defaults to 0s for `haproxy`, 4m for `aws-nlb` and 30s for
+    `aws-elb`."""
 
     @property
     def is_managed(self) -> bool:

@@ -39,8 +39,8 @@ class MetricCheckConfig(Section, frozen=True, kw_only=True):
     direction: Direction | None = None
     """Direction of change that counts as a regression."""
     ratio: Annotated[float, Meta(gt=0)] | None = None
-    """Maximum allowed ratio of treatment (upgraded) to control (old). For a `trend` check, the
-    maximum growth per hour."""
+    """Maximum allowed ratio of the metric on upgraded nodes to the metric on old nodes. For a
+    `trend` check, the maximum growth per hour."""
     ratio_down: Annotated[float, Meta(gt=0)] | None = None
     """Like `ratio`, but for a decrease of the metric."""
     min_change: Annotated[float, Meta(ge=0)] | None = None
@@ -54,14 +54,14 @@ class MetricCheckConfig(Section, frozen=True, kw_only=True):
     unit: Unit | None = None
     """Unit in which the metric's values are displayed."""
     required: bool | None = None
-    """Block the run if the query returns no data, even if it never has. Defaults to true for custom
-    checks."""
+    """Block the run if the query returns no data, even if the cluster has never reported the
+    metric. Defaults to true for custom checks."""
 
 
 class MetricsConfig(Section, frozen=True, kw_only=True):
     """A Prometheus-compatible server (Prometheus, Thanos, Mimir, VictoriaMetrics) that pawl queries
-    for metric checks during a run and in `pawl verify`. pawl never writes to it. Without this
-    section, metric checks are disabled."""
+    for metric checks during a run and in `pawl verify`. pawl never writes to the server. Without
+    this section, metric checks are disabled."""
 
     url: str
     """Base URL of the server without /api/v1, such as https://prometheus.shop.example:9090."""
@@ -77,7 +77,8 @@ class MetricsConfig(Section, frozen=True, kw_only=True):
     user: str = ""
     """User name for basic authentication."""
     password_file: SecretFile = ""
-    """File that contains the password for basic authentication. It is handled like `token_file`."""
+    """File that contains the password for basic authentication. The password is reread for each
+    request and sent only over HTTPS."""
     tenant: str = ""
     """Tenant ID, sent in the X-Scope-OrgID header (Mimir, Cortex, Loki gateways)."""
     labels: dict[str, str] = field(default_factory=dict)
@@ -90,8 +91,8 @@ class MetricsConfig(Section, frozen=True, kw_only=True):
     rate_window: Annotated[Duration, Meta(ge=1)] = 60.0
     """Value of `$window` in queries. Use four times the scrape interval."""
     warm_up: Annotated[Duration, Meta(ge=0)] = 120.0
-    """Time after a pod starts during which its metrics are ignored. `trend` checks wait 2.5
-    times as long."""
+    """Time after a pod starts during which its metrics are ignored. Checks of the kind `trend`
+    ignore new pods for 2.5 times this duration."""
     node_label: str = "node"
     """Label that holds the node name in per-node series."""
     placement: str = (
@@ -107,8 +108,8 @@ class MetricsConfig(Section, frozen=True, kw_only=True):
     """File with metric checks in the same format as `checks`. Entries in pawl.yaml take
     precedence."""
     rules: tuple[LocalFile, ...] = ()
-    """Files with Prometheus alerting rules to evaluate as metric checks. Their `for` clauses are
-    ignored."""
+    """Files with Prometheus alerting rules to evaluate as metric checks. The `for` clauses of these
+    rules are ignored."""
     server_rules: bool = False
     """Also use the server's own alerting rules as metric checks. Pending alerts count as well as
     firing ones."""
@@ -128,5 +129,5 @@ class MetricsConfig(Section, frozen=True, kw_only=True):
     )
     """Alerts to silence. Each silence applies only to the host that is being upgraded."""
     silence_after: Seconds = 300.0
-    """Time that a silence stays active after the host's upgrade. Set it to the longest lookback
-    of your alerting rules."""
+    """Time that a silence stays active after the host's upgrade. Use the longest time range that
+    your alerting rules query."""

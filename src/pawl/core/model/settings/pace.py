@@ -20,8 +20,8 @@ Time = Annotated[Duration, Meta(ge=0, le=86_400)]
 
 
 class Pace(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Rate limits for relocating pods. They are stored in each plan, so a change requires a new
-    plan.
+    """Rate limits for relocating pods. The limits are stored in each plan, so changing them
+    requires a new plan.
 
     The default limits follow common practice (see docs/explanation/drains.md).
     """
@@ -32,7 +32,7 @@ class Pace(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
     """Number of concurrent pod starts that is always allowed, regardless of `max_starts_ratio`."""
     max_reconnect_ratio: Ratio = 0.25
     """Fraction of a backing service's client pods that may reconnect at the same time. At least one
-    is always allowed."""
+    pod may always reconnect."""
     max_pulls: AtLeastOne = 10
     """Maximum concurrent image pulls from one registry."""
     settle: Time = 10.0

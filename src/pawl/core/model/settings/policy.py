@@ -37,7 +37,8 @@ class SoakConfig(Section, frozen=True, kw_only=True):
     """Soak time after each add-on in `add_ons` is upgraded."""
     final: Seconds = 300.0
     """Soak time after the last nodes are upgraded, if metric checks are enabled.
-    Without it, those nodes are never checked. Set it to 0 to complete the run immediately."""
+    Without this soak, the metrics of the last nodes are never checked. Set the value to 0 to
+    complete the run immediately."""
 
 
 class TimeoutConfig(Section, frozen=True, kw_only=True):
@@ -45,12 +46,13 @@ class TimeoutConfig(Section, frozen=True, kw_only=True):
     and checks the state again."""
 
     read: Seconds = 5.0
-    """Timeout for reading one data source. Also the SSH login timeout, which is at least 5
-    seconds."""
+    """Timeout for reading one data source. The same timeout applies to SSH logins, with a minimum
+    of 5 seconds."""
     check_ttl: Seconds = 1.0
     """Maximum time between checking the health of the other replicas and stopping an etcd member or
     API server. The host rejects a stop command that arrives later, and pawl repeats the check.
-    After a rejection, the limit for that host doubles, up to four times this value."""
+    After each rejection, pawl doubles the time limit for that host, up to four times the configured
+    value."""
     stop: Seconds = 120.0
     """Timeout for a component to stop. An API server without
     --shutdown-watch-termination-grace-period waits 60 s for open watches."""
@@ -65,11 +67,11 @@ class TimeoutConfig(Section, frozen=True, kw_only=True):
     """Timeout for a node to become Ready."""
     daemonsets_ready: Seconds = 300.0
     """Timeout for the DaemonSet pods on a new machine to become Ready before workloads move there.
-    A DaemonSet that is not Ready on any other node is ignored. Also the longest time that an add-on
-    rollout may go without a new pod. 0 disables the check."""
+    A DaemonSet that is not Ready on any other node is ignored. The same timeout limits how long an
+    add-on rollout may stall without creating a new pod. 0 disables the check."""
     eviction: Seconds = 900.0
-    """How long a drain waits without any pod leaving the node. pawl waits for pods of Jobs to
-    complete."""
+    """A drain times out if no pod leaves the node for this long. The timeout does not apply while
+    pawl waits only for Jobs to complete."""
     volume_detach: Seconds = 300.0
     """Timeout for all volumes to detach from a node before its machine is deleted. After the
     timeout, pawl keeps the machine so that you can inspect the VolumeAttachments."""
@@ -107,15 +109,17 @@ class LimitConfig(Section, frozen=True, kw_only=True):
     """Maximum number of new nodes that are added at a time when nodes are replaced."""
     max_quarantined: Annotated[int, Meta(ge=0)] = 0
     """Maximum number of nodes that may be left cordoned on the old version because they could not
-    be drained. pawl reports each one and continues. If the limit is exceeded, the run pauses."""
+    be drained. pawl reports each skipped node and continues. If the limit is exceeded, the run
+    pauses."""
 
 
 class MetricChecksPolicy(Section, frozen=True, kw_only=True):
-    """Whether metric checks can pause a run. Has no effect unless `metrics` is set.
+    """Whether metric checks can pause a run. These settings have no effect unless the `metrics`
+    section is set.
 
     `off`: the checks do not run. `advisory`: results are reported but never pause the run. `block`:
-    a failed or inconclusive check pauses the run. `backtested`: like `advisory` until a backtest
-    with `pawl verify` shows a false alarm rate of at most 2%, then like `block`.
+    a failed or inconclusive check pauses the run. `backtested`: the checks are advisory at first,
+    and can pause the run once a backtest with `pawl verify` shows a false alarm rate of at most 2%.
     """
 
     mode: Literal["off", "advisory", "backtested", "block"] = "backtested"
@@ -124,8 +128,8 @@ class MetricChecksPolicy(Section, frozen=True, kw_only=True):
     """Time between evaluations of the metric checks. A failure counts only if the next
     evaluation confirms it."""
     soak_extension: Seconds = 900.0
-    """Maximum time by which a soak is extended while the metric checks are inconclusive. After
-    that, an operator must decide."""
+    """Maximum time by which a soak is extended while the metric checks are inconclusive. If the
+    checks are still inconclusive after this time, the run pauses."""
     on_fail: Literal["pause", "roll-back-nodes"] = "pause"
     """Action when a metric check fails. `pause` pauses the run. `roll-back-nodes` automatically
     rolls back the nodes that run the new kubelet."""

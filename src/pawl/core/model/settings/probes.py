@@ -39,7 +39,7 @@ class ProbesConfig(Section, frozen=True, kw_only=True):
     service_per_second: Annotated[float, Meta(ge=0)] = 5.0
     """Requests per second to each probed service."""
     etcd_writes_per_second: Annotated[float, Meta(ge=0)] = 50.0
-    """etcd writes per second. 0 disables them."""
+    """etcd writes per second. 0 disables the test writes."""
     timeout: Seconds = 10.0
     """Time after which a probe request counts as failed."""
     baseline: Seconds = 10.0

@@ -71,8 +71,8 @@ class WatchConfig(Section, frozen=True, kw_only=True):
     """Days after an owner's last notification until pawl sends a digest of all open findings. 0
     disables digests."""
     listen: str = "127.0.0.1:9464"
-    """Address and port on which `pawl watch` serves Prometheus metrics. Leave it empty to disable
-    them."""
+    """Address and port on which `pawl watch` serves Prometheus metrics. An empty value disables the
+    metrics endpoint."""
     notifiers: tuple[NotifierConfig, ...] = ()
     """Notification channels."""
     runs: tuple[RunSubscriberConfig, ...] = ()

@@ -8,8 +8,8 @@ VIEW, APPROVE, OPERATE = "view", "approve", "operate"
 
 
 class WebUiConfig(Section, frozen=True, kw_only=True):
-    """The web UI of `pawl serve`. Without `trusted_proxies`, it is read-only and accepts only local
-    connections.
+    """The web UI of `pawl serve`. Without `trusted_proxies`, the web UI is read-only and accepts
+    only local connections.
 
     With `trusted_proxies`, your authenticating proxy (such as oauth2-proxy or a gateway) signs
     users in and passes their identity in HTTP headers. pawl trusts these headers only from the
@@ -25,11 +25,12 @@ class WebUiConfig(Section, frozen=True, kw_only=True):
     groups_header: str = "X-Forwarded-Groups"
     """HTTP header in which the proxy passes the user's groups, separated by commas."""
     view: tuple[str, ...] = ()
-    """Groups that may view the web UI. If empty, every signed-in user may."""
+    """Groups that may view the web UI. If the list is empty, every signed-in user has read
+    access."""
     approve: tuple[str, ...] = ()
     """Groups that may approve plans and points of no return."""
     operate: tuple[str, ...] = ()
-    """Groups that may run, pause, resume and abort."""
+    """Groups that may start, pause, resume and abort runs."""
     require_second_approver: bool = False
     """Require that a plan is approved by someone other than its author."""
     scrapers: tuple[str, ...] = ()
