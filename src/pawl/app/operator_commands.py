@@ -17,6 +17,7 @@ from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.events import Aborted, AnyEvent, Approved, Evidence, Paused, Resumed
 from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import GATES, RunState
 from pawl.core.scheduling.scheduling import OVERRIDE_APPROVAL
 
 if TYPE_CHECKING:  # importing these at runtime would load the whole upgrade engine
@@ -130,11 +131,21 @@ def run_now(cluster: ClusterPorts, plan: Plan, *, why: str, by: str) -> Approved
 def pause(cluster: ClusterPorts, run: str = "", *, why: str = "", by: str) -> str:
     """Request that a run (default: the latest) pause at its next safe point, and return its ID.
 
-    Raises `Refused` if the run has already finished.
+    A run that is already paused is left unchanged. Raises `Refused` if the run has finished.
     """
     run = require_unfinished(cluster.journal, run)
-    cluster.journal.append(Paused(at=cluster.clock.now(), run=run, why=format_reason(why), by=by))
+    if not is_already_paused(read_run_state(cluster.journal, run)):
+        now = cluster.clock.now()
+        cluster.journal.append(Paused(at=now, run=run, why=format_reason(why), by=by))
     return run
+
+
+def is_already_paused(view: RunState) -> bool:
+    """Return whether another pause would have no effect.
+
+    Until a run that failed a metric check has stopped, a pause prevents its automatic rollback.
+    """
+    return bool(view.paused) and (bool(view.outcome) or view.paused_by != GATES)
 
 
 def resume(cluster: ClusterPorts, run: str = "", *, by: str) -> str:

@@ -40,6 +40,7 @@ class RolloutMember(msgspec.Struct, frozen=True, kw_only=True):
         unfinished: Whether the run has started and not ended, so that it can be resumed at any
             time.
         failed: The reason why the run stopped, or "".
+        is_paused: Whether the run stopped because it was paused.
         promotion_blocker: The measured problems that block promotion to the next wave, or "".
         required_action: The operator action that is required before the run can start, or "".
         skipped: The reason why fleet.yaml skips the cluster, or "".
@@ -59,6 +60,7 @@ class RolloutMember(msgspec.Struct, frozen=True, kw_only=True):
     predicted_end: float = 0.0
     unfinished: bool = False
     failed: str = ""
+    is_paused: bool = False
     promotion_blocker: str = ""
     required_action: str = ""
     skipped: str = ""
@@ -69,6 +71,11 @@ class RolloutMember(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_active(self) -> bool:
         return self.started_at is not None and self.completed_at is None and not self.failed
+
+    @property
+    def stopped_phrase(self) -> str:
+        """Return the words that describe the cluster's stopped run in a message."""
+        return "is paused" if self.is_paused else "has stopped"
 
 
 class StartNow(msgspec.Struct, frozen=True, tag="start"):
@@ -121,8 +128,8 @@ def decide(
         canaries = [
             m for m in members if m.wave == wave.name and m.is_canary and m.completed_at is None
         ]
-        stopped = [m.name for m in members if m.wave == wave.name and m.failed and m.unfinished]
-        occupying = [*(m.name for m in active if m.wave == wave.name), *stopped]
+        stopped = [m for m in members if m.wave == wave.name and m.failed and m.unfinished]
+        occupying = [m.name for m in (*active, *stopped) if m.wave == wave.name]
         for member in sorted(waiting, key=lambda m: not m.is_canary):
             decision = wave_blocker or _version_blocker(member, verified)
             decision = (
@@ -136,7 +143,9 @@ def decide(
     return decisions
 
 
-def _wait_for_capacity(wave: Wave, occupying: Sequence[str], stopped: Sequence[str]) -> Wait:
+def _wait_for_capacity(
+    wave: Wave, occupying: Sequence[str], stopped: Sequence[RolloutMember]
+) -> Wait:
     """Return the decision to wait because a wave has reached its concurrency limit.
 
     A run that stopped partway still counts toward the limit, because `pawl resume` bypasses the
@@ -146,8 +155,8 @@ def _wait_for_capacity(wave: Wave, occupying: Sequence[str], stopped: Sequence[s
     why = f"At most {limit} may be upgraded at once; in progress: {abbreviate(occupying)}."
     if stopped:
         why += (
-            f" {stopped[0]} has stopped, and counts toward this limit until its run is completed "
-            "or aborted."
+            f" {stopped[0].name} {stopped[0].stopped_phrase}, and counts toward this limit until "
+            "its run is completed or aborted."
         )
     return Wait(why)
 
@@ -174,7 +183,7 @@ def _previous_wave_blocker(
     name, members = previous_wave.name, by_wave[previous_wave.name]
     failed = [m for m in members if m.failed]
     if len(failed) > previous_wave.max_failures:
-        return Wait(f"{failed[0].name} of {name} has stopped: {failed[0].failed}")
+        return Wait(f"{failed[0].name} of {name} {failed[0].stopped_phrase}: {failed[0].failed}")
     pending = [m for m in members if m.completed_at is None and not m.failed]
     if pending:
         message = (
@@ -185,7 +194,7 @@ def _previous_wave_blocker(
         return Wait(f"{blocked.name} of {name} blocks promotion: {blocked.promotion_blocker}")
     completion_times = [m.completed_at for m in members if m.completed_at is not None]
     if not completion_times:  # Tolerated failures do not validate the upgrade.
-        stopped = f"{failed[0].name} has stopped: {failed[0].failed}"
+        stopped = f"{failed[0].name} {failed[0].stopped_phrase}: {failed[0].failed}"
         return Wait(f"No cluster of {name} has completed the upgrade; {stopped}")
     soak_end = max(completion_times) + previous_wave.soak
     if now < soak_end:
@@ -226,7 +235,8 @@ def _failure_limit_blocker(wave: Wave, members: Sequence[RolloutMember]) -> Wait
     failed = [m for m in members if m.failed]
     if len(failed) <= wave.max_failures:
         return None
-    return Wait(f"{failed[0].name} has stopped and blocks {wave.name}: {failed[0].failed}")
+    first = failed[0]
+    return Wait(f"{first.name} {first.stopped_phrase} and blocks {wave.name}: {first.failed}")
 
 
 def _canary_blocker(member: RolloutMember, canaries: Sequence[RolloutMember]) -> Wait | None:

@@ -45,6 +45,7 @@ from pawl.core.model.events import (
     Waiting,
 )
 from pawl.core.model.plan import Plan, RollbackPath, Step, Target, encode
+from pawl.core.model.run_state import GATES
 from pawl.core.model.settings.probes import ProbesConfig
 from pawl.core.planning.planner import plan as planned
 from pawl.core.planning.rollback.paths import RollbackOption
@@ -141,6 +142,24 @@ def test_run_that_stopped_may_still_be_paused(desk: Workspace) -> None:
     code, out, _ = desk.pawl("pause", "--reason", "lunch")
     assert (code, "pawl resume run-1" in out) == (0, True)
     assert isinstance(desk.journal.events("run-1")[-1], Paused)
+
+
+@pytest.mark.parametrize(("outcome", "status"), [("", "will pause"), ("paused", "is paused")])
+def test_repeated_pause_is_recorded_once(desk: Workspace, outcome: str, status: str) -> None:
+    """A run that stopped for an approval needs the first pause, or `pawl run` would continue it."""
+    desk.had("run-1", outcome)
+    assert f"run-1 {status}" in desk.pawl("pause", "--reason", "lunch")[1]
+    code, out, _ = desk.pawl("pause")
+    assert (code, "was already paused by" in out, "(lunch)" in out) == (0, True, True)
+    assert [e.why for e in desk.journal.events("run-1") if isinstance(e, Paused)] == ["lunch."]
+
+
+def test_pause_overrides_a_failed_metric_check_before_its_rollback(desk: Workspace) -> None:
+    desk.had("run-1", "")
+    desk.journal.append(Paused(at=1e9 + 1, run="run-1", why="Errors.", by=GATES))
+    desk.pawl("pause")
+    pauses = [e.by for e in desk.journal.events("run-1") if isinstance(e, Paused)]
+    assert pauses == [GATES, current_operator()]
 
 
 @pytest.mark.parametrize(

@@ -129,6 +129,21 @@ def test_failed_cluster_blocks_only_its_wave_and_dependent_waves() -> None:
     assert isinstance(tolerated["dev-2"], StartNow)
 
 
+@pytest.mark.anyio
+@pytest.mark.parametrize(("outcome", "words"), [("paused", "is paused"), ("failed", "has stopped")])
+async def test_paused_cluster_is_described_as_paused(
+    tmp_path: Path, outcome: str, words: str
+) -> None:
+    Site(tmp_path, "dev-1").planned().approved().with_started_run(3, alive=False).ended(
+        outcome, "Lunch."
+    )
+    Site(tmp_path, "dev-2").planned().approved()
+    Site(tmp_path, "prod-1").planned().approved()
+    found = decide((DEV, PROD), await read(load_fleet(fleet_file(tmp_path))), time.time())
+    assert why(found, "dev-2") == f"dev-1 {words} and blocks dev: Lunch."
+    assert why(found, "prod-1") == f"dev-1 of dev {words}: Lunch."
+
+
 def test_fully_failed_wave_does_not_promote_even_within_its_failure_limit() -> None:
     waves, failed = (
         (replace(DEV, max_failures=1), PROD),
@@ -287,7 +302,8 @@ def test_resumable_cluster_counts_toward_the_concurrency_cap(
         fleet = load_fleet(fleet_file(tmp_path, waves=waves, **more))
         return decide(fleet.waves, anyio.run(read, fleet), time.time())["dev-2"]
 
-    message = "dev-1 has stopped, and counts toward this limit until" if keeps else StartNow().why
+    words = "is paused" if outcome == "paused" else "has stopped"
+    message = f"dev-1 {words}, and counts toward this limit until" if keeps else StartNow().why
     assert message in decision_for().why
     assert decision_for(skip=[{"cluster": "dev-1", "reason": "given up"}]) == StartNow()
 

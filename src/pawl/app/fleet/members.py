@@ -378,6 +378,7 @@ def _with_run_status(
     if has_process:
         done = None  # The runner process still has post-upgrade checks to run and evaluate.
     member = _with_versions(replace(member, started_at=view.started_at, predicted_end=ends), plan)
+    member = replace(member, is_paused=view.outcome == "paused")
     return replace(member, completed_at=done, failed=failed or "", unfinished=_is_unfinished(view))
 
 

@@ -282,8 +282,14 @@ async def pause(run: str = "", /, *, reason: str = "", config: ConfigFile = None
         The reason to record in the journal and the report.
     """
     async with wiring.open_session(config, offline=True) as session:
-        run_id = operator_commands.pause(session, run, why=reason, by=current_operator())
-        print(f"{run_id} will pause at its next safe point; continue with: pawl resume {run_id}")
+        run_id = require_unfinished(session.journal, run)
+        view = read_run_state(session.journal, run_id)
+        operator_commands.pause(session, run_id, why=reason, by=current_operator())
+    if operator_commands.is_already_paused(view):
+        status = f"was already paused by {view.paused_by} ({view.paused.rstrip('.')})"
+    else:
+        status = "is paused" if view.outcome else "will pause at its next safe point"
+    print(f"{run_id} {status}; continue with: pawl resume {run_id}")
     return 0
 
 
