@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import json
 import os
+import ssl
 import time
+from contextlib import closing
 from pathlib import Path
+from typing import NoReturn
 
 import anyio
 import msgspec
@@ -18,8 +21,12 @@ from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.fleet import Fleet
 from pawl.core.report.evidence import AnyRecord, Request, Started, Stopped
 from pawl.core.verify.prober import process
+from pawl.core.verify.prober.etcd import MAX_FAST_REDIALS, MemberWatch
+from pawl.core.verify.prober.etcdclient import Gateway
 from pawl.core.verify.prober.prober import Prober
 from pawl.core.verify.prober.sink import Sink
+from pawl.core.verify.prober.transport import DialFailed
+from pawl.simulator.virtual import run_virtual
 from support.pki import credentials
 
 UNREACHABLE_CONFIG = """\
@@ -41,6 +48,25 @@ def test_prober_exits_when_the_cluster_stops_responding(tmp_path: Path) -> None:
     last = records[-1]
     assert isinstance(last, Stopped)
     assert last.why == "the cluster has not responded for 2 s"
+
+
+def test_member_that_stays_down_is_redialed_less_often(tmp_path: Path) -> None:
+    class DownGateway(Gateway):
+        calls = 0
+
+        async def call(self, path: str, body: object, timeout: float) -> NoReturn:
+            self.calls += 1
+            raise DialFailed("connection refused")
+
+    gateway = DownGateway("127.0.0.1", 9, ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+
+    async def watch_for_five_minutes(sink: Sink) -> None:
+        with anyio.move_on_after(300):
+            await MemberWatch("cp-1", gateway, sink).run()
+
+    with closing(Sink(tmp_path / "evidence.jsonl")) as sink:
+        run_virtual(watch_for_five_minutes(sink))
+    assert MAX_FAST_REDIALS < gateway.calls < 2 * MAX_FAST_REDIALS
 
 
 def test_prober_status_summarizes_its_records(

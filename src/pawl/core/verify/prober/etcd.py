@@ -1,10 +1,10 @@
 """etcd probes: write unique keys, monitor each member, and verify the writes at the end.
 
 Each member is monitored over a persistent TLS connection, and a closed connection is detected
-within 20 ms. A member that is down is redialed every 20 ms and counts as up only after it responds
-to a status call. A hung member is detected by the status call (every 100 ms, with a 2 s timeout)
-and counts as down from when that call was sent. A bare TCP connect every 20 ms would be cheaper,
-but etcd logs a warning for each one.
+within 20 ms. A member that is down is redialed every 20 ms (every 500 ms after 30 s) and counts as
+up only after it responds to a status call. A hung member is detected by the status call (every 100
+ms, with a 2 s timeout) and counts as down from when that call was sent. A bare TCP connect every 20
+ms would be cheaper, but etcd logs a warning for each one.
 """
 
 from __future__ import annotations
@@ -41,6 +41,9 @@ from pawl.core.verify.prober.sink import Sink
 from pawl.core.verify.prober.transport import AttemptFailed
 
 POLL_SECONDS = 0.02
+MAX_FAST_REDIALS, SLOW_POLL_SECONDS = 1500, 0.5
+"""After this many failed polls in a row (at least 30 s), a member is redialed at the longer
+interval, because the handshakes use CPU time and the member may never return."""
 STATUS_SECONDS = 0.1
 STATUS_DEADLINE = 2.0
 PAGE_SIZE = 2000
@@ -100,7 +103,7 @@ class MemberWatch:
         self._last: MemberStatus | None = None
 
     async def run(self) -> None:
-        last_poll = 0.0
+        last_poll, failures = 0.0, 0
         while True:
             now = time.monotonic()
             if self._gateway.is_disconnected or now - last_poll >= STATUS_SECONDS:
@@ -108,7 +111,9 @@ class MemberWatch:
                     self._record_availability(False, time.time(), "connection closed")
                 last_poll = now
                 await self._poll_status()
-            await asyncio.sleep(max(0.0, POLL_SECONDS - (time.monotonic() - now)))
+                failures = 0 if self._up else failures + 1
+            interval = POLL_SECONDS if failures < MAX_FAST_REDIALS else SLOW_POLL_SECONDS
+            await asyncio.sleep(max(0.0, interval - (time.monotonic() - now)))
 
     async def _poll_status(self) -> None:
         sent = time.time()
