@@ -76,7 +76,11 @@ def plan_findings(found: Inventory) -> tuple[Finding, ...]:
 
 
 def path(server: str, target: str) -> tuple[str, ...]:
-    """Return the minor versions from the current version through the target, inclusive."""
+    """Return the minor versions from the current version through the target, inclusive.
+
+    If the current version is unknown (""), the result is one hop from the target to itself, so
+    that add-ons are still checked against the target.
+    """
     end = Minor.parse(target)
     if not server:
         return (str(end), str(end))

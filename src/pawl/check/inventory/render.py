@@ -56,7 +56,7 @@ def summary(inventory: Inventory) -> str:
     found = inventory.clients
     addons = sum(bool(c.addon) for c in found)
     unowned = sum(not c.owner for c in found)
-    hops = " -> ".join(inventory.path)
+    hops = " -> ".join(inventory.path if inventory.server else ("unknown", inventory.path[-1]))
     return (
         f"{counted(len(found), 'client')} of the API ({addons} known add-ons, {unowned} without "
         "an owner), "

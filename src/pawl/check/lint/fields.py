@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import re
 from collections import defaultdict
 from collections.abc import Iterator
 
@@ -13,13 +14,8 @@ from pawl.core.model.yaml_node import nodes_at
 from pawl.core.release_data.rows import FieldChange, minor_sort_key
 from pawl.core.release_data.store import ReleaseData
 
-_SIBLINGS = {b"pathType": b"backend"}
-"""Maps a required field of a list item, such as `pathType` in an Ingress path, to another key that
-every item of that list has exactly once.
-
-If the required field appears at least as often as its sibling, no item lacks it. This shortcut
-avoids parsing every Ingress.
-"""
+_PATH_TYPE = re.compile(rb"""pathType["']?: *["']?(?:Exact|Prefix|ImplementationSpecific)""")
+"""Matches the `pathType` of an Ingress path if it has a value."""
 
 _Row = tuple[bytes, str, FieldChange]
 
@@ -126,16 +122,14 @@ def _may_have(path: str, word: bytes, text: bytes) -> bool:
 def _may_lack(path: str, word: bytes, text: bytes) -> bool:
     """Return whether a required field may be missing, without parsing the document.
 
-    All parent keys must be present. In addition, the field must be absent or null, or be inside a
-    list, where only some items may have it.
+    All parent keys must be present. The field's own key proves nothing, because its value may be
+    null, and only some items of a list may have it.
     """
     if not all(contains_key(part, text) for part in _parents(path)):
         return False
-    if word not in text:
-        return True
-    if sibling := _SIBLINGS.get(word):
-        return text.count(word) < text.count(sibling)
-    return "[]" in path or "{}" in path
+    if word == b"pathType":  # Each path has one backend. Counting avoids parsing every Ingress.
+        return len(_PATH_TYPE.findall(text)) < max(1, text.count(word), text.count(b"backend"))
+    return True
 
 
 @functools.cache

@@ -406,3 +406,8 @@ def test_every_code_is_documented_and_shown_by_an_example() -> None:
         workload("x", "flannel", "flannel/flannel:v0.27.0"),
     ), server="1.36.0")).findings}  # fmt: skip
     assert shown == set(inventory_checks.CODES)
+
+
+def test_summary_does_not_show_the_target_as_an_unknown_server_version() -> None:
+    found = inventory.build_inventory(InventoryFacts(), to="1.37", knowledge=default_release_data())
+    assert "hops unknown -> 1.37;" in render.summary(found)

@@ -272,6 +272,20 @@ def test_removed_fields_are_found_with_their_line() -> None:
     assert found(two) == [("field-required", 9, "i")]
 
 
+@pytest.mark.parametrize("null", ["", "null", "~"])
+def test_required_field_that_is_null_is_reported(null: str) -> None:
+    ingress = (
+        "apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: i}\nspec:\n  rules:\n"
+        f"  - http:\n      paths:\n      - backend: {{}}\n        pathType: {null}\n"
+    )
+    binding = (
+        "apiVersion: admissionregistration.k8s.io/v1\nkind: ValidatingAdmissionPolicyBinding\n"
+        f"metadata: {{name: b}}\nspec:\n  validationActions: [Deny]\n  policyName: {null}\n"
+    )
+    for manifest in (ingress, binding):
+        assert [rule for rule, *_ in found(manifest)] == ["field-required"]
+
+
 def body_with_path(path: str) -> object:
     """Return a body that contains exactly one path: "spec.volumes[].x" -> {spec: {volumes: …}}."""
     head, _, rest = path.partition(".")
