@@ -99,6 +99,12 @@ def test_overview_shows_downtime_and_skipped_checks() -> None:
     assert "Not checked: scan (--no-scan)" in text
 
 
+def test_overview_shows_each_verification_method_once() -> None:
+    binaries = tuple(replace(b, verified_by="no signature") for b in PLAN.binaries)
+    text = overview.text(replace(PLAN, binaries=binaries))
+    assert "Binaries verified by\n  no signature\n\n" in text
+
+
 def test_overview_shows_the_impact_of_restarts_without_a_load_balancer() -> None:
     state, settings = replace(STATE, balancer=()), replace(config(STATE), load_balancer=None)
     plan = plan_with_checksums(state, Target(kubernetes="1.37.0"), settings)

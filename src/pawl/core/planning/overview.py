@@ -10,6 +10,7 @@ from pawl.core.model.actions.api_server import RollApiServer
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import counted
+from pawl.core.model.text import single_line
 from pawl.core.planning import render
 from pawl.core.scheduling import predict
 
@@ -39,6 +40,8 @@ def text(plan: Plan) -> str:
     if points:
         lines += ["", "Points of no return", *points]
     lines += render.review_sections(plan)
+    if methods := dict.fromkeys(b.verified_by for b in plan.binaries if b.verified_by):
+        lines += ["", "Binaries verified by", *(f"  {single_line(m)}" for m in methods)]
     return "\n".join([*lines, *render.skipped_checks(plan), "", f"Digest {plan.digest}"])
 
 

@@ -342,7 +342,9 @@ def test_binary_that_differs_from_upstream_needs_explicit_trust(
         ]
         for settings in trusted:
             shutil.rmtree(tmp_path / "cache")
-            assert_kubelet_artifact(fetch(tmp_path, known=published_checksums, **settings), place)
+            artifact = fetch(tmp_path, known=published_checksums, **settings)
+            assert_kubelet_artifact(artifact, place)
+            assert "not the upstream build of " in artifact.verified_by
 
 
 @pytest.mark.parametrize("encoding", ["x9", "big5"])

@@ -126,6 +126,7 @@ class KubeletPackages:
         available = [p for p in listed if p.architecture == request.platform.arch]
         chosen = {name: self._select_package(name, available, place, request) for name in PACKAGES}
         files: dict[str, Path] = {}
+        unofficial = []
         for name, package in chosen.items():
             expected = f"sha256:{package.sha256}" if package.sha256 else ""
             path, _ = await place.fetch_file(package.path, expected, f"{name}.{kind}")
@@ -139,11 +140,13 @@ class KubeletPackages:
                     "package, or set artifacts.packages to another repository."
                 ) from error
             check_identity(name, binary, request.version)
-            await self._compare_with_upstream(place, binary, request, report)
+            if await self._differs_from_upstream(place, binary, request, report):
+                unofficial.append(name)
             files[path.name] = path
             if name in EXTRACTED_BINARIES:
                 files[name] = binary
-        return {KUBELET: Files(files, self._verified_by(place))}
+        caveat = f" (not the upstream build of {', '.join(unofficial)})" if unofficial else ""
+        return {KUBELET: Files(files, self._verified_by(place) + caveat)}
 
     def _verified_by(self, place: _Repository) -> str:
         if self._key:
@@ -153,23 +156,22 @@ class KubeletPackages:
         transport = "HTTPS" if place.base.startswith("https:") else "plain HTTP"
         return f"the repository's index, downloaded over {transport} without a signature check"
 
-    async def _compare_with_upstream(
+    async def _differs_from_upstream(
         self, place: _Repository, binary: Path, request: Request, report: ProgressCallback
-    ) -> None:
-        """Reject a packaged binary whose checksum differs from the upstream release, unless the
-        user has configured its repository as trusted.
+    ) -> bool:
+        """Return whether a binary is known to differ from the upstream release.
 
         Vendors package their own builds. A signing key, a local directory or a custom source
-        shows that the operator chose such a build; a TLS certificate alone does not.
+        shows that the operator chose such a build. Without one of those, raise ArtifactError.
         """
         platform = f"{request.platform.os}-{request.platform.arch}"
         release = self._checksums(request.project, str(request.version), platform)
         if release is None or binary.name not in release.binaries:
-            return
+            return False
         with binary.open("rb") as file:
             digest = await anyio.to_thread.run_sync(hashlib.file_digest, file, "sha256")
         if digest.hexdigest() == release.binaries[binary.name]:
-            return
+            return False
         mismatch = (
             f"{binary.name} {request.version} from {place.base} is not the upstream binary "
             f"(SHA-256 {digest.hexdigest()}, upstream {release.binaries[binary.name]})"
@@ -180,6 +182,7 @@ class KubeletPackages:
                 "artifacts.packages_key to its signing key. Otherwise, use another repository."
             )
         report(ArtifactProgress(text=f"warning: {mismatch}"))
+        return True
 
     @staticmethod
     def _select_package(
