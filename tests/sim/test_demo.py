@@ -16,6 +16,7 @@ from pawl.app.demo import create
 from pawl.app.session.complete import Session
 from pawl.app.simulation import SIMULATED_ATTRIBUTES
 from pawl.cli.commands.demo import NEW, OLD, SCENARIOS
+from pawl.core.adapters.config import find_config
 from pawl.core.model.errors import ConfigError
 from pawl.core.verify.prober.process import start_time
 from pawl.simulator.storage import FILE_NAME
@@ -49,7 +50,7 @@ def upgrade_on_a_terminal(directory: Path, *answers: str) -> tuple[int, str]:
     master, slave = pty.openpty()
     os.write(master, b"y\n")  # typed before any question, so it must be ignored
     process = subprocess.Popen(
-        [*PAWL, "upgrade", "--to", "1.37"],
+        [*PAWL, "upgrade", "--to", NEW],
         cwd=directory, stdin=slave, stdout=slave, stderr=slave, env={**os.environ, "TERM": "xterm"},
     )  # fmt: skip
     os.close(slave)
@@ -81,10 +82,11 @@ def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Pa
     output = demo(tmp_path, "upgrade")
     for text in ("SIMULATED", "Points of no return", "The upgrade completed without incidents"):
         assert text in output
+    assert "Findings" not in output.partition("> preflight")[0]
     assert versions(tmp_path) == ({NEW}, {NEW})
     pawl(tmp_path, "rollback", "--yes")
     assert versions(tmp_path) == ({NEW}, {OLD, NEW})
-    assert "Nodes" in pawl(tmp_path, "plan", "--to", "1.37")
+    assert "Nodes" in pawl(tmp_path, "plan", "--to", NEW)
 
 
 def test_crash_scenario_resumes_the_killed_run(tmp_path: Path) -> None:
@@ -107,7 +109,7 @@ def test_blocked_drain_scenario_reports_the_pdb_before_the_run(tmp_path: Path) -
 
 
 def test_upgrade_without_a_terminal_approves_nothing(sandbox: Path) -> None:
-    assert "pass --yes" in pawl(sandbox, "upgrade", "--to", "1.37", code=1)
+    assert "pass --yes" in pawl(sandbox, "upgrade", "--to", NEW, code=1)
     assert "nothing to run" in pawl(sandbox, "run", code=4)
 
 
@@ -126,7 +128,7 @@ def test_upgrade_asks_at_the_start_and_at_the_point_of_no_return(sandbox: Path) 
 def test_declining_the_point_of_no_return_pauses_while_rollback_is_possible(sandbox: Path) -> None:
     code, output = upgrade_on_a_terminal(sandbox, "y", "n")
     assert (code, "was declined" in output) == (1, True)
-    assert "is unfinished" in pawl(sandbox, "upgrade", "--to", "1.37", "--yes", code=2)
+    assert "is unfinished" in pawl(sandbox, "upgrade", "--to", NEW, "--yes", code=2)
     pawl(sandbox, "rollback", "--yes")
     assert versions(sandbox) == ({OLD}, {OLD})
 
@@ -154,6 +156,35 @@ def test_demo_replaces_an_earlier_demo_but_no_other_directory(sandbox: Path) -> 
     with pytest.raises(ConfigError, match="is not empty"):
         create(sandbox, SANDBOX, speed=SPEED)
     assert (sandbox / "pawl.yaml").read_text() == "cluster: demo\n"
+
+
+def test_demo_keeps_an_edited_configuration_and_its_journal(sandbox: Path) -> None:
+    create(sandbox, SANDBOX, speed=2.5)  # only the speed differs
+    (journal := sandbox / ".pawl/demo/journal.db").touch()
+    edited = (sandbox / "pawl.yaml").read_text().replace("simulator:", "# simulator:")
+    (sandbox / "pawl.yaml").write_text(edited)
+    with pytest.raises(ConfigError, match="not an unmodified demo"):
+        create(sandbox, SANDBOX, speed=SPEED)
+    assert ((sandbox / "pawl.yaml").read_text(), journal.exists()) == (edited, True)
+
+
+def test_configuration_with_real_hosts_is_not_simulated(sandbox: Path) -> None:
+    config = sandbox / "pawl.yaml"
+    config.write_text(config.read_text().replace("address: 198.18.", "address: 127.0."))
+    assert "is not a simulated host" in pawl(sandbox, "status", code=4)
+
+
+def test_environment_does_not_select_another_cluster_in_a_demo_directory(
+    sandbox: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (production := sandbox / "production.yaml").touch()
+    monkeypatch.chdir(sandbox)
+    monkeypatch.setenv("PAWL_CONFIG", str(production))
+    with pytest.raises(ConfigError, match="unset PAWL_CONFIG"):
+        find_config(None)
+    assert find_config(production) == production
+    monkeypatch.setenv("PAWL_CONFIG", str(sandbox / "pawl.yaml"))
+    assert find_config(None) == sandbox / "pawl.yaml"
 
 
 def test_simulated_attributes_exist_in_the_real_session() -> None:

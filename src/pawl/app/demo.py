@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from pawl.core.adapters.config.find import DEMO_HEADER
 from pawl.core.adapters.files import write_atomic
 from pawl.core.adapters.store import FileLock
 from pawl.core.model.errors import ConfigError
@@ -16,7 +18,6 @@ from pawl.simulator.storage import FILE_NAME, WorldFile
 from pawl.simulator.virtual import run_virtual
 
 CLUSTER = "demo"
-HEADER = "# Written by `pawl demo`. This cluster is simulated.\n"
 CONFIG = """\
 cluster: {cluster}
 simulator: {{speed: {speed:g}}}  # simulated seconds per real second
@@ -33,6 +34,7 @@ ssh: {{key: id_ed25519, known_hosts: known_hosts}}
 etcd: {{ca: pki/etcd-ca.crt, cert: pki/etcd-client.crt, key: pki/etcd-client.key}}
 api: {{endpoint: "https://198.18.4.1:6443", kubeconfig: admin.conf}}
 """
+_SPEED = re.compile(rb"speed: [0-9.e+]+")
 GRACEFUL_SHUTDOWN = ("--shutdown-delay-duration=5s", "--shutdown-watch-termination-grace-period=2s")
 
 
@@ -57,32 +59,41 @@ def create(directory: Path, cluster: DemoCluster, *, speed: float) -> None:
     """Write a simulated cluster to `directory`, replacing that of an earlier demo.
 
     Raises:
-        ConfigError: The directory is not empty and was not created by `pawl demo`.
+        ConfigError: The directory is not empty, unless it has an unmodified pawl.yaml from
+            `pawl demo`.
         Locked: A run is in progress in the directory.
     """
     config, state = directory / "pawl.yaml", directory / ".pawl" / CLUSTER
-    if (state / FILE_NAME).is_file() and _is_demo_config(config):
-        with FileLock(state / "lock"):
-            shutil.rmtree(state)
-    elif directory.exists() and any(directory.iterdir()):
-        raise ConfigError(str(directory), ["is not empty; choose another directory with --dir"])
 
-    async def save() -> str:
+    async def save() -> None:
         world = _build(cluster).world
-        file = WorldFile(state, world)
-        file.kill_after_stop = cluster.kill_after_stop
-        file.save()
-        return "\n".join(
+        hosts = "\n".join(
             f"  - {{name: {h.name}, address: {h.address}, roles: [{', '.join(h.roles)}]}}"
             for h in world.hosts.values()
         )
+        text = (DEMO_HEADER + CONFIG.format(cluster=CLUSTER, speed=speed, hosts=hosts)).encode()
+        _remove_earlier_demo(config, state, text)
+        file = WorldFile(state, world)
+        file.kill_after_stop = cluster.kill_after_stop
+        file.save()
+        write_atomic(config, text, 0o644)
 
-    text = HEADER + CONFIG.format(cluster=CLUSTER, speed=speed, hosts=run_virtual(save()))
-    write_atomic(config, text.encode(), 0o644)
+    run_virtual(save())
 
 
-def _is_demo_config(path: Path) -> bool:
-    return path.is_file() and path.read_bytes().startswith(HEADER.encode())
+def _remove_earlier_demo(config: Path, state: Path, expected: bytes) -> None:
+    """Delete an earlier demo's state if its pawl.yaml equals `expected`, apart from the speed.
+
+    An edited pawl.yaml may describe a real cluster by now, whose journal would be in `state`.
+    """
+    directory = config.parent
+    found = config.read_bytes() if config.is_file() else b""
+    if (state / FILE_NAME).is_file() and _SPEED.sub(b"", found) == _SPEED.sub(b"", expected):
+        with FileLock(state / "lock"):
+            shutil.rmtree(state)
+    elif directory.exists() and any(directory.iterdir()):
+        problem = "is not empty, and is not an unmodified demo; choose another directory with --dir"
+        raise ConfigError(str(directory), [problem])
 
 
 def _build(spec: DemoCluster) -> SimCluster:

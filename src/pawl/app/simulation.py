@@ -18,7 +18,7 @@ from typing import NoReturn
 from pawl.app.session.complete import Session
 from pawl.core.adapters.config.schedule_files import ScheduleFiles
 from pawl.core.adapters.store import FileLock, SqliteJournal
-from pawl.core.model.errors import PawlError
+from pawl.core.model.errors import ConfigError, PawlError
 from pawl.core.model.events import AnyEvent
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.config import Config
@@ -47,6 +47,7 @@ class SimulatedSession(Session):
         super().__init__(config, path, stack, files)
         self._file = file = WorldFile(self.state_dir, World(created_at=0.0))
         file.load()
+        _require_simulated_hosts(config, path, file.world)
         simulated = SimSession(file.world, config, MemoryJournal(), SimLock(), "pawl")
         simulated.process.clock = file.world.clock  # loading the file moves this clock
         vars(self).update({name: getattr(simulated, name) for name in SIMULATED_ATTRIBUTES})
@@ -67,6 +68,17 @@ class SimulatedSession(Session):
 
     connections = gateway = property(_require_real_cluster)
     _client = _require_real_cluster  # type: ignore[assignment]
+
+
+def _require_simulated_hosts(config: Config, path: Path, world: World) -> None:
+    """Raise ConfigError if pawl.yaml lists a real host, whose upgrade would only be simulated."""
+    addresses = {host.address for host in world.hosts.values()}
+    if real := next((host for host in config.hosts if host.address not in addresses), None):
+        problem = (
+            f"simulator: {real.name} ({real.address}) is not a simulated host. For a real cluster, "
+            "create a pawl.yaml in another directory with `pawl init`"
+        )
+        raise ConfigError(str(path), [problem])
 
 
 class _SavingLock(FileLock):

@@ -24,8 +24,9 @@ from pawl.core.model.errors import ConfigError, PawlError
 from pawl.output import terminal
 
 Scenario = Literal["upgrade", "crash", "bad-release", "blocked-drain", "sandbox"]
-OLD, NEW, ETCD = "1.36.8", "1.37.4", "3.7.5"
-TARGET = ("--to", "1.37")
+OLD, NEW, ETCD = "1.36.8", "1.37.2", "3.7.5"
+"""The versions in the demo. The release data must include the release notes of `NEW`."""
+TARGET = ("--to", NEW)
 READING_SECONDS = 90.0
 """Simulated seconds for which the demo pauses on a terminal, so that the user can read a command's
 output."""
@@ -69,6 +70,8 @@ class Presenter:
         """Print the commands to try next, each with a comment."""
         self.explain("The simulated cluster is saved. To try it yourself:")
         self._console.print(f"  cd {shlex.quote(str(self._directory))}")
+        if os.environ.get(VARIABLE):
+            self._console.print(f"  unset {VARIABLE}")
         for command, comment in commands:
             self._console.print(Text.assemble(f"  {command:<26}", (f"  # {comment}", "dim")))
 
@@ -126,8 +129,8 @@ def _blocked_drain(show: Presenter) -> None:
 def _sandbox(show: Presenter) -> None:
     show.suggest(
         ("pawl status", "versions and health"),
-        ("pawl plan --to 1.37", "changes nothing"),
-        ("pawl upgrade --to 1.37", "asks before it starts; try Ctrl-C during the run"),
+        (f"pawl plan --to {NEW}", "changes nothing"),
+        (f"pawl upgrade --to {NEW}", "asks before it starts; try Ctrl-C during the run"),
     )
 
 
@@ -171,7 +174,7 @@ def demo(
     scenario
         What happens during the upgrade.
     directory
-        The directory for the simulated cluster. An earlier demo in that directory is replaced.
+        The directory for the simulated cluster. An earlier, unmodified demo in it is replaced.
     speed
         Simulated seconds per real second.
     """

@@ -260,7 +260,7 @@ complete -c pawl -n '__fish_pawl_using_command data update' -s o -x -a 'table js
 complete -c pawl -n '__fish_pawl_using_command demo' -l help -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command demo' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command demo' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command demo' -l dir -r -F -d 'The directory for the simulated cluster. An earlier demo in that directory is r…'
+complete -c pawl -n '__fish_pawl_using_command demo' -l dir -r -F -d 'The directory for the simulated cluster. An earlier, unmodified demo in it is r…'
 complete -c pawl -n '__fish_pawl_using_command demo' -l speed -r -d 'Simulated seconds per real second.'
 # Positionals for: demo
 complete -c pawl -n '__fish_pawl_using_command demo; and test (__fish_pawl_positional_index 1) = 0' -f -a 'upgrade crash bad-release blocked-drain sandbox'

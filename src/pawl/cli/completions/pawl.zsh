@@ -1465,7 +1465,7 @@ _cyclopts_pawl() {
           esac
           _arguments \
             "1:What happens during the upgrade.:(upgrade crash bad-release blocked-drain sandbox)" \
-            '*--dir[The directory for the simulated cluster. An earlier demo in that directory is r…]:dir:_files' \
+            '*--dir[The directory for the simulated cluster. An earlier, unmodified demo in it is r…]:dir:_files' \
             '*--speed[Simulated seconds per real second.]:speed' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \

@@ -9,18 +9,26 @@ from pawl.core.model.errors import ConfigError
 
 VARIABLE = "PAWL_CONFIG"
 DEFAULT = Path("pawl.yaml")
+DEMO_HEADER = "# Written by `pawl demo`. This cluster is simulated.\n"
 
 
 def find_config(given: Path | str | None) -> Path:
     """Return the configuration path: `--config`, then $PAWL_CONFIG, then ./pawl.yaml.
 
     Raises:
-        ConfigError: The path does not exist or is a directory.
+        ConfigError: The path does not exist or is a directory, or $PAWL_CONFIG selects another
+            cluster in a directory that `pawl demo` created.
     """
     path = Path(given or os.environ.get(VARIABLE) or DEFAULT).absolute()
     if path.is_dir():
         raise ConfigError(str(path), ["is a directory; specify the configuration file"])
     if path.exists():
+        if not given and path.resolve() != DEFAULT.resolve() and _is_demo_config(DEFAULT):
+            problem = (
+                f"selects {path}, but the current directory contains a simulated cluster. Run "
+                f"`unset {VARIABLE}` to use the simulated cluster, or pass --config FILE"
+            )
+            raise ConfigError(f"${VARIABLE}", [problem])
         return path.resolve()
     hint = ""
     if not given and os.environ.get(VARIABLE):
@@ -39,6 +47,13 @@ def find_config(given: Path | str | None) -> Path:
         hint = f"; {'correct the path' if given else 'pass --config FILE'}, or create one with "
         hint += "`pawl init`"
     raise ConfigError(str(path), [f"no such file{hint}"])
+
+
+def _is_demo_config(path: Path) -> bool:
+    try:
+        return path.is_file() and path.read_bytes().startswith(DEMO_HEADER.encode())
+    except OSError:
+        return False
 
 
 def find_config_if_any(given: Path | str | None) -> Path | None:

@@ -29,8 +29,9 @@ def notes_read(facts: Facts) -> Iterator[Finding]:
     """
     known = facts.evidence or PlanEvidence()
     remedy = (
-        "Download them with `pawl changelog FROM TO` (use --source FILE without network access), "
-        "then plan again."
+        "Download them with `pawl changelog FROM TO --refresh`, then plan again. Without internet "
+        "access, copy CHANGELOG-1.N.md from the Kubernetes repository to the changelog directory "
+        "in pawl's cache (by default, ~/.cache/pawl/changelog)."
     )
     for message in known.notes_unread:
         yield finding("K002", "release notes", message, remedy)
