@@ -20,7 +20,11 @@ level (kubespray v2.31, roles/kubernetes/node/templates/kubelet.env.v1beta1.j2).
 
 
 def detect_layout(hosts: Sequence[DiscoveredHost]) -> tuple[dict[str, Any], list[str]]:
-    """Return the non-default `layout` settings and an error for each unsupported installation."""
+    """Detect where the Kubernetes components are installed on the hosts.
+
+    Returns the `layout` settings that differ from the defaults, and an error for each component
+    that is installed in a way that pawl does not support.
+    """
     components = [
         (m, p)
         for m in hosts

@@ -29,9 +29,9 @@ async def watch_upgrade(
 ) -> int:
     """Run another tool's upgrade command, measure the user impact, and write a report.
 
-    The command runs directly in this terminal, without a shell. The command prints its own output
-    and receives Ctrl-C. pawl exits with the command's exit code, and writes the report even if the
-    command fails. Before the command starts, pawl measures the cluster for a few seconds as a
+    The command runs directly in this terminal, without a shell. Its output goes to the terminal,
+    and Ctrl-C interrupts it. pawl exits with the command's exit code, and writes the report even if
+    the command fails. Before the command starts, pawl measures the cluster for a few seconds as a
     baseline for the report.
 
     For example:

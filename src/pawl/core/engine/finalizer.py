@@ -21,8 +21,8 @@ from pawl.core.planning.rollback import paths
 
 
 class RunFinalizer:
-    """Cleans up at the end of a run. It runs in the same task group as the run's steps, so that
-    fencing also protects the cleanup."""
+    """Cleans up at the end of a run. Like a step, the cleanup is canceled if another pawl
+    process takes over the cluster."""
 
     def __init__(
         self,

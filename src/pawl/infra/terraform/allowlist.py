@@ -131,7 +131,7 @@ def _only_plain_group_tags_change(plan: TerraformPlan, change: Change) -> bool:
 
 
 def _is_plain_label(plan: TerraformPlan, key: object) -> bool:
-    """Return whether a cloud label is purely informational.
+    """Return whether a tag or label on a cloud resource is purely informational.
 
     That is the case if no controller acts on it and no resource in the Terraform plan selects by
     it.

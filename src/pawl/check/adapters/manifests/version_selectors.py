@@ -113,7 +113,7 @@ class Selections:
 
     Args:
         trees: Directories to search recursively.
-        alone: Directories to search without their subdirectories.
+        flat_directories: Directories to search without their subdirectories.
         skipped: Directory names to ignore.
     """
 

@@ -331,8 +331,8 @@ class WorkloadCollector:
         )
 
     def _owner(self, item: PodPart) -> str:
-        """Return the key of the pod's workload, deriving a controller from the pod if none was
-        listed."""
+        """Return the key of the pod's workload, which is derived from the pod itself if the API
+        server did not return the pod's controller."""
         meta = item.metadata
         owner = meta.controller
         if owner is None:

@@ -73,8 +73,7 @@ def propagate_ranks(
     groups: list[tuple[str, ...]],
     dependencies: Mapping[str, Iterable[str]],
 ) -> dict[str, int]:
-    """Lower the ranks that order workloads in a drain, so that no workload depends on one that has
-    a higher rank and would move later.
+    """Adjust the drain order so that a dependency never moves later than the workloads that use it.
 
     Each group gets the lowest rank among its members and its dependents. Sorting by (rank, level)
     then puts dependencies first.

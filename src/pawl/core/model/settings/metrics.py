@@ -108,8 +108,8 @@ class MetricsConfig(Section, frozen=True, kw_only=True):
     """File with metric checks in the same format as `checks`. Entries in pawl.yaml take
     precedence."""
     rules: tuple[LocalFile, ...] = ()
-    """Files with Prometheus alerting rules to evaluate as metric checks. The `for` clauses of these
-    rules are ignored."""
+    """Files with Prometheus alerting rules to evaluate as metric checks. A rule's `for` duration
+    applies only to alerts about workloads, and is limited to `warm_up`."""
     server_rules: bool = False
     """Also use the server's own alerting rules as metric checks. Pending alerts count as well as
     firing ones."""

@@ -35,7 +35,7 @@ MAX_AGE_SECONDS = 30 * 24 * 3600.0
 """The age in seconds (30 days) at which a backtest expires, because workloads change over time."""
 MAX_FALSE_ALARM_RATE = 0.02
 """The maximum fraction of a backtest's time windows that may have a false alarm. Above this rate,
-the backtest does not qualify the metric checks to pause a run."""
+the backtest fails, and metric checks that require a passed backtest cannot pause a run."""
 
 
 class BacktestWindow(msgspec.Struct, frozen=True, kw_only=True):
