@@ -18,13 +18,13 @@ from support.paths import ROOT
 NAME = f"kubepawl-{__version__}"
 
 
-def run(*command: str | Path, cwd: Path) -> str:
+def run(*command: str | Path, cwd: Path, exit_code: int = 0) -> str:
     """Run a command that cannot import the checkout, and return its standard output."""
     env = {name: value for name, value in environ.items() if name != "PYTHONPATH"}
     result = subprocess.run(
         command, cwd=cwd, env=env, stdin=subprocess.DEVNULL, capture_output=True, text=True
     )
-    assert result.returncode == 0, result.stdout + result.stderr
+    assert result.returncode == exit_code, result.stdout + result.stderr
     return result.stdout
 
 
@@ -59,4 +59,5 @@ def test_installed_wheel_runs_the_demo_without_extras(wheel: Path, tmp_path: Pat
     assert __version__ in run(pawl, "version", cwd=tmp_path)
     assert "simulated" in run(pawl, "demo", cwd=tmp_path).lower()
     (config,) = tmp_path.glob("*/pawl.yaml")
-    assert run(pawl, "report", cwd=config.parent).startswith("# ")
+    # The simulator sends no traffic, so the report is incomplete.
+    assert run(pawl, "report", cwd=config.parent, exit_code=3).startswith("# demo")

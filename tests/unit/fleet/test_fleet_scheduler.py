@@ -205,7 +205,7 @@ def test_run_waits_for_a_window_that_is_long_enough() -> None:
     assert isinstance(found, Wait)
     assert found.until == 48 * HOUR
     never = predict_calendar((DEV,), [member("dev-1", schedule=nights, seconds=5 * HOUR)], 0.0)
-    assert (never[0].starts_at, "No window within a year is open" in never[0].reason) == (
+    assert (never[0].starts_at, "No window within a year is long enough" in never[0].reason) == (
         None,
         True,
     )

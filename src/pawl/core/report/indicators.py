@@ -124,8 +124,8 @@ def _etcd(etcd: EtcdStats) -> Iterator[Indicator]:
         f"{etcd.lost} of {etcd.acked:,}",
         "0",
         False if etcd.lost else none_lost or None,
-        f"{etcd.lost} of {etcd.acked:,} acknowledged etcd writes were lost (checked on "
-        f"{etcd.read_back_from} members)",
+        # is_data_integrity_failure recognizes the description by WRITES_LOST.
+        f"{etcd.lost} of {etcd.acked:,} {WRITES_LOST} (checked on {etcd.read_back_from} members)",
     )
     name = "etcd writes failed by their deadline"
     ok = etcd.failed == 0 if wrote else None
