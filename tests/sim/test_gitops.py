@@ -158,9 +158,7 @@ async def test_missed_target_is_promoted_only_when_accepted_by_name(repo: Repo) 
     text = repo.git("log", "-1", "--format=%b", promotion.branch)
     assert "Accepted by the author of this commit: dev has \\*old\\* disks" in text
     session.prober = SlowRequestProber(lost=1)  # type: ignore[assignment]
-    with pytest.raises(
-        Refused, match=r"1 of 1 acknowledged etcd writes were lost.*cannot be accepted"
-    ):
+    with pytest.raises(Refused, match=r"1 of 1 acknowledged etcd writes lost.*cannot be accepted"):
         promote(session, git, "dev", to, "prod", {slow: "", WRITES_LOST: "it was not needed"})
 
 
@@ -210,9 +208,7 @@ async def test_failure_in_an_earlier_run_still_blocks_promotion(repo: Repo) -> N
 
     session.prober = FirstRunProber(lost=1)  # type: ignore[assignment]
     slow = {"API through the load balancer, new connections: latency": "old disks"}
-    with pytest.raises(
-        Refused, match=r"1 of 1 acknowledged etcd writes were lost.*cannot be accepted"
-    ):
+    with pytest.raises(Refused, match=r"1 of 1 acknowledged etcd writes lost.*cannot be accepted"):
         promote(session, git, "dev", repo.config("prod"), "prod", slow)
     session.prober = FirstRunProber()  # type: ignore[assignment]
     promotion = promote(session, git, "dev", repo.config("prod"), "prod", slow)
