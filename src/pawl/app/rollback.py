@@ -37,7 +37,7 @@ AUTOMATIC_ROLLBACK_ACTOR = "policy.metric_checks.on_fail"
 
 
 class RollbackSelection(msgspec.Struct, frozen=True, kw_only=True):
-    """The way of rolling back an upgrade run that was selected, and the available alternatives."""
+    """The rollback path selected for an upgrade run, and the other available rollback paths."""
 
     run: str
     selected: RollbackProcedure

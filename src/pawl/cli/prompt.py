@@ -1,4 +1,4 @@
-"""Ask the operator a yes-or-no question without blocking the event loop."""
+"""Prompt the operator for a yes-or-no answer without blocking the event loop."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ class PlainConsole(Console):
         super().__init__(markup=False, emoji=False, highlight=False, **options)
 
     def render_str(self, text: str, **how: Any) -> Text:
-        """Before text is laid out, escape its control characters and add the user's command-line
+        """Before text is rendered, escape its control characters and add the user's command-line
         options to the pawl commands that it suggests."""
         return super().render_str(escape_controls(with_user_options(text)), **how)
 

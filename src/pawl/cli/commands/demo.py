@@ -78,8 +78,8 @@ class Presenter:
 
 def _upgrade(show: Presenter) -> None:
     show.explain(
-        "Plan the upgrade, run it and report on it. Without --yes, pawl asks before it starts, and "
-        "again at the point of no return."
+        "Plan the upgrade, run it and report on it. Without --yes, pawl prompts before it starts, "
+        "and again at the point of no return."
     )
     show.pawl("upgrade", *TARGET, "--yes")
     show.suggest(
@@ -130,7 +130,7 @@ def _sandbox(show: Presenter) -> None:
     show.suggest(
         ("pawl status", "versions and health"),
         (f"pawl plan --to {NEW}", "changes nothing"),
-        (f"pawl upgrade --to {NEW}", "asks before it starts; try Ctrl-C during the run"),
+        (f"pawl upgrade --to {NEW}", "prompts before it starts; try Ctrl-C during the run"),
     )
 
 

@@ -41,11 +41,11 @@ async def upgrade(
     probe: bool = True,
     config: ConfigFile = None,
 ) -> int:
-    """Plan an upgrade, ask for confirmation, run it, and print a summary of the report.
+    """Plan an upgrade, prompt for confirmation, run it, and print a summary of the report.
 
     This command combines `pawl plan`, `pawl approve`, `pawl run` and `pawl report`. Use the
-    separate commands for more options, or if another person approves the plan. pawl asks again at
-    each point of no return, and pauses the run if you decline. Without a terminal and without
+    separate commands for more options, or if another person approves the plan. pawl prompts again
+    at each point of no return, and pauses the run if you decline. Without a terminal and without
     --yes, pawl prints the plan and exits with code 1.
 
     The exit codes are those of `pawl run`, except that a completed run also returns 1 if it missed
@@ -64,7 +64,7 @@ async def upgrade(
     etcd
         The target etcd minor version or release, or `keep`, as in `pawl plan`.
     yes
-        Approve the plan and all of its points of no return without asking.
+        Approve the plan and all of its points of no return without prompting.
     probe
         Measure the user impact, as in `pawl run`.
     """
@@ -111,7 +111,7 @@ def _require_finished(latest: RunState) -> None:
 async def _confirm_plan(plan: Plan) -> bool:
     """Return whether the operator confirms the plan. If not, print how to run it later."""
     if not is_interactive():
-        print("Cannot ask for confirmation without a terminal; pass --yes.", file=sys.stderr)
+        print("Cannot prompt for confirmation without a terminal; pass --yes.", file=sys.stderr)
     elif await confirm(f"Upgrade the cluster {plan.cluster}?"):
         return True
     digest = plan.digest[:12]

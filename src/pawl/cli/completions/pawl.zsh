@@ -38,7 +38,7 @@ _cyclopts_pawl() {
         'demo:Upgrade a simulated cluster in a few seconds, without root or network access.'
         'init:Generate a pawl.yaml by inspecting the cluster over its API and SSH, and list a…'
         'status:Show the live version and health of every component, querying each one directly.'
-        'upgrade:Plan an upgrade, ask for confirmation, run it, and print a summary of the repor…'
+        'upgrade:Plan an upgrade, prompt for confirmation, run it, and print a summary of the re…'
         'plan:Create an upgrade plan, and show its duration, downtime, points of no return an…'
         'workloads:Show how each pod will be moved off the old nodes, and what would block the mov…'
         'waive:Accept a blocker, so that it no longer prevents a plan.'
@@ -1563,8 +1563,8 @@ _cyclopts_pawl() {
           _arguments \
             '*--to[The target Kubernetes minor version (1.37) or release (1.37.0).]:to' \
             '*--etcd[The target etcd minor version or release, or keep, as in pawl plan.]:etcd' \
-            '--yes[Approve the plan and all of its points of no return without asking.]' \
-            '-y[Approve the plan and all of its points of no return without asking.]' \
+            '--yes[Approve the plan and all of its points of no return without prompting.]' \
+            '-y[Approve the plan and all of its points of no return without prompting.]' \
             '--probe[Measure the user impact, as in pawl run.]' \
             '--no-probe[Measure the user impact, as in pawl run.]' \
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \

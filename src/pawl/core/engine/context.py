@@ -192,8 +192,7 @@ class Context:
         return self._record.view().step(self.step.id).moved
 
     def rollback_advice(self) -> str:
-        """Return a sentence that tells the operator how the upgrade can be rolled back from its
-        current state."""
+        """Return a sentence that describes how to roll back the upgrade from its current state."""
         return paths.rollback_advice(self.plan, self._record.view(), self.state)
 
     def waiting(self, why: str) -> None:

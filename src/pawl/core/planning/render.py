@@ -119,7 +119,7 @@ def points_of_no_return(plan: Plan) -> list[str]:
 
 
 def prediction_sources(plan: Plan) -> str:
-    """Return a line that says where the plan's step duration estimates come from (earlier runs or
+    """Return a line that names the sources of the plan's step duration estimates (earlier runs or
     settings), or "" if all are built-in defaults."""
     counts = Counter(str(s.estimate_source) for s in plan.steps)
     sources = {"runs": "earlier runs of this cluster", "setting": "policy.durations"}

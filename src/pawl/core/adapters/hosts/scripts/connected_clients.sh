@@ -6,7 +6,7 @@ while [ "$i" -lt "$2" ]; do
 	ss -Htn state connected "( sport = :$1 )"
 	sleep 0.1
 	i=$((i + 1))
-done | awk -v asks="$3" -v through="${SSH_CONNECTION%% *}" '{
+done | awk -v ignored="$3" -v ssh_client="${SSH_CONNECTION%% *}" '{
 	here = $(NF - 1)
 	peer = $NF
 	gsub(/[][]|::ffff:/, "", here)
@@ -14,7 +14,7 @@ done | awk -v asks="$3" -v through="${SSH_CONNECTION%% *}" '{
 	from = peer
 	sub(/:[0-9]+$/, "", here)
 	sub(/:[0-9]+$/, "", from)
-	if (from == here || from == asks || from == through || peer in seen) next
+	if (from == here || from == ignored || from == ssh_client || peer in seen) next
 	seen[peer] = 1
 	print peer
 }'

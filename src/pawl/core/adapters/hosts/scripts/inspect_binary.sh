@@ -2,8 +2,8 @@
 # usage: sh -c SCRIPT sh BINARY NAME... (after digest.sh)
 # shellcheck disable=SC2164
 [ -x "$1" ] || exit 0
-said=$(timeout 10 "$1" --version 2>&1 </dev/null | head -n 1)
-echo "${said:-nothing}"
+version=$(timeout 10 "$1" --version 2>&1 </dev/null | head -n 1)
+echo "${version:-nothing}"
 cd -- "$(dirname -- "$1")"
 shift
 for name; do
