@@ -127,7 +127,7 @@ async def test_both_snapshots_are_offered_after_the_point_of_no_return() -> None
     newer, older = (await find_rollback_options(cluster.session(), RUN)).paths
     assert newer.to_step == f"{HOP}/backup-before-control-plane-finalize"
     assert older.to_step == f"{HOP}/backup-before-canary"
-    assert ["best effort" in way.path.description for way in (newer, older)] == [True, False]
+    assert ["canary's writes" in o.path.description for o in (newer, older)] == [True, False]
 
 
 @LAYOUTS

@@ -97,7 +97,7 @@ def test_suspended_worker_leaves_its_runs_to_the_worker_that_took_over(
         with worker(fleet) as second:
             until(lambda: outcomes(tmp_path) == 3 * ["done"], second)
             sleeper.send_signal(signal.SIGCONT)
-            until(lambda: "another process has this cluster" in log.read_text(), sleeper)
+            until(lambda: "another process owns this cluster" in log.read_text(), sleeper)
         assert outcomes(tmp_path) == 3 * ["done"]
     assert [_simfleet.safety_violations(cluster) for cluster in changed(tmp_path)] == [[], [], []]
 

@@ -135,7 +135,7 @@ def drained() -> ClusterState:
 
 def stopped_mid_upgrade(component: str, name: str, versions: tuple[str, ...]) -> ClusterState:
     ready = {v: {} for v in versions}
-    s = edits.installed(edits.stopped(cluster(), name, component), name, component, staged=ready)
+    s = edits.installed(cluster(), name, component, running_version="", state="down", staged=ready)
     return replace(
         s,
         members=tuple(

@@ -70,14 +70,13 @@ def installed(state: ClusterState, name: str, component: str, /, **changes: obje
 
 def started(state: ClusterState, name: str, component: str, version: str) -> ClusterState:
     """Mark the component as running on the host at this version."""
-    return installed(
-        state, name, component, selected_version=version, running_version=version, state="up"
-    )
+    versions = {"selected_version": version, "running_version": version}
+    return installed(state, name, component, **versions, state="up", stopped_by_pawl=False)
 
 
 def stopped(state: ClusterState, name: str, component: str) -> ClusterState:
-    """Mark the component as stopped cleanly on the host."""
-    return installed(state, name, component, running_version="", state="down")
+    """Mark the component as stopped by a step, which leaves a record of the stop on the host."""
+    return installed(state, name, component, running_version="", state="down", stopped_by_pawl=True)
 
 
 def emulation(state: ClusterState, name: str, component: str, minor: str) -> ClusterState:

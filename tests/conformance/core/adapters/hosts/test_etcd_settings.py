@@ -158,9 +158,9 @@ async def test_debian_unit_takes_settings_from_variables(tmp_path: Path) -> None
         settings=settings,
     )
     binaries = (binary, SurveyedComponent(component="kube-apiserver"))
-    seen = SurveyedHost(name="a", components=binaries)
+    host = SurveyedHost(name="a", components=binaries)
     layout, reasons = detect_layout(
-        [DiscoveredHost(name="a", address="a", roles=("control-plane", "etcd"), seen=seen)]
+        [DiscoveredHost(name="a", address="a", roles=("control-plane", "etcd"), surveyed=host)]
     )
     assert (layout["binaries"]["etcd"]["variable"], reasons) == ("ETCD_", [])
 

@@ -550,5 +550,5 @@ def test_fleet_manifests_are_accepted_in_a_restricted_namespace(api: Api, tmp_pa
     output = result("apply", "--dry-run=server", "--validate=strict", "-f", fleet)
     assert output.splitlines() == [
         f"{created} created (server dry run)"
-        for created in ("service/page", "deployment.apps/page", "deployment.apps/worker")
+        for created in ("service/web-ui", "deployment.apps/web-ui", "deployment.apps/worker")
     ]
