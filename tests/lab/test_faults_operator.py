@@ -224,7 +224,7 @@ def test_suspended_runner_is_fenced_after_a_takeover(etcd_cluster: Cluster) -> N
 
     other = cluster.elsewhere()
     other.plan(*ETCD_UPGRADE)
-    eventually("the Lease expires", lambda: "is working on" not in other.run(ok=(0, 2)))
+    eventually("the Lease expires", lambda: "is working on" not in other.run(ok=(0, BUSY)))
     assert set(cluster.etcd_versions().values()) == {NEW}
     time.sleep(max(0.0, slept + 60 - time.monotonic()))
 

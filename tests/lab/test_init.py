@@ -17,7 +17,7 @@ def assert_init_matches_lab(lab: Lab, at: Path) -> None:
     assert written["load_balancer"] == {"host": "lb"}
     assert written.get("layout", {}).get("kind", "units") == known.layout.kind
     assert {f.stat().st_mode & 0o777 for f in (at / "pki").iterdir()} == {0o600}
-    assert "complete" in pawl(at, "status")
+    assert " s, complete" in pawl(at, "status")
 
 
 def test_init_discovers_a_systemd_cluster(small_lab: Lab, tmp_path: Path) -> None:
