@@ -19,7 +19,10 @@ from pawl.core.ports.artifacts import Artifact, ArtifactProgress
 pytestmark = [pytest.mark.lab, pytest.mark.full]
 
 
-def test_etcd_is_built_from_modules_and_runs(tmp_path: Path) -> None:
+def test_etcd_is_built_from_modules_and_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("PAWL_GO_CACHE", raising=False)  # only private caches are removed
     seen: list[ArtifactProgress] = []
     store = artifact_store(
         ArtifactsConfig(sources=("cache", "lab.sources.gobuild:SingleBuild")),
@@ -54,5 +57,5 @@ def test_etcd_is_built_from_modules_and_runs(tmp_path: Path) -> None:
     counted = [p for p in seen if p.transient and p.text.endswith(" packages")]
     assert counted
     assert any(p.eta is not None for p in counted)
-    assert not (tmp_path / "artifacts" / "go").exists()
+    assert not (tmp_path / "artifacts" / "pawl-go-caches").exists()
     assert list((tmp_path / "artifacts" / "tmp").iterdir()) == []
