@@ -109,7 +109,7 @@ def test_past_date_does_not_use_later_patches() -> None:
 def test_failed_refresh_still_prints_the_advice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    monkeypatch.setenv("PAWL_CACHE", str(tmp_path))
     monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:9")  # nothing listens on this port
     assert command(current="1.36.0", at=default_release_data().as_of, refresh=True) == 3
     captured = capsys.readouterr()
@@ -123,7 +123,7 @@ def test_release_date_is_kept_across_refreshes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The site lists no release dates, so each refresh used to reset the release's age."""
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    monkeypatch.setenv("PAWL_CACHE", str(tmp_path / "cache"))
     for minor, newest in (("1.36", "1.36.6"), ("1.37", "1.37.3"), ("1.38", "1.38.0")):
         (tmp_path / f"stable-{minor}.txt").write_text(f"v{newest}")
     with release_server(tmp_path) as url:
@@ -205,7 +205,7 @@ def test_running_versions_come_from_the_state() -> None:
 def test_command_works_offline_and_shows_the_data_age(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    monkeypatch.setenv("PAWL_CACHE", str(tmp_path))
     day = str(
         datetime.date.fromisoformat(default_release_data().as_of) + datetime.timedelta(days=27)
     )
