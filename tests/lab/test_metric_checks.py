@@ -52,7 +52,7 @@ def lab(lab_maker: Callable[..., Lab]) -> Lab:
     cluster.up(lab_spec(cluster.name, NEW, "3.6", workers=0, scrape=1.0))
     with ThreadPoolExecutor() as pool:
         for future in [
-            pool.submit(cluster.add, name, "worker", versions={"kubernetes": OLD})  # type: ignore[arg-type]
+            pool.submit(cluster.add, name, "worker", versions={"kubernetes": OLD})
             for name in WORKERS
         ]:
             future.result()

@@ -192,12 +192,12 @@ def test_invalid_query_is_rejected_with_the_server_error(live: str) -> None:
 
 
 def test_every_shipped_query_is_accepted(live: str) -> None:
-    for gate in CATALOG:
-        query = gate.query.replace("$window", "60s")
+    def last_minute(query: str) -> Any:
         now = time.time()
-        assert (
-            query_prometheus(live, lambda m, q=query, n=now: m.range(q, n - 60, n, 15.0)) == ()
-        ), gate.name  # type: ignore[misc]
+        return query_prometheus(live, lambda m: m.range(query, now - 60, now, 15.0))
+
+    for check in CATALOG:
+        assert last_minute(check.query.replace("$window", "60s")) == (), check.name
 
 
 def test_rule_is_evaluated_while_its_alert_is_pending(live: str) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -40,6 +41,10 @@ def at(instant: tuple[str, str, str], event: Event) -> bool:
     )
 
 
+def at_any(instants: list[tuple[str, str, str]], event: Event) -> bool:
+    return any(at(instant, event) for instant in instants)
+
+
 def custom_taints(node: dict[str, Any]) -> list[str]:
     """Return the node's taint keys, except those that Kubernetes sets for node conditions."""
     keys = [str(t["key"]) for t in node["taints"]]
@@ -62,7 +67,7 @@ def test_upgrade_completes_after_a_kill_in_every_phase(cluster: Lab, tmp_path: P
         # A disk stall can move the leader before pawl does, which skips that kill point.
         now = left[: 2 if left[0] == MAY_BE_DONE else 1]
         run = PawlRun(pawl, "--no-probe")
-        met = run.kill_at(lambda e, now=now: any(at(instant, e) for instant in now))
+        met = run.kill_at(partial(at_any, now))
         events += run.seen
         if met is None:
             break

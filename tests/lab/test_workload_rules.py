@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -136,7 +137,7 @@ async def running(cluster: Cluster, app: str, count: int) -> list[Any]:
         found = await cluster.pods(app)
         return found if sum(p.status.phase == "Running" for p in found) == count else []
 
-    return await cluster.until(f"{count} pods of {app} run", all_of_them)
+    return list(await cluster.until(f"{count} pods of {app} run", all_of_them))
 
 
 async def test_allowed_disruptions_match_the_prediction(cluster: Cluster) -> None:
@@ -306,7 +307,7 @@ async def test_pods_predicted_to_be_unschedulable_stay_pending(cluster: Cluster)
             (target,) = [
                 p for p in await kube.pods_on(pod.spec.node_name) if p.uid == pod.metadata.uid
             ]
-            await cluster.until("it is evicted", lambda pod=target: gone(kube, pod))
+            await cluster.until("it is evicted", partial(gone, kube, target))
             await asyncio.sleep(0.3)
 
         async def replaced(app: str = app, replicas: int = replicas) -> bool:

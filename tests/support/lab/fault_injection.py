@@ -77,8 +77,10 @@ def merged(base: Mapping[str, Any], over: Mapping[str, Any]) -> dict[str, Any]:
     found = dict(base)
     for key, value in over.items():
         inner = found.get(key)
-        nested = isinstance(inner, Mapping) and isinstance(value, Mapping)
-        found[key] = merged(inner, value) if nested else value
+        if isinstance(inner, Mapping) and isinstance(value, Mapping):
+            found[key] = merged(inner, value)
+        else:
+            found[key] = value
     return found
 
 
@@ -432,7 +434,11 @@ class Writer:
         """Return the acknowledged keys that are missing from a linearizable read."""
         end = self._prefix[:-1] + chr(ord(self._prefix[-1]) + 1)
         encoded = [b64encode(t.encode()).decode() for t in (self._prefix, end)]
-        body = {"key": encoded[0], "range_end": encoded[1], "keys_only": True}
+        body: dict[str, str | bool] = {
+            "key": encoded[0],
+            "range_end": encoded[1],
+            "keys_only": True,
+        }
         found: list[Any] = []
 
         def read() -> bool:

@@ -63,7 +63,7 @@ class BreakpointHook:
 
     @staticmethod
     async def _line() -> str:
-        line = await anyio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
+        line: str = await anyio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
         if not line:
             raise SystemExit("standard input was closed while the run was paused at a breakpoint")
         return line
