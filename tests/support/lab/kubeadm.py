@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 from typing import Any
 
@@ -15,6 +16,12 @@ from support.lab.pawl_process import Event, Pawl, PawlRun
 KUBECTL = ("kubectl", "--kubeconfig=/etc/kubernetes/admin.conf")
 PROBES = {"etcd_writes_per_second": 15, "service_per_second": 1}
 """Prober rates that are reduced to save CPU. The API request rate is unchanged."""
+TEMPLATE_CHANGES = {
+    "1.34": r"creationTimestamp: null|ports:|- containerPort: \d+|name: probe-port|protocol: TCP"
+    r"|port: (\d+|probe-port)"
+}
+"""The manifest lines that a kubeadm release writes differently from its predecessor. pawl keeps the
+existing manifests, so `kubeadm upgrade diff` reports these lines."""
 
 
 def kubeadm_config(cluster: Cluster) -> dict[str, Any]:
@@ -28,6 +35,14 @@ def images(cluster: Cluster, namespace: str, selector: str) -> set[str]:
     pods = json.loads(cluster.ssh("cp-1", *KUBECTL, *words))["items"]
     active = [pod for pod in pods if "deletionTimestamp" not in pod["metadata"]]
     return {pod["spec"]["containers"][0]["image"].rpartition("/")[2] for pod in active}
+
+
+def manifest_drift(cluster: Cluster, host: str, version: str) -> list[str]:
+    """Return the manifest lines that kubeadm would change, apart from its template changes."""
+    expected = TEMPLATE_CHANGES.get(version.rpartition(".")[0], "")
+    diff = cluster.ssh(host, "kubeadm", "upgrade", "diff").splitlines()
+    changed = (line for line in diff if re.match(r"[-+](?!-- /|\+\+ new)", line))
+    return [line for line in changed if not re.fullmatch(expected, line[1:].strip())]
 
 
 def is_second_member_stop(event: Event) -> bool:
@@ -59,8 +74,7 @@ def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str) -> 
     assert not any(n["unschedulable"] for n in after["nodes"])
     assert {b["admin"] for b in after["balancer"]} == {"ready"}
     for host in ("cp-1", "cp-2", "cp-3"):
-        diff = cluster.ssh(host, "kubeadm", "upgrade", "diff").splitlines()
-        assert [line for line in diff if line.startswith(("+", "-"))] == [], diff
+        assert manifest_drift(cluster, host, target) == []
 
     done = Counter(
         (e["step"], e["effect"], e["target"])

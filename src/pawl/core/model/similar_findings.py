@@ -85,5 +85,5 @@ def merge_reasons(messages: Iterable[str]) -> list[str]:
     pairs = []
     for reason in messages:
         subject, _, text = reason.partition(": ")
-        pairs.append((subject, text) if subject.startswith("PAWL-") else ("", reason))
+        pairs.append((subject, text) if text and subject.startswith("PAWL-") else ("", reason))
     return [f"{subject}: {text}" if subject else text for subject, text in merge_similar(pairs)]

@@ -55,3 +55,8 @@ def test_findings_with_different_measurements_are_merged() -> None:
 )  # fmt: skip
 def test_different_findings_stay_separate(different: tuple[str, str]) -> None:
     assert merge_reasons(different) == list(different)
+
+
+def test_reason_without_a_subject_is_printed_unchanged() -> None:
+    reason = "PAWL-P008 The plan has no step x. Run `pawl rollback` to list the rollback paths."
+    assert Refused([reason]).args[0] == f"refused:\n  - {reason}"
