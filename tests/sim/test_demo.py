@@ -84,6 +84,10 @@ def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Pa
         assert text in output
     assert "Findings" not in output.partition("> preflight")[0]
     assert versions(tmp_path) == ({NEW}, {NEW})
+    assert "could not be measured" in pawl(tmp_path, "report", code=3)
+    preview = pawl(tmp_path, "rollback")
+    assert f"API servers   3 on {NEW}\n" in preview
+    assert f"kubelets      3 on {NEW}, 3 on {OLD}\n" in preview
     pawl(tmp_path, "rollback", "--yes")
     assert versions(tmp_path) == ({NEW}, {OLD, NEW})
     assert "Nodes" in pawl(tmp_path, "plan", "--to", NEW)

@@ -27,6 +27,7 @@ from pawl.app.rollback_paths import (
 from pawl.app.selection import new_run_id, run_or_latest
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED
 from pawl.core.planning.rollback.paths import RollbackOption
@@ -37,9 +38,13 @@ AUTOMATIC_ROLLBACK_ACTOR = "policy.metric_checks.on_fail"
 
 
 class RollbackSelection(msgspec.Struct, frozen=True, kw_only=True):
-    """The rollback path selected for an upgrade run, and the other available rollback paths."""
+    """The rollback path selected for an upgrade run, and the other available rollback paths.
+
+    `state` is the cluster state from which the paths were derived.
+    """
 
     run: str
+    state: ClusterState
     selected: RollbackProcedure
     alternatives: tuple[RollbackOption, ...]
 
@@ -76,7 +81,9 @@ async def find_rollback(cluster: Cluster, run: str = "", to_step: str = "") -> R
     if selected.plan is not None:
         journal.save_plan(selected.plan)
     alternatives = tuple(w for w in found.paths if w.to_step != selected.option.to_step)
-    return RollbackSelection(run=run_id, selected=selected, alternatives=alternatives)
+    return RollbackSelection(
+        run=run_id, state=found.state, selected=selected, alternatives=alternatives
+    )
 
 
 async def run_rollback(
@@ -160,12 +167,12 @@ async def roll_back_if_checks_failed(
     return msgspec.structs.replace(result, rollback=rollback_result)
 
 
-def describe_rollback_paths(ways: tuple[RollbackOption, ...], run: str) -> list[str]:
-    """Return one line per available rollback path, including the command that selects it."""
+def describe_rollback_paths(options: tuple[RollbackOption, ...], run: str) -> list[str]:
+    """Return two lines of text for each rollback path: its effect, and the command to select it."""
     return [
-        f"available: pawl rollback {run}{f' --to-step {way.to_step}' if way.to_step else ''}   "
-        f"({way.path.name}: {way.path.description})"
-        for way in ways
+        f"Alternative: {option.path.description}\n    pawl rollback {run}"
+        + (f" --to-step {option.to_step}" if option.to_step else "")
+        for option in options
     ]
 
 

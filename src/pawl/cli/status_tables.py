@@ -121,15 +121,17 @@ def _layers(state: ClusterState) -> Iterator[Table]:
             f"{format_bytes(m.db_in_use)} of {format_bytes(m.db_size)}",
         )
     yield etcd
-    api = _table("API servers", "host", "version", "emulates", "compatible from", "ready", "load")
+    api = _table(
+        "API servers", "host", "version", "emulates", "compatible from", "ready", "requests"
+    )
     for a in state.api_servers:
-        passing = sum(c.ok for c in a.checks)
+        checks = f" ({sum(c.ok for c in a.checks)}/{len(a.checks)} checks)" if a.checks else ""
         api.add_row(
             a.host,
             a.version or "?",
             a.emulation_version or "-",
             a.min_compatibility_version or "-",
-            f"{'yes' if a.ready else 'NO'} {passing}/{len(a.checks)}",
+            f"{'yes' if a.ready else 'NO'}{checks}",
             "-" if a.inflight is None else str(a.inflight),
         )
     yield api
@@ -163,7 +165,7 @@ def _layers(state: ClusterState) -> Iterator[Table]:
             " ".join(f"{t.key}:{t.effect}" for t in n.taints),
         )
     yield nodes
-    hosts = _table("Hosts", "host", "roles", "runs", "cgroup", "clock", "least free", "next expiry")
+    hosts = _table("Hosts", "host", "roles", "runs", "cgroup", "clock", "free disk", "certs expire")
     for h in state.hosts:
         expiry = min((c.not_after for c in h.certificates if c.expiry != "harmless"), default=None)
         offset = h.clock_offset

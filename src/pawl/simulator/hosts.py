@@ -120,7 +120,7 @@ class SimHosts(SimPort):
     ) -> str:
         await self.guarded(host, epoch)
         await self._process.spend(0.7)
-        return f"Restored on {host}: 1000 keys at revision {expected_revision}."
+        return f"Test restore on {host}: 1000 keys at revision {expected_revision}."
 
 
 def coredns_of(kubernetes: str) -> str:

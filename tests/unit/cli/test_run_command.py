@@ -279,6 +279,7 @@ def test_restore_script_is_not_printed_as_json_output(
     )
     found = RollbackSelection(
         run="run-1",
+        state=cluster(),
         selected=RollbackProcedure(option=option, commands="#!/bin/sh\nreboot"),
         alternatives=(),
     )

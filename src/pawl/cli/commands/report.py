@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -66,6 +67,11 @@ def report(
         print(run_report.verdict.summary)
         print(f"Report: {out / 'report.html'} (also .md, .json and .svg)")
     if run_report.verdict.ok is None:
+        print(
+            f"The exit code is {exit_codes.INCOMPLETE} because the result is inconclusive: the run "
+            "is unfinished, a metric check failed, or something could not be measured.",
+            file=sys.stderr,
+        )
         return exit_codes.INCOMPLETE
     return exit_codes.DONE if run_report.verdict.ok else exit_codes.FINDINGS
 

@@ -18,7 +18,8 @@ from pawl.cli.identity import current_operator
 from pawl.cli.options import OUTPUT, ConfigFile, ProgressFormat
 from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
 from pawl.core.model.errors import Refused
-from pawl.core.model.plan import encode
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan, encode
 from pawl.core.planning import render
 
 
@@ -66,29 +67,23 @@ async def rollback(
         if rollback_plan is None:
             return _print_restore_script(selection, output, yes=yes)
         if output != "json":
-            warnings = render.findings(rollback_plan.findings)
-            print(
-                "\n".join(
-                    [*render.summary(rollback_plan), *warnings, "", render.table(rollback_plan)]
-                )
-            )
+            _print_preview(rollback_plan, selection.state)
         elif not yes:
             print(encode(rollback_plan).decode().rstrip())
         if procedure.restore_follows:
             command = f"pawl rollback {selection.run} --to-step {procedure.option.to_step}"
-            _print_stderr(f"afterward, restore the snapshot. To print the commands: {command}")
+            _print_stderr(f"Afterward, restore the snapshot. To print the commands: {command}")
         if not yes:
             for line in describe_rollback_paths(selection.alternatives, selection.run):
                 _print_stderr(line)
+            digest = rollback_plan.digest[:12]
             selected = " ".join(filter(None, (run, to_step and f"--to-step {to_step}", "--yes")))
             print(
-                f"to run this rollback: pawl approve {rollback_plan.digest[:12]} && pawl run "
-                f"{rollback_plan.digest[:12]}   (or pawl rollback {selected})",
+                f"\nTo run this rollback: pawl rollback {selected}\n"
+                f"To approve it separately: pawl approve {digest} && pawl run {digest}",
                 file=sys.stderr if output == "json" else sys.stdout,
             )
             return 0
-        if output != "json":
-            print()
         screen = RunScreen(output)
         result = await run_rollback(
             session,
@@ -100,6 +95,13 @@ async def rollback(
             probe=probe,
         )
         return exit_code(result)
+
+
+def _print_preview(plan: Plan, state: ClusterState) -> None:
+    """Print a rollback plan and the resulting versions, which show what is not rolled back."""
+    lines = [*render.summary(plan), *render.findings(plan.findings), "", render.table(plan)]
+    lines += ["", "Versions after this rollback:", *render.versions_after(plan, state), ""]
+    print(*lines, sep="\n", flush=True)  # must precede the alternatives on standard error
 
 
 def _print_restore_script(

@@ -17,6 +17,7 @@ from pawl.core.drain.planning.obstacles import RESOLUTIONS
 from pawl.core.model.actions import InstallAddOn, PointOfNoReturn, SetAddOnImages, Soak
 from pawl.core.model.durations import format_duration
 from pawl.core.model.facts.add_ons import name_of
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Phase, Plan, Step
 from pawl.core.model.plural import counted
@@ -179,9 +180,31 @@ def columns(plan: Plan) -> list[tuple[str, str, str, str, str]]:
 
 
 def table(plan: Plan) -> str:
-    """Return the plan's steps as a plain-text table."""
-    head = ("#", "STEP", "TIME", "ROLLBACK", "APPROVAL")
-    return "\n".join(aligned([head, *columns(plan)]))
+    """Return the plan's steps as a plain-text table, without the columns that are empty."""
+    rows = [("#", "STEP", "TIME", "ROLLBACK", "APPROVAL"), *columns(plan)]
+    used = [column for column in zip(*rows, strict=True) if any(column[1:])]
+    return "\n".join(aligned([*zip(*used, strict=True)]))
+
+
+def versions_after(plan: Plan, state: ClusterState) -> list[str]:
+    """Return one line per kind of component, with the versions that it runs after the plan.
+
+    For example, "kubelets  3 on 1.36.8, 3 on 1.37.2". `state` is the state before the plan.
+    """
+    for step in plan.steps:
+        state = step.action.after(state)
+    versions = {
+        "etcd members": Counter(m.version for m in state.members),
+        "API servers": Counter(a.version for a in state.api_servers),
+        "controllers": Counter(c.version for c in state.controllers),
+        "kubelets": Counter(n.kubelet for n in state.nodes),
+    }
+    rows = [
+        (kind, ", ".join(f"{n} on {v or 'an unknown version'}" for v, n in counts.most_common()))
+        for kind, counts in versions.items()
+        if counts
+    ]
+    return aligned(rows, indent="  ")
 
 
 def aligned(rows: Sequence[Sequence[str]], indent: str = "") -> list[str]:

@@ -58,7 +58,7 @@ def _byline(report: Report) -> str:
     return (
         f"Run {report.run} · plan {report.plan[:12]} · {report.operator} · "
         f"{format_run_time(report)} · "
-        f"{report.effects} effects · resumed {counted(report.resumed, 'time')}"
+        f"{report.effects} changes · resumed {counted(report.resumed, 'time')}"
     )
 
 

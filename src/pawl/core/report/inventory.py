@@ -64,7 +64,7 @@ def _describe_components(state: ClusterState) -> dict[tuple[str, str], str]:
         tail = f", {', '.join(marks)}" if marks else ""
         descriptions["node", n.name] = f"kubelet {n.kubelet or 'unknown'}{proxy}{tail}"
     for b in state.balancer:
-        descriptions["balancer member", b.host or b.name] = f"{b.admin}, {b.check}"
+        descriptions["load balancer member", b.host or b.name] = f"{b.admin}, {b.check}"
     for w in state.workloads:
         descriptions["workload", f"{w.namespace}/{w.name}"] = f"{w.ready} of {w.desired} ready"
     return descriptions

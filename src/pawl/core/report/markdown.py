@@ -51,7 +51,7 @@ def render(report: Report, *, summary: bool = False) -> str:
     plan, effects = (
         (
             f", plan `{report.plan[:12]}`",
-            f", {report.effects} effects, resumed {counted(report.resumed, 'time')}",
+            f", {report.effects} changes, resumed {counted(report.resumed, 'time')}",
         )
         if report.plan
         else ("", "")

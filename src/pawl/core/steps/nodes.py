@@ -95,7 +95,7 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
     await static_pods.rejoin(ctx, host, action)
     await uncordon(ctx, name)
     moved = counted(ctx.pods_moved(), "pod", "were")
-    return f"node {name} runs kubelet {action.target}; {moved} moved for it."
+    return f"node {name} runs kubelet {action.target}; {moved} moved."
 
 
 def is_unchanged(action: UpgradeNode, state: ClusterState) -> bool:

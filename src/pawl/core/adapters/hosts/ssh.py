@@ -280,7 +280,7 @@ class SshHosts:
                 f"the snapshot restored on {host} contains {keys} keys at revision {revision}, "
                 f"but revision {expected_revision} was expected; take a new snapshot"
             )
-        return f"Restored on {host}: {keys} keys at revision {revision}"
+        return f"Test restore on {host}: {keys} keys at revision {revision}"
 
     async def _snapshot_tool(self, host: str, tools: Collection[str]) -> str:
         """Return the path of an etcdutl binary on the host, or else of an etcdctl binary, whose

@@ -795,4 +795,4 @@ async def test_snapshot_of_etcd_3_4_is_verified_with_the_staged_etcdutl(
     with pytest.raises(StepFailed, match="no etcdutl"):
         await hosts.restore_snapshot("h1", snapshot, 7, 1, {"0" * 64})
     message = await hosts.restore_snapshot("h1", snapshot, 7, 1, known)
-    assert message == "Restored on h1: 3 keys at revision 7"
+    assert message == "Test restore on h1: 3 keys at revision 7"
