@@ -71,11 +71,12 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
-    """The upgrade that the operator requested. The Kubernetes and etcd versions are exact releases,
-    or "" to leave that product unchanged."""
+    """The upgrade that the operator requested. The Kubernetes, etcd and containerd versions are
+    exact releases, or "" to leave that product unchanged."""
 
     kubernetes: OptionalVersion = ""
     etcd: OptionalVersion = ""
+    containerd: OptionalVersion = ""
     etcd_strategy: Literal["in-place", "replace"] = "in-place"
     control_plane_strategy: Literal["in-place", "replace"] = "in-place"
     node_strategy: Literal["in-place", "replace"] = "in-place"
@@ -106,6 +107,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         }
         etcd = self.etcd or self.requested.get("etcd", "")
         given = [("--to", self.kubernetes), ("--etcd", etcd), ("--pool", self.pool)]
+        given += [("--containerd", self.containerd)]
         given += [("--only", part) for part in self.only]
         given += [
             ("--strategy", f"{p}={strategy}")
