@@ -16,6 +16,7 @@ from pawl.core.ports.artifacts import Artifacts
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.etcd import Etcd
+from pawl.core.ports.hooks import Hooks
 from pawl.core.ports.hosts import Hosts, Kubeadm, Runtime
 from pawl.core.ports.journal import Journal
 from pawl.core.ports.kube import Kube, LeaderLeases
@@ -57,6 +58,8 @@ class ClusterPorts(Protocol):
     def kube(self) -> Kube: ...
     @property
     def add_ons(self) -> AddOns: ...
+    @property
+    def hooks(self) -> Hooks: ...
     @property
     def holders(self) -> LeaderLeases: ...
     @property

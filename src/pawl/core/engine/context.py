@@ -18,7 +18,7 @@ from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.state.shared_state import DrainState
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.model.errors import CheckExpired, StepFailed, Unreachable
-from pawl.core.model.events import Evidence, Paused, Quarantined
+from pawl.core.model.events import Evidence, Milestone, Paused, Quarantined
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.markers import OWNER_PREFIX
 from pawl.core.model.plan import Step
@@ -190,6 +190,19 @@ class Context:
     def pods_moved(self) -> int:
         """Return how many pods this step has moved, over all its attempts."""
         return self._record.view().step(self.step.id).moved
+
+    def reach(self, milestone: str, value: str = "") -> None:
+        """Record progress within this step in the journal, so that later attempts can read it."""
+        if self.milestone(milestone) != value:
+            record = Milestone(step=self.step.id, name=milestone, value=value)
+            self.evidence(Milestone.EVIDENCE, record)
+
+    def milestone(self, name: str) -> str | None:
+        """Return the value with which this step reached a milestone, or None if it has not."""
+        return self._record.view().step(self.step.id).milestones.get(name)
+
+    def has_reached(self, milestone: str) -> bool:
+        return self.milestone(milestone) is not None
 
     def rollback_advice(self) -> str:
         """Return a sentence that describes how to roll back the upgrade from its current state."""

@@ -148,6 +148,17 @@ class Rollback(msgspec.Struct, frozen=True, kw_only=True):
     error: str = ""
 
 
+class Milestone(msgspec.Struct, frozen=True, kw_only=True):
+    """A journal record of progress within a step that the cluster state cannot show, such as a hook
+    that has succeeded."""
+
+    EVIDENCE: ClassVar[str] = "milestone"
+
+    step: str
+    name: str
+    value: str = ""
+
+
 class HealthChecksStarted(Event, frozen=True, kw_only=True, tag="metric-checks-started"):
     """The journal event that records that a run's metric checks have started.
 

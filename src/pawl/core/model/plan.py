@@ -18,16 +18,17 @@ from pawl.core.model.actions import AnyAction
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.findings import Finding
 from pawl.core.model.graceful_stop import GracefulStop
-from pawl.core.model.names import OptionalName, OptionalVersion
+from pawl.core.model.names import Name, OptionalName, OptionalVersion
 from pawl.core.model.planned_change import PlannedChange
 from pawl.core.model.release_notes import EvaluatedNote
+from pawl.core.model.settings.hooks import HookConfig, RebootPolicy
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.waivers import Waiver
 
 Phase = Literal["preflight", "etcd", "control-plane", "nodes", "add-ons", "verify"]
 EstimateSource = Literal["default", "pods", "runs", "setting", "fixed"]
 """The source of a step's time estimate (see `pawl.core.scheduling.predict`)."""
-SCHEMA = 17
+SCHEMA = 18
 KEEP = "keep"
 """The keyword that an operator passes instead of an etcd version to leave etcd unchanged."""
 
@@ -89,6 +90,12 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     etcd_choice: Literal["kubeadm", "keep"] | msgspec.UnsetType = msgspec.UNSET
     """How the etcd target was chosen: "kubeadm" if pawl defaulted to kubeadm's etcd version, and
     "keep" if the operator opted out of that default."""
+    hooks: tuple[Name, ...] = ()
+    """The hooks to run once on every node, even if its kubelet does not change."""
+    reboot: RebootPolicy | None = None
+    """Whether to reboot every host, or None to apply `policy.reboot` to the drained nodes."""
+    renew_certificates: bool = False
+    defragment_etcd: bool = False
 
     @property
     def requested(self) -> dict[str, str]:
@@ -190,6 +197,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     skipped_checks: tuple[SkippedCheck, ...] = ()
     temporary_changes: tuple[PlannedChange, ...] = ()
     """All temporary changes that the run may make to workloads while it moves their pods."""
+    hooks: tuple[HookConfig, ...] = ()
+    """The definitions of the hooks that the steps run."""
     pace: Pace = Pace()
     """The rate limits for moving pods off the nodes that are drained."""
     binaries: tuple[Binaries, ...] = ()

@@ -22,6 +22,7 @@ from pawl.core.model.events import (
     Evidence,
     HealthChecksEvaluated,
     HealthChecksStarted,
+    Milestone,
     Paused,
     Quarantined,
     Resumed,
@@ -115,6 +116,9 @@ class StepState(msgspec.Struct, frozen=True, kw_only=True):
     number: int = 0
     """The position of this step's latest completion among all step completions of the run. It is
     used instead of timestamps to order steps, because clocks can change."""
+    milestones: dict[str, str] = {}
+    """The value of each milestone that the step has reached. They are cleared when the step
+    completes, so that a repeated step starts from the beginning."""
 
     @property
     def seconds(self) -> float | None:
@@ -352,6 +356,7 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 ended_at=event.at,
                 note=event.note,
                 number=view.ends,
+                milestones={},
             )
             return _with(view, step)
         case StepFailed():
@@ -414,6 +419,12 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
         case Evidence(name=name) if name == UNHEALTHY:
             found = decode_evidence([event], UNHEALTHY, tuple[str, ...])
             return replace(view, unhealthy_before=found[0] if found else ())
+        case Evidence(name=Milestone.EVIDENCE):
+            for reached in decode_evidence([event], Milestone.EVIDENCE, Milestone):
+                old = view.step(reached.step)
+                milestones = {**old.milestones, reached.name: reached.value}
+                view = _with(view, replace(old, milestones=milestones))
+            return view
         case Evidence():
             return view
         case _:

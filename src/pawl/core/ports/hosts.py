@@ -79,6 +79,13 @@ class Hosts(Protocol):
         """Return the host's uptime in seconds. Read-only."""
         ...
 
+    async def reboot(
+        self, host: str, boot_id: str, epoch: int, *, checked_at_uptime: float | None = None
+    ) -> None:
+        """Request a clean reboot without waiting for it, unless the host's boot ID is no longer
+        `boot_id`. See `Runtime.stop` for `checked_at_uptime`."""
+        ...
+
     async def component_log(self, host: str, component: str) -> str:
         """Return the last few hundred lines of a component's log, unredacted; "" if it has none."""
         ...

@@ -131,7 +131,7 @@ class Upgrade:
                 await staging.ensure_staged(ctx, self._place(action.source))
             await startup.require_restartable(ctx, self._host_name)
             if ctx.tools.runtime.delivery(self._name) == "packages":
-                await _wait_for_package_manager(ctx, self._host_name)
+                await wait_for_package_manager(ctx, self._host_name)
         except Temporary:
             raise
         except (ArtifactError, StepFailed) as error:
@@ -325,7 +325,7 @@ async def _wait_for_stable_kubelet(ctx: Context, host: Host, timeout: float) -> 
     )
 
 
-async def _wait_for_package_manager(ctx: Context, host: str) -> None:
+async def wait_for_package_manager(ctx: Context, host: str) -> None:
     """Wait until no other process holds the package manager's lock.
 
     unattended-upgrades can hold it for minutes, during which a stopped component would stay down.

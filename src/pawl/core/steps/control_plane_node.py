@@ -22,7 +22,7 @@ from pawl.core.model.binaries import HostComponent
 from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.plural import counted
-from pawl.core.steps import api_server, binaries, component, nodes, staging, startup, static_pods
+from pawl.core.steps import api_server, binaries, component, nodes, staging, static_pods
 from pawl.core.steps.executors import performs
 from pawl.core.steps.reachability import wait_for_host
 
@@ -48,16 +48,16 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
 
     # kubeadm needs the API, so it runs before anything is stopped.
     all_running = all(before.component(name).up for name in ("kubelet", *pods))
-    if all_running and before.component("kubelet").running_version != action.target:
-        await startup.require_restartable(ctx, host)
-        await nodes.cordon_and_drain(ctx, action.node, will_delete=False, required=True)
+    is_untouched = all_running and before.component("kubelet").running_version != action.target
+    if is_untouched or nodes.is_in_maintenance(ctx):
+        await nodes.drain_and_maintain(ctx, action, required=True)
         await nodes.run_kubeadm(ctx, host, action)
 
     async with nodes.return_to_service_on_failure(ctx, host, action, healthy_polls=1):
         while await kubelet.needs_stop():
             await kubelet.prepare()
             await _stage_images(ctx, action)
-            await static_pods.leave_service(ctx, host, action)
+            await static_pods.leave_service(ctx, host, pods, action.target)
             await _install_kubelet_package(ctx, action)
             await static_pods.stop_pods(ctx, host, pods)
             await _write_manifests(ctx, action, new)
@@ -78,8 +78,8 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
         await kubelet.verify_checksum()
 
     await gather(partial(binaries.require_approved, ctx), action.installs(ctx.state))
-    await static_pods.rejoin(ctx, host, action, times=1)
-    await nodes.uncordon(ctx, action.node)
+    await static_pods.rejoin(ctx, host, pods, times=1)
+    await nodes.return_to_service(ctx, action)
     moved = counted(ctx.pods_moved(), "pod", "were")
     return (
         f"the control plane components and the kubelet on {action.node} run {action.target}; "

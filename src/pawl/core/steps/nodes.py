@@ -2,6 +2,14 @@
 
 pawl's cordon records the run that set it. A cordon from another owner is never taken over or
 removed. A node that cannot be drained is uncordoned before the step fails.
+
+One drain covers all the work on a node, in this order:
+
+    before_drain hooks, cordon, drain, after_drain hooks, runtime upgrade, reboot,
+    kubelet upgrade, before_uncordon hooks, uncordon, after_uncordon hooks
+
+A drained node with maintenance stays cordoned if its step fails or is paused. The resumed step then
+needs no second drain, and no pod returns before the `before_uncordon` hooks have succeeded.
 """
 
 from __future__ import annotations
@@ -14,7 +22,15 @@ from pawl.core.drain.execution.drain import DrainTimeout, drain, is_deletion_wai
 from pawl.core.drain.execution.node_markers import NODES, observe_nodes
 from pawl.core.engine import ownership
 from pawl.core.engine.context import Context, Interrupted, WaitTimeout
-from pawl.core.model.actions import AddNode, RetireNode, TaintNodes, UntaintNodes, UpgradeNode
+from pawl.core.model.actions import (
+    AddNode,
+    MaintainNode,
+    NodeAction,
+    RetireNode,
+    TaintNodes,
+    UntaintNodes,
+    UpgradeNode,
+)
 from pawl.core.model.binaries import checksums_for
 from pawl.core.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import markers
@@ -24,7 +40,7 @@ from pawl.core.model.settings.layout import WORKER
 from pawl.core.ports.machines import MachineImage
 from pawl.core.ports.watch import WatchedVolume, WatchEvent
 from pawl.core.preflight.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
-from pawl.core.steps import binaries, component, startup, static_pods
+from pawl.core.steps import binaries, component, hooks, host_restart, startup, static_pods
 from pawl.core.steps.daemonsets import wait_for_daemonsets
 from pawl.core.steps.etcd_replace import claim, require_provider
 from pawl.core.steps.executors import performs
@@ -32,6 +48,9 @@ from pawl.core.steps.reachability import wait_for_host
 
 KUBE_PROXY_TIMEOUT_SECONDS = 30.0
 """Timeout for kube-proxy on a new machine, which is usually healthy a second after its node."""
+DRAINED, MAINTAINED = "drained", "maintained"
+"""The milestones of a step with maintenance: the node is empty, and the work that follows the drain
+is complete."""
 
 
 class NodeQuarantined(Exception):
@@ -64,10 +83,10 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
     blocker = static_pods.stop_blocker(ctx, host, action.restarts) if action.restarts else None
     kubelet = component.Upgrade(ctx, action, parts=parts, timeout=ctx.timeouts.node_ready)
 
-    if action.drain and before.up and before.selected_version != action.target:
-        await startup.require_restartable(ctx, host)
+    is_untouched = action.drain and before.up and before.selected_version != action.target
+    if is_untouched or is_in_maintenance(ctx):
         try:
-            await cordon_and_drain(ctx, name, will_delete=False)
+            await drain_and_maintain(ctx, action)
         except NodeQuarantined as quarantine:
             return quarantine.note(name)
 
@@ -77,7 +96,7 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
             # If pawl has stopped the API server, an earlier attempt has already run kubeadm.
             if not ctx.state.installed(host, "kube-apiserver").stopped_by_pawl:
                 await run_kubeadm(ctx, host, action)
-            await static_pods.leave_service(ctx, host, action)
+            await static_pods.leave_service(ctx, host, action.restarts, action.target)
             await static_pods.stop_pods(ctx, host, pods)
             await kubelet.stop(blocker)
         await kubelet.install()
@@ -92,10 +111,79 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
                 await kubelet.wait_until(partial(node_unready_reason, name, version))
         await kubelet.verify_checksum()
 
-    await static_pods.rejoin(ctx, host, action)
-    await uncordon(ctx, name)
+    await static_pods.rejoin(ctx, host, action.restarts)
+    await return_to_service(ctx, action)
     moved = counted(ctx.pods_moved(), "pod", "were")
     return f"node {name} runs kubelet {action.target}; {moved} moved."
+
+
+@performs(MaintainNode)
+async def maintain_node(action: MaintainNode, ctx: Context) -> str:
+    """Drain a node, run its hooks, restart its host if required, and uncordon it."""
+    await wait_for_host(ctx, action.host)
+    if not ctx.has_reached(MAINTAINED):
+        try:
+            await drain_and_maintain(ctx, action)
+        except NodeQuarantined as quarantine:
+            return quarantine.note(action.node)
+    await return_to_service(ctx, action)
+    reboot = " after a reboot" if ctx.has_reached(host_restart.BOOT_ID) else ""
+    moved = counted(ctx.pods_moved(), "pod", "were")
+    return f"{action.node or action.host} is back in service{reboot}; {moved} moved for it."
+
+
+def is_in_maintenance(ctx: Context) -> bool:
+    """Return whether an earlier attempt drained the step's node and did not complete its
+    maintenance."""
+    return ctx.has_reached(DRAINED) and not ctx.has_reached(MAINTAINED)
+
+
+async def drain_and_maintain(ctx: Context, action: NodeAction, *, required: bool = False) -> None:
+    """Drain the node, run its hooks, and restart its host if the step requires that. See
+    `cordon_and_drain` for `required` and the errors."""
+    if not ctx.has_reached(DRAINED):
+        await startup.require_restartable(ctx, action.on(ctx.state))
+    await _drain_with_hooks(ctx, action, required=required)
+    if action.maintenance and not ctx.has_reached(MAINTAINED):
+        await host_restart.restart_host(ctx, action)
+        ctx.reach(MAINTAINED)
+
+
+async def _drain_with_hooks(
+    ctx: Context, action: hooks.HookedAction, *, required: bool = False
+) -> None:
+    """Drain the node between its drain hooks, unless this step has drained it and it has stayed
+    cordoned."""
+    node = ctx.state.node(action.node)
+    if not ctx.has_reached(DRAINED) or (node is not None and not node.unschedulable):
+        if node is None or not markers.is_cordoned_by_pawl(node):
+            await hooks.run(ctx, action, "before_drain")
+        if action.node:
+            will_delete = isinstance(action, RetireNode)
+            await cordon_and_drain(ctx, action.node, will_delete=will_delete, required=required)
+        if action.maintenance:
+            ctx.reach(DRAINED)
+    await hooks.run(ctx, action, "after_drain")
+
+
+async def return_to_service(ctx: Context, action: NodeAction) -> None:
+    """Uncordon the node between its uncordon hooks.
+
+    If the step found the kubelet upgrade half complete, it had to complete that upgrade first, and
+    performs the maintenance now.
+    """
+    if action.maintenance and not ctx.has_reached(MAINTAINED):
+        await observe_nodes(ctx)
+        await drain_and_maintain(ctx, action, required=True)
+    await hooks.run(ctx, action, "before_uncordon")
+    if action.node:
+        await uncordon(ctx, action.node)
+    await hooks.run(ctx, action, "after_uncordon")
+
+
+async def _uncordon_after_failure(ctx: Context, name: str) -> None:
+    if not ctx.has_reached(DRAINED):
+        await uncordon(ctx, name)
 
 
 def is_unchanged(action: UpgradeNode, state: ClusterState) -> bool:
@@ -120,14 +208,14 @@ async def return_to_service_on_failure(
     try:
         yield
     except component.RolledBack:
-        await static_pods.rejoin(ctx, host, action, healthy_polls)
-        await uncordon(ctx, action.node)
+        await static_pods.rejoin(ctx, host, action.restarts, healthy_polls)
+        await _uncordon_after_failure(ctx, action.node)
         raise
     except (StepFailed, ArtifactError, Interrupted) as error:
         before_stop = isinstance(error, component.FailedBeforeStop | Interrupted)
         failed = is_unchanged(action, ctx.state) and not isinstance(error, Temporary)
         if failed or (before_stop and ctx.state.installed(host, "kubelet").up):
-            await uncordon(ctx, action.node)
+            await _uncordon_after_failure(ctx, action.node)
         raise
 
 
@@ -153,7 +241,7 @@ async def run_kubeadm(ctx: Context, host: str, action: UpgradeNode) -> None:
     except (Temporary, Unreachable):
         raise  # The step is retried.
     except StepFailed:
-        await uncordon(ctx, action.node)
+        await _uncordon_after_failure(ctx, action.node)
         raise
 
 
@@ -301,9 +389,9 @@ async def retire_node(action: RetireNode, ctx: Context) -> str:
     machines = require_provider(ctx)
     node = (await observe_nodes(ctx)).node(name)
     if node is not None:
-        if node.ready:
+        if node.ready or ctx.has_reached(DRAINED):
             try:
-                await cordon_and_drain(ctx, name, will_delete=True)
+                await _drain_with_hooks(ctx, action)
             except NodeQuarantined as quarantine:
                 return quarantine.note(name)
         else:

@@ -8,7 +8,7 @@ from functools import partial
 
 from pawl.core.engine.context import Context
 from pawl.core.engine.executor import OutOfService
-from pawl.core.model.actions import UpgradeNode
+from pawl.core.model.actions import NodeAction, UpgradeNode
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.run_state import RunState
 from pawl.core.steps import api_server, etcd_health, nodes, startup_failure
@@ -82,12 +82,15 @@ async def uncordon_unchanged_nodes(ctx: Context, view: RunState) -> list[str]:
     notes = []
     for step in ctx.plan.steps:
         action, progress = step.action, view.step(step.id)
-        if not isinstance(action, UpgradeNode) or not progress.attempts or progress.done:
+        if not isinstance(action, NodeAction) or not progress.attempts or progress.done:
+            continue
+        if action.node and nodes.DRAINED in progress.milestones:
+            notes.append(f"Node {action.node} stays cordoned until its step is resumed or aborted.")
             continue
         try:
-            host = action.on(ctx.state)
-            state = await ctx.observe(host, parts=frozenset())
-            if action.node not in view.quarantined and nodes.is_unchanged(action, state):
+            state = await ctx.observe(action.on(ctx.state), parts=frozenset())
+            unchanged = not isinstance(action, UpgradeNode) or nodes.is_unchanged(action, state)
+            if action.node not in view.quarantined and unchanged:
                 await nodes.uncordon(ctx, action.node)
         except (StepFailed, Unreachable) as error:
             notes.append(f"Node {action.node} may still be cordoned: {error}")

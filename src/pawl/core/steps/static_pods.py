@@ -13,7 +13,6 @@ from functools import partial
 
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Condition, Context, WaitTimeout
-from pawl.core.model.actions import UpgradeNode
 from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
@@ -36,23 +35,26 @@ static pod. A pod that has not been restarted by then keeps running, as happens 
 """
 
 
-async def leave_service(ctx: Context, host: str, action: UpgradeNode) -> None:
+async def leave_service(ctx: Context, host: str, pods: Collection[str], kubelet: str = "") -> None:
     """Drain the host's API server from the load balancer, and move etcd leadership away.
+
+    `pods` are the components that will stop. Nodes that run the version `kubelet` are preferred as
+    the new leader, because they do not restart again.
 
     Raises:
         FailedBeforeStop: This was not possible. The API server is returned to the load balancer.
     """
-    if not action.restarts:
+    if not pods:
         return
     found = await wait_for_host(ctx, host)
     try:
-        if api_server.COMPONENT in action.restarts and found.component(api_server.COMPONENT).up:
+        if api_server.COMPONENT in pods and found.component(api_server.COMPONENT).up:
             await api_server.leave_balancer(ctx, host)
-        if "etcd" in action.restarts and found.component("etcd").up:
-            upgraded = (n.host or n.name for n in ctx.state.nodes if n.kubelet == action.target)
+        if "etcd" in pods and found.component("etcd").up:
+            upgraded = (n.host or n.name for n in ctx.state.nodes if n.kubelet == kubelet)
             await etcd_health.prepare_stop(ctx, host, tuple(upgraded))
     except StepFailed as error:  # Nothing was stopped, so the API server can serve again.
-        if api_server.COMPONENT in action.restarts and found.component(api_server.COMPONENT).up:
+        if api_server.COMPONENT in pods and found.component(api_server.COMPONENT).up:
             with suppress(StepFailed, Unreachable):
                 await api_server.enter_balancer(ctx, host)
         if isinstance(error, Temporary):
@@ -123,13 +125,13 @@ def stop_blocker(ctx: Context, host: str, components: Collection[str]) -> Condit
     return blocker
 
 
-async def rejoin(ctx: Context, host: str, action: UpgradeNode, times: int = 3) -> None:
+async def rejoin(ctx: Context, host: str, pods: Collection[str], times: int = 3) -> None:
     """Wait for the static pods to be healthy, then return the API server to the load balancer.
 
     Each pod must have restarted under the new kubelet or be known to keep running, and all must be
     healthy in `times` consecutive polls.
     """
-    if not action.restarts:
+    if not pods:
         return
     began = ctx.now()
 
@@ -138,19 +140,19 @@ async def rejoin(ctx: Context, host: str, action: UpgradeNode, times: int = 3) -
         if found is None or not found.reachable:
             return f"{host} is unreachable."
         kubelet = found.component("kubelet").since
-        for component in action.restarts:
+        for component in pods:
             it = found.component(component)
             if it.state != "up":
                 return f"{component} on {host} is {it.state or 'gone'}."
             if it.since < kubelet and ctx.now() - began < FILE_CHECK_SECONDS:
                 return f"the kubelet on {host} may still restart {component}."
-        return unhealthy_reason(host, [c for c in action.restarts if c not in CONTROLLERS], state)
+        return unhealthy_reason(host, [c for c in pods if c not in CONTROLLERS], state)
 
-    before = {name: ctx.state.installed(host, name).restarts for name in action.restarts}
+    before = {name: ctx.state.installed(host, name).restarts for name in pods}
 
     def crash_loop_reason(state: ClusterState) -> str | None:
         # One restart is caused by the new kubelet. Controllers exit while their API server is down.
-        for name in (n for n in action.restarts if n not in CONTROLLERS):
+        for name in (n for n in pods if n not in CONTROLLERS):
             if state.installed(host, name).restarts - before[name] > startup_failure.CRASHES:
                 return f"{name} on {host} is in a crash loop."
         return None
@@ -161,15 +163,15 @@ async def rejoin(ctx: Context, host: str, action: UpgradeNode, times: int = 3) -
             settled, host, seconds=seconds, times=times, abort_if=crash_loop_reason, parts=PARTS
         )
     except WaitTimeout as late:
-        ordered = (name for group in _start_groups(action.restarts) for name in group)
+        ordered = (name for group in _start_groups(pods) for name in group)
         culprit = next(
             (name for name in ordered if unhealthy_reason(host, (name,), ctx.state)), "kubelet"
         )
         failure = await startup_failure.diagnose(ctx, host, culprit, str(late), late)
         raise WaitTimeout(failure.message()) from late
-    if "etcd" in action.restarts:
+    if "etcd" in pods:
         await etcd_health.wait_until_caught_up(ctx, host)
-    if api_server.COMPONENT in action.restarts:
+    if api_server.COMPONENT in pods:
         await api_server.enter_balancer(ctx, host)
 
 

@@ -28,7 +28,15 @@ from pawl.core.model.actions.etcd_cluster import (
 )
 from pawl.core.model.actions.etcd_member import ReplaceEtcdMachine, UpgradeEtcdMember
 from pawl.core.model.actions.kubeadm import StageImages, UpdateKubeadmConfig
-from pawl.core.model.actions.nodes import AddNode, RetireNode, TaintNodes, UntaintNodes, UpgradeNode
+from pawl.core.model.actions.nodes import (
+    AddNode,
+    MaintainNode,
+    RetireNode,
+    TaintNodes,
+    UntaintNodes,
+    UpgradeNode,
+)
+from pawl.core.model.actions.nodes import NodeAction as NodeAction
 from pawl.core.model.actions.staging import StageBinaries
 
 AnyAction = (
@@ -55,6 +63,7 @@ AnyAction = (
     | RetireNode
     | UpgradeNode
     | UpgradeControlPlaneNode
+    | MaintainNode
     | UpgradeAddOns
     | SetAddOnImages
     | InstallAddOn

@@ -14,6 +14,7 @@ from typing import ClassVar
 
 import msgspec
 
+from pawl.core.model.actions.maintenance import NO_MAINTENANCE, Maintenance
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
@@ -71,6 +72,11 @@ class Action(
         """Return the component's version before the step, or "" if that version is unknown or the
         step changes no version."""
         return ""
+
+    @property
+    def maintenance(self) -> Maintenance:
+        """Return the hooks and host restarts that the step includes."""
+        return NO_MAINTENANCE
 
     @property
     def fixed_seconds(self) -> float | None:

@@ -14,6 +14,7 @@ from pawl.core.model.actions.action import (
     host_components,
     is_unread,
 )
+from pawl.core.model.actions.maintenance import NO_MAINTENANCE, Maintenance
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.facts import edits, markers
 from pawl.core.model.facts.cluster import ClusterState, Host, Node
@@ -112,6 +113,10 @@ class RetireNode(Action, frozen=True, kw_only=True, tag="retire-node"):
     machine: Name
     successor: OptionalName = ""
     source: OptionalVersion = ""
+    maintenance: Maintenance = NO_MAINTENANCE
+
+    def on(self, state: ClusterState) -> str:
+        return self.machine
 
     @property
     def affected_hosts(self) -> tuple[str, ...]:
@@ -138,6 +143,8 @@ class UpgradeNode(Swap, frozen=True, kw_only=True, tag="upgrade-node"):
             server first leaves the load balancer and etcd leadership is moved.
         kubeadm: The configuration that the target's kubeadm writes first: "apply" for the cluster's
             and this node's, "node" for this node's only, or "" without kubeadm.
+        maintenance: The other work in the same drain. It precedes the kubelet upgrade, because the
+            new kubelet may depend on it.
     """
 
     SECONDS = 12.0
@@ -151,6 +158,7 @@ class UpgradeNode(Swap, frozen=True, kw_only=True, tag="upgrade-node"):
     drain: bool = True
     restarts: tuple[Name, ...] = ()
     kubeadm: Literal["", "apply", "node"] = ""
+    maintenance: Maintenance = NO_MAINTENANCE
 
     @property
     def component(self) -> str:
@@ -198,21 +206,23 @@ class UpgradeNode(Swap, frozen=True, kw_only=True, tag="upgrade-node"):
         )
 
     def leaves_balancer(self, state: ClusterState) -> bool:
-        return "kube-apiserver" in self.restarts
+        return "kube-apiserver" in (*self.restarts, *self.maintenance.components)
 
     @property
     def timing_key(self) -> str:
-        return f"{self.kind} with its API server" if self._extra_seconds else self.kind
+        key = f"{self.kind} with its API server" if self._extra_seconds else self.kind
+        return f"{key} and maintenance" if self.maintenance else key
 
     @property
     def _extra_seconds(self) -> float:
         return self.API_SERVER_RESTART_SECONDS if "kube-apiserver" in self.restarts else 0.0
 
     def rollout_seconds(self, state: ClusterState) -> float:
-        return super().rollout_seconds(state) + self._extra_seconds
+        return super().rollout_seconds(state) + self._extra_seconds + self.maintenance.seconds
 
     def during(self, state: ClusterState) -> ClusterState:
         host = self.on(state)
+        state = self.maintenance.during(state, host)
         if "etcd" in self.restarts:
             state = edits.etcd_down(state, host)
         if "kube-apiserver" in self.restarts:
@@ -228,3 +238,49 @@ class UpgradeNode(Swap, frozen=True, kw_only=True, tag="upgrade-node"):
             state = edits.node(state, self.node, unschedulable=False, cordoned_by="")
         state = edits.node(state, self.node, kubelet=self.target, ready=True)
         return edits.started(state, self.on(state), "kubelet", self.target)
+
+
+class MaintainNode(Action, frozen=True, kw_only=True, tag="maintain-node"):
+    """Drain a node, perform its maintenance, and uncordon it. The kubelet version does not change.
+
+    `node` is "" if nothing is drained, because the host runs no kubelet or only its control plane
+    components restart. The cluster does not show whether hooks have run, so the journal decides
+    whether the step is complete.
+    """
+
+    SECONDS = UpgradeNode.SECONDS
+    SECONDS_WITHOUT_DRAIN = UpgradeNode.SECONDS_WITHOUT_DRAIN
+
+    host: Name
+    node: OptionalName
+    maintenance: Maintenance
+
+    def on(self, state: ClusterState) -> str:
+        return self.host
+
+    def leaves_balancer(self, state: ClusterState) -> bool:
+        return "kube-apiserver" in self.maintenance.components
+
+    def rollout_seconds(self, state: ClusterState) -> float:
+        return self.maintenance.seconds
+
+    def during(self, state: ClusterState) -> ClusterState:
+        state = self.maintenance.during(state, self.host)
+        if not self.node:
+            return state
+        cordoned = {"ready": False, "unschedulable": True, "cordoned_by": _OUR_CORDON}
+        return edits.node(state, self.node, **cordoned)
+
+    def after(self, state: ClusterState) -> ClusterState:
+        node = state.node(self.node)
+        if node is not None and markers.is_cordoned_by_pawl(node):
+            state = edits.node(state, self.node, unschedulable=False, cordoned_by="", ready=True)
+        return state
+
+    def is_half_complete(self, state: ClusterState) -> bool:
+        needed = (*self.maintenance.components, *(("kubelet",) if self.node else ()))
+        return any(not state.installed(self.host, name).up for name in needed)
+
+
+NodeAction = UpgradeNode | MaintainNode
+"""The actions that take a node out of service and return it."""

@@ -127,6 +127,7 @@ class Node(Fact, frozen=True, kw_only=True):
     kernel: str = ""
     os_image: str = ""
     machine_id: str = ""
+    boot_id: str = ""
     ready: bool = False
     conditions: tuple[str, ...] = ()
     taints: tuple[Taint, ...] = ()
@@ -329,6 +330,12 @@ class Host(Fact, frozen=True, kw_only=True):
     def node_pool(self) -> str:
         """Return the node pool, as used by --pool. All control plane nodes form one pool."""
         return CONTROL_PLANE_POOL if CONTROL_PLANE_POOL in self.roles else self.pool
+
+    @property
+    def maintenance_pool(self) -> str:
+        """Return the pool by which hooks and maintenance select the host. Dedicated etcd hosts form
+        the pool "etcd"."""
+        return "etcd" if self.roles == ("etcd",) else self.node_pool
 
     def component(self, component: str) -> Installed:
         """Return the installation details of a component on this host, or an empty `Installed` if

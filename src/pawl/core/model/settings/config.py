@@ -17,6 +17,7 @@ from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.model.settings.aws import AwsConfig
 from pawl.core.model.settings.gitops import GitopsConfig
+from pawl.core.model.settings.hooks import HookConfig
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.machines import HostConfig, MachinesConfig, Role
@@ -86,6 +87,8 @@ class Config(Section, frozen=True, kw_only=True):
     layout: LayoutConfig = field(default_factory=LayoutConfig)
     add_ons: tuple[AddOnConfig, ...] = ()
     """The CNI and other add-ons that are upgraded with the cluster, in this order."""
+    hooks: tuple[HookConfig, ...] = ()
+    """Commands that run before and after each node is drained and uncordoned."""
     artifacts: ArtifactsConfig = field(default_factory=ArtifactsConfig)
     backup: BackupConfig = field(default_factory=BackupConfig)
     policy: PolicyConfig = field(default_factory=PolicyConfig)

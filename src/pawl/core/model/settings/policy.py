@@ -6,6 +6,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, field
 
+from pawl.core.model.settings.hooks import RebootPolicy
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.settings.schedule import Freeze, Schedule, Window
 from pawl.core.model.settings.section import Duration, LocalFile, LocalPath, Seconds, Section
@@ -77,6 +78,8 @@ class TimeoutConfig(Section, frozen=True, kw_only=True):
     timeout, pawl keeps the machine so that you can inspect the VolumeAttachments."""
     machine_ready: Seconds = 600.0
     """Timeout for a recreated machine to become reachable."""
+    reboot: Seconds = 900.0
+    """Timeout for a host to reboot and become reachable again."""
     stage: Seconds = 300.0
     """Timeout for one upload or one long-running operation on a host."""
 
@@ -145,6 +148,9 @@ class PolicyConfig(Section, frozen=True, kw_only=True):
     )
     """Approvals that you must give with `pawl approve`. In an upgrade across several minor
     versions, each point of no return needs its own approval."""
+    reboot: RebootPolicy = "never"
+    """Whether a node reboots while pawl has drained it. `if-required` reboots the node if
+    /run/reboot-required exists after its `after_drain` hooks. `--reboot` overrides this setting."""
     soak: SoakConfig = field(default_factory=SoakConfig)
     timeouts: TimeoutConfig = field(default_factory=TimeoutConfig)
     limits: LimitConfig = field(default_factory=LimitConfig)

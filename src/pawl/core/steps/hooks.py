@@ -1,0 +1,88 @@
+"""Run the hooks of a node step.
+
+A hook that has succeeded is recorded in the journal and is not repeated within its step. The
+`before_drain` hooks are the exception: they usually check that a drain is safe, so they all run
+again until the node is cordoned.
+"""
+
+from __future__ import annotations
+
+from pawl.core.engine.context import Context, Interrupted
+from pawl.core.model.actions import MaintainNode, RetireNode, UpgradeNode
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.settings.hooks import HookConfig, HookPoint
+
+HookedAction = UpgradeNode | MaintainNode | RetireNode
+RETRY_SECONDS = 10.0
+
+
+async def run(ctx: Context, action: HookedAction, when: HookPoint) -> None:
+    """Run the step's hooks for the point `when`, in order.
+
+    Raises:
+        Interrupted: A hook failed and the run was paused, or the run was stopped between attempts.
+        StepFailed: pawl.yaml no longer contains a hook as the plan defines it.
+    """
+    for hook in ctx.plan.hooks:
+        if hook.when != when or hook.name not in action.maintenance.hooks:
+            continue
+        milestone = f"hook {hook.name}"
+        if ctx.has_reached(milestone):
+            continue
+        if hook not in ctx.tools.config.hooks:
+            raise StepFailed(
+                f"the hook {hook.name} in pawl.yaml differs from the approved one. Restore it and "
+                "run `pawl resume`, or run `pawl abort` and create a new plan."
+            )
+        if failure := await _run_with_retries(ctx, action, hook):
+            why = f"{failure} Its output is in the run log. Fix the cause, then run `pawl resume`."
+            ctx.pause(why, by="pawl")
+            raise Interrupted(why)
+        if when != "before_drain":
+            ctx.reach(milestone)
+
+
+async def _run_with_retries(ctx: Context, action: HookedAction, hook: HookConfig) -> str | None:
+    """Run one hook until it succeeds or times out. Return why it failed, or None."""
+    host, subject = action.on(ctx.state), f"The hook {hook.name} for {action.node or action.host}"
+    deadline = ctx.now() + hook.timeout
+    while True:
+        can_retry = hook.retry
+        try:
+            target, on_host = f"{hook.name} {host}", hook.run_on == "host"
+            async with ctx.effect("run-hook", target, on_host=on_host) as epoch:
+                timeout = max(1.0, deadline - ctx.now())
+                variables = _variables(ctx, action, hook)
+                failure = await ctx.tools.hooks.run(hook, host, variables, timeout, epoch)
+        except (Temporary, Unreachable) as error:
+            failure, can_retry = f"did not complete: {str(error).rstrip('.')}", True
+        if failure is None:
+            return None
+        if not can_retry:
+            return f"{subject} {failure}."
+        if ctx.now() + RETRY_SECONDS >= deadline:
+            return f"{subject} did not succeed within {hook.timeout:g} s. It last {failure}."
+        ctx.waiting(f"{subject} {failure}. Retrying.")
+        await ctx.sleep(RETRY_SECONDS)
+        ctx.safe_point()
+
+
+def _variables(ctx: Context, action: HookedAction, hook: HookConfig) -> dict[str, str]:
+    """Return the environment variables that describe the node and the step to a hook."""
+    name = action.on(ctx.state)
+    host = ctx.state.host(name)
+    operations = {MaintainNode: "maintain", RetireNode: "replace"}
+    operation = operations.get(type(action), "upgrade")
+    return {
+        "PAWL_CLUSTER": ctx.plan.cluster,
+        "PAWL_RUN": ctx.run,
+        "PAWL_HOOK": hook.when,
+        "PAWL_OPERATION": "rollback" if ctx.plan.is_rollback else operation,
+        "PAWL_NODE": action.node,
+        "PAWL_NODE_RETURNS": "false" if isinstance(action, RetireNode) else "true",
+        "PAWL_HOST": name,
+        "PAWL_ADDRESS": host.address if host else "",
+        "PAWL_POOL": host.maintenance_pool if host else "default",
+        "PAWL_FROM_VERSION": action.source,
+        "PAWL_TO_VERSION": action.target if isinstance(action, UpgradeNode) else "",
+    }

@@ -1,0 +1,156 @@
+"""Reboot a drained host, or restart its control plane components.
+
+A host that runs etcd or an API server needs the safety checks of both. The API server leaves the
+load balancer, etcd leadership is moved, and the components are stopped in order, because a system
+shutdown would stop them all at once.
+
+pawl journals the host's boot ID before it requests a reboot, and a different boot ID proves the
+reboot. A resumed run therefore waits for a reboot that is in progress and never repeats it.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+
+from pawl.core.drain.execution.node_markers import NODES
+from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
+from pawl.core.model.actions import NodeAction
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.facts.cluster import ClusterState, Host
+from pawl.core.steps import component, etcd_health, startup, startup_failure, static_pods
+from pawl.core.steps.reachability import wait_for_host
+
+RESTARTING, STOPPED, BOOT_ID = "restarting", "components stopped", "boot ID"
+"""The milestones of a restart. The value of `BOOT_ID` is the boot ID before the reboot."""
+REBOOT_POLL_SECONDS = 2.0
+
+
+async def restart_host(ctx: Context, action: NodeAction) -> None:
+    """Perform the reboot and the restarts that the step's maintenance requires, if any, and wait
+    until the node and its control plane components are back in service."""
+    name, work = action.on(ctx.state), action.maintenance
+    host = await wait_for_host(ctx, name)
+    reboots = _needs_reboot(ctx, action, host)
+
+    if reboots or (work.restart and not ctx.has_reached(STOPPED)):
+        ctx.safe_point()
+        await _require_restartable(ctx, action, host)
+        ctx.reach(RESTARTING)
+        await static_pods.leave_service(ctx, name, work.components)
+        if work.restart or _is_redundant(ctx.state):
+            await static_pods.stop_pods(ctx, name, work.components)
+            ctx.reach(STOPPED)
+        if reboots:
+            await _reboot(ctx, action, host.boot_id)
+
+    if ctx.has_reached(RESTARTING):
+        await _start_components(ctx, action)
+        await static_pods.rejoin(ctx, name, work.components)
+
+
+def _needs_reboot(ctx: Context, action: NodeAction, host: Host) -> bool:
+    """Return whether the host still has to reboot in this step."""
+    if (previous := ctx.milestone(BOOT_ID)) is not None:
+        return host.boot_id == previous
+    policy = action.maintenance.reboot
+    return policy == "always" or (policy == "if-required" and host.awaits_reboot)
+
+
+def _is_redundant(state: ClusterState) -> bool:
+    """Return whether the API stays available while one control plane host is down.
+
+    If it does not, pawl does not stop the components before a reboot. They then start with the
+    host, even if pawl is no longer running.
+    """
+    return len(state.api_servers) > 1 and len(state.voters) > 2
+
+
+async def _require_restartable(ctx: Context, action: NodeAction, host: Host) -> None:
+    """Fail if the host would not return as it is now. A hook may have changed it since the drain
+    began."""
+    await component.wait_for_package_manager(ctx, host.name)
+    await startup.require_restartable(ctx, host.name)
+    kubelet = host.component("kubelet")
+    if kubelet.selected_version not in ("", kubelet.version, getattr(action, "target", "")):
+        raise StepFailed(
+            f"{host.name} would restart with kubelet {kubelet.selected_version} instead of "
+            f"{kubelet.version}. Reinstall {kubelet.version} and exclude the Kubernetes packages "
+            "from operating system updates, then run `pawl resume`."
+        )
+
+
+async def _reboot(ctx: Context, action: NodeAction, boot_id: str) -> None:
+    """Reboot the host, and wait until it is reachable with a boot ID other than `boot_id`."""
+    name, is_requested = action.on(ctx.state), False
+    has_stopped_components = ctx.has_reached(STOPPED) and bool(action.maintenance.components)
+    running = () if has_stopped_components else action.maintenance.components
+
+    async def request() -> None:
+        async with ctx.effect("reboot", name) as epoch:
+            since = None
+            if running:
+                since = await ctx.tools.hosts.uptime(name)
+                state = await ctx.observe(parts=static_pods.PARTS)
+                if why := static_pods.stop_blocker(ctx, name, running)(state):
+                    raise Temporary(f"{why} {name} was not rebooted.", delay=1.0)
+            await ctx.tools.hosts.reboot(name, boot_id, epoch, checked_at_uptime=since)
+
+    async def blocker() -> str | None:
+        nonlocal is_requested
+        host = (await ctx.observe(name, parts=HOSTS_ONLY)).host(name)
+        if host is None or not host.reachable:
+            if not has_stopped_components:
+                ctx.safe_point()
+            return f"{name} is rebooting."
+        if host.boot_id != boot_id:
+            return None
+        if not is_requested:
+            with suppress(Unreachable):  # The shutdown can close the connection.
+                await ctx.check_then_act(request)
+                is_requested = True
+        return f"{name} has not shut down yet."
+
+    ctx.reach(BOOT_ID, boot_id)
+    if reason := await ctx.poll(blocker, ctx.timeouts.reboot, REBOOT_POLL_SECONDS):
+        raise StepFailed(
+            f"{reason} The reboot did not complete within {ctx.timeouts.reboot:.0f} s "
+            "(`policy.timeouts.reboot`). Check the host's console, then run `pawl resume`."
+        )
+
+
+async def _start_components(ctx: Context, action: NodeAction) -> None:
+    """Start the kubelet and the control plane components, and wait until the node is Ready."""
+    name, components = action.on(ctx.state), action.maintenance.components
+    host = await wait_for_host(ctx, name)
+    if "etcd" in components and (mismatch := etcd_health.disk_mismatch(ctx, host)):
+        raise StepFailed(
+            f"{name} has {mismatch} after its restart, and starting an etcd member without its "
+            "Raft log is unsafe. Mount the original disk, then run `pawl resume`."
+        )
+    try:
+        if host.component("kubelet").state in ("down", "failed"):  # The unit may not be enabled.
+            await component.start(ctx, name, "kubelet")
+        await static_pods.start_pods(ctx, name, components)
+        if action.node:
+            ready = partial(_unready_reason, action, ctx.milestone(BOOT_ID))
+            await ctx.until(
+                ready, name, seconds=ctx.timeouts.node_ready, times=3, every=1.0, parts=NODES
+            )
+    except WaitTimeout as cause:
+        summary = f"{name} did not become healthy after its restart: {cause}"
+        failure = await startup_failure.diagnose(ctx, name, "kubelet", summary, cause)
+        raise StepFailed(failure.message()) from cause
+
+
+def _unready_reason(action: NodeAction, old_boot_id: str | None, state: ClusterState) -> str | None:
+    """Return why the node is not Ready after its restart, or None.
+
+    After a short reboot, the Node object still has the Ready condition from before it.
+    """
+    node = state.node(action.node)
+    if state.installed(action.on(state), "kubelet").state != "up":
+        return f"the kubelet of node {action.node} is not running yet."
+    if node is None or (old_boot_id and node.boot_id == old_boot_id):
+        return f"node {action.node} has not reported its status since the reboot."
+    return None if node.ready else f"node {action.node} is not Ready yet."
