@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.drain.inventory.facts import CONTROL_PLANE, Workloads
 from pawl.core.drain.planning.move_plan import MovePlan
 from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.scenario import replace_all
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.settings.policy import PolicyConfig
+from pawl.core.model.settings.policy import PolicyConfig, resolve_node_count
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,8 @@ def plan_moves(
     if unknown := sorted(set(nodes) - {n.name for n in snapshot.facts.nodes}):
         raise ConfigError("--node", [f"there is no node {name}" for name in unknown])
     policy, canary = snapshot.policy, surge is None
-    size = policy.limits.max_surge if surge is None else surge
+    workers = sum(n.labels.keys().isdisjoint(CONTROL_PLANE) for n in snapshot.facts.nodes)
+    size = resolve_node_count(policy.limits.max_surge, workers) if surge is None else surge
     scenario = replace_all(snapshot.facts, version=release, only=nodes, surge=size, canary=canary)
     return plan_pod_moves(
         snapshot.facts, scenario, pace=policy.pace, eviction_timeout=policy.timeouts.eviction

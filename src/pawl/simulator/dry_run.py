@@ -102,6 +102,7 @@ def simulate_cluster(
             taints=list(node.taints),
             unschedulable=node.unschedulable,
             cordoned_by=node.cordoned_by,
+            zone=node.zone,
         )
     for add_on in state.add_ons:
         world.add_ons[add_on.workload] = SimAddOn(

@@ -209,6 +209,7 @@ def _node(world: World, name: str) -> Node:
     return Node(
         name=name,
         host=node.host,
+        zone=node.zone,
         kubelet=node.kubelet,
         kube_proxy=(node.kube_proxy or None) if world.runs(node.host, "kube-proxy") else None,
         ready=world.pods.ready(node),

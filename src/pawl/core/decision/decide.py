@@ -18,6 +18,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from pawl.core.decision import approvals, gate_condition
+from pawl.core.decision.rollout import RolloutProgress
 from pawl.core.model.actions import (
     AddNode,
     BackupEtcd,
@@ -184,6 +185,10 @@ def decide(
         if not view.step(s.id).running and (done.issuperset(s.after) or _half_done(s, view, state))
     ]
     running = [s for s in pending if view.step(s.id).running]
+    rollout = None
+    if slot := next((s.slot for s in startable if s.slot), None):
+        rollout = RolloutProgress(plan, slot.rollout, view, done)
+        startable = rollout.admit(startable) or ([] if running else startable[:1])
     if not startable:
         if running:
             return Wait(why=f"{running[0].id} is running.", step=running[0].id)
@@ -199,7 +204,7 @@ def decide(
             held = scheduling.step_delay(plan, step, pending, view, now, policy.schedule)
             if held:
                 return Halt(why=held.why, outcome=WAITING)
-        return _may_start(plan, step, view, state, projected, now, policy, running)
+        return _may_start(plan, step, view, state, projected, now, policy, running, rollout)
 
     decisions = [answer(s) for s in startable]
     starts = [a for a in decisions if isinstance(a, Start)]
@@ -242,6 +247,7 @@ def _may_start(
     now: float,
     policy: PolicyConfig,
     running: list[Step],
+    rollout: RolloutProgress | None,
 ) -> Start | Wait | Halt:
     history = view.step(step.id)
     if history.failures >= policy.attempts:
@@ -261,10 +267,12 @@ def _may_start(
         )
     if unapproved := approvals.step_blocker(plan, step, view):
         return Wait(why=unapproved, step=step.id)
-    held = _wait_for_metric_checks(plan, step, view, now, policy)
+    held = _wait_for_metric_checks(plan, step, view, now, policy, rollout)
     if held:
         return held
-    problem = _start_blocker(step.action, plan.target, state, projected, running)
+    # After a crash, several nodes in progress can be down. They must not block each other.
+    busy = [*running, *(rollout.in_progress.values() if rollout else ())]
+    problem = _start_blocker(step.action, plan.target, state, projected, busy)
     if state.replaced_by and not _half_done(step, view, state):
         problem = f"machines are being replaced by {state.replaced_by}."
     if problem:
@@ -275,10 +283,15 @@ def _may_start(
 
 
 def _wait_for_metric_checks(
-    plan: Plan, step: Step, view: RunState, now: float, policy: PolicyConfig
+    plan: Plan,
+    step: Step,
+    view: RunState,
+    now: float,
+    policy: PolicyConfig,
+    rollout: RolloutProgress | None,
 ) -> Wait | Halt | None:
-    """Return a decision to wait or halt if the metric checks do not yet allow the next batch of
-    nodes to be upgraded, otherwise None.
+    """Return a decision to wait or halt if the metric checks do not yet allow the next node to be
+    upgraded, otherwise None. The checks must cover the node that freed its slot.
 
     A failed check has already paused the run. If the checks are still inconclusive after
     `policy.metric_checks.soak_extension`, the run halts so that an operator can decide. Events are
@@ -293,16 +306,20 @@ def _wait_for_metric_checks(
         for earlier in step.after
         if isinstance(plan.step(earlier).action, UpgradeNode | RetireNode)
     ]
+    completions = rollout.completions if rollout else []
+    if rollout and step.slot and step.slot.node not in rollout.in_progress:
+        before += completions[: rollout.completions_needed(step.slot)]
     last = max((s for s in before if s.ended_at is not None), key=lambda s: s.number, default=None)
     if last is None or (gates.open and gates.ends >= last.number):
         return None
     if gates.ends < last.number:
         return Wait(
-            why=f"{step.id} is waiting for the metric checks of the previous batch of nodes.",
+            why=f"{step.id} is waiting for the metric checks of the previous nodes.",
             until=now + POLL_SECONDS,
             step=step.id,
         )
-    since = max(last.ended_at or 0.0, view.resumed_at or 0.0)
+    newest = max([last, *completions], key=lambda s: s.number)
+    since = max(newest.ended_at or 0.0, view.resumed_at or 0.0)
     if now - since >= policy.metric_checks.soak_extension:
         return Halt(
             why=f"{step.id} has waited for {now - since:.0f} s, and the metric checks are still "
@@ -405,6 +422,7 @@ def _node_blocker(node: str, state: ClusterState, running: list[Step]) -> str | 
     """Return a message if `node` cannot be taken out of service because other nodes are not Ready,
     otherwise None."""
     busy = {node, *(s.action.node for s in running)}
+    busy |= {s.action.machine for s in running if isinstance(s.action, AddNode)}
     not_ready = [n.name for n in state.nodes if not n.ready and n.name not in busy]
     if not_ready:
         return (

@@ -21,6 +21,7 @@ from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.names import Name, OptionalName, OptionalVersion
 from pawl.core.model.planned_change import PlannedChange
 from pawl.core.model.release_notes import EvaluatedNote
+from pawl.core.model.rollout import PoolConcurrency, Slot
 from pawl.core.model.settings.hooks import HookConfig, RebootPolicy
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.waivers import Waiver
@@ -51,6 +52,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         id: An ID, such as "etcd/upgrade/etcd-1", that is the same in every plan for this work.
         after: The IDs of the steps that must complete first.
+        slot: The concurrency limits, if the step may run at the same time as other nodes' steps.
         why: The reason for the step and its position.
         disruption: The expected user impact.
         seconds: The estimated duration.
@@ -62,6 +64,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     phase: Phase
     action: AnyAction
     after: tuple[str, ...] = ()
+    slot: Slot | None = None
     why: str = ""
     risk: str = ""
     disruption: str = ""
@@ -201,6 +204,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """The definitions of the hooks that the steps run."""
     pace: Pace = Pace()
     """The rate limits for moving pods off the nodes that are drained."""
+    concurrency: tuple[PoolConcurrency, ...] = ()
+    """The concurrency limit of each worker pool, for display. The steps' slots enforce it."""
     binaries: tuple[Binaries, ...] = ()
     """The checksums of every file that the plan installs or may roll back to. A plan made from a
     saved state has none, so it can be reviewed but not run."""

@@ -12,12 +12,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import cast
 
+from pawl.core.drain.planning.node_groups import NodeGroup
 from pawl.core.model.actions import AnyAction, StageBinaries
 from pawl.core.model.actions.action import AddMachine
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.plan import Phase, Step, Target
+from pawl.core.model.rollout import PoolConcurrency, Slot
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import api_server_stops
@@ -30,6 +32,9 @@ STAGE_DESCRIPTION = (
     "component is stopped."
 )
 """The text that a plan shows for a step that uploads new binaries to a host in advance."""
+MAX_SHARED_DEPENDENCIES = 16
+"""If a group of parallel steps depends on more steps than this, only its first step lists them, and
+the others depend on that step. This keeps the size of a plan linear in the number of nodes."""
 
 
 @dataclass
@@ -46,6 +51,8 @@ class Draft:
     releases: Mapping[Minor, Version]
     drain_seconds: Mapping[str, float] = field(default_factory=dict)
     """Seconds until each node's evicted pods are Ready on other nodes, if known."""
+    node_groups: tuple[NodeGroup, ...] = ()
+    """The groups of nodes that must not all be drained at once."""
     experience: DurationHistory = field(default_factory=dict)
     """How long steps took in earlier runs of this cluster."""
     binaries: tuple[Binaries, ...] = ()
@@ -56,6 +63,10 @@ class Draft:
     """The API server flags in kubeadm-config, or None if the ConfigMap is unavailable."""
     steps: list[Step] = field(default_factory=list)
     frontier: tuple[str, ...] = ()
+    slot: Slot | None = None
+    """The concurrency limits of the next step (see `pawl.core.planning.rollout`)."""
+    concurrency: dict[str, PoolConcurrency] = field(default_factory=dict)
+    """The concurrency limit of each worker pool that the plan changes."""
     etcd_with_kubelets: Version | None = None
     """The etcd version to upgrade each member to in the same step as its host's kubelet."""
     before_soak: tuple[str, ...] | None = None
@@ -133,6 +144,7 @@ class Draft:
                 phase=phase or cast("Phase", step_id.partition("/")[0]),
                 action=action,
                 after=self.frontier,
+                slot=self.slot,
                 why=why,
                 risk=risk,
                 disruption=disruption,
@@ -143,9 +155,9 @@ class Draft:
         )
         self._write_manifest(action)
         self.state = action.after(self.state)
-        if self._parallel_group is None:
+        if self._parallel_group is None or len(self.frontier) > MAX_SHARED_DEPENDENCIES:
             self.frontier = (step_id,)
-        else:
+        if self._parallel_group is not None:
             self._parallel_group.append(step_id)
 
     def _assert_name_is_free(self, action: AddMachine) -> None:
@@ -221,7 +233,7 @@ class Draft:
         self.frontier = before if earlier is None else earlier
         yield
         added, self._parallel_group = tuple(self._parallel_group), None
-        if self.frontier != before:
+        if earlier not in (None, before):
             self.frontier = (*before, *added)
         elif added:
             self.frontier = added

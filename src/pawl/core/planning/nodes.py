@@ -1,13 +1,13 @@
-"""Plans node upgrades: a canary first, then batches, and finally kube-proxy.
+"""Plans node upgrades: a canary first, then the other nodes, and finally kube-proxy.
 
 The in-place strategy cordons and drains a node, upgrades its kubelet, and waits until it is Ready.
 The replace strategy waits until a new machine is Ready before it removes an old one, and cordons
 all old nodes first so that no pod moves twice.
 
 The first node of each pool is a canary and soaks with real pods on it. After the canary, pawl
-upgrades `max_unavailable` nodes at a time in place, or creates `max_surge` nodes at a time. Control
-plane hosts that run a kubelet are always upgraded in place, one at a time, before the workers. If
-metric checks are enabled, the last batch also soaks.
+upgrades up to `max_unavailable` nodes at a time in place, or replaces up to `max_surge` nodes at a
+time (see `pawl.core.planning.rollout`). Control plane hosts that run a kubelet are always upgraded
+in place, one at a time, before the workers. If metric checks are enabled, the last nodes also soak.
 """
 
 from __future__ import annotations
@@ -25,11 +25,12 @@ from pawl.core.model.actions import (
     UpgradeNode,
 )
 from pawl.core.model.actions.checkpoints import FINAL_SOAK, CheckpointCondition
-from pawl.core.model.facts import edits, markers, stacked
+from pawl.core.model.facts import markers, stacked
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, Node
 from pawl.core.model.version import Version, keeps_newer_patch
 from pawl.core.planning import add_ons, api_server_stops
 from pawl.core.planning.draft import STAGE_DESCRIPTION, Draft
+from pawl.core.planning.rollout import roll_out, rollout_order
 from pawl.core.preflight import skew
 from pawl.core.preflight.versions import version_of
 
@@ -67,13 +68,14 @@ def plan_nodes(draft: Draft, target: Version) -> None:
         else:
             _in_place(draft, pool, target, earlier)
         earlier = _add_ons(draft, target) if pool == CONTROL_PLANE_POOL else None
-    _plan_kube_proxies(draft, pools, target)
+    for pool in pools:
+        _plan_kube_proxies(draft, pool, target)
     if not rolled_back:
         _last_soak(draft, target)
 
 
 def _last_soak(draft: Draft, target: Version) -> None:
-    """Add a final soak step, so that metric checks also cover the last batch of upgraded nodes."""
+    """Add a final soak step, so that metric checks also cover the last upgraded nodes."""
     policy = draft.config.policy
     checks_enabled = draft.config.metrics is not None and policy.metric_checks.mode != "off"
     changed = any(isinstance(s.action, UpgradeNode | RetireNode) for s in draft.steps)
@@ -90,19 +92,6 @@ def _in_pool(draft: Draft, pool: str) -> list[Node]:
     return [n for n in draft.state.nodes if draft.state.pool_of(n) == pool]
 
 
-def _cordon_sort_key(node: Node) -> tuple[bool, bool, str]:
-    """Return the sort key that orders nodes by their cordon status.
-
-    Nodes that an interrupted step left cordoned come first. Nodes that an operator cordoned come
-    last, because they receive no pods and would be useless as canaries.
-    """
-    return (
-        not markers.is_cordoned_by_pawl(node),
-        node.unschedulable and not markers.is_cordoned_by_pawl(node),
-        node.name,
-    )
-
-
 def _nodes_to_upgrade(draft: Draft, pool: str, target: Version) -> list[Node]:
     todo = []
     for node in _in_pool(draft, pool):
@@ -110,23 +99,7 @@ def _nodes_to_upgrade(draft: Draft, pool: str, target: Version) -> list[Node]:
         if current is None or current < target or markers.is_cordoned_by_pawl(node):
             todo.append(node)
 
-    return _in_order(draft, todo)
-
-
-def _in_order(draft: Draft, nodes: Sequence[Node]) -> list[Node]:
-    """Return the nodes in upgrade order.
-
-    The etcd leader comes late, and a node whose restart releases the virtual IP comes last, so that
-    leadership and the address each move only once.
-    """
-
-    def late(node: Node) -> tuple[bool, bool]:
-        if markers.is_cordoned_by_pawl(node):
-            return False, False
-        holds = bool(_restarts(draft, node)) and draft.state.holds_address(node.host)
-        return holds, edits.is_leader(draft.state, node.host)
-
-    return sorted(sorted(nodes, key=_cordon_sort_key), key=late)
+    return rollout_order(draft, todo)
 
 
 def _at_target(draft: Draft, pool: str, target: Version) -> tuple[str, ...]:
@@ -179,7 +152,7 @@ def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version, *, rep
     predecessor still exists is simply retired. Any other is replaced by a machine with the old
     image.
     """
-    todo = _in_order(draft, nodes)
+    todo = rollout_order(draft, nodes)
     if replace:
         _uncordon_remaining(draft, todo, target)
     for node in todo:
@@ -201,8 +174,8 @@ def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version, *, rep
             continue
         old = markers.predecessors(draft.state).get(node.host or node.name)
         if not any((n.host or n.name) == old for n in draft.state.nodes):
-            _add_batch(draft, draft.state.pool_of(node), [node], target)
-        _retire_batch(draft, [node], target)
+            _add_successor(draft, draft.state.pool_of(node), node, target)
+        _retire(draft, node, target)
 
 
 def _uncordon_remaining(draft: Draft, leaving: Sequence[Node], target: Version) -> None:
@@ -237,38 +210,34 @@ def _in_place(
                         "nodes", node.host or node.name, component, target, STAGE_DESCRIPTION
                     )
     upgraded = len(_at_target(draft, pool, target))
-    size = 1 if pool == CONTROL_PLANE_POOL else draft.config.policy.limits.max_unavailable
     if upgraded == 0:
-        _upgrade_batch(draft, pool, todo[:1], target)
+        _upgrade(draft, pool, todo[0], target)
         rest, canary = todo[1:], todo[0].name
     else:
         rest, canary = todo, "the first node"
     if rest and upgraded <= 1 and pool != CONTROL_PLANE_POOL:
         _soak(draft, pool, target, canary)
-    for i in range(0, len(rest), size):
-        _upgrade_batch(draft, pool, rest[i : i + size], target)
+    roll_out(draft, f"nodes/{target}/{pool}", rest, lambda n: _upgrade(draft, pool, n, target))
 
 
-def _upgrade_batch(draft: Draft, pool: str, nodes: list[Node], target: Version) -> None:
-    """Add steps that upgrade these nodes in parallel, after all preceding steps."""
-    with draft.parallel():
-        for node in nodes:
-            host, restarts = node.host or node.name, _restarts(draft, node)
-            draft.add(
-                f"nodes/{target}/upgrade/{node.name}",
-                UpgradeNode(
-                    node=node.name,
-                    source=_kubelet_version(node, draft),
-                    target=str(target),
-                    restarts=restarts,
-                    kubeadm=kubeadm_subcommand(draft, node, target),
-                ),
-                why="Upgrades this node first, because an interrupted step left it cordoned."
-                if markers.is_cordoned_by_pawl(node)
-                else f"Drains the node (pool {pool}), upgrades its kubelet, and uncordons it.",
-                risk="Other nodes need spare capacity for the evicted pods.",
-                disruption=disruption(draft, host, restarts),
-            )
+def _upgrade(draft: Draft, pool: str, node: Node, target: Version) -> None:
+    """Add the step that upgrades one node in place."""
+    host, restarts = node.host or node.name, _restarts(draft, node)
+    draft.add(
+        f"nodes/{target}/upgrade/{node.name}",
+        UpgradeNode(
+            node=node.name,
+            source=_kubelet_version(node, draft),
+            target=str(target),
+            restarts=restarts,
+            kubeadm=kubeadm_subcommand(draft, node, target),
+        ),
+        why="Upgrades this node first, because an interrupted step left it cordoned."
+        if markers.is_cordoned_by_pawl(node)
+        else f"Drains the node (pool {pool}), upgrades its kubelet, and uncordons it.",
+        risk="Other nodes need spare capacity for the evicted pods.",
+        disruption=disruption(draft, host, restarts),
+    )
 
 
 def _restarts(draft: Draft, node: Node) -> tuple[str, ...]:
@@ -332,28 +301,30 @@ def _replace(draft: Draft, pool: str, target: Version) -> None:
         for n in _in_pool(draft, pool)
         if (v := version_of("kubelet", n, draft.state)) is None or v < target
     ]
-    old.sort(key=_cordon_sort_key)
+    old = rollout_order(draft, old)
     for node in [n for n in old if markers.successor_name(n.name, str(target)) == n.name]:
         old.remove(node)  # Created for this release, then rolled back in place.
         draft.stage("nodes", node.host or node.name, "kubelet", target)
-        _upgrade_batch(draft, pool, [node], target)
+        _upgrade(draft, pool, node, target)
     if not old:
         return
     upgraded = len(_at_target(draft, pool, target))
     canary = old[:1] if upgraded <= 1 else []
     cordon = TaintNodes(nodes=tuple(sorted(n.name for n in old)))
     if canary:
-        _add_batch(draft, pool, canary, target)
+        _add_successor(draft, pool, old[0], target)
     _cordon_old_nodes(draft, pool, cordon, target)
     if canary:
-        _retire_batch(draft, canary, target)
+        _retire(draft, old[0], target)
     rest = old[len(canary) :]
     if rest and upgraded <= 1:
         _soak(draft, pool, target, markers.successor_name(old[0].name, str(target)))
-    surge = draft.config.policy.limits.max_surge
-    for i in range(0, len(rest), surge):
-        _add_batch(draft, pool, rest[i : i + surge], target)
-        _retire_batch(draft, rest[i : i + surge], target)
+
+    def replace_node(node: Node) -> None:
+        _add_successor(draft, pool, node, target)
+        _retire(draft, node, target)
+
+    roll_out(draft, f"nodes/{target}/{pool}/replace", rest, replace_node, "max_surge")
 
 
 def _cordon_old_nodes(draft: Draft, pool: str, action: TaintNodes, target: Version) -> None:
@@ -365,57 +336,52 @@ def _cordon_old_nodes(draft: Draft, pool: str, action: TaintNodes, target: Versi
     )
 
 
-def _add_batch(draft: Draft, pool: str, nodes: list[Node], target: Version) -> None:
-    with draft.parallel():
-        for node in nodes:
-            name = markers.successor_name(node.name, str(target))
-            draft.add(
-                f"nodes/{target}/add/{name}",
-                AddNode(
-                    machine=name,
-                    pool=pool,
-                    target=str(target),
-                    replaces=node.name,
-                    source=_kubelet_version(node, draft),
-                ),
-                why="Creates a new node for the evicted pods and waits until it is Ready.",
-                risk="The provider must have capacity for an additional machine.",
-            )
+def _add_successor(draft: Draft, pool: str, node: Node, target: Version) -> None:
+    name = markers.successor_name(node.name, str(target))
+    draft.add(
+        f"nodes/{target}/add/{name}",
+        AddNode(
+            machine=name,
+            pool=pool,
+            target=str(target),
+            replaces=node.name,
+            source=_kubelet_version(node, draft),
+        ),
+        why="Creates a new node for the evicted pods and waits until it is Ready.",
+        risk="The provider must have capacity for an additional machine.",
+    )
 
 
 def _kubelet_version(node: Node, draft: Draft) -> str:
     return str(version_of("kubelet", node, draft.state) or "")
 
 
-def _retire_batch(draft: Draft, nodes: list[Node], target: Version) -> None:
-    with draft.parallel():
-        for node in nodes:
-            successor = markers.successor_name(node.name, str(target))
-            draft.add(
-                f"nodes/{target}/retire/{node.name}",
-                RetireNode(
-                    node=node.name,
-                    machine=node.host or node.name,
-                    successor=successor,
-                    source=_kubelet_version(node, draft),
-                ),
-                why="Drains the old node and removes its machine.",
-                disruption=_DRAIN_IMPACT,
-            )
+def _retire(draft: Draft, node: Node, target: Version) -> None:
+    draft.add(
+        f"nodes/{target}/retire/{node.name}",
+        RetireNode(
+            node=node.name,
+            machine=node.host or node.name,
+            successor=markers.successor_name(node.name, str(target)),
+            source=_kubelet_version(node, draft),
+        ),
+        why="Drains the old node and removes its machine.",
+        disruption=_DRAIN_IMPACT,
+    )
 
 
-def _plan_kube_proxies(draft: Draft, pools: list[str], target: Version) -> None:
-    for node in sorted(draft.state.nodes, key=lambda n: n.name):
-        if draft.state.pool_of(node) not in pools:
-            continue
+def _plan_kube_proxies(draft: Draft, pool: str, target: Version) -> None:
+    todo = []
+    for node in _in_pool(draft, pool):
         current = version_of("kube-proxy", node, draft.state)
         kubelet = version_of("kubelet", node, draft.state)
         stays = draft.target.node_strategy == "replace" or (
             kubelet is not None and kubelet > target
         )
-        if current is None or current == target or (current > target and stays):
-            continue
-        plan_kube_proxy(draft, node, target)
+        if current is not None and current != target and not (current > target and stays):
+            todo.append(node)
+    todo.sort(key=lambda n: (n.zone, n.name))
+    roll_out(draft, f"add-ons/{target}/{pool}", todo, lambda n: plan_kube_proxy(draft, n, target))
 
 
 def plan_kube_proxy(draft: Draft, node: Node, target: Version) -> None:

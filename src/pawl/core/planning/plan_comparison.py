@@ -43,12 +43,14 @@ def _comparable(plan: Plan) -> Plan:
 
     Descriptions, estimates and findings are only displayed. `binaries` and waivers have their own
     comparisons below. `temporary_changes` depends on where pods run, and it only narrows what the
-    drain itself finds necessary.
+    drain itself finds necessary. `Slot.workloads` depends on replica counts, and it only lowers the
+    concurrency that pawl.yaml allows.
     """
     no_rollback = RollbackPath(name="", description="")
     steps = tuple(
         replace(
             s,
+            slot=s.slot and replace(s.slot, workloads={}),
             why="",
             risk="",
             disruption="",
@@ -77,6 +79,7 @@ def _comparable(plan: Plan) -> Plan:
         validated_by=(),
         skipped_checks=(),
         temporary_changes=(),
+        concurrency=(),
         binaries=(),
         steps=steps,
         digest="",

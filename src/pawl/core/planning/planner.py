@@ -114,6 +114,7 @@ def plan(
             **{Minor.parse(m): Version.parse(v) for m, v in (releases or {}).items()},
         },
         drain_seconds=facts.moves.drain_seconds if facts.moves else {},
+        node_groups=facts.moves.node_groups if facts.moves else (),
         experience=experience or {},
         binaries=facts.binaries,
     )
@@ -147,6 +148,7 @@ def plan(
         skipped_checks=evidence.skipped_checks if evidence else (),
         temporary_changes=evidence.moves.temporary_changes if evidence and evidence.moves else (),
         pace=config.policy.pace,
+        concurrency=tuple(draft.concurrency.values()),
         binaries=facts.binaries,
         restarts=restarts.count_pod_restarts(steps, state),
         graceful_stops=draft.graceful_stops,

@@ -11,12 +11,15 @@ A step's duration comes from the first available source (`Step.estimate_source`)
 
 from __future__ import annotations
 
+from bisect import insort
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from statistics import median
 
 from pawl.core.model.actions import AnyAction, StageBinaries
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import EstimateSource, Step
+from pawl.core.model.rollout import Slot
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.balancing import BalancerTiming
 from pawl.core.scheduling.step_durations import DurationHistory, blend_duration, rounded
@@ -72,6 +75,31 @@ def load_balancer_seconds(
     return leaves + (times.registration_time if action.enters_balancer(state) else 0.0)
 
 
+class _RolloutTimes:
+    """The predicted end times of the nodes in one rollout, which determine when slots are free."""
+
+    def __init__(self) -> None:
+        self._end_of: dict[str, float] = {}
+        self._sorted_ends: defaultdict[str, list[float]] = defaultdict(list)
+        """The end times of the nodes that each workload needs, and under "" those of all nodes."""
+
+    def earliest_start(self, slot: Slot) -> float:
+        """Return the time at which the limits allow a node to start, after all recorded nodes."""
+        if slot.node in self._end_of:
+            return 0.0
+        needed = {w: len(self._sorted_ends[w]) - limit + 1 for w, limit in slot.workloads.items()}
+        needed[""] = slot.completions_needed(len(self._end_of))
+        return max((self._sorted_ends[k][n - 1] for k, n in needed.items() if n > 0), default=0.0)
+
+    def record(self, slot: Slot, end: float) -> None:
+        """Record the end time of a node's step, which replaces that of the node's previous step."""
+        for key in ("", *slot.workloads):
+            if slot.node in self._end_of:
+                self._sorted_ends[key].remove(self._end_of[slot.node])
+            insort(self._sorted_ends[key], end)
+        self._end_of[slot.node] = end
+
+
 def schedule(
     steps: Iterable[Step],
     done: Collection[str] = (),
@@ -80,8 +108,8 @@ def schedule(
 ) -> dict[str, tuple[float, float]]:
     """Return the predicted start and end time of each remaining step, in seconds from now.
 
-    Steps run in parallel where their dependencies allow it, with at most `MAX_CONCURRENT_UPLOADS`
-    concurrent uploads.
+    Steps run in parallel where their dependencies and slots allow it, with at most
+    `MAX_CONCURRENT_UPLOADS` concurrent uploads.
 
     Args:
         steps: The steps of the plan.
@@ -91,8 +119,11 @@ def schedule(
     """
     free = [0.0] * MAX_CONCURRENT_UPLOADS
     found: dict[str, tuple[float, float]] = {}
+    rollouts: defaultdict[str, _RolloutTimes] = defaultdict(_RolloutTimes)
     for step in steps:
         if step.id in done:
+            if step.slot:
+                rollouts[step.slot.rollout].record(step.slot, 0.0)
             continue
         begin = max((found[a][1] for a in step.after if a in found), default=0.0)
         total = step.seconds if durations is None else durations[step.id]
@@ -101,6 +132,11 @@ def schedule(
             slot = min(range(MAX_CONCURRENT_UPLOADS), key=free.__getitem__)
             begin = max(begin, free[slot])
             free[slot] = begin + remaining
+        if step.slot:
+            rollout = rollouts[step.slot.rollout]
+            if step.id not in (spent or {}):
+                begin = max(begin, rollout.earliest_start(step.slot))
+            rollout.record(step.slot, begin + remaining)
         found[step.id] = (begin, begin + remaining)
     return found
 

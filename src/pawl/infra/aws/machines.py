@@ -249,8 +249,8 @@ class AwsMachines:
             raise Refused(
                 [
                     f"the group {group.name} is limited to {group.max_size} instances and needs "
-                    "one "
-                    "more during a replacement: raise its max_size by one"
+                    "one more during a replacement: raise its max_size by one for each node that "
+                    "policy.limits.max_surge allows"
                 ]
             )
         launch_tags = {

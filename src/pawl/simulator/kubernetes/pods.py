@@ -35,6 +35,7 @@ class SimNode:
     volumes: int = 0
     cpu: int = 64_000
     last_report: float = 0.0
+    zone: str = ""
 
 
 @dataclass

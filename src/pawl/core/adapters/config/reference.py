@@ -17,6 +17,7 @@ import msgspec
 from pawl.core.adapters.config import structure
 from pawl.core.model.durations import SETTING_PATTERN, format_duration_setting
 from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.section import NODE_COUNT_FORMAT, NodeCount
 
 INTRO = """\
 # Configuration
@@ -168,6 +169,8 @@ def _first_sentence(section: type[msgspec.Struct]) -> str:
 
 
 def _value(hint: Any) -> str:
+    if hint in (NodeCount, NodeCount | None):
+        return NODE_COUNT_FORMAT
     if structure.is_optional(hint):
         hint = next(a for a in get_args(hint) if a is not type(None))
     item = structure.item_of(hint)

@@ -23,6 +23,7 @@ from pawl.core.model.durations import (
     format_duration_setting,
     parse_duration_setting,
 )
+from pawl.core.model.settings.section import NODE_COUNT_FORMAT, NodeCount
 
 _AT = re.compile(r" - at `\$[^`]*`$")
 _S = TypeVar("_S", bound=msgspec.Struct)
@@ -218,6 +219,8 @@ def is_optional(hint: Any) -> bool:
 
 def describe_expected(hint: Any) -> str:
     """Return a description of the values that a setting accepts, for use in error messages."""
+    if hint in (NodeCount, NodeCount | None):
+        return f"expected an {NODE_COUNT_FORMAT}"
     if is_optional(hint):
         return describe_expected(next(a for a in get_args(hint) if a is not type(None)))
     bare = get_args(hint)[0] if hasattr(hint, "__metadata__") else hint

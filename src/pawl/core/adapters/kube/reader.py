@@ -18,7 +18,7 @@ from pawl.core.adapters.kube.rollouts import as_add_on
 from pawl.core.adapters.kube.webhooks import read_webhooks
 from pawl.core.drain.inventory.api_objects import BudgetPart, BudgetStatusPart, HooksPart, NodePart
 from pawl.core.drain.inventory.api_pods import PlacedPod
-from pawl.core.drain.inventory.facts import has_primary_label
+from pawl.core.drain.inventory.facts import ZONE, has_primary_label
 from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.drain.inventory.owners import is_custom, top_level_owner
 from pawl.core.model.errors import PawlError
@@ -227,6 +227,7 @@ def _nodes(
         Node(
             name=n.metadata.name,
             host=host[n.metadata.name],
+            zone=(n.metadata.labels or {}).get(ZONE, ""),
             kubelet=parse_reported_version(n.status.node_info.kubelet),
             runtime=n.status.node_info.runtime,
             kernel=n.status.node_info.kernel,

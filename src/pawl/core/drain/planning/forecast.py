@@ -3,7 +3,7 @@
 An obstacle that pawl can resolve produces a warning and possibly a temporary change. Any other
 obstacle blocks the plan until an operator acts.
 
-The prediction drains one node at a time, as a run does. When nodes are replaced, each new node is
+The prediction drains one node at a time. When nodes are replaced, each new node is
 added first and all old nodes are cordoned. In an in-place upgrade each node is uncordoned
 afterward, so pods that fit nowhere else wait for it.
 """
@@ -18,6 +18,7 @@ import msgspec
 
 from pawl.core.drain.inventory.facts import ZONE, Workloads
 from pawl.core.drain.planning.move_plan import WorkloadPlan
+from pawl.core.drain.planning.node_groups import NodeGroup, node_groups
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.scenario import Scenario, replace_all, replacement_node
@@ -59,6 +60,7 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
         unhealthy: The workloads with pods that are not Ready, each with the Services that select
             it.
         node_bound: The workloads whose pods must wait for their own node.
+        node_groups: The groups of nodes that must not all be drained at once.
         others: The remaining obstacles, which become findings of the plan.
         unread: The resource lists that could not be read. If there are any, all other fields are
             empty.
@@ -71,6 +73,7 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
     drain_seconds: dict[str, float] = {}
     unhealthy: dict[str, tuple[str, ...]] = {}
     node_bound: dict[str, NodeBound] = {}
+    node_groups: tuple[NodeGroup, ...] = ()
     others: tuple[Obstacle, ...] = ()
     temporary_changes: tuple[PlannedChange, ...] = ()
     unread: tuple[Unread, ...] = ()
@@ -146,6 +149,7 @@ def forecast_drains(
         elif o.code not in REPORTED_ELSEWHERE:
             others.append(o)
     restarts = {w.key: w.seconds for w in moving}
+    bound = {o.workload: o.nodes for o in others if o.nodes}
     if replaced:
         others += _zone_obstacles(facts, state, nodes, moving)
     return DrainForecast(
@@ -156,9 +160,8 @@ def forecast_drains(
         ),
         drain_seconds={node: round(w.move_seconds, 1) for w in move_plan.waves for node in w.old},
         unhealthy=unhealthy,
-        node_bound={
-            o.workload: NodeBound(o.nodes, restarts[o.workload]) for o in others if o.nodes
-        },
+        node_bound={key: NodeBound(names, restarts[key]) for key, names in bound.items()},
+        node_groups=() if replaced else node_groups(facts, moving, bound),
         others=tuple(others),
         temporary_changes=tuple(sorted(_changes_for(moving))),
         unread_objects=facts.unread,

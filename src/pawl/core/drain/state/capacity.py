@@ -8,7 +8,7 @@ scheduler.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from pawl.core.drain.inventory import quantity
 from pawl.core.model.plural import counted
@@ -70,16 +70,18 @@ class CapacityTracker:
                 return False
         return True
 
-    def shortage(self, leaving: set[str]) -> str | None:
+    def shortage(self, leaving: set[str], among: Collection[str] | None = None) -> str | None:
         """Describe the resource, such as CPU or memory, that the schedulable nodes lack to take
-        over the pods on the `leaving` nodes.
+        over the pods on the `leaving` nodes. If `among` is given, only those nodes can take pods.
 
         Return None if there is enough capacity, or if a node does not report its allocatable
         resources.
         """
         leaving = leaving & self._nodes.keys()
         remaining = [
-            n for n in self._nodes.values() if _is_schedulable(n) and n.name not in leaving
+            n
+            for n in self._nodes.values()
+            if _is_schedulable(n) and n.name not in leaving and (among is None or n.name in among)
         ]
         if not leaving or not all(n.pods for n in remaining):
             return None

@@ -65,7 +65,7 @@ class DrainInvariants:
             skipped_nodes,
         )
         self._pause = pause
-        self._capacity = CapacityTracker()
+        self.capacity = CapacityTracker()
         self._confirming_shortage = False
         """Whether pawl has seen a shortage of cluster capacity and is waiting briefly to check that
         it persists."""
@@ -99,11 +99,11 @@ class DrainInvariants:
         """Check one Kubernetes watch event against the safety conditions that must hold during
         drains."""
         if (
-            self._capacity.apply(change)
+            self.capacity.apply(change)
             and not self._confirming_shortage
             and not self._cache.incomplete_reason
         ):
-            self._confirming_shortage = bool(self._capacity.shortage(self._leaving_nodes()))
+            self._confirming_shortage = bool(self.capacity.shortage(self._leaving_nodes()))
             if self._confirming_shortage:
                 self._group.start_soon(self._confirm_shortage)
         match change:
@@ -182,7 +182,7 @@ class DrainInvariants:
         """
         await anyio.sleep(WATCH_SKEW_SECONDS)
         self._confirming_shortage = False
-        if short := self._capacity.shortage(self._leaving_nodes() - self._skipped_nodes()):
+        if short := self.capacity.shortage(self._leaving_nodes() - self._skipped_nodes()):
             self._pause(f"{short} Free up capacity or add a node, then run `pawl resume`.")
 
     def _check_ready_count(self, pod: Pod) -> None:

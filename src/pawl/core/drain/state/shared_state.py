@@ -15,7 +15,9 @@ from pawl.core.drain.planning.throttle import Throttle
 from pawl.core.drain.state.invariants import DrainInvariants
 from pawl.core.drain.state.watch_cache import WatchCache
 from pawl.core.model.actions import AddNode, RetireNode, UpgradeNode
-from pawl.core.model.plan import Plan
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan, Step
+from pawl.core.model.plural import counted
 from pawl.core.ports.kube import Kube
 from pawl.core.ports.temporary_changes import TemporaryChange
 
@@ -80,6 +82,31 @@ class DrainState:
     async def begin(self) -> None:
         """Start the watches, which stay open until the run ends."""
         await self.cache.begin(self._group)
+
+    def capacity_blocker(self, step: Step, state: ClusterState) -> str | None:
+        """Return why a step cannot drain its node in addition to the nodes in progress, or None.
+
+        The pods of all these nodes must fit on the other nodes of the same pool and zone, because
+        node selectors, zonal volumes and spread constraints often keep pods there. A single node
+        can always be drained, and a node that is replaced has a successor for its pods.
+        """
+        node = state.node(step.action.node)
+        if not step.slot or node is None or node.unschedulable or step.action.REMOVES_MACHINE:
+            return None
+        hosts = {h.name: h.node_pool for h in state.hosts}
+        pool = hosts.get(node.host)
+        peers = {n.name for n in state.nodes if n.zone == node.zone and hosts.get(n.host) == pool}
+        draining = (peers & self._busy_nodes()) - {node.name}
+        if not draining:
+            return None
+        if why := self.cache.incomplete_reason:
+            return f"The next node waits, because the spare capacity is unknown: {why}."
+        if self.invariants.capacity.shortage({node.name, *draining}, among=peers):
+            return (
+                "The next node waits, because its pool and zone lack the spare capacity to drain "
+                f"more than {counted(len(draining), 'node')} at once."
+            )
+        return None
 
     def _leaving_nodes(self) -> set[str]:
         """Return the nodes that will be removed and whose pods must therefore fit on the other

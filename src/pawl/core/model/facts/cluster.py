@@ -116,11 +116,13 @@ class Node(Fact, frozen=True, kw_only=True):
     """A Kubernetes node.
 
     `cordoned_by` is "pawl:<run>" if pawl cordoned the node, and otherwise "". `unmanaged_kind` is
-    set for Windows and virtual nodes, which pawl does not upgrade.
+    set for Windows and virtual nodes, which pawl does not upgrade. `zone` is the value of the
+    `topology.kubernetes.io/zone` label, or "".
     """
 
     name: str
     host: str = ""
+    zone: str = ""
     kubelet: str | None = None
     kube_proxy: str | None = None
     runtime: str = ""

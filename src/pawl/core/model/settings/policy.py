@@ -6,10 +6,18 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, field
 
+from pawl.core.model.rollout import LimitSetting
 from pawl.core.model.settings.hooks import RebootPolicy
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.settings.schedule import Freeze, Schedule, Window
-from pawl.core.model.settings.section import Duration, LocalFile, LocalPath, Seconds, Section
+from pawl.core.model.settings.section import (
+    Duration,
+    LocalFile,
+    LocalPath,
+    NodeCount,
+    Seconds,
+    Section,
+)
 
 
 class BackupConfig(Section, frozen=True, kw_only=True):
@@ -89,6 +97,21 @@ class TimeoutConfig(Section, frozen=True, kw_only=True):
         return self.member_healthy / 2
 
 
+def resolve_node_count(value: int | str, pool_size: int) -> int:
+    """Convert a `NodeCount` setting to a number of nodes. A percentage is rounded down, but the
+    result is at least 1."""
+    return value if isinstance(value, int) else max(1, int(value[:-1]) * pool_size // 100)
+
+
+class PoolLimits(Section, frozen=True, kw_only=True):
+    """Concurrency limits for one worker pool. They override the limits in `policy.limits`."""
+
+    max_unavailable: NodeCount | None = None
+    """Maximum number of the pool's nodes that are upgraded in place at the same time."""
+    max_surge: NodeCount | None = None
+    """Maximum number of the pool's nodes that are replaced at the same time."""
+
+
 class LimitConfig(Section, frozen=True, kw_only=True):
     """Thresholds for preflight and safety checks."""
 
@@ -106,14 +129,23 @@ class LimitConfig(Section, frozen=True, kw_only=True):
     min_api_servers: Annotated[int, Meta(ge=1)] = 2
     """Minimum number of API servers that must remain in the load balancer while one is being
     upgraded. A cluster with a single API server is upgraded with announced downtime instead."""
-    max_unavailable: Annotated[int, Meta(ge=1)] = 1
-    """Maximum number of nodes that are upgraded in place at the same time."""
-    max_surge: Annotated[int, Meta(ge=1)] = 1
-    """Maximum number of new nodes that are added at a time when nodes are replaced."""
+    max_unavailable: NodeCount = "10%"
+    """Maximum number of nodes in a worker pool that are upgraded in place at the same time. A
+    percentage refers to the size of the pool and is rounded down, to at least 1. See
+    docs/how-to/concurrency.md."""
+    max_surge: NodeCount = "10%"
+    """Maximum number of nodes in a worker pool that are replaced at the same time, each with one
+    additional machine. A percentage is rounded down, to at least 1."""
+    pools: dict[str, PoolLimits] = field(default_factory=dict)
     max_quarantined: Annotated[int, Meta(ge=0)] = 0
     """Maximum number of nodes that may be left cordoned on the old version because they could not
     be drained. pawl reports each skipped node and continues. If the limit is exceeded, the run
     pauses."""
+
+    def for_pool(self, pool: str, setting: LimitSetting) -> int | str:
+        """Return the pool's own value of a concurrency limit, or else the value for all pools."""
+        value: int | str = getattr(self.pools.get(pool), setting, None) or getattr(self, setting)
+        return value
 
 
 class MetricChecksPolicy(Section, frozen=True, kw_only=True):

@@ -4,7 +4,7 @@ The monitor runs concurrently with the steps and never changes the cluster. It w
 to the journal, and the run stops at its next safe point, as it does for any other pause.
 
 - fail: If a check fails in two consecutive polls, the run pauses and shows the rollback path.
-- inconclusive: The next batch of nodes and the end of a soak wait for a conclusive result. After
+- inconclusive: The next node and the end of a soak wait for a conclusive result. After
   `policy.metric_checks.soak_extension`, an operator must decide.
 - errors: If the metrics server is unavailable, the result is inconclusive and the query is retried
   after 10 s. The server may run on the nodes being upgraded and be down for minutes while it moves.

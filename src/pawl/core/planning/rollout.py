@@ -1,0 +1,101 @@
+"""Plans the order and concurrency of the steps that change the nodes of a pool.
+
+    nodes = rollout_order(draft, nodes)
+    add_steps(nodes[0])  # the canary, followed by its soak
+    roll_out(draft, "nodes/1.37.0/default", nodes[1:], add_steps)
+
+The first node of each zone depends on all nodes of the previous zone, and the other nodes of the
+zone depend only on that first node. The number of dependencies is therefore linear in the number of
+nodes. Within a zone, each step's `Slot` limits the concurrency at run time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import groupby
+
+from pawl.core.model.facts import edits, markers, stacked
+from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, Node
+from pawl.core.model.rollout import LimitSetting, PoolConcurrency, Slot
+from pawl.core.model.settings.policy import resolve_node_count
+from pawl.core.planning.draft import Draft
+
+
+def rollout_order(draft: Draft, nodes: Sequence[Node]) -> list[Node]:
+    """Return the nodes in the order in which to change them. Workers are grouped by zone.
+
+    Nodes that an interrupted step left cordoned come first. Nodes that an operator cordoned come
+    last, because they receive no pods and would be useless as canaries. The etcd leader comes late,
+    and a node whose restart releases the virtual IP comes last, so that leadership and the address
+    each move only once.
+    """
+    state = draft.state
+
+    def priority(node: Node) -> tuple[bool, ...]:
+        if markers.is_cordoned_by_pawl(node):
+            return (False,)
+        holds = state.holds_address(node.host) and bool(stacked.static_pods_of(node.host, state))
+        return True, holds, edits.is_leader(state, node.host), node.unschedulable
+
+    ordered = sorted(nodes, key=lambda n: (priority(n), n.name))
+    if any(state.api_server(n.host) for n in nodes):
+        return ordered
+    zones = dict.fromkeys(n.zone for n in sorted(nodes, key=lambda n: (priority(n), n.zone)))
+    position = {zone: index for index, zone in enumerate(zones)}
+    return sorted(ordered, key=lambda n: position[n.zone])
+
+
+def roll_out(
+    draft: Draft,
+    name: str,
+    nodes: Sequence[Node],
+    add_steps: Callable[[Node], None],
+    setting: LimitSetting = "max_unavailable",
+) -> None:
+    """Add the steps that change these nodes, one zone at a time and several nodes at once.
+
+    Later steps of the plan wait for all of the nodes. Control plane nodes, and the nodes of a pool
+    whose limit is 1, are changed strictly in order.
+
+    Args:
+        draft: The plan under construction.
+        name: A name for the rollout that is unique within the plan.
+        nodes: Nodes of one pool, as returned by `rollout_order`, without the canary.
+        add_steps: Adds the steps for one node to the draft. These steps run in sequence.
+        setting: The setting in `policy.limits` that limits the concurrency.
+    """
+    limit = _record_limit(draft, nodes, setting) if nodes else 1
+    if limit == 1:
+        for node in nodes:
+            add_steps(node)
+        return
+    groups = [g for g in draft.node_groups if g.limit < limit]
+
+    def add_node(node: Node, after: tuple[str, ...]) -> tuple[str, ...]:
+        workloads = {g.workload: g.limit for g in groups if node.name in g.nodes}
+        draft.slot = Slot(rollout=name, node=node.name, limit=limit, workloads=workloads)
+        draft.frontier = after
+        add_steps(node)
+        draft.slot = None
+        return draft.frontier
+
+    for _, (first, *others) in groupby(nodes, key=lambda n: n.zone):
+        after_first = add_node(first, draft.frontier)
+        last_steps = [step for node in others for step in add_node(node, after_first)]
+        draft.frontier = tuple(dict.fromkeys(last_steps)) or after_first
+
+
+def _record_limit(draft: Draft, nodes: Sequence[Node], setting: LimitSetting) -> int:
+    """Return the concurrency limit of the nodes' pool, and record it for the plan's summary."""
+    pool = draft.state.pool_of(nodes[0])
+    if pool == CONTROL_PLANE_POOL:
+        return 1
+    size = sum(draft.state.pool_of(n) == pool for n in draft.state.nodes)
+    value = draft.config.policy.limits.for_pool(pool, setting)
+    limit = resolve_node_count(value, size)
+    zones = tuple(dict.fromkeys(n.zone for n in nodes))
+    concurrency = PoolConcurrency(
+        pool=pool, size=size, setting=setting, value=str(value), limit=limit, zones=zones
+    )
+    draft.concurrency.setdefault(pool, concurrency)
+    return limit
