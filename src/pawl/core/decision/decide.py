@@ -17,20 +17,18 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from pawl.core.decision import approvals, gate_condition
+from pawl.core.decision import approvals
+from pawl.core.decision.completion import Completion
 from pawl.core.decision.rollout import RolloutProgress
 from pawl.core.model.actions import (
     AddNode,
     BackupEtcd,
-    ConvergeEtcd,
     EnableEtcdDowngrade,
     MoveEtcdLeader,
-    PointOfNoReturn,
     RetireNode,
     UpgradeNode,
 )
 from pawl.core.model.actions.action import Action
-from pawl.core.model.actions.checkpoints import Gate
 from pawl.core.model.actions.etcd_member import SwapMember
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step, Target
@@ -40,10 +38,6 @@ from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.preflight import drift, interrupted, invariants, quorum
 from pawl.core.scheduling import scheduling
 
-SNAPSHOT_MAX_AGE_SECONDS = 600.0
-"""The maximum age in seconds of the etcd snapshot that is taken before a point of no return. If a
-run resumes with an older snapshot and no later step has started, it repeats the point of no
-return."""
 POLL_SECONDS = 1.0
 """Seconds between polls while a run waits for the cluster."""
 
@@ -83,79 +77,13 @@ class Done(Struct, frozen=True, kw_only=True, tag="done"):
 Decision = Start | Wait | Halt | Done
 
 
-def completed_steps(plan: Plan, view: RunState, state: ClusterState) -> frozenset[str]:
-    """Return the IDs of a plan's completed steps. A step is complete if its result is in effect and
-    all the steps that it depends on are complete.
-
-    A result that appears early, such as a leader election or a manual member upgrade, does not
-    count until the step's dependencies are done. Otherwise the following steps would start too
-    early.
-    """
-    done: set[str] = set()
-    expired = _expired_points_of_no_return(plan, view, state.taken_at)
-    last_change: dict[str, int] = {}  # Step ID -> latest lasting change up to that step.
-    for step in plan.steps:  # `after` refers only to earlier steps.
-        before = max((last_change.get(earlier, 0) for earlier in step.after), default=0)
-        lasts = step.action.MUST_PERSIST
-        last_change[step.id] = max(before, view.step(step.id).number) if lasts else before
-        if step.id in expired or not done.issuperset(step.after):
-            continue
-        if _is_satisfied(step, view, state, before):
-            done.add(step.id)
-    return frozenset(done)
-
-
-def _expired_points_of_no_return(plan: Plan, view: RunState, now: float) -> set[str]:
-    """Return the IDs of the point-of-no-return steps that must be repeated because the etcd
-    snapshot that was taken for them is too old.
-
-    This applies if an earlier runner process passed the point and no later step has started.
-    """
-    passed = set()
-    for step in plan.steps:
-        if not isinstance(step.action, PointOfNoReturn):
-            continue
-        history = view.step(step.id)
-        earlier = history.done and history.number <= view.resumed
-        # A timestamp at or after this process's start came from a clock that was ahead.
-        latest = min(now, view.resumed_at or 0.0)
-        fresh = (
-            history.ended_at is not None
-            and now - SNAPSHOT_MAX_AGE_SECONDS <= history.ended_at < latest
-        )
-        if earlier and not fresh:
-            passed.add(step.id)
-    if not passed:
-        return passed
-    started = (s.after for s in plan.steps if view.step(s.id).attempts or view.step(s.id).done)
-    return passed.difference(*started)
-
-
-def _is_satisfied(step: Step, view: RunState, state: ClusterState, changed: int) -> bool:
-    """Return whether a step has achieved its result. The cluster state decides this, and the
-    journal is used for results that the cluster state cannot show.
-
-    A soak or approval step must be repeated if it completed before the last change that it guards.
-    """
-    action, history = step.action, view.step(step.id)
-    if action.node in view.quarantined:
-        return True
-    if isinstance(action, Gate):
-        obsolete = action.condition is not None and gate_condition.is_obsolete(
-            action.condition, state
-        )
-        return obsolete or (history.done and history.number > changed)
-    reached = action.is_complete(state)
-    if not history.done:
-        must_run = isinstance(action, ConvergeEtcd)  # Its check has not run yet.
-        return reached is True and not must_run and not history.running
-    if isinstance(action, ConvergeEtcd):
-        return reached is not False
-    return not action.MUST_PERSIST or drift.is_still_applied(action, state)
-
-
 def decide(
-    plan: Plan, view: RunState, state: ClusterState, now: float, policy: PolicyConfig
+    plan: Plan,
+    view: RunState,
+    state: ClusterState,
+    now: float,
+    policy: PolicyConfig,
+    completion: Completion | None = None,
 ) -> Decision:
     """Return the run's next action, with the reason for it.
 
@@ -165,51 +93,48 @@ def decide(
         state: The latest observation of the cluster.
         now: The current Unix time.
         policy: The policy from pawl.yaml.
+        completion: A cache that the calls for one plan share. It does not affect the result.
     """
     if view.aborted:
         return Halt(why=f"Aborted by {view.aborted_by}: {view.aborted}", outcome="aborted")
-    done = completed_steps(plan, view, state)
-    pending = [s for s in plan.steps if s.id not in done]
+    completion = (completion or Completion(plan)).update(view, state)
+    pending = completion.pending.values()
     if not pending:
         return Done(why=f"All {len(plan.steps)} steps are done.{_quarantine_summary(view)}")
     if unapproved := approvals.plan_blocker(plan, view, policy):
         return Wait(why=unapproved)
     if view.paused:
         return Halt(why=f"Paused by {view.paused_by}: {view.paused}")
-    drifted = drift.detect_drift(plan, pending, state)
+    drifted = completion.drift_reason(state)
     if drifted:
         return Halt(why=drifted)
-    startable = [
-        s
-        for s in pending
-        if not view.step(s.id).running and (done.issuperset(s.after) or _half_done(s, view, state))
-    ]
-    running = [s for s in pending if view.step(s.id).running]
+    running = [s for s in completion.in_order(completion.attempted) if view.step(s.id).running]
+    running_ids = {s.id for s in running}
+    stopped = completion.attempted - running_ids
+    half_done = {s for s in stopped if _half_done(plan.step(s), view, state)}
+    startable = completion.in_order((completion.ready - running_ids) | half_done)
     rollout = None
     if slot := next((s.slot for s in startable if s.slot), None):
-        rollout = RolloutProgress(plan, slot.rollout, view, done)
+        rollout = RolloutProgress(slot.rollout, completion)
         startable = rollout.admit(startable) or ([] if running else startable[:1])
     if not startable:
         if running:
             return Wait(why=f"{running[0].id} is running.", step=running[0].id)
-        return Halt(
-            why=f"No step can start: {pending[0].id} depends on a step that is not in the plan."
-        )
-    projected = state
-    for step in running:
-        projected = step.action.during(projected)
+        first = next(iter(pending)).id
+        return Halt(why=f"No step can start: {first} depends on a step that is not in the plan.")
 
     def answer(step: Step) -> Start | Wait | Halt:
         if not _half_done(step, view, state):  # A half-done step ignores maintenance windows.
             held = scheduling.step_delay(plan, step, pending, view, now, policy.schedule)
             if held:
                 return Halt(why=held.why, outcome=WAITING)
-        return _may_start(plan, step, view, state, projected, now, policy, running, rollout)
+        return _may_start(plan, step, view, state, now, policy, running, rollout)
 
-    decisions = [answer(s) for s in startable]
-    starts = [a for a in decisions if isinstance(a, Start)]
-    if starts:
-        return starts[0]
+    decisions = []
+    for step in startable:
+        if isinstance(decision := answer(step), Start):
+            return decision
+        decisions.append(decision)
     halts = [a for a in decisions if isinstance(a, Halt)]
     if halts and not running:
         return halts[0]
@@ -243,7 +168,6 @@ def _may_start(
     step: Step,
     view: RunState,
     state: ClusterState,
-    projected: ClusterState,
     now: float,
     policy: PolicyConfig,
     running: list[Step],
@@ -272,7 +196,7 @@ def _may_start(
         return held
     # After a crash, several nodes in progress can be down. They must not block each other.
     busy = [*running, *(rollout.in_progress.values() if rollout else ())]
-    problem = _start_blocker(step.action, plan.target, state, projected, busy)
+    problem = _start_blocker(step.action, plan.target, state, running, busy)
     if state.replaced_by and not _half_done(step, view, state):
         problem = f"machines are being replaced by {state.replaced_by}."
     if problem:
@@ -353,13 +277,14 @@ def _start_blocker(
     action: Action,
     target: Target,
     state: ClusterState,
-    projected: ClusterState,
     running: list[Step],
+    busy: list[Step],
 ) -> str | None:
-    """Return the reason why the action cannot start safely now, or None if it can."""
+    """Return the reason why the action cannot start safely now, or None if it can. `busy` has the
+    `running` steps and the other steps whose nodes may be down."""
     unread = [
         u
-        for u in drift.unread_elsewhere((action, *(s.action for s in running)), state)
+        for u in drift.unread_elsewhere((action, *(s.action for s in busy)), state)
         if not interrupted.explained(u, state, target)
     ]
     if unread:
@@ -383,10 +308,12 @@ def _start_blocker(
         if why:
             return why
     if action.node:
-        why = _node_blocker(action.node, state, running)
+        why = _node_blocker(action.node, state, busy)
         if why:
             return why
-    return next(iter(invariants.broken_by(action, projected)), None)
+    for step in running:
+        state = step.action.during(state)
+    return next(iter(invariants.broken_by(action, state)), None)
 
 
 def _outages(state: ClusterState) -> dict[str, str]:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
+from operator import attrgetter
 
-from pawl.core.model.plan import Plan, Step
+from pawl.core.decision.completion import Completion
+from pawl.core.model.plan import Step
 from pawl.core.model.rollout import Slot
-from pawl.core.model.run_state import RunState, StepState
 
 
 class RolloutProgress:
@@ -15,24 +16,18 @@ class RolloutProgress:
 
     A node is in progress from the start of its first step until its last step is done, even while
     a step has failed or is interrupted.
-
-    Args:
-        done: The IDs of the plan's completed steps.
     """
 
-    def __init__(self, plan: Plan, rollout: str, view: RunState, done: Collection[str]) -> None:
+    def __init__(self, rollout: str, completion: Completion) -> None:
+        started = completion.last_in_slot.get(rollout, {})
         self.in_progress: dict[str, Step] = {}
         """The next or current step of each node that occupies a slot."""
-        completed: dict[str, StepState] = {}
-        for step in plan.steps:
-            if step.slot is None or step.slot.rollout != rollout:
-                continue
-            node, history = step.slot.node, view.step(step.id)
-            if step.id in done:
-                completed[node] = history
-            elif completed.pop(node, None) is not None or history.attempts:
-                self.in_progress.setdefault(node, step)
-        self.completions = sorted(completed.values(), key=lambda history: history.number)
+        for step in completion.in_order(completion.ready | completion.attempted):
+            slot = step.slot if step.slot and step.slot.rollout == rollout else None
+            if slot and (slot.node in started or step.id in completion.attempted):
+                self.in_progress.setdefault(slot.node, step)
+        completed = (history for node, history in started.items() if node not in self.in_progress)
+        self.completions = sorted(completed, key=attrgetter("number"))
         """The last step of each completed node, in the order of completion."""
 
     def completions_needed(self, slot: Slot) -> int:

@@ -24,9 +24,7 @@ class HostOutages:
     def observe(self, state: ClusterState, hosts: Collection[str] | None = None) -> None:
         """Record in the journal which of the `hosts` that were just polled have become unreachable,
         returned or rebooted. None means every host."""
-        for host in state.hosts:
-            if hosts is not None and host.name not in hosts:
-                continue
+        for host in state.hosts if hosts is None else filter(None, map(state.host, sorted(hosts))):
             previous_boot = self._boot_ids.get(host.name, host.boot_id)
             rebooted = host.reachable and bool(host.boot_id) and host.boot_id != previous_boot
             if rebooted or host.reachable != self._reachable.get(host.name, True):

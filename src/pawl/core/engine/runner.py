@@ -22,7 +22,8 @@ from typing import TypeVar
 
 import anyio
 
-from pawl.core.decision.decide import Done, Halt, Start, Wait, completed_steps, decide
+from pawl.core.decision.completion import Completion
+from pawl.core.decision.decide import Done, Halt, Start, Wait, decide
 from pawl.core.engine import plan_records
 from pawl.core.engine.active_steps import ActiveSteps
 from pawl.core.engine.cluster_ports import ClusterPorts
@@ -98,6 +99,7 @@ class Runner:
         )
         self._recovery = Recovery(self._fence, plan, tools.config.load_balancer, executor)
         self._active = ActiveSteps()
+        self._completion = Completion(plan)
         self._cluster = StateCache(tools.observer, self._active, HostOutages(self._journal))
         self._run = RunScope(
             plan=plan,
@@ -227,9 +229,8 @@ class Runner:
                     await self._recovery.restore(ctx, outages)
                     state = await self._cluster.observe_all(state)
                     continue
-            decision = decide(
-                self._plan, view, state, self._tools.clock.now(), self._tools.config.policy
-            )
+            now, policy = self._tools.clock.now(), self._tools.config.policy
+            decision = decide(self._plan, view, state, now, policy, self._completion)
             match decision:
                 case Done():
                     return await ending.end("done", decision.why)
@@ -275,15 +276,11 @@ class Runner:
         Recording it prevents the step from appearing incomplete while a later step changes the same
         host.
         """
-        completed = [
-            step_id
-            for step_id in completed_steps(self._plan, view, state)
-            if not view.step(step_id).done and step_id not in self._active.steps
-        ]
-        for step in self._plan.steps:
-            if step.id in completed:
-                note = "Already done."
-                self._journal.append(StepDone(step=step.id, note=note, **self._journal.stamp()))
+        unrecorded = self._completion.update(view, state).unrecorded
+        completed = [step_id for step_id in unrecorded if step_id not in self._active.steps]
+        for step in self._completion.in_order(completed):
+            note = "Already done."
+            self._journal.append(StepDone(step=step.id, note=note, **self._journal.stamp()))
         return (
             run_state.mark_interrupted(self._journal.view(), self._active.steps)
             if completed

@@ -16,6 +16,7 @@ import msgspec
 
 from pawl.core.model.actions import AnyAction
 from pawl.core.model.binaries import Binaries
+from pawl.core.model.facts.indexed import indexed
 from pawl.core.model.findings import Finding
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.names import Name, OptionalName, OptionalVersion
@@ -226,10 +227,10 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         return {product: release for product, release in found.items() if release}
 
     def step(self, step_id: str) -> Step:
-        for s in self.steps:
-            if s.id == step_id:
-                return s
-        raise KeyError(step_id)
+        found: Step | None = indexed(self, "steps").find("id", step_id)
+        if found is None:
+            raise KeyError(step_id)
+        return found
 
     def accepts(self, code: str, subject: str, uid: str = "") -> bool:
         """Return whether the plan contains a waiver for the finding with this code on exactly this

@@ -46,7 +46,7 @@ def combined_restart_node(draft: Draft, host: str, target: Version) -> Node | No
     Return None if the kubelet is upgraded in separate steps.
     """
     state, goal = draft.state, draft.target
-    node = next((n for n in state.nodes if (n.host or n.name) == host), None)
+    node = state.node_on(host)
     current = version_of("kubelet", node, state) if node else None
     last_hop = emulates(goal, target) and target == Version.parse(goal.kubernetes)
     in_scope = draft.includes("nodes") and goal.pool in ("", CONTROL_PLANE_POOL) and last_hop

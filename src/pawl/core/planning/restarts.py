@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
 from pawl.core.model.actions import UpgradeNode
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Step
@@ -19,9 +21,10 @@ def count_pod_restarts(steps: Iterable[Step], state: ClusterState) -> dict[str, 
     if not any(i.pod for h in state.hosts for i in h.installed):
         return {}
     stops: Counter[tuple[str, str]] = Counter()
+    state = _without_workers(state)
     for step in steps:
         worst = step.action.during(state)
-        for host in (h for h in state.hosts if h.name in step.action.affected_hosts):
+        for host in filter(None, map(state.host, set(step.action.affected_hosts))):
             if isinstance(step.action, UpgradeNode):
                 stops.update((host.name, c) for c in step.action.restarted_pods)
                 continue
@@ -44,11 +47,24 @@ def count_api_outages(steps: Iterable[Step], state: ClusterState) -> int:
 
     Such steps occur in clusters with a single API server or a single etcd member.
     """
-    times = 0
+    times, state = 0, _without_workers(state)
     for step in steps:
         times += _is_api_available(state) and not _is_api_available(step.action.during(state))
         state = step.action.after(state)
     return times
+
+
+def _without_workers(state: ClusterState) -> ClusterState:
+    """Return the cluster state without the hosts and nodes that run no part of the control plane.
+    Projecting a step on such a host then costs nothing."""
+    kept = {
+        h.name for h in state.hosts if h.roles != ("worker",) or any(i.pod for i in h.installed)
+    }
+    return replace(
+        state,
+        hosts=tuple(h for h in state.hosts if h.name in kept),
+        nodes=tuple(n for n in state.nodes if (n.host or n.name) in kept),
+    )
 
 
 def _is_api_available(state: ClusterState) -> bool:

@@ -30,7 +30,9 @@ def detect_drift(plan: Plan, pending: Sequence[Step], state: ClusterState) -> st
     """Describe an external change that invalidates the pending steps, or return None if none
     does."""
     ids = {m.host: m.member_id for m in state.members}
-    rebuilt = {s.action.host for s in plan.steps if isinstance(s.action, ReplaceEtcdMachine)}
+    unchanged = ids == plan.source.members  # This saves a search through all steps.
+    steps = () if unchanged else plan.steps
+    rebuilt = {s.action.host for s in steps if isinstance(s.action, ReplaceEtcdMachine)}
     for host, member_id in plan.source.members.items():
         if ids and host not in ids and host not in rebuilt:
             return (

@@ -41,7 +41,7 @@ def violations(state: ClusterState) -> tuple[str, ...]:
 def broken_by(action: Action, state: ClusterState) -> tuple[str, ...]:
     """Return the safety rules that an action would newly violate, either while it runs or after it
     completes."""
-    before = set(violations(state))
     moments = (action.during(state), action.after(state))
-    found = (v for moment in moments for v in violations(moment) if v not in before)
-    return tuple(dict.fromkeys(found))
+    found = [v for moment in moments if moment is not state for v in violations(moment)]
+    before = set(violations(state) if found else ())
+    return tuple(v for v in dict.fromkeys(found) if v not in before)

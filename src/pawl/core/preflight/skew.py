@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pawl.core.model.endpoints import host_and_port
-from pawl.core.model.facts.cluster import ClusterState, Controller, Node
+from pawl.core.model.facts.cluster import ClusterState, Controller
 from pawl.core.model.facts.effective_version import (
     effective_api_server_minor,
     effective_controller_minor,
@@ -117,13 +117,15 @@ def skew_violations(state: ClusterState) -> tuple[str, ...]:
         reached = local_ranges.get((controller.host, controller.component), span)
         if minor is not None and reached and not controller_allowed(minor, *reached):
             found.append(_controller_sentence(controller, minor, *reached))
-    cache: dict[object, tuple[str, ...]] = {}
-    for node in state.nodes:  # Large clusters have few distinct versions, so cache them.
-        reached = local_ranges.get((node.host or node.name, "kubelet"), span)
-        key = (node.kubelet, node.kube_proxy, reached)
-        if key not in cache:
-            cache[key] = _node_sentences(node, {"kubelet": reached, "kube-proxy": span})
-        found.extend(s.format(node=node.name) for s in cache[key])
+    # A large cluster has few distinct versions. Versions that every API server allows are also
+    # allowed by a node's local API server, so the nodes rarely have to be checked one by one.
+    versions = state.node_index.counts("kubelet", "kube_proxy")
+    if any(_node_sentences(*pair, {"kubelet": span, "kube-proxy": span}) for pair in versions):
+        for node in state.nodes:
+            reached = local_ranges.get((node.host or node.name, "kubelet"), span)
+            ranges = {"kubelet": reached, "kube-proxy": span}
+            sentences = _node_sentences(node.kubelet, node.kube_proxy, ranges)
+            found.extend(s.format(node=node.name) for s in sentences)
     return tuple(found)
 
 
@@ -137,7 +139,9 @@ def _controller_sentence(c: Controller, minor: Minor, oldest: Minor, newest: Min
 
 
 def _node_sentences(
-    node: Node, reached: Mapping[str, tuple[Minor, Minor] | None]
+    kubelet_version: str | None,
+    proxy_version: str | None,
+    reached: Mapping[str, tuple[Minor, Minor] | None],
 ) -> tuple[str, ...]:
     """Return the skew violations of a node's kubelet and kube-proxy.
 
@@ -145,8 +149,8 @@ def _node_sentences(
     the oldest and newest API server version that it may connect to.
     """
     found: list[str] = []
-    kubelet = minor_of(node.kubelet) if node.kubelet else None
-    proxy = minor_of(node.kube_proxy) if node.kube_proxy else None
+    kubelet = minor_of(kubelet_version) if kubelet_version else None
+    proxy = minor_of(proxy_version) if proxy_version else None
     for name, minor in (("kubelet", kubelet), ("kube-proxy", proxy)):
         if minor is None or (span := reached[name]) is None:
             continue

@@ -9,7 +9,7 @@ Windows and freezes do not apply to rollbacks, half-done steps, or runs started 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection
 
 import msgspec
 
@@ -52,7 +52,12 @@ def run_delay(plan: Plan, view: RunState, now: float, schedule: Schedule) -> Sch
 
 
 def step_delay(
-    plan: Plan, step: Step, pending: Sequence[Step], view: RunState, now: float, schedule: Schedule
+    plan: Plan,
+    step: Step,
+    pending: Collection[Step],
+    view: RunState,
+    now: float,
+    schedule: Schedule,
 ) -> ScheduleDelay | None:
     """Return the reason why maintenance windows or change freezes prevent a step from starting now,
     or None if they allow it.

@@ -97,10 +97,10 @@ async def all_mismatches(ctx: Context, quarantined: set[str]) -> list[str]:
     for action in (s.action for s in ctx.plan.steps):
         if action.node not in quarantined and not isinstance(action, StageBinaries):
             last.update({(p.host, p.component): p for p in action.installs(ctx.state)})
-    found = await gather(
-        partial(_host_mismatches, ctx),
-        [[p for p in last.values() if p.host == host.name] for host in ctx.state.hosts],
-    )
+    by_host: dict[str, list[HostComponent]] = {host.name: [] for host in ctx.state.hosts}
+    for place in last.values():
+        by_host.get(place.host, []).append(place)
+    found = await gather(partial(_host_mismatches, ctx), by_host.values())
     return [reason for reasons in found for reason in reasons]
 
 

@@ -16,7 +16,7 @@ from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
 from pawl.core.model.actions import UpgradeController, UpgradeKubeProxy
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import flags
-from pawl.core.model.facts.cluster import ClusterState, Node
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.lease_identity import belongs_to, names_of
 from pawl.core.steps import component
 from pawl.core.steps.executors import performs
@@ -62,7 +62,7 @@ async def upgrade_controller(action: UpgradeController, ctx: Context) -> str:
 @performs(UpgradeKubeProxy)
 async def upgrade_kube_proxy(action: UpgradeKubeProxy, ctx: Context) -> str:
     host = action.host
-    if _node_of(host, ctx.state) is None and _node_of(host, await observe_nodes(ctx)) is None:
+    if ctx.state.node_on(host) is None and (await observe_nodes(ctx)).node_on(host) is None:
         raise StepFailed(f"no node runs on {host}, so it has no kube-proxy to upgrade.")
     proxy = component.Upgrade(ctx, action, parts=HOSTS_ONLY, timeout=CONTROLLER_SECONDS)
 
@@ -137,12 +137,8 @@ def _controller_unhealthy_reason(
     return None if controller.healthy else f"{name} on {host} is not healthy yet."
 
 
-def _node_of(host: str, state: ClusterState) -> Node | None:
-    return next((n for n in state.nodes if (n.host or n.name) == host), None)
-
-
 def _proxy_unhealthy_reason(host: str, version: str, state: ClusterState) -> str | None:
-    node = _node_of(host, state)
+    node = state.node_on(host)
     if node is None or node.kube_proxy is None:
         return f"kube-proxy on {host} does not respond yet."
     if node.kube_proxy != version:

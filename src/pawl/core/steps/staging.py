@@ -11,6 +11,7 @@ from pawl.core.model.binaries import HostComponent, approved_checksums, contains
 from pawl.core.model.errors import ArtifactError, StepFailed
 from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.facts.cluster import Host
+from pawl.core.model.settings.layout import WORKER
 from pawl.core.model.version import Version
 from pawl.core.ports.hosts import StagedFile
 from pawl.core.steps import binaries
@@ -143,7 +144,7 @@ async def ensure_staged(ctx: Context, place: HostComponent) -> None:
 def _planned_emulation(action: StageBinaries, ctx: Context) -> str:
     """Return the `--emulated-version` that the plan sets for a new binary on a host, or "" if it
     sets none."""
-    for step in ctx.plan.steps:
+    for step in ctx.plan.steps if action.component not in WORKER else ():
         upgrade = step.action
         if not isinstance(upgrade, UpgradeApiServer | UpgradeController):
             continue

@@ -6,7 +6,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.core.decision.decide import Decision, Done, Halt, Start, Wait, completed_steps, decide
+from pawl.core.decision.completion import Completion
+from pawl.core.decision.decide import Decision, Done, Halt, Start, Wait, decide
 from pawl.core.model.events import (
     Aborted,
     AnyEvent,
@@ -290,7 +291,7 @@ def test_step_is_not_counted_as_complete_before_its_dependencies() -> None:
     move = PLAN.step("etcd/3.6.14/move-leader/etcd-1").action
     state = PLAN.step(SECOND).action.after(move.after(state))
     assert started(next_decision(events, state)) == FIRST
-    assert completed_steps(PLAN, fold(events), state) == fold(events).steps.keys()
+    assert Completion(PLAN).update(fold(events), state).done == fold(events).steps.keys()
 
 
 def test_soak_is_repeated_after_a_member_is_upgraded_again() -> None:
@@ -310,7 +311,7 @@ def test_resumed_run_needs_a_recent_snapshot_to_skip_the_point_of_no_return(
     events, state = before(LAST)
     events = [replace(e, at=NOW + ahead) for e in events]
     events.append(RunStarted(at=NOW + 1, run="r", plan=PLAN.digest, operator="o", resumed=True))
-    done = completed_steps(PLAN, fold(events), replace(state, taken_at=NOW + 2))
+    done = Completion(PLAN).update(fold(events), replace(state, taken_at=NOW + 2)).done
     assert ("etcd/3.6.14/point-of-no-return" not in done) is passed_again
 
 

@@ -50,10 +50,10 @@ def dependency_blocker(ctx: Context, settings: WorkloadDrain, node_returns: bool
     """
     if not settings.dependencies:
         return None
-    for p in ctx.drains.cache.pods.values():
+    for p in ctx.drains.cache.unready_pods.values():
         if node_returns and not p.node:
             continue  # The pod is Pending until this node is uncordoned.
-        starting = not p.ready and p.owner and not (p.terminating or p.finished)
+        starting = p.owner and not (p.terminating or p.finished)
         if starting and (workload := workload_of(p)) in settings.dependencies:
             return f"{p.namespace}/{p.name} of {workload} is not Ready"
     return None

@@ -6,10 +6,7 @@ pawl, and the run pauses.
 
 from __future__ import annotations
 
-from itertools import takewhile
-
 from pawl.core.engine.context import Context
-from pawl.core.model.actions import TaintNodes
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
@@ -38,9 +35,8 @@ async def restore_markers(ctx: Context, node: str) -> None:
     watch cache only triggers the check; changes are based on a new observation.
     """
     watched = ctx.drains.cache.nodes
-    earlier = takewhile(lambda s: s.id != ctx.step.id, ctx.plan.steps)
-    taint_steps = [s.action for s in earlier if isinstance(s.action, TaintNodes)]
-    untainted = {n for c in taint_steps for n in c.nodes if n in watched and not watched[n].closed}
+    tainted = ctx.drains.tainted_before.get(ctx.step.id, ())
+    untainted = {n for n in tainted if n in watched and not watched[n].closed}
     uncordoned = node in watched and not watched[node].unschedulable
     if not untainted and not uncordoned:
         return

@@ -213,8 +213,7 @@ def unplanned_changes(
 
 
 def _scenario(facts: Workloads, nodes: Sequence[str], target: Target) -> Scenario:
-    existing = {n.name for n in facts.nodes}
-    only = [n for n in nodes if n in existing]
+    only = {n.name for n in facts.nodes}.intersection(nodes)
     if target.node_strategy == "replace":
         return replace_all(facts, version=target.kubernetes, only=only, surge=1)
     old = [n for n in facts.nodes if n.name in only]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Sequence
+from collections.abc import Collection
 
 import msgspec
 
@@ -52,7 +52,7 @@ def replace_all(
     facts: Workloads,
     *,
     version: str = "",
-    only: Sequence[str] = (),
+    only: Collection[str] = (),
     surge: int = 0,
     canary: bool = False,
 ) -> Scenario:

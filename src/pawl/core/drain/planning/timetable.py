@@ -45,12 +45,13 @@ class Timetable:
     """The (node, image) pairs for which an earlier pod move has already pulled the image."""
 
     def plan(self) -> None:
-        for i in range(len(self.scope.waves)):
-            self._plan_wave(i)
+        existing = {n.name for n in self.scope.facts.nodes}
+        for i, (a, b) in enumerate(self.scope.scenario.waves()):
+            self._plan_wave(i, a, b, existing)
         self.moves.sort(key=lambda m: (m.wave, m.start, m.tier, m.workload, m.pod))
 
-    def _plan_wave(self, i: int) -> None:
-        a, b = self.scope.scenario.waves()[i]
+    def _plan_wave(self, i: int, a: int, b: int, existing: set[str]) -> None:
+        """Plan wave `i`, which drains the scenario's nodes from index `a` up to `b`."""
         clients, cap = self.scope.clients, self.pace.starts(len(self.nodes))
         moving_workloads = {
             key: moving_pods
@@ -69,7 +70,6 @@ class Timetable:
             m for j in jobs for m in self._moves(i, j, moving_workloads[j.workload], simulated)
         ]
         old, new = self.scope.scenario.old[a:b], self.scope.scenario.new[a:b]
-        existing = {n.name for n in self.scope.facts.nodes}
         boot = BOOT_SECONDS if any(n.name not in existing for n in new) else 0.0
         # A node attaches its volumes one at a time, which the schedule does not simulate.
         volumes = sum(

@@ -77,13 +77,15 @@ class CapacityTracker:
         Return None if there is enough capacity, or if a node does not report its allocatable
         resources.
         """
-        leaving = leaving & self._nodes.keys()
+        leaving = {name for name in leaving if name in self._nodes}
+        if not leaving:
+            return None
         remaining = [
             n
             for n in self._nodes.values()
             if _is_schedulable(n) and n.name not in leaving and (among is None or n.name in among)
         ]
-        if not leaving or not all(n.pods for n in remaining):
+        if not all(n.pods for n in remaining):
             return None
         required: Resources = Counter()
         for name in leaving:

@@ -92,7 +92,8 @@ class DrainInvariants:
 
     def move_blocker(self) -> str | None:
         """Return a message if a node is unexpectedly NotReady, or None if pods may move."""
-        lost = sorted(self._not_ready_since.keys() - self._busy_nodes())
+        not_ready = self._not_ready_since.keys()
+        lost = sorted(not_ready - self._busy_nodes()) if not_ready else []
         return f"node {', '.join(lost)} is not Ready" if lost else None
 
     def apply(self, change: WatchEvent) -> None:
@@ -214,7 +215,4 @@ class DrainInvariants:
         )
 
     def _ready_count(self, key: OwnerKey) -> int:
-        return sum(
-            p.ready and not p.terminating and (p.namespace, p.controller) == key
-            for p in self._cache.pods.values()
-        )
+        return self._cache.ready_pods[key]

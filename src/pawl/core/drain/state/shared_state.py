@@ -14,7 +14,7 @@ from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.planning.throttle import Throttle
 from pawl.core.drain.state.invariants import DrainInvariants
 from pawl.core.drain.state.watch_cache import WatchCache
-from pawl.core.model.actions import AddNode, RetireNode, UpgradeNode
+from pawl.core.model.actions import AddNode, RetireNode, TaintNodes, UpgradeNode
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import counted
@@ -71,6 +71,12 @@ class DrainState:
         self.reasserted: set[tuple[str, str]] = set()
         """The cordons, taints and load balancer drains that pawl has reapplied after another client
         reverted them, as (node or host, kind) pairs."""
+        self.tainted_before: dict[str, tuple[str, ...]] = {}
+        """For each step ID, the nodes that earlier steps of the plan taint."""
+        tainted: tuple[str, ...] = ()
+        for step in plan.steps:
+            self.tainted_before[step.id] = tainted
+            tainted += step.action.nodes if isinstance(step.action, TaintNodes) else ()
         self._plan, self._group = plan, group
         self._busy_nodes = busy_nodes
         self._nodes_to_remove = {

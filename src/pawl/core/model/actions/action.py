@@ -99,6 +99,9 @@ class Action(
 
         Returns None if the cluster state does not show this, because a source was unavailable or
         only the journal records the step. Such a step is repeated after an interruption.
+
+        For a step on a worker, the result must depend only on the node, host and machine of its
+        `affected_hosts`, because a run repeats the check only if those change.
         """
         return None
 

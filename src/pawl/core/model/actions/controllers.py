@@ -65,8 +65,8 @@ class UpgradeKubeProxy(Swap, frozen=True, kw_only=True, tag="upgrade-kube-proxy"
         return "kube-proxy"
 
     def runs(self, state: ClusterState) -> str | None:
-        found = (n.kube_proxy for n in state.nodes if (n.host or n.name) == self.host)
-        return next(found, None)
+        node = state.node_on(self.host)
+        return node.kube_proxy if node else None
 
     def is_complete(self, state: ClusterState) -> bool | None:
         return self.is_at_target(state)
@@ -79,7 +79,5 @@ class UpgradeKubeProxy(Swap, frozen=True, kw_only=True, tag="upgrade-kube-proxy"
         return edits.started(state, self.host, self.component, self.target)
 
     def _with_reported_version(self, state: ClusterState, version: str | None) -> ClusterState:
-        for node in state.nodes:
-            if (node.host or node.name) == self.host:
-                state = edits.node(state, node.name, kube_proxy=version)
-        return state
+        node = state.node_on(self.host)
+        return edits.node(state, node.name, kube_proxy=version) if node else state

@@ -66,11 +66,11 @@ class TaintNodes(Action, frozen=True, kw_only=True, tag="cordon-nodes"):
     def is_complete(self, state: ClusterState) -> bool | None:
         if is_unread(state, "nodes"):
             return None
-        return all(markers.has_upgrade_taint(n) for n in state.nodes if n.name in self.nodes)
+        return all(markers.has_upgrade_taint(n) for n in map(state.node, self.nodes) if n)
 
     def after(self, state: ClusterState) -> ClusterState:
-        for node in state.nodes:
-            if node.name in self.nodes and not markers.has_upgrade_taint(node):
+        for node in map(state.node, self.nodes):
+            if node and not markers.has_upgrade_taint(node):
                 state = edits.node(state, node.name, taints=(*node.taints, markers.UPGRADE_TAINT))
         return state
 
@@ -85,13 +85,11 @@ class UntaintNodes(Action, frozen=True, kw_only=True, tag="uncordon-nodes"):
     def is_complete(self, state: ClusterState) -> bool | None:
         if is_unread(state, "nodes"):
             return None
-        return not any(
-            markers.is_tainted_or_cordoned(n) for n in state.nodes if n.name in self.nodes
-        )
+        return not any(markers.is_tainted_or_cordoned(n) for n in map(state.node, self.nodes) if n)
 
     def after(self, state: ClusterState) -> ClusterState:
-        for node in state.nodes:
-            if node.name in self.nodes:
+        for node in map(state.node, self.nodes):
+            if node:
                 state = edits.node(state, node.name, **markers.fields_without_markers(node))
         return state
 

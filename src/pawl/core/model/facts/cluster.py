@@ -14,6 +14,7 @@ from msgspec.structs import force_setattr
 
 from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting, Source
 from pawl.core.model.facts.fact import Fact
+from pawl.core.model.facts.indexed import Indexed, indexed
 from pawl.core.model.facts.startup import ApiServerTrust, KubeletIdentity, StartupProblem
 from pawl.core.model.facts.workloads import AddOn, DisruptionBudget, Webhook, Workload
 from pawl.core.model.text import single_line
@@ -394,8 +395,12 @@ class ClusterState(Fact, frozen=True, kw_only=True):
     def complete(self) -> bool:
         return not self.unread
 
+    @property
+    def node_index(self) -> Indexed[Node]:
+        return indexed(self, "nodes")
+
     def host(self, name: str) -> Host | None:
-        return next((h for h in self.hosts if h.name == name), None)
+        return indexed(self, "hosts").find("name", name)
 
     def installed(self, host: str, component: str) -> Installed:
         """Return the installation details of a component on a host, or an empty `Installed` if the
@@ -417,7 +422,14 @@ class ClusterState(Fact, frozen=True, kw_only=True):
         )
 
     def node(self, name: str) -> Node | None:
-        return next((n for n in self.nodes if n.name == name), None)
+        return self.node_index.find("name", name)
+
+    def node_on(self, host: str) -> Node | None:
+        """Return the node that runs on a host. A node without a known host is matched by name."""
+        named = self.node(host)
+        if named is not None and named.host in ("", host):
+            return named
+        return self.node_index.find("host", host) if host else None
 
     def add_on(self, workload: str) -> AddOn | None:
         return next((a for a in self.add_ons if a.workload == workload), None)
@@ -449,13 +461,13 @@ class ClusterState(Fact, frozen=True, kw_only=True):
         return is_enabled or not self.balancer
 
     def machine(self, name: str) -> Machine | None:
-        return next((m for m in self.machines if m.name == name), None)
+        return indexed(self, "machines").find("name", name)
 
     @property
     def replaced_by(self) -> str:
         """Return a description of any process other than pawl that may currently replace the
         cluster's machines, or "" if there is none."""
-        return next((m.replaced_by for m in self.machines if m.replaced_by), "")
+        return next(filter(None, indexed(self, "machines").counts("replaced_by")), "")
 
     @property
     def voters(self) -> tuple[EtcdMember, ...]:

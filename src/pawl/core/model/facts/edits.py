@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import ClusterState, FileChecksums, Host, Installed, Machine
+from pawl.core.model.facts.indexed import indexed
 
 F = TypeVar("F", bound=Struct)
 
@@ -22,7 +23,7 @@ def member(state: ClusterState, host: str, **changes: object) -> ClusterState:
 
 
 def host(state: ClusterState, name: str, **changes: object) -> ClusterState:
-    return replace(state, hosts=_with(changes, state.hosts, "name", name))
+    return replace(state, hosts=indexed(state, "hosts").edited(name, changes))
 
 
 def api_server(state: ClusterState, host: str, **changes: object) -> ClusterState:
@@ -34,7 +35,7 @@ def balancer(state: ClusterState, host: str, **changes: object) -> ClusterState:
 
 
 def node(state: ClusterState, name: str, **changes: object) -> ClusterState:
-    return replace(state, nodes=_with(changes, state.nodes, "name", name))
+    return replace(state, nodes=state.node_index.edited(name, changes))
 
 
 def controller(state: ClusterState, component: str, host: str, **changes: object) -> ClusterState:

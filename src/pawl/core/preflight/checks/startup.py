@@ -333,8 +333,11 @@ def restart_blockers(
         if h.api_server_trust and h.name != host.name
     )
     limits = replace(config.policy.limits, certificate_days=0.0, certificate_renewal_days=0.0)
+    # Other nodes matter only by their versions, which decide whether this host's node is upgraded.
+    by_version = {n.kubelet: n for n in state.nodes}
+    nodes = (*by_version.values(), *filter(None, [state.node_on(host.name)]))
     facts = Facts(
-        state=replace(state, hosts=(running, *others)),
+        state=replace(state, hosts=(running, *others), nodes=nodes),
         target=target,
         config=replace(config, policy=replace(config.policy, limits=limits)),
     )
