@@ -61,6 +61,7 @@ nav:
           - how-to/watch.md
       - Upgrade:
           - how-to/run.md
+          - how-to/concurrency.md
           - how-to/add-ons.md
           - how-to/replicated-storage.md
           - how-to/maintenance-windows.md

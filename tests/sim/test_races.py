@@ -32,7 +32,10 @@ TWO_AT_A_TIME = replace(FAST_POLICY, limits=LimitConfig(max_unavailable=2))
 
 
 def five_workers(policy: PolicyConfig = TWO_AT_A_TIME) -> tuple[SimCluster, Plan]:
-    """Return a cluster with five workers and a plan that upgrades two of them at a time."""
+    """Return a cluster with five workers and a plan that upgrades two of them at a time.
+
+    worker-1 is the canary, worker-2 starts the ramp-up, and worker-3 and worker-4 start together.
+    """
     cluster = SimCluster(policy=policy, workers=5)
     return cluster, build_plan(cluster, prepare_node_upgrade(cluster))
 
@@ -66,10 +69,10 @@ async def test_run_continues_when_a_pause_is_lifted_before_it_takes_full_effect(
         pause(cluster)
         world.later(1.0, lambda: resume(cluster))
 
-    cluster.world.on("after", "stop", "worker-4/kubelet", pause_and_resume)
-    result = await run_plan(cluster, plan, session=session_with_slow_drain(cluster, "worker-5"))
+    cluster.world.on("after", "stop", "worker-3/kubelet", pause_and_resume)
+    result = await run_plan(cluster, plan, session=session_with_slow_drain(cluster, "worker-4"))
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why
-    assert start_count(cluster, "upgrade/worker-5") == 2, "the paused step was not restarted"
+    assert start_count(cluster, "upgrade/worker-4") == 2, "the paused step was not restarted"
     assert versions(cluster)["kubelet"] == {"1.37.0"}
 
 
@@ -219,19 +222,19 @@ async def test_failed_eviction_does_not_cancel_concurrent_evictions() -> None:
 @virtual
 async def test_bug_in_one_step_does_not_interrupt_another() -> None:
     cluster, plan = five_workers()
-    session = session_with_slow_drain(cluster, "worker-5")
+    session = session_with_slow_drain(cluster, "worker-4")
     pods_on = session.kube.pods_on
 
     async def mistaken(node: str) -> tuple[Pod, ...]:
-        if node == "worker-5" and not cluster.world.runs("worker-4", "kubelet"):
+        if node == "worker-4" and not cluster.world.runs("worker-3", "kubelet"):
             raise KeyError("items")
         return await pods_on(node)
 
     session.kube.pods_on = mistaken  # type: ignore[method-assign]
     result = await run_plan(cluster, plan, session=session)
     assert result.outcome == "failed"
-    assert "upgrade/worker-5: this is a bug in pawl: KeyError('items')" in result.why
+    assert "upgrade/worker-4: this is a bug in pawl: KeyError('items')" in result.why
     done = [e.step for e in cluster.journal.entries if isinstance(e, StepDone)]
-    assert "nodes/1.37.0/upgrade/worker-4" in done, "the kubelet of worker-4 was left stopped"
+    assert "nodes/1.37.0/upgrade/worker-3" in done, "the kubelet of worker-3 was left stopped"
     evidence = [e.data for e in cluster.journal.entries if isinstance(e, Evidence)]
     assert any("in mistaken" in t for t in evidence)

@@ -105,6 +105,11 @@ def test_large_group_lists_only_active_nodes_until_it_is_expanded(tmp_path: Path
     assert summary.count("<i class=") == len(re.findall(r"<b>worker-\d+</b>", expanded)) == workers
 
 
+def test_plan_page_explains_the_concurrency(tmp_path: Path) -> None:
+    site = Site(tmp_path, "shop").with_workers(20).planned()
+    assert "up to 2 nodes at a time" in get(tmp_path, f"/cluster/shop/plan/{site.plan.digest}")
+
+
 def test_new_plan_does_not_show_the_progress_of_the_previous_run(tmp_path: Path) -> None:
     site = Site(tmp_path, "shop").with_completed_run()
     assert get(tmp_path, "/cluster/shop").count("3 of 3 done") == 3

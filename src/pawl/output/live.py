@@ -54,6 +54,9 @@ from pawl.output.suggested import with_user_options
 QUIET_SECONDS = 10.0
 """Seconds without output before a heartbeat line is printed. This is also the minimum interval
 between similar wait messages."""
+MAX_ACTIVE_LINES = 10
+"""The maximum number of active steps in the live view, so that it fits a terminal with 24 rows.
+The steps that have run longest are shown."""
 _DETAILS = re.compile(r"\d+|(?s:[;(].*)")
 """Matches the numbers and trailing details in a wait message. They are ignored when deciding
 whether a step is still waiting for the same reason."""
@@ -240,6 +243,8 @@ class LiveView(RunListener):
 
     def __init__(self, plan: Plan, done: set[str], console: Console) -> None:
         self._steps = {step.id: step for step in plan.steps}
+        self._last_drain = {s.action.node: s.id for s in plan.steps if s.action.node}
+        """The ID of the last step that drains each node."""
         self._remaining = RemainingTime(plan, done)
         self._started: dict[str, float] = {}
         """The start time of each active step."""
@@ -335,12 +340,18 @@ class LiveView(RunListener):
         calls this."""
         at, received = self._clock
         now = at + time.monotonic() - received
-        lines = [self._step_line(s, now - started) for s, started in list(self._started.items())]
+        active = list(self._started.items())
+        lines = [self._step_line(s, now - started) for s, started in active[:MAX_ACTIVE_LINES]]
+        if len(active) > MAX_ACTIVE_LINES:
+            lines.append(Text(f"  and {len(active) - MAX_ACTIVE_LINES} more in progress", "dim"))
         done, total = len(self._steps.keys() & self._remaining.done), len(self._steps)
+        finished = sum(step in self._remaining.done for step in self._last_drain.values())
+        nodes = f", {finished}/{len(self._last_drain)} nodes" if self._last_drain else ""
+        left = format_duration(self._remaining.seconds(now))
         footer = Table.grid(padding=(0, 1))
         footer.add_row(
             ProgressBar(total=total, completed=done, width=30, complete_style="cyan"),
-            f"{done}/{total} steps, about {format_duration(self._remaining.seconds(now))} left",
+            f"{done}/{total} steps{nodes}, about {left} left",
         )
         notes = [Text(self._checks, "dim"), Text(self._wait or self._activity, "yellow")]
         return Group(*lines, footer, *(note for note in notes if note))

@@ -32,7 +32,7 @@ from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import counted
 from pawl.core.model.similar_findings import merge_similar
 from pawl.core.model.text import escape_controls
-from pawl.core.planning.render import describe_target
+from pawl.core.planning.render import concurrency, describe_target
 from pawl.core.report.plan_comparison import compare
 from pawl.core.scheduling.predict import wall_seconds
 from pawl.core.scheduling.windows import format_time_short
@@ -232,7 +232,8 @@ def cluster_page(
         "target": describe_target(planned) if planned else "",
         "version": tracked.kubernetes_version(),
         "phases": progress.phases(planned, state) if planned else (),
-        "running": running,
+        "running": running[:MAX_NODE_TILES],
+        "more_running": len(running[MAX_NODE_TILES:]),
         "upcoming": upcoming[:UPCOMING_STEPS],
         "rollback": done[-1].rollback if done and not is_finished else None,
         "is_finished": is_finished,
@@ -318,6 +319,7 @@ def plan_page(
         "blocker": blocker
         if blocker and blocker.plan == shown_plan.digest and not context
         else None,
+        "concurrency": concurrency(shown_plan),
         "impacts": _impacts(shown_plan),
         "irreversible": irreversible,
         "later_approvals": approvals.approval_names(shown_plan)[1:],

@@ -64,6 +64,17 @@ def test_live_view_has_one_line_per_active_step_and_truncates_only_its_status() 
     assert [line.split()[1] for line in live_lines(view)[:-1]] == steps[1:]
 
 
+def test_live_view_fits_the_terminal_when_many_steps_are_active() -> None:
+    view = LiveView(PLAN, set(), Console(file=io.StringIO()))
+    for step in PLAN.steps[:30]:
+        view.event(StepStarted(at=5.0, run="r", step=step.id, attempt=1))
+    view.event(StepDone(at=6.0, run="r", step="nodes/1.37.0/upgrade/worker-3"))
+    *active, more, progress_bar = live_lines(view)
+    assert [line.split()[1] for line in active] == [s.id for s in PLAN.steps[:10]]
+    assert more.strip() == "and 20 more in progress"
+    assert "1/3 nodes" in progress_bar
+
+
 def test_live_view_leaves_a_line_for_each_ended_step_except_staging() -> None:
     out = io.StringIO()
     view = LiveView(PLAN, set(), Console(file=out, width=80))

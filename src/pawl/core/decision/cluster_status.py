@@ -11,8 +11,10 @@ from typing import Literal, get_args
 import msgspec
 
 from pawl.core.decision import approvals
+from pawl.core.decision.activity import MAX_STEPS
 from pawl.core.model.holder import describe_holder
 from pawl.core.model.plan import Plan
+from pawl.core.model.plural import counted
 from pawl.core.model.run_state import WAITING, RunState, resume_command
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.scheduling import scheduling
@@ -124,4 +126,6 @@ def _progress_message(plan: Plan, view: RunState) -> str:
     if view.waiting:
         return view.waiting
     steps = [plan.step(s) for s in view.running if any(s == known.id for known in plan.steps)]
+    if len(steps) > MAX_STEPS:
+        return f"{counted(len(steps), 'step', 'are')} running, including {steps[0].id}."
     return " ".join(f"{s.id}: {s.why or 'in progress.'}" for s in steps) or "Between two steps."

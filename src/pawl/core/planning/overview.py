@@ -58,6 +58,7 @@ def _key_facts(plan: Plan) -> list[tuple[str, str]]:
         facts.append(("Restart impact", impact))
     if nodes := {s.action.node for s in plan.steps} - {""}:
         facts.append(("Drains", f"{counted(len(nodes), 'node')}, respecting PodDisruptionBudgets"))
+    facts += (("" if i else "Concurrency", line) for i, line in enumerate(render.concurrency(plan)))
     if plan.notes:
         facts.append(("Release notes", f"{counted(len(plan.notes), 'urgent note')} checked"))
     return facts

@@ -14,13 +14,20 @@ from msgspec.structs import asdict
 
 from pawl.core.decision import gate_condition
 from pawl.core.drain.planning.obstacles import RESOLUTIONS
-from pawl.core.model.actions import InstallAddOn, PointOfNoReturn, SetAddOnImages, Soak
+from pawl.core.model.actions import (
+    AddNode,
+    InstallAddOn,
+    PointOfNoReturn,
+    RetireNode,
+    SetAddOnImages,
+    Soak,
+)
 from pawl.core.model.durations import format_duration
 from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Phase, Plan, Step
-from pawl.core.model.plural import counted
+from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.similar_findings import merge_similar
 from pawl.core.model.text import single_line
@@ -110,7 +117,26 @@ def summary(plan: Plan) -> list[str]:
         lines.append(
             f"API downtime: {counted(plan.api_outages, 'outage')}, each as long as one restart."
         )
+    lines += (f"Concurrency: {line}." for line in concurrency(plan))
     return lines + points_of_no_return(plan)
+
+
+def concurrency(plan: Plan) -> list[str]:
+    """Return lines that explain how many nodes of each worker pool change at once, and why."""
+    lines = []
+    for c in plan.concurrency:
+        origin = f"{c.value} of {counted(c.size, 'node')}" if "%" in c.value else c.value
+        nodes = f"up to {c.limit} nodes" if c.limit > 1 else "1 node"
+        lines.append(f"{nodes} at a time in pool {c.pool} ({c.setting}: {origin})")
+        if len(c.zones) > 1:
+            zones = abbreviate([single_line(zone) or "no zone" for zone in c.zones], 5)
+            lines.append(f"one zone at a time in pool {c.pool}: {zones}")
+    slots = [s.slot for s in plan.steps if s.slot]
+    if slots:
+        lines.append("ramps up (1, 2, 4, ...) within the spare capacity and PodDisruptionBudgets")
+    if workloads := sorted({single_line(w) for slot in slots for w in slot.workloads}):
+        lines.append(f"lower on the nodes that these workloads need: {abbreviate(workloads)}")
+    return lines
 
 
 def points_of_no_return(plan: Plan) -> list[str]:
@@ -265,11 +291,16 @@ def _step_lines(number: int, step: Step, shown: dict[str, list[str]]) -> list[st
     return lines
 
 
-def _shortened(rendered: Iterable[tuple[type, list[str]]]) -> list[str]:
+def _shortened(rendered: Iterable[tuple[Step, list[str]]]) -> list[str]:
     """Join the rendered lines of a plan's steps, abbreviating long sequences of similar steps. Each
-    step is given as an (action type, lines) pair."""
+    step is given as a (step, lines) pair."""
+
+    def kind(step: Step) -> type:
+        # The two steps of each node's replacement alternate, so they count as one kind.
+        return AddNode if isinstance(step.action, RetireNode) else type(step.action)
+
     lines: list[str] = []
-    for (_, bare), row in groupby(rendered, key=lambda s: (s[0], len(s[1]) == 1)):
+    for (_, bare), row in groupby(rendered, key=lambda s: (kind(s[0]), len(s[1]) == 1)):
         steps = [step_lines for _, step_lines in row]
         if not bare or len(steps) <= MAX_SIMILAR_STEPS:
             lines += chain.from_iterable(steps)
@@ -321,6 +352,6 @@ def text(plan: Plan) -> str:
         lines += ["", f"{PHASES[phase]}  ({counted(len(steps), 'step')}, {total})"]
         shown = {"rollback": shown["rollback"]}
         numbered = enumerate(steps, number + 1)
-        lines += _shortened([(type(s.action), _step_lines(i, s, shown)) for i, s in numbered])
+        lines += _shortened([(s, _step_lines(i, s, shown)) for i, s in numbered])
         number += len(steps)
     return "\n".join([*lines, "", f"Digest {plan.digest}"])

@@ -377,14 +377,20 @@ def _phases(plan: Plan, steps: Sequence[StepRow]) -> tuple[PhaseRow, ...]:
             (s.start, s.end) for s in phase_steps if s.start is not None and s.end is not None
         )
         busy = busy_seconds(intervals)
-        waited = sum(s.waited for s in phase_steps)
+        # One step may wait while others work, so the waits cannot simply be added up.
+        worked = busy_seconds(
+            (s.start + s.waited, s.end)
+            for s in phase_steps
+            if s.start is not None and s.end is not None
+        )
+        waited = busy - worked + sum(s.waited for s in phase_steps if s.end is None)
         is_complete = all(s.state in ("done", "already satisfied") for s in phase_steps)
         rows.append(
             PhaseRow(
                 name=name,
                 steps=len(phase_steps),
                 predicted=busy_seconds(predicted[s.id] for s in phase_steps if s.id in predicted),
-                actual=max(0.0, busy - waited) if is_complete and intervals else None,
+                actual=worked if is_complete and intervals else None,
                 waited=waited,
                 start=intervals[0][0] if intervals else None,
                 end=max((b for _, b in intervals), default=None),

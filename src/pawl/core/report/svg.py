@@ -13,11 +13,14 @@ from typing import NamedTuple
 from pawl.core.report.evidence import STALL_MS
 from pawl.core.report.probe_stats import BUCKETS, Bucket
 from pawl.core.report.report import Report
-from pawl.core.report.tables import format_time
+from pawl.core.report.tables import MAX_SIMILAR_ROWS, format_time
+from pawl.core.report.tracks import Track
 
 LEFT, RIGHT, WIDTH = 190.0, 30.0, 1100.0
 ROW, PROBE = 18.0, 54.0
 FLOOR_MS, CEILING_MS = 1.0, 10_000.0
+MAX_STEPS_WITH_WAITS = 100
+"""A row with more steps than this omits their waits, which would be too narrow to see."""
 
 
 class Element(NamedTuple):
@@ -86,7 +89,7 @@ def timeline(r: Report) -> dict[str, object]:
             end = s.end or r.end
             css = "bad" if s.state == "failed" else f"p-{phase}"
             c.bar(s.start or r.start, end, c.y + 3, ROW - 6, css, f"{s.id}: {s.state}. {s.why}")
-            for w in s.waits:
+            for w in s.waits if len(indexes) <= MAX_STEPS_WITH_WAITS else ():
                 c.bar(w.start, w.end, c.y + 7, ROW - 14, "wait", f"{s.id} waits: {w.why}")
         c.y += ROW
     for a in r.approvals:
@@ -94,9 +97,13 @@ def timeline(r: Report) -> dict[str, object]:
             line = f"M{c.x(a.at):.1f} 30v{c.y - 30:.1f}"
             c.path("ap", line, f"{a.name} approved by {a.by}")
     if r.tracks:
-        c.title("Versions")
+        tracks = _sample(r.tracks)
+        shown = (
+            f", a sample of {len(tracks)} of {len(r.tracks)}" if len(tracks) < len(r.tracks) else ""
+        )
+        c.title(f"Versions{shown}")
         old = {t.changes[0].version for t in r.tracks}
-        for t in sorted(r.tracks, key=lambda t: (t.component, t.host)):
+        for t in tracks:
             c.label(f"{t.component} {t.host}", ROW)
             for i, change in enumerate(t.changes):
                 if change.version == "gone":
@@ -145,6 +152,18 @@ def timeline(r: Report) -> dict[str, object]:
             middle = (c.x(hole.start) + c.x(hole.end)) / 2
             c.text("t", middle, 28, "not measured")
     return {"width": f"{WIDTH:.0f}", "height": f"{c.y + 8:.0f}", "elements": _axis(c) + c.parts}
+
+
+def _sample(tracks: Sequence[Track]) -> list[Track]:
+    """Return the version histories to draw, by component. If many hosts run a component, return an
+    evenly spaced sample in the order of their last change."""
+    shown: list[Track] = []
+    for component in sorted({t.component for t in tracks}):
+        hosts = sorted((t for t in tracks if t.component == component), key=lambda t: t.host)
+        if len(hosts) > MAX_SIMILAR_ROWS:
+            hosts.sort(key=lambda t: t.changes[-1].at)
+        shown += hosts[:: math.ceil(len(hosts) / MAX_SIMILAR_ROWS)]
+    return shown
 
 
 def _probe(c: Canvas, name: str, buckets: Sequence[Bucket]) -> None:

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import datetime
-from collections.abc import Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from functools import partial
-from typing import NamedTuple
+from statistics import median
+from typing import NamedTuple, TypeVar
 
 from pawl.core.model.durations import format_duration
-from pawl.core.model.plural import counted
+from pawl.core.model.plural import abbreviate, counted
 from pawl.core.report.incidents import Incident
 from pawl.core.report.report import Report, StepRow
 
+T = TypeVar("T")
 Row = tuple[str, ...]
+MAX_SIMILAR_ROWS = 20
+"""If a table has more similar rows than this, it shows one summary row instead. The JSON report
+always contains every row."""
 SAMPLES_PER_PROBE = 5
 """Number of failed or slow requests to list for each probe. The JSON report contains more."""
 RESULT_LABELS = {True: "ok", False: "MISSED", None: "inconclusive"}
@@ -58,6 +63,39 @@ def _state(step: StepRow, report: Report) -> str:
     return step.state
 
 
+def group_similar(items: Iterable[T], key: Callable[[T], Hashable]) -> list[list[T]]:
+    """Return the items in their order, each in a list of its own, except that more than
+    `MAX_SIMILAR_ROWS` items with the same key share one list at the position of the first."""
+    groups: dict[Hashable, list[tuple[int, T]]] = {}
+    for position, item in enumerate(items):
+        groups.setdefault(key(item), []).append((position, item))
+    rows: dict[int, list[T]] = {}
+    for group in groups.values():
+        if len(group) > MAX_SIMILAR_ROWS:
+            rows[group[0][0]] = [item for _, item in group]
+        else:
+            rows |= {position: [item] for position, item in group}
+    return [rows[position] for position in sorted(rows)]
+
+
+def _step_row(steps: Sequence[StepRow], report: Report) -> Row:
+    """Return the table row for one step, or a summary row for many steps of the same kind."""
+    first, name, note = steps[0], steps[0].id, steps[0].note
+    seconds = {s.id: s.seconds for s in steps if s.seconds is not None}
+    if len(steps) > 1:
+        slowest = max(seconds, key=seconds.__getitem__, default="")
+        name, note = f"{first.kind} ×{len(steps)}", "Durations are medians."
+        note += f" Slowest: {slowest} ({format_duration(seconds[slowest])})." if slowest else ""
+    return (
+        name,
+        _state(first, report),
+        format_time(first.start, report.start),
+        format_seconds(median(seconds.values()) if seconds else None) if first.start else "",
+        format_duration(median(s.predicted for s in steps)) if report.plan else "",
+        note,
+    )
+
+
 def incident_heading(incident: Incident, start: float) -> str:
     """Return the time, kind, subject and duration of an incident on one line."""
     heading = f"{format_time(incident.at, start)} {incident.kind}: {incident.subject}"
@@ -71,6 +109,13 @@ def tables(report: Report) -> list[Table]:
     """Return the non-empty tables of a report, in display order."""
     at = partial(format_time, start=report.start)
     etcd = report.measured.etcd if report.measured else None
+    # Steps that failed or had an incident keep their own rows.
+    eventful = {i.subject for i in report.incidents} | {
+        s.id for s in report.steps if s.state == "failed"
+    }
+    steps = group_similar(report.steps, lambda s: s.id if s.id in eventful else (s.kind, s.state))
+    inventory = group_similar(report.inventory, lambda i: (i.kind, i.before, i.after))
+    changes = group_similar(report.temporary_changes, lambda x: (x.kind, x.by))
     all_tables = [
         Table(
             "Indicators",
@@ -164,32 +209,33 @@ def tables(report: Report) -> list[Table]:
             "Inventory before and after",
             ("kind", "name", "before", "after"),
             [
-                (i.kind, i.name, i.before or "unknown", i.after or "unknown")
-                for i in report.inventory
+                (
+                    i.kind,
+                    abbreviate([each.name for each in (i, *similar)]),
+                    i.before or "unknown",
+                    i.after or "unknown",
+                )
+                for i, *similar in inventory
             ],
         ),
         Table(
             "Temporary changes",
             ("change", "target", "changed at", "reverted at", "by"),
             [
-                (x.kind, x.target, at(x.at), at(x.reverted_at), x.by or "nothing")
-                for x in report.temporary_changes
+                (
+                    group[0].kind,
+                    abbreviate([x.target for x in group]),
+                    at(group[0].at),
+                    at(group[-1].reverted_at),
+                    group[0].by or "nothing",
+                )
+                for group in changes
             ],
         ),
         Table(
             "Steps",
             ("step", "state", "at", "took", "predicted", "note"),
-            [
-                (
-                    s.id,
-                    _state(s, report),
-                    at(s.start),
-                    format_seconds(s.seconds) if s.start else "",
-                    format_duration(s.predicted) if report.plan else "",
-                    s.note,
-                )
-                for s in report.steps
-            ],
+            [_step_row(group, report) for group in steps],
         ),
     ]
     return [table for table in all_tables if table.rows]

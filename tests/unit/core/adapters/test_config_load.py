@@ -404,3 +404,13 @@ def test_all_add_on_errors_are_reported(good: dict[str, Any], tmp_path: Path) ->
     assert [problem.split(":")[0] for problem in errors] == [
         f"add_ons[1].{key}" for key in ("workload", "workload", "version", "install", "dry_run")
     ]
+
+
+@pytest.mark.parametrize("value", [0, "0%", "101%", "ten", "2.5%", 0.1])
+def test_invalid_concurrency_limit_names_the_valid_forms(
+    good: dict[str, Any], tmp_path: Path, value: object
+) -> None:
+    good["policy"] = {"limits": {"max_surge": "25%", "pools": {"web": {"max_unavailable": value}}}}
+    (problem,) = problems(good, tmp_path)
+    assert problem.startswith("policy.limits.pools.web.max_unavailable: invalid value")
+    assert "percentage from 1% to 100%" in problem

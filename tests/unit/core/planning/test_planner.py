@@ -376,7 +376,7 @@ def test_manually_cordoned_node_is_not_the_canary() -> None:
         assert soak.after == (f"nodes/1.36.1/{step}",)
 
 
-def test_canary_soaks_before_the_batches() -> None:
+def test_canary_soaks_before_the_other_nodes() -> None:
     state = cluster(workers=6)
     policy = PolicyConfig(limits=LimitConfig(max_unavailable=2))
     upgrade_plan = plan(state, Target(kubernetes="1.36.1"), config(state, policy=policy))
@@ -384,10 +384,8 @@ def test_canary_soaks_before_the_batches() -> None:
     soak = upgrade_plan.step("nodes/1.36.1/default/soak")
     assert isinstance(soak.action, Soak)
     assert soak.after == (upgrades[0],)
-    assert (
-        upgrade_plan.step(upgrades[1]).after == upgrade_plan.step(upgrades[2]).after == (soak.id,)
-    )
-    assert set(upgrade_plan.step(upgrades[3]).after) == {upgrades[1], upgrades[2]}
+    assert upgrade_plan.step(upgrades[1]).after == (soak.id,)
+    assert {upgrade_plan.step(later).after for later in upgrades[2:]} == {(upgrades[1],)}
 
 
 def test_old_nodes_are_cordoned_before_the_first_is_drained() -> None:

@@ -43,7 +43,7 @@ from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.machines import MachinesConfig
 from pawl.core.model.settings.metrics import MetricsConfig
-from pawl.core.model.settings.policy import BackupConfig, SoakConfig
+from pawl.core.model.settings.policy import BackupConfig, LimitConfig, PoolLimits, SoakConfig
 from pawl.core.planning import api_server_stops
 from pawl.core.planning.planner import plan
 from pawl.core.preflight import checks
@@ -446,6 +446,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("N007", W, sized(workers=1), TARGET),
     ("N007", W, only_one_untainted, TARGET),
     ("N008", W, cluster, TARGET),
+    ("N013", W, cluster, TARGET),
     ("N009", B, node(name="joined-since", host=""), TARGET),
     (
         "N010",
@@ -544,6 +545,9 @@ def found(code: str, state: ClusterState, target: Target) -> dict[str, Severity]
     if code in ("N011", "N012"):
         own = AddOnConfig(workload=CNI, version="2.0.0", install=("x",), dry_run=("-n",))
         conf = replace(conf, add_ons=(own,))
+    if code == "N013":
+        limits = LimitConfig(pools={"stroage": PoolLimits(max_unavailable=1)})
+        conf = replace(conf, policy=replace(conf.policy, limits=limits))
     if code == "N008":
         policy = replace(conf.policy, soak=SoakConfig(node=224.0))
         conf = replace(conf, policy=policy, metrics=MetricsConfig(url="http://m"))

@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from pawl.core.drain.planning.forecast import nodes_to_drain
+from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL
 from pawl.core.model.findings import Finding, finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.version import minor_of
@@ -92,6 +93,20 @@ def replaceable(facts: Facts) -> Iterator[Finding]:
             "cannot be replaced, because pawl.yaml configures no provider that can create and "
             "delete machines.",
             "Set machines.provider, or use --strategy nodes=in-place.",
+        )
+
+
+@check(N013="a limit refers to a pool that does not exist")
+def pool_limits(facts: Facts) -> Iterator[Finding]:
+    """Report per-pool limits that have no effect, for example because of a misspelled name."""
+    pools = {h.node_pool for h in facts.state.hosts if "worker" in h.roles} - {CONTROL_PLANE_POOL}
+    for name in sorted(facts.config.policy.limits.pools.keys() - pools):
+        yield finding(
+            "N013",
+            f"policy.limits.pools.{name}",
+            "has no effect, because no worker is in that pool.",
+            f"Use the name of a worker pool: {', '.join(sorted(pools)) or 'none exists'}.",
+            warn=True,
         )
 
 
