@@ -143,9 +143,10 @@ def serve_bodies(
 ) -> None:
     """Serve `bodies` over HTTPS with keep-alive, and put the port into `ready`.
 
-    Keys are a path or "path#continue". Other paths return an empty list.
+    Keys are a path or "path#continue". Other paths return an empty list. A watch stays open
+    without any events.
     """
-    empty = b'{"kind":"List","apiVersion":"v1","metadata":{},"items":[]}'
+    empty = b'{"kind":"List","apiVersion":"v1","metadata":{"resourceVersion":"1"},"items":[]}'
 
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while line := await reader.readline():
@@ -153,6 +154,9 @@ def serve_bodies(
             while (await reader.readline()).strip():
                 pass
             path, _, query = target.partition("?")
+            if "watch=1" in query:
+                writer.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
+                continue
             token = dict(p.split("=", 1) for p in query.split("&") if "=" in p).get("continue", "")
             body = bodies.get(f"{path}#{token}" if token else path, empty)
             head = (

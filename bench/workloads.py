@@ -107,6 +107,7 @@ class GeneratedCluster:
                             },
                         },
                         "status": {
+                            "nodeInfo": {"kubeletVersion": "v1.36.0"},
                             "allocatable": {"cpu": "32", "memory": "128Gi", "pods": "110",
                                             "ephemeral-storage": "400Gi"},
                             "conditions": [{"type": "Ready", "status": "True"}],

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Literal
 
 from msgspec.structs import replace
@@ -29,12 +31,23 @@ if TYPE_CHECKING:
     from pawl.simulator.world import World
 
 
-def snapshot(world: World, clock_offset: float = 0.0) -> ClusterState:
+def snapshot(
+    world: World, clock_offset: float = 0.0, reuse: Mapping[str, Host] | None = None
+) -> ClusterState:
+    """Return the state of the simulated cluster.
+
+    If `reuse` is given, its hosts are not read again, and workloads and PDBs are omitted.
+    """
     with world.instant():
-        return _snapshot(world, clock_offset)
+        state = _snapshot(world, clock_offset, reuse or {})
+        if reuse is None:
+            state = replace(state, budgets=_budgets(world), workloads=_workloads(world))
+        return state
 
 
-def _snapshot(world: World, clock_offset: float) -> ClusterState:
+def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> ClusterState:
+    names = sorted(world.hosts)
+    pod_counts = Counter(p.node for p in world.pods.pods.values())
     unread: list[Unread] = []
     for name, host in world.hosts.items():
         if not host.up:
@@ -51,38 +64,26 @@ def _snapshot(world: World, clock_offset: float) -> ClusterState:
     return ClusterState(
         cluster=world.cluster,
         taken_at=world.now + clock_offset,
-        hosts=tuple(_host(world, name, clock_offset) for name in sorted(world.hosts)),
+        hosts=tuple(reuse.get(name) or _host(world, name, clock_offset) for name in names),
         members=()
         if "etcd member list" in world.silent
         else tuple(_member(world, host) for host in sorted(world.etcd.members)),
         api_servers=tuple(
             _api_server(world, name)
-            for name in sorted(world.hosts)
+            for name in names
             if "kube-apiserver" in world.hosts[name].units
         ),
         controllers=tuple(
             _controller(world, name, component)
             for component in CONTROL_PLANE[1:]
-            for name in sorted(world.hosts)
+            for name in names
             if component in world.hosts[name].units
         ),
         nodes=()
         if "nodes" in world.silent
-        else tuple(_node(world, name) for name in sorted(world.nodes)),
+        else tuple(_node(world, name, pod_counts[name]) for name in sorted(world.nodes)),
         balancer=_balancer(world),
         machines=_machines(world),
-        budgets=_budgets(world),
-        workloads=tuple(
-            Workload(
-                kind="Deployment",
-                namespace=d.namespace,
-                name=d.name,
-                desired=d.replicas,
-                ready=world.pods.serving(d),
-                nodes=tuple(sorted({p.node for p in world.pods.pods_of(d)})),
-            )
-            for d in world.pods.deployments
-        ),
         add_ons=tuple(a.observe(world.now, len(world.nodes)) for a in world.add_ons.values()),
         unread=tuple(unread),
     )
@@ -204,7 +205,7 @@ def _controller(world: World, name: str, component: str) -> Controller:
     )
 
 
-def _node(world: World, name: str) -> Node:
+def _node(world: World, name: str, pods: int) -> Node:
     node = world.nodes[name]
     return Node(
         name=name,
@@ -216,7 +217,7 @@ def _node(world: World, name: str) -> Node:
         taints=tuple(node.taints),
         unschedulable=node.unschedulable,
         cordoned_by=node.cordoned_by,
-        pods=sum(p.node == name for p in world.pods.pods.values()),
+        pods=pods,
         volumes_attached=node.volumes,
     )
 
@@ -265,6 +266,20 @@ def _image(current: dict[str, str]) -> dict[str, str]:
     if len(kubernetes) == 1:
         versions["kubernetes"] = kubernetes.pop()
     return versions
+
+
+def _workloads(world: World) -> tuple[Workload, ...]:
+    return tuple(
+        Workload(
+            kind="Deployment",
+            namespace=d.namespace,
+            name=d.name,
+            desired=d.replicas,
+            ready=world.pods.serving(d),
+            nodes=tuple(sorted({p.node for p in world.pods.pods_of(d)})),
+        )
+        for d in world.pods.deployments
+    )
 
 
 def _budgets(world: World) -> tuple[DisruptionBudget, ...]:

@@ -51,7 +51,9 @@ class SimObserver(SimPort):
     async def observe(self, known: ClusterState | None = None) -> ClusterState:
         return await self._observe_for(OBSERVE)
 
-    async def _observe_for(self, seconds: float) -> ClusterState:
+    async def _observe_for(
+        self, seconds: float, reuse: Mapping[str, Host] | None = None
+    ) -> ClusterState:
         """Simulate a read of the cluster state that takes `seconds`.
 
         Returns the state at the end of that time, or at its start if `slow_reads` is set.
@@ -60,9 +62,9 @@ class SimObserver(SimPort):
         world = process.world
         if not world.slow_reads:
             world = await process.spend(seconds)
-            return snapshot(world, process.clock.offset)
+            return snapshot(world, process.clock.offset, reuse)
         world.advance()
-        state = snapshot(world, process.clock.offset)
+        state = snapshot(world, process.clock.offset, reuse)
         await process.spend(seconds)
         return state
 
@@ -70,15 +72,16 @@ class SimObserver(SimPort):
         self, state: ClusterState, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS
     ) -> ClusterState:
         """Update the cluster state from the simulated cluster for the requested hosts only. The
-        other hosts keep their stale values, as they do with a real cluster."""
-        fresh = await self._observe_for(REFRESH)
+        other hosts, workloads and PDBs keep their stale values, as they do with a real cluster."""
+        refreshed = {*hosts, *(n.host for n in state.nodes if n.name in hosts)}
+        known = {h.name: h for h in state.hosts}
+        stale = {name: host for name, host in known.items() if name not in refreshed}
+        fresh = await self._observe_for(REFRESH, stale)
         world = self._process.world
         if parts & {"api", "nodes"}:
             await self._process.hang()
         elif "etcd" in parts and any(not world.hosts[m].up for m in world.etcd.members):
             await self._process.spend(CONNECT_TIMEOUT_SECONDS)
-        refreshed = {*hosts, *(n.host for n in state.nodes if n.name in hosts)}
-        known = {h.name: h for h in state.hosts}
 
         def with_cached_fields(host: Host) -> Host:
             if "startup" in parts or host.name not in known:
@@ -91,10 +94,9 @@ class SimObserver(SimPort):
         previous_controllers = {(c.component, c.host): c for c in state.controllers}
         return msgspec.structs.replace(
             fresh,
-            hosts=tuple(
-                with_cached_fields(h) if h.name in refreshed else known.get(h.name, h)
-                for h in fresh.hosts
-            ),
+            hosts=tuple(with_cached_fields(h) if h.name in refreshed else h for h in fresh.hosts),
+            budgets=state.budgets,
+            workloads=state.workloads,
             controllers=tuple(
                 c if c.host in refreshed else previous_controllers.get((c.component, c.host), c)
                 for c in fresh.controllers

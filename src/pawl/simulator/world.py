@@ -20,7 +20,7 @@ from functools import partial
 
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import flags
-from pawl.core.model.facts.cluster import FileChecksums
+from pawl.core.model.facts.cluster import FileChecksums, Host
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.version import Minor
 from pawl.core.ports.lease import LeaseRecord
@@ -415,5 +415,7 @@ class World:
         )
         if seen != self._skew_seen:
             self._skew_seen = seen
-            broken.extend(skew.skew_violations(snapshot(self)))
+            workers = (n for n, h in self.hosts.items() if h.roles == ("worker",))
+            unneeded = {name: Host(name=name, address="") for name in workers}
+            broken.extend(skew.skew_violations(snapshot(self, reuse=unneeded)))
         return broken

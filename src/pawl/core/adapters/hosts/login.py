@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -114,8 +115,8 @@ async def log_in(
             f"cannot connect to {name}: {address!r} is not a valid host name or IP address"
         )
     client = _Client(ssh.key)
-    known = _known_hosts(Path(ssh.known_hosts))
     try:
+        known = _known_hosts(Path(ssh.known_hosts))
         return await asyncssh.connect(
             address,
             ssh.port,
@@ -170,12 +171,19 @@ def _key_type_hint(key: str, accepted: Sequence[str]) -> str:
     )
 
 
-def _known_hosts(file: Path) -> str | bytes:
-    """Return the known_hosts path, or an empty key list if the file does not exist.
+def _known_hosts(file: Path) -> asyncssh.SSHKnownHosts:
+    """Return the keys in a known_hosts file, or no keys if the file does not exist.
 
     Without this, asyncssh would fall back to the user's own known_hosts file.
     """
-    return str(file) if file.exists() else b"# none\n"
+    return _parse_known_hosts(file.read_text() if file.exists() else "")
+
+
+@lru_cache(maxsize=1)
+def _parse_known_hosts(text: str) -> asyncssh.SSHKnownHosts:
+    """Parse the content of a known_hosts file, which has a key for each host, once for all
+    logins."""
+    return asyncssh.import_known_hosts(text)
 
 
 async def jump_host(ssh: SshConfig, seconds: float) -> asyncssh.SSHClientConnection:

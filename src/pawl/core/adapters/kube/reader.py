@@ -27,10 +27,14 @@ from pawl.core.model.facts.workloads import AddOn, DisruptionBudget, Webhook, Wo
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.version import parse_reported_version
 from pawl.core.ports.lease import LEASES
+from pawl.core.ports.shared_call import SharedCall
 
 T = TypeVar("T")
 WEBHOOK_KINDS = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
 WORKLOAD_KINDS = ("Deployment", "StatefulSet", "DaemonSet")
+MAX_CONCURRENT_NODE_LISTS = 3
+"""Limits the load on the API server when many steps poll the nodes. A limit above 1 keeps one slow
+request from delaying the safety checks of another step."""
 
 
 class PodFact(msgspec.Struct, frozen=True, gc=False):
@@ -89,6 +93,7 @@ class KubeReader:
     def __init__(self, client: KubeClient, add_ons: Sequence[str] = ()) -> None:
         """Create the reader. `add_ons` names the workloads to report as cluster add-ons too."""
         self._client, self._add_ons = client, add_ons
+        self._refreshes: SharedCall[KubeFacts] = SharedCall(MAX_CONCURRENT_NODE_LISTS)
 
     async def read(self, hosts: Sequence[HostConfig]) -> KubeFacts:
         """Clear the list cache and read all cluster state that the Kubernetes API provides.
@@ -148,8 +153,12 @@ class KubeReader:
     async def refresh(self, hosts: Sequence[HostConfig], before: ClusterState) -> KubeFacts:
         """Read only nodes and Leases, whose number does not grow with the number of pods.
 
-        The pod count of each node is copied from `before`.
+        The pod count of each node is copied from `before`, or from the `before` of a concurrent
+        caller that shares the requests.
         """
+        return await self._refreshes.call(lambda _: self._refresh(hosts, before))
+
+    async def _refresh(self, hosts: Sequence[HostConfig], before: ClusterState) -> KubeFacts:
         unread: list[Unread] = []
         read_source = source_reader(unread)
         every = self._client.list_all

@@ -1,19 +1,23 @@
 """Decides the order in which workloads leave a draining node, and which of them may surge (start a
 replacement pod before the old pod is evicted).
 
-The workloads are read once per node and passed to the same planner that `pawl workloads` uses. A
-surge removes a label from the pod, so pawl must know every object that selects by that label. If a
-resource list cannot be read, pods are therefore evicted in no particular order and without surging.
-If a single object cannot be read, surging is disabled only in its namespace.
+The workloads are read after the node is cordoned, and passed to the same planner that `pawl
+workloads` uses. Drains that begin together share that work.
+
+A surge removes a label from the pod, so pawl must know every object that selects by that label. If
+a resource list cannot be read, pods are therefore evicted in no particular order and without
+surging. If a single object cannot be read, surging is disabled only in its namespace.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from functools import partial
 
 import msgspec
 
 from pawl.core.drain.inventory.constraints import Method
+from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.inventory.owners import HASH, top_level_owner
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.obstacles import Resolution
@@ -105,27 +109,36 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
     If the workloads cannot be read, log the reason and evict all pods without ordering.
     """
     try:
-        facts = await ctx.workloads()
+        facts, move_plan = await ctx.drains.planning.call(partial(_plan_drains, ctx), node)
     except PawlError as error:
         ctx.waiting(f"cannot determine the eviction order for {node}: {error}")
         return DrainOrder({})
-    if facts.gaps:
+    if move_plan is None:
         ctx.waiting(
             f"evicting the pods on {node} without ordering or surging: "
             f"{facts.gaps[0].source} could not be read ({facts.gaps[0].why})"
         )
         return DrainOrder({})
-    ctx.drains.cap(facts)
-    scenario = Scenario(old=(node,), new=())
-    move_plan = plan_pod_moves(
-        facts, scenario, pace=ctx.plan.pace, eviction_timeout=ctx.timeouts.eviction
-    )
-    jobs = [j for wave in move_plan.jobs for j in wave]
+    waves = zip(move_plan.waves, move_plan.jobs, strict=True)
+    jobs = [job for wave, wave_jobs in waves if node in wave.old for job in wave_jobs]
     incomplete_namespaces = set(facts.unread_in.values())
     broken = _already_broken(move_plan, ctx.plan, ctx.unhealthy_before())
     return DrainOrder(
         _workload_drains(move_plan, jobs, ctx.drains.pace, broken, incomplete_namespaces)
     )
+
+
+async def _plan_drains(ctx: Context, nodes: Sequence[str]) -> tuple[Workloads, MovePlan | None]:
+    """Read the workloads, and plan the drain of each node as a separate wave. There is no plan if
+    a resource list could not be read."""
+    facts = await ctx.workloads()
+    if facts.gaps:
+        return facts, None
+    ctx.drains.cap(facts)
+    existing = {n.name for n in facts.nodes}
+    scenario = Scenario(old=tuple(n for n in nodes if n in existing), new=(), surge=1)
+    pace, timeout = ctx.plan.pace, ctx.timeouts.eviction
+    return facts, plan_pod_moves(facts, scenario, pace=pace, eviction_timeout=timeout)
 
 
 def _already_broken(move_plan: MovePlan, approved: Plan, at_preflight: Collection[str]) -> set[str]:

@@ -1,0 +1,154 @@
+"""The work per node does not grow with the cluster, and the caches do not change any decision.
+
+The tests count executed lines and requests. bench/scale.py measures time.
+"""
+
+from __future__ import annotations
+
+import random
+import sys
+from collections.abc import Callable
+from types import FrameType
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.core.decision.completion import Completion
+from pawl.core.decision.decide import Start, decide
+from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.model import run_state
+from pawl.core.model.events import AnyEvent, Quarantined, RunStarted, StepDone, StepStarted
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.policy import LimitConfig
+from pawl.core.planning import planner
+from pawl.simulator.cluster import SimCluster
+from pawl.simulator.ports import SimWorkloads
+from support.sim.clusters import FAST_POLICY, prepare_node_upgrade
+from support.sim.harness import build_plan, run_plan, virtual
+
+POLICY = replace(FAST_POLICY, limits=LimitConfig(max_unavailable=4, max_surge=4))
+
+
+def executed_lines(function: Callable[[], object]) -> int:
+    """Return the number of lines of Python that a call of the function executes."""
+    count, previous = 0, sys.gettrace()
+
+    def trace(_frame: FrameType, event: str, _argument: object) -> Any:
+        nonlocal count
+        count += event == "line"
+        return trace
+
+    sys.settrace(trace)
+    try:
+        function()
+    finally:
+        sys.settrace(previous)
+    return count
+
+
+@pytest.mark.parametrize("kubeadm", [False, True])
+@virtual
+async def test_planning_work_is_linear_in_the_number_of_workers(kubeadm: bool) -> None:
+    def lines(workers: int) -> int:
+        cluster = SimCluster(workers=workers, kubeadm=kubeadm, workloads=False, policy=POLICY)
+        state, target = cluster.state(), Target(kubernetes="1.37.0")
+        return executed_lines(lambda: planner.plan(state, target, cluster.config))
+
+    lines(2)  # This loads the release data.
+    small, medium, large = lines(20), lines(40), lines(60)
+    assert large - medium < 1.01 * (medium - small)
+
+
+@virtual
+async def test_a_decision_evaluates_only_the_steps_of_changed_workers() -> None:
+    def lines(workers: int) -> int:
+        cluster = SimCluster(workers=workers, workloads=False, policy=POLICY)
+        target = prepare_node_upgrade(cluster)
+        plan, state = build_plan(cluster, target), cluster.state()
+        completion, view = Completion(plan), run_state.RunState()
+        decide(plan, view, state, state.taken_at, POLICY, completion)
+        changed = edits.node(state, "worker-2", pods=7)
+        return executed_lines(
+            lambda: decide(plan, view, changed, state.taken_at, POLICY, completion)
+        )
+
+    few, many = lines(10), lines(60)
+    assert many - few <= 2 * 50  # Only a check of each node's readiness remains.
+
+
+def disturbed(state: ClusterState, plan: Plan, rng: random.Random) -> ClusterState:
+    """Return the cluster state after a random change outside pawl."""
+    node, version = rng.choice(state.nodes), rng.choice(("1.35.0", "1.36.0", "1.37.0"))
+    server = rng.choice(state.api_servers).host
+    return rng.choice(
+        (
+            edits.node(state, node.name, kubelet=version),
+            edits.node(state, node.name, kube_proxy=version),
+            edits.node(state, node.name, ready=False),
+            edits.api_server(state, server, version=version),
+            edits.api_server_down(state, server),
+            replace(state, nodes=tuple(n for n in state.nodes if n is not node)),
+            replace(state, nodes=(), unread=(Unread(source="nodes", why="timed out"),)),
+            replace(state, machines=(), unread=(Unread(source="machines", why="timed out"),)),
+            replace(state, taken_at=state.taken_at + 3600),
+            rng.choice(plan.steps).action.after(state),
+        )
+    )
+
+
+@pytest.mark.parametrize("strategy", ["in-place", "replace"])
+@pytest.mark.parametrize("kubeadm", [False, True])
+@pytest.mark.parametrize("seed", range(3))
+@virtual
+async def test_a_shared_completion_gives_the_same_decisions_as_a_new_one(
+    strategy: Any, kubeadm: bool, seed: int
+) -> None:
+    cluster = SimCluster(workers=6, kubeadm=kubeadm, policy=POLICY)
+    plan = build_plan(cluster, Target(kubernetes="1.37.0", node_strategy=strategy))
+    rng, shared = random.Random(seed), Completion(plan)
+    state, view, now, starts = cluster.state(), run_state.RunState(), cluster.world.now, 0
+    for step in plan.steps:
+        events: list[AnyEvent] = [
+            StepStarted(at=now, run="r", step=step.id, attempt=1),
+            StepDone(at=now, run="r", step=step.id),
+        ]
+        if rng.random() < 0.1:
+            events.append(RunStarted(at=now + 1, run="r", plan=plan.digest, operator="me"))
+        if step.action.node == "worker-3" and seed == 0:
+            events.insert(1, Quarantined(at=now, run="r", step=step.id, node="worker-3", why="."))
+        for event in events:
+            view = run_state.apply(view, event)
+            state = step.action.after(state) if isinstance(event, StepDone) else state
+            for seen in (state, disturbed(state, plan, rng), state):
+                fresh = Completion(plan)
+                expected = decide(plan, view, seen, now, POLICY, fresh)
+                assert decide(plan, view, seen, now, POLICY, shared) == expected
+                assert (shared.done, shared.ready) == (fresh.done, fresh.ready)
+                starts += isinstance(expected, Start)
+    assert starts > len(plan.steps)
+
+
+class CountedWorkloads(SimWorkloads):
+    """Counts the reads of all workloads, which are slow as they are in a large cluster."""
+
+    reads = 0
+
+    async def read(self) -> Workloads:
+        self.reads += 1
+        await self._process.spend(20.0)
+        return await super().read()
+
+
+@virtual
+async def test_concurrent_drains_share_one_read_of_the_workloads() -> None:
+    policy = replace(FAST_POLICY, limits=LimitConfig(max_unavailable=8))
+    cluster = SimCluster(workers=20, policy=policy)
+    plan = build_plan(cluster, prepare_node_upgrade(cluster))
+    session = cluster.session()
+    session.workloads = workloads = CountedWorkloads(session.process)
+    ended = await run_plan(cluster, plan, session=session)
+    assert (ended.outcome, cluster.world.violations) == ("done", [])
+    assert workloads.reads < 15
