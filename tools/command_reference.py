@@ -52,6 +52,7 @@ meanings are described with each command below.
 | `PAWL_DATA_URL` | The default source for `pawl data update`. |
 | `PAWL_KUBERNETES_RELEASES` | An HTTPS mirror with the layout of `https://dl.k8s.io`. |
 | `PAWL_ETCD_RELEASES` | An HTTPS mirror with the layout of etcd's release downloads. |
+| `PAWL_CONTAINERD_RELEASES` | An HTTPS mirror with the layout of containerd's release downloads. |
 
 ## Shell completion
 

@@ -94,7 +94,13 @@ class HostSession(LocalSession):
         from pawl.core.adapters.hosts import StaticPods, Units
 
         kind = StaticPods if self.config.layout.kind == "kubeadm" else Units
-        return kind(self.hosts, self.config.layout, self.config.policy.timeouts)
+        packages = bool(self.config.artifacts.containerd_packages)
+        return kind(
+            self.hosts,
+            self.config.layout,
+            self.config.policy.timeouts,
+            containerd_packages=packages,
+        )
 
     async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
         """Return the flags and features in use on each host, together with the configuration files

@@ -24,7 +24,7 @@ from pawl.core.model.facts import stacked
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
-from pawl.core.model.settings.layout import COMPONENTS
+from pawl.core.model.settings.layout import CONTAINERD, MANAGED_COMPONENTS
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 
 API_SERVER = "kube-apiserver"
@@ -89,15 +89,15 @@ class Recovery:
     def _outages(self, state: ClusterState, *, include_own: bool = False) -> list[OutOfService]:
         """Return the components that are out of service, in the order in which to bring them back.
 
-        A kubelet that runs static pods comes first, then etcd, then API servers. If `include_own`
-        is true, the components that this run took out of service are included.
+        containerd comes first, then a kubelet that runs static pods, then etcd, then API servers.
+        If `include_own` is true, the components that this run took out of service are included.
         """
 
         def order(outage: OutOfService) -> tuple[bool, int, str]:
-            first = outage.component == "kubelet" and bool(
-                stacked.static_pods_of(outage.host, state)
+            first = outage.component == CONTAINERD or (
+                outage.component == "kubelet" and bool(stacked.static_pods_of(outage.host, state))
             )
-            return (not first, COMPONENTS.index(outage.component), outage.host)
+            return (not first, MANAGED_COMPONENTS.index(outage.component), outage.host)
 
         servers = {b.name: b.host for b in state.balancer}
         outages: dict[tuple[str, str], OutOfService] = {}
@@ -107,7 +107,7 @@ class Recovery:
                 if is_own and not include_own:
                     continue
                 by = "this run" if is_own else "another pawl"
-                if record.what == "stopped" and record.name in COMPONENTS:
+                if record.what == "stopped" and record.name in MANAGED_COMPONENTS:
                     outages[host, record.name] = OutOfService(host, record.name, record.version, by)
                 server_host = servers.get(record.name) if record.what == "drained" else None
                 # Other hosts are not trusted to report a drain.

@@ -100,6 +100,18 @@ def parse_reported_version(text: str) -> str | None:
     return found[1] if found else None
 
 
+def printed_version(component: str, output: str) -> str:
+    """Return the version in the first line of `COMPONENT --version`, or "" if there is none.
+
+    containerd prints "containerd PACKAGE VERSION REVISION". Distributions append their own suffix
+    to that version, as in "1.6.20~ds1", which is dropped. Other components print the version last.
+    """
+    if component != "containerd":
+        return parse_reported_version(output.rpartition(" ")[2]) or ""
+    found = _REPORTED.match("".join(output.split()[2:3]))
+    return found[1] if found else ""
+
+
 @functools.lru_cache(maxsize=1024)
 def minor_of(version: str) -> Minor | None:
     """Return the minor version of a reported version, or None if the text is not a version."""

@@ -207,7 +207,8 @@ class Runtime(Protocol):
         self, host: str, component: str, version: str, flags: Sequence[str]
     ) -> tuple[str, ...]:
         """Validate a component's flags by running the given version's binary on the host, and
-        return one message per error. Read-only."""
+        return one message per error. For containerd, validate its configuration file instead.
+        Read-only."""
         ...
 
     async def switch(self, host: str, release: HostRelease, epoch: int) -> None:
@@ -241,6 +242,8 @@ class Runtime(Protocol):
     ) -> None:
         """Send SIGTERM and wait for the component to exit. pawl never sends SIGKILL.
 
+        Stopping containerd first terminates the host's remaining containers, as a shutdown does.
+
         Args:
             timeout: The time to wait, in seconds.
             restart_release: The release that `recover` starts if this process never restarts the
@@ -256,7 +259,10 @@ class Runtime(Protocol):
         ...
 
     async def start(self, host: str, component: str, epoch: int) -> None:
-        """Start the component and return once its process exists. The caller checks its health."""
+        """Start the component and return once its process exists. The caller checks its health.
+
+        For containerd, raise `StepFailed` unless its CRI plugin loads.
+        """
         ...
 
     async def recover(self, host: str, component: str, epoch: int) -> None:

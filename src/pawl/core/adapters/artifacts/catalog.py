@@ -2,7 +2,7 @@
 
 Package paths are those of the unmodified upstream main packages. Release URLs are documented at
 https://kubernetes.io/releases/download/#binaries and on the release pages of
-https://github.com/etcd-io/etcd.
+https://github.com/etcd-io/etcd and https://github.com/containerd/containerd.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Literal, get_args
 from pawl.core.model.architectures import to_goarch
 from pawl.core.model.errors import ArtifactError
 from pawl.core.model.settings.artifacts import PackageFormat
-from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
+from pawl.core.model.settings.layout import CONTAINERD, CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version
 from pawl.core.preflight.etcd import WITHOUT_ETCDUTL
 
@@ -52,6 +52,7 @@ MODULES = {
     "cri-tools": "sigs.k8s.io/cri-tools",
     "coredns": "github.com/coredns/coredns",
     "cri-o": "github.com/cri-o/cri-o",
+    CONTAINERD: "github.com/containerd/containerd/v2",
 }
 """The Go module of each project that is released as a single module."""
 
@@ -74,11 +75,20 @@ COMPONENTS: dict[str, Component] = {
         Component("crictl", "cri-tools", (("crictl", f"{MODULES['cri-tools']}/cmd/crictl"),)),
         Component("coredns", "coredns", (("coredns", MODULES["coredns"]),)),
         Component("cri-o", "cri-o", (("crio", f"{MODULES['cri-o']}/cmd/crio"),)),
+        Component(
+            CONTAINERD,
+            CONTAINERD,
+            tuple(
+                (name, f"{MODULES[CONTAINERD]}/cmd/{name}")
+                for name in (CONTAINERD, "containerd-shim-runc-v2", "ctr")
+            ),
+        ),
     )
 }
 RELEASED_WITH: dict[str, tuple[str, ...]] = {
     "etcd": COMPONENTS["etcd"].binaries,
     "kubelet": ("kubelet", "kubeadm", "kubectl"),
+    CONTAINERD: COMPONENTS[CONTAINERD].binaries,
 }
 """For each component, the binaries that are upgraded together with it, unless they are installed
 from operating system packages."""

@@ -43,12 +43,17 @@ from pawl.core.release_data.checksums import published_checksums, published_rele
 
 KUBERNETES_RELEASES = "https://dl.k8s.io"
 ETCD_RELEASES = "https://github.com/etcd-io/etcd/releases/download"
-ORIGINS: Mapping[str, str] = {"kubernetes": KUBERNETES_RELEASES, "etcd": ETCD_RELEASES}
+CONTAINERD_RELEASES = "https://github.com/containerd/containerd/releases/download"
+ORIGINS: Mapping[str, str] = {
+    "kubernetes": KUBERNETES_RELEASES,
+    "etcd": ETCD_RELEASES,
+    "containerd": CONTAINERD_RELEASES,
+}
 """The only sites whose checksum files pawl trusts. No setting changes them."""
 
 
 class OfficialRelease:
-    """The `download` artifact source, which fetches official Kubernetes and etcd releases.
+    """The `download` artifact source, which fetches official releases.
 
     Args:
         known: Returns the known checksums of a release.
@@ -64,6 +69,7 @@ class OfficialRelease:
         *,
         kubernetes: str = KUBERNETES_RELEASES,
         etcd: str = ETCD_RELEASES,
+        containerd: str = CONTAINERD_RELEASES,
         checksums: ChecksumLookup = published_checksums,
         trusted: tuple[x509.Certificate, ...] | None = None,
         response_timeout: float = RESPONSE_TIMEOUT_SECONDS,
@@ -74,7 +80,8 @@ class OfficialRelease:
         self._response_timeout = response_timeout
         self._checksums = checksums
         self._trusted = trusted
-        self._bases = {"kubernetes": kubernetes.rstrip("/"), "etcd": etcd.rstrip("/")}
+        bases = {"kubernetes": kubernetes, "etcd": etcd, "containerd": containerd}
+        self._bases = {project: base.rstrip("/") for project, base in bases.items()}
         if bad := [b for b in self._bases.values() if not is_secure_url(b)]:
             raise ConfigError("release mirrors", [f"{base}: must be https" for base in bad])
 
@@ -120,10 +127,11 @@ class OfficialRelease:
             origin = Transfer(
                 client, self._reachability, site, into, report, self._response_timeout
             )
-            if request.project == "etcd":  # etcd does not sign its archives
-                name = f"etcd-v{request.version}-{request.platform}.tar.gz"
+            if request.project != "kubernetes":  # only Kubernetes signs its files
+                name, _ = _archive_layout(request)
+                listing = "SHA256SUMS" if request.project == "etcd" else f"{name}.sha256sum"
                 digest = await _upstream_checksum(
-                    origin, f"v{request.version}/SHA256SUMS", name, request
+                    origin, f"v{request.version}/{listing}", name, request
                 )
                 return await _download_archive(
                     fetch, request, f"sha256:{digest}", _checksum_file(origin)
@@ -193,18 +201,22 @@ def _checksum_file(origin: Transfer) -> str:
     return f"the upstream checksum file at {origin.base}"
 
 
+def _archive_layout(request: Request) -> tuple[str, str]:
+    """Return the file name of a release archive, and the directory in it that has the binaries."""
+    version, platform = request.version, request.platform
+    if request.project == "etcd":
+        return f"etcd-v{version}-{platform}.tar.gz", f"etcd-v{version}-{platform}"
+    if request.project == "containerd":
+        return f"containerd-{version}-{platform}.tar.gz", "bin"
+    return f"kubernetes-server-{platform}.tar.gz", "kubernetes/server/bin"
+
+
 async def _download_archive(
     fetch: Transfer, request: Request, expected: str, verified_by: str
 ) -> Provided:
     """Download and verify a release archive, and extract its binaries."""
-    version, platform = request.version, request.platform
-    if request.project == "etcd":
-        folder = f"etcd-v{version}-{platform}"
-        url_path = f"v{version}/{folder}.tar.gz"
-    else:
-        folder = "kubernetes/server/bin"
-        url_path = f"v{version}/kubernetes-server-{platform}.tar.gz"
-    target, _ = await fetch.fetch_file(url_path, expected)
+    archive, folder = _archive_layout(request)
+    target, _ = await fetch.fetch_file(f"v{request.version}/{archive}", expected)
     # Extract all components now, to avoid downloading the 400 MB archive once for each.
     bundle = expand(request.project) if request.project in BUNDLES else ()
     components = tuple(dict.fromkeys((*request.components, *bundle)))

@@ -2,8 +2,8 @@
 environment variables.
 
 - `PAWL_CACHE`: the cache directory (default `$XDG_CACHE_HOME/pawl`, or else `~/.cache/pawl`).
-- `PAWL_KUBERNETES_RELEASES`, `PAWL_ETCD_RELEASES`: the URLs of mirrors that have the same layout as
-  the official download sites.
+- `PAWL_KUBERNETES_RELEASES`, `PAWL_ETCD_RELEASES`, `PAWL_CONTAINERD_RELEASES`: the URLs of mirrors
+  that have the same layout as the official download sites.
 """
 
 from __future__ import annotations
@@ -16,13 +16,14 @@ from pathlib import Path
 from pawl.core.adapters.artifacts.cache import Cache
 from pawl.core.adapters.artifacts.catalog import Platform
 from pawl.core.adapters.artifacts.download import (
+    CONTAINERD_RELEASES,
     ETCD_RELEASES,
     KUBERNETES_RELEASES,
     OfficialRelease,
 )
 from pawl.core.adapters.artifacts.local import ChecksumLookup, LocalDirectory
 from pawl.core.adapters.artifacts.packages.packaged import Packaged, WithKubeadm
-from pawl.core.adapters.artifacts.packages.repository import KubeletPackages
+from pawl.core.adapters.artifacts.packages.repository import KUBELET, PackageRepository
 from pawl.core.adapters.artifacts.resolver import CACHE, Resolver
 from pawl.core.adapters.artifacts.source import Source
 from pawl.core.adapters.artifacts.unreachable import ReachabilityCache
@@ -30,7 +31,7 @@ from pawl.core.adapters.files import cache_home
 from pawl.core.adapters.user_classes import load_class
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.artifacts import SOURCES, ArtifactsConfig
-from pawl.core.model.settings.layout import KubeletInstallMethod
+from pawl.core.model.settings.layout import CONTAINERD, KubeletInstallMethod
 from pawl.core.ports.artifacts import Artifacts
 from pawl.core.release_data.checksums import published_checksums
 
@@ -80,6 +81,7 @@ def artifact_store(
             reachability,
             kubernetes=environment.get("PAWL_KUBERNETES_RELEASES", KUBERNETES_RELEASES),
             etcd=environment.get("PAWL_ETCD_RELEASES", ETCD_RELEASES),
+            containerd=environment.get("PAWL_CONTAINERD_RELEASES", CONTAINERD_RELEASES),
         ),
     }
     if config.local:
@@ -92,14 +94,17 @@ def artifact_store(
     artifacts: Artifacts = resolver
     if kubelet == "binaries":
         artifacts = WithKubeadm(resolver)
-    if kubelet == "packages":
-        online = "download" in config.sources
-        location = config.packages.replace("{format}", config.package_format)
-        source = KubeletPackages(
-            location,
+    repositories = (
+        (KUBELET, "packages", config.packages if kubelet == "packages" else ""),
+        (CONTAINERD, "containerd_packages", config.containerd_packages),
+    )
+    for component, setting, location in (row for row in repositories if row[2]):
+        source = PackageRepository(
+            location.replace("{format}", config.package_format),
             reachability,
+            setting=f"artifacts.{setting}",
             key=config.packages_key,
-            online=online,
+            online="download" in config.sources,
             builds=bool(custom),
             checksums=checksums,
         )
@@ -109,5 +114,5 @@ def artifact_store(
             max_bytes=max_bytes,
             platform=Platform(arch=Platform.here().arch, packages=config.package_format),
         )
-        artifacts = Packaged(packages, resolver)
+        artifacts = Packaged(component, packages, artifacts)
     return ArtifactStore(artifacts, resolver, cache, max_bytes, tuple(order))

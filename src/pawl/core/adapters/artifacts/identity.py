@@ -33,6 +33,8 @@ def check_identity(
     if name in ETCD_MODULES and version.minor_line == WITHOUT_ETCDUTL and not require_version:
         return  # etcd 3.4 predates these modules, and its builds do not record their release
     package = GO_PACKAGES[name]
+    if version.major == 1:  # Go module paths have no suffix before v2, as in containerd 1.x
+        package = package.replace("/v2/", "/")
     try:
         with path.open("rb") as file:
             info = read_build_info(file)

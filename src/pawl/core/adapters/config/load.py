@@ -104,13 +104,15 @@ def _with_absolute_paths(config: Config, base: Path) -> Config:
     def place(given: str) -> str:
         return str(semantics.resolve_path(base, given))
 
-    packages = config.artifacts.packages
-    if not semantics.is_url(packages):
-        packages = place(packages)
+    repositories = {
+        name: place(location)
+        for name in ("packages", "containerd_packages")
+        if (location := getattr(config.artifacts, name)) and not semantics.is_url(location)
+    }
     config = structure.map_local_paths(config, Config, place)
     return msgspec.structs.replace(
         config,
         state=place(config.state.replace("{cluster}", config.cluster)),
         layout=config.layout.for_cluster(config.cluster),
-        artifacts=msgspec.structs.replace(config.artifacts, packages=packages),
+        artifacts=msgspec.structs.replace(config.artifacts, **repositories),
     )

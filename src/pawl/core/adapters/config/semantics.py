@@ -229,24 +229,28 @@ def _binary_problems(where: str, name: str, binary: object) -> Iterator[str]:
 
 
 def _package_source_problems(artifacts: Mapping[str, Any]) -> Iterator[str]:
-    place = artifacts.get("packages")
-    if not isinstance(place, str):
-        return
+    if isinstance(place := artifacts.get("packages"), str):
+        yield from _repository_problems("artifacts.packages", place)
+    if isinstance(place := artifacts.get("containerd_packages"), str) and place:
+        yield from _repository_problems("artifacts.containerd_packages", place)
+
+
+def _repository_problems(setting: str, place: str) -> Iterator[str]:
     try:
         url = urlsplit(place)
         host = url.hostname or ""
     except ValueError as error:
-        yield f"artifacts.packages: `{place}` is not a URL ({error}); expected https://HOST/PATH"
+        yield f"{setting}: `{place}` is not a URL ({error}); expected https://HOST/PATH"
         return
     if not place:
-        yield "artifacts.packages: is empty; specify a repository or a directory, or remove it"
+        yield f"{setting}: is empty; specify a repository or a directory, or remove it"
     elif is_url(place) and (url.scheme not in ("http", "https") or not host):
-        yield f"artifacts.packages: `{place}` is not a URL; expected https://HOST/PATH"
+        yield f"{setting}: `{place}` is not a URL; expected https://HOST/PATH"
     elif url.username or url.password:
-        yield "artifacts.packages: contains a password; use a repository without authentication"
+        yield f"{setting}: contains a password; use a repository without authentication"
     elif url.scheme == "http" and not is_private(host):
         yield (
-            f"artifacts.packages: `{place}` is not https, and plain HTTP is allowed only for "
+            f"{setting}: `{place}` is not https, and plain HTTP is allowed only for "
             "loopback and private IP addresses; use https or a local directory"
         )
 

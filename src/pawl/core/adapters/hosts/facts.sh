@@ -114,7 +114,8 @@ if [ -n "$pods" ]; then
 	elif [ -z "$tasks" ] || [ "$tasks" != "$known" ]; then
 		# Only the kubelet sets these labels, so they reliably identify the pods in kube-system.
 		set -- ps -a -o json --label io.kubernetes.pod.namespace=kube-system
-		containers=$(crictl "$@" 2>/dev/null) || containers=$(crictl "$@") || exit 0 # crictl printed the error; the output stays incomplete
+		# crictl prints the error, and the output stays incomplete. But if pawl has stopped the kubelet, it may be replacing the runtime.
+		containers=$(crictl "$@" 2>/dev/null) || [ -e "$epoch.stopped/kubelet/record" ] || containers=$(crictl "$@") || exit 0
 		emit containers "$(printf '%s' "$containers" | base64 | tr -d '\n')"
 		in_use=$(printf '%s' "$containers" | grep -o '"imageRef": *"[^"]*"' | sort -u | cksum)
 		emit in-use "$in_use"
@@ -149,6 +150,12 @@ printf '%s\n' "$shown" |
 			exe=
 			[ "${pid:-0}" -gt 0 ] && exe=$(readlink "/proc/$pid/exe")
 			emit unit "$id" "$active" "${restarts:-0}" "$since" "$exe"
+			[ "$id" = containerd.service ] || return 0
+			case $exe in
+			*/containerd) [ "$full" = yes ] || return 0 ;; # the running binary is on disk, and pawl knows its version
+			*) exe=$(readlink -f -- "$(systemctl show -p ExecStart -- "$id" | sed -n 's/^[^{]*{ path=\([^ ]*\) .*/\1/p')") ;;
+			esac
+			[ "${exe##*/}" != containerd ] || emit program containerd "$exe" "$(timeout 10 "$exe" --version 2>/dev/null </dev/null | head -n 1)"
 		}
 		id='' load='' active='' restarts='' since='' pid=''
 		while IFS= read -r line; do

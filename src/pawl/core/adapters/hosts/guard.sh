@@ -432,6 +432,11 @@ renew) # renew all kubeadm-managed certificates on this host with the installed 
 	(umask 077 && kubeadm certs renew all >"$log" 2>&1 </dev/null) ||
 		fail 74 "kubeadm certs renew failed. The end of $log: $(tail -n 5 -- "$log" | tr '\n' ' ')"
 	;;
+script) # SCRIPT ARG...: run one of pawl's own scripts under the lock
+	script=$1
+	shift
+	sh -c "$script" sh "$@" 9>&- </dev/null || exit 74
+	;;
 remove) # DIRECTORY: delete a temporary directory that pawl created
 	case $1 in */pawl-* | */.pawl-*) rm -rf -- "$1" ;; *) fail 64 "$1 is not a temporary directory of pawl" ;; esac
 	;;

@@ -30,10 +30,16 @@ from pawl.core.model.facts.cluster import (
     ProcessState,
 )
 from pawl.core.model.facts.etcd_settings import EtcdSettings
-from pawl.core.model.settings.layout import COMPONENTS, CONTROL_PLANE, WORKER, LayoutConfig
+from pawl.core.model.settings.layout import (
+    CONTAINERD,
+    CONTROL_PLANE,
+    MANAGED_COMPONENTS,
+    WORKER,
+    LayoutConfig,
+)
 from pawl.core.model.settings.machines import HostConfig, Role
 from pawl.core.model.text import single_line
-from pawl.core.model.version import parse_reported_version
+from pawl.core.model.version import parse_reported_version, printed_version
 
 SCRIPT = (
     pods.CRICTL_PRELUDE
@@ -133,10 +139,12 @@ class HostReader:
         current = _with_etcd_settings(current, settings)
         if known is None or not brief:
             return await inspection.read(self._connections, current, self._layout, self._timeout)
-        if current.boot_id != known.boot_id or _etcd_changed(known, current):
+        installed = _with_known_containerd(current, known)
+        if current.boot_id != known.boot_id or _etcd_changed(known, current) or installed is None:
             return await self.read(host)
         return msgspec.structs.replace(
             current,
+            installed=installed,
             architecture=known.architecture,
             certificates=known.certificates,
             api_server_urls=known.api_server_urls,
@@ -166,7 +174,8 @@ class HostReader:
         arguments += [":".join(paths) if not brief else "", "no" if brief else "yes"]
         known = self._pods.get(host.name, {}) if brief else {}
         arguments += [member, known.get("tasks", ""), known.get("in-use", "")]
-        for component in components_of(host.roles):
+        components = components_of(host.roles)
+        for component in (*components, CONTAINERD) if "kubelet" in components else components:
             arguments += [
                 component,
                 self._layout.unit_of(component),
@@ -182,6 +191,22 @@ def _with_etcd_settings(host: Host, settings: EtcdSettings | None) -> Host:
         for each in host.installed
     )
     return msgspec.structs.replace(host, installed=installed)
+
+
+def _with_known_containerd(host: Host, known: Host) -> tuple[Installed, ...] | None:
+    """Return the host's components, with containerd's version from the previous poll if this poll
+    omitted it. Return None if containerd has restarted since, so that its version must be read."""
+    now, before = host.component(CONTAINERD), known.component(CONTAINERD)
+    if now.selected_version or not now.up:
+        return host.installed
+    if (now.since, now.state, before.running_version) != (
+        before.since,
+        before.state,
+        before.selected_version,
+    ):
+        return None
+    now = msgspec.structs.replace(before, staged=now.staged, restarts=now.restarts)
+    return tuple(now if each.component == CONTAINERD else each for each in host.installed)
 
 
 def _etcd_changed(before: Host, after: Host) -> bool:
@@ -205,7 +230,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
     placed: dict[str, float] = {}
     executables: dict[str, str] = {}
     binaries: dict[str, tuple[str, str]] = {}
-    component_of = {unit: c for c in COMPONENTS if (unit := layout.unit_of(c))}
+    component_of = {unit: c for c in MANAGED_COMPONENTS if (unit := layout.unit_of(c))}
     for line in out.splitlines():
         key, *values = line.split("\t")
         match key, values:
@@ -223,11 +248,10 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
                 disk_free[path] = size
             case "placed", [component, changed]:
                 placed[component] = float(_parse_int(changed) or 0)
-            case "program", [component, path, version_output] if layout.binary_path(component):
-                binaries[component] = (
-                    path,
-                    parse_reported_version(version_output.rpartition(" ")[2]) or "",
-                )
+            case "program", [component, path, version_output] if (
+                component == CONTAINERD or layout.binary_path(component)
+            ):
+                binaries[component] = (path, printed_version(component, version_output))
             case "missing-tool", [tool]:
                 missing_tools.append(single_line(tool))
             case "stopped", [component]:
@@ -267,6 +291,8 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
     for component, (path, version) in binaries.items():
         runs = version if executables.get(component) == path else ""
         fields[component] |= {"selected_version": version, "running_version": runs}
+        if component == CONTAINERD:
+            fields[component]["packaged"] = path.startswith("/usr/bin/")
     if "kubelet-package" in single and "kubelet" in fields and "kubelet" not in binaries:
         version = parse_reported_version(single["kubelet-package"].partition("-")[0]) or ""
         running_binary = executables.get("kubelet", "")
@@ -287,7 +313,9 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         hostname=single_line(single.get("hostname", "")),
         epoch=_parse_int(single.get("epoch", "")) or 0,
         installed=tuple(
-            Installed(component=c, **fields[c]) for c in (*COMPONENTS, "kubectl") if c in fields
+            Installed(component=c, **fields[c])
+            for c in (*MANAGED_COMPONENTS, "kubectl")
+            if c in fields
         ),
         disk_free=disk_free,
         etcd_data=single.get("etcd-data"),

@@ -225,6 +225,7 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
         pulls: How the image is referenced, if the manifest has `imagePullPolicy: Always`.
         by_environment: Whether each flag is passed as an environment variable. The binary then
             ignores unknown flags.
+        packaged: For containerd, whether its binary is in /usr/bin, where packages install it.
         logs: The command that shows the component's log on the host.
     """
 
@@ -242,6 +243,7 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
     grace: float | None = None
     pulls: Literal["", "tag", "digest"] = ""
     by_environment: bool = False
+    packaged: bool = False
     logs: str = ""
     settings: EtcdSettings | None = None
 

@@ -14,7 +14,7 @@ SOURCES = ("local", "cache", "download")
 
 
 class ArtifactsConfig(Section, frozen=True, kw_only=True):
-    """Sources of Kubernetes and etcd binaries. pawl uses the first source that has a release."""
+    """Sources of the binaries that pawl installs. pawl uses the first source that has a release."""
 
     local: LocalPath = ""
     """Directory with binaries for the `local` source."""
@@ -24,10 +24,14 @@ class ArtifactsConfig(Section, frozen=True, kw_only=True):
     packages: str = "https://pkgs.k8s.io/core:/stable:/v{minor}/{format}"
     """Repository URL or local directory of the kubelet packages, for `layout.kind: kubeadm`.
     `{minor}` expands to the minor version, such as 1.37, and `{format}` to `package_format`."""
+    containerd_packages: str = ""
+    """Repository URL or local directory of the `containerd.io` or `containerd` package, such as
+    https://download.docker.com/linux/debian/dists/bookworm/stable. If unset, `--containerd`
+    installs the binaries of the official release archive."""
     package_format: PackageFormat = "deb"
     """Package format of the hosts: `deb` (installed with dpkg) or `rpm`."""
     packages_key: LocalFile = ""
-    """Path to the public signing keys of the package repository, used to verify it with gpgv. If
-    unset, pawl relies on HTTPS alone."""
+    """Path to the public signing keys of the package repositories, used to verify them with gpgv.
+    If unset, pawl relies on HTTPS alone."""
     max_cache_gb: Annotated[float, Meta(gt=0)] = 6.0
     """Maximum size of pawl's artifact cache in GB."""

@@ -15,6 +15,10 @@ WORKER = ("kubelet", "kube-proxy")
 COMPONENTS_BY_ROLE = {"control-plane": CONTROL_PLANE, "worker": WORKER}
 """The Kubernetes components that run on a host of each role."""
 COMPONENTS = ("etcd", *CONTROL_PLANE, "cloud-controller-manager", *WORKER)
+CONTAINERD = "containerd"
+"""The only container runtime that pawl upgrades. Its unit and paths do not follow the layout."""
+MANAGED_COMPONENTS = (CONTAINERD, *COMPONENTS)
+"""Every component that pawl may stop, in the order in which they must start on a host."""
 STATIC_PODS = ("etcd", *CONTROL_PLANE)
 """The components that kubeadm runs as static pods (cmd/kubeadm/app/constants)."""
 RESTORE_MANIFESTS = "/etc/kubernetes/pawl-restore"
@@ -100,7 +104,9 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
 
     def flags_file(self, component: str) -> str:
         """Return the file that holds a component's flags, which is the manifest for a static
-        pod."""
+        pod. Return "" for containerd, whose configuration pawl never edits."""
+        if component == CONTAINERD:
+            return ""
         if binary := self.binaries.get(component):
             return binary.flags
         if self.is_pod(component):
@@ -118,6 +124,8 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
 
     def unit_of(self, component: str) -> str:
         """Return the component's systemd unit, or "" for a static pod."""
+        if component == CONTAINERD:
+            return "containerd.service"
         if (binary := self.binaries.get(component)) and binary.unit:
             return binary.unit
         return "" if self.is_pod(component) else self.unit.format(component=component)

@@ -12,6 +12,7 @@ from pawl.core.model.facts.cluster import INSPECTION_FAILED, NOT_ROOT, ClusterSt
 from pawl.core.model.findings import Finding, finding
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.preflight import interrupted
 from pawl.core.preflight.checks.facts import Facts, check
 
@@ -218,7 +219,9 @@ def running_binaries(facts: Facts) -> Iterator[Finding]:
 def failed(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
         for component in host.installed:
-            if component.selected_version and component.state == "failed":
+            # containerd may be unused. If it is the node's runtime, the node is not Ready.
+            is_needed = component.selected_version and component.component != CONTAINERD
+            if is_needed and component.state == "failed":
                 yield finding(
                     "H009",
                     f"{component.component} on {host.name}",

@@ -53,11 +53,11 @@ class WithKubeadm:
 
 
 class Packaged:
-    """A provider of release binaries that takes the kubelet from Debian or RPM packages, and all
+    """A provider of release binaries that takes `component` from Debian or RPM packages, and all
     other components from the provider `others`."""
 
-    def __init__(self, packages: Artifacts, others: Artifacts) -> None:
-        self._packages, self._others = packages, others
+    def __init__(self, component: str, packages: Artifacts, others: Artifacts) -> None:
+        self._component, self._packages, self._others = component, packages, others
 
     async def fetch(
         self,
@@ -68,7 +68,7 @@ class Packaged:
         progress: ProgressCallback = ignore_progress,
     ) -> Artifact:
         parts = [part.name for part in expand(component)]
-        if KUBELET not in parts:
+        if self._component not in parts:
             return await self._others.fetch(
                 component, version, architecture=architecture, progress=progress
             )
@@ -87,4 +87,4 @@ class Packaged:
         return tuple(sorted(set.intersection(*held)))
 
     def _provider_for(self, component: str) -> Artifacts:
-        return self._packages if component == KUBELET else self._others
+        return self._packages if component == self._component else self._others

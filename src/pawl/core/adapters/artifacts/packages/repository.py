@@ -1,4 +1,4 @@
-"""Fetch the kubelet for kubeadm clusters from a Debian or RPM package repository.
+"""Fetch the kubelet or containerd from a Debian or RPM package repository.
 
 The chain of trust runs by SHA-256 from the repository's index (`InRelease` or `Release`; for RPM,
 `repomd.xml`) to the package list and then to each package. The index is verified with
@@ -13,6 +13,7 @@ from __future__ import annotations
 import gzip
 import hashlib
 import io
+import re
 import zlib
 from collections.abc import Iterable
 from datetime import UTC, datetime
@@ -39,18 +40,23 @@ from pawl.core.adapters.artifacts.unreachable import ReachabilityCache
 from pawl.core.adapters.config.semantics import is_private, is_url
 from pawl.core.adapters.files import copy_hashed
 from pawl.core.model.errors import ArtifactError
+from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback
 from pawl.core.release_data.checksums import published_checksums
 
 KUBELET = "kubelet"
-"""The name of the only component that pawl fetches from Debian or RPM packages."""
-PACKAGES = ("kubelet", "kubeadm", "kubectl")
-"""The packages to fetch. Each installs a binary of the same name in /usr/bin."""
-EXTRACTED_BINARIES = ("kubelet", "kubeadm")
+PACKAGES = {KUBELET: (KUBELET, "kubeadm", "kubectl"), CONTAINERD: (CONTAINERD,)}
+"""The packages of each component. Each installs a binary of the same name in /usr/bin."""
+ALIASES = {"containerd.io": CONTAINERD}
+"""Other names under which vendors publish these packages."""
+EXTRACTED_BINARIES = (KUBELET, "kubeadm", CONTAINERD)
 """The binaries that pawl extracts from Debian or RPM packages, and returns in addition to the
 package files."""
 MAX_INDEX = 1 << 26
 """The maximum decompressed size of an index file in bytes. A typical index is about 100 KB."""
+_SUITE = re.compile(r"(.+)/(dists/[^/]+/)([^/]+)")
+"""Splits the location of a Debian repository that is not flat into its root, the directory of its
+Release file, and its component (https://wiki.debian.org/DebianRepository/Format)."""
 
 
 class _Repository(Protocol):
@@ -69,11 +75,12 @@ class _Repository(Protocol):
         ...
 
 
-class KubeletPackages:
-    """The artifact source that fetches the kubelet, kubeadm and kubectl packages.
+class PackageRepository:
+    """The artifact source that fetches the packages in `PACKAGES`.
 
     Args:
         where: The repository's URL or directory. `{minor}` expands to a version such as "1.37".
+        setting: The setting that contains the location, for error messages.
         key: The path of a file with the repository's public signing keys.
         online: Whether network access is allowed.
         builds: Whether the configuration allows binaries that upstream did not build.
@@ -87,6 +94,7 @@ class KubeletPackages:
         location: str,
         reachability: ReachabilityCache,
         *,
+        setting: str = "artifacts.packages",
         key: str = "",
         online: bool = True,
         builds: bool = False,
@@ -95,6 +103,10 @@ class KubeletPackages:
         self._allows_custom_builds, self._checksums = builds, checksums
         self._location, self._reachability, self._online = location, reachability, online
         self._key = Path(key).expanduser() if key else None
+        self._setting = setting
+        self._suite = self._section = ""
+        if found := _SUITE.fullmatch(location.rstrip("/")):
+            self._location, self._suite, self._section = found.groups()
 
     @property
     def place(self) -> str:
@@ -103,9 +115,8 @@ class KubeletPackages:
     async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
         location = self._location.replace("{minor}", str(request.version.minor_line)).rstrip("/")
         if not is_url(location):
-            return await self._fetch_packages(
-                _LocalRepository(location, into), request, into, report
-            )
+            local = _LocalRepository(location, into, self._setting)
+            return await self._fetch_packages(local, request, into, report)
         if not self._online:
             raise SourceUnavailable(
                 f"{location} was skipped because `download` is not among the sources "
@@ -120,16 +131,24 @@ class KubeletPackages:
     async def _fetch_packages(
         self, place: _Repository, request: Request, into: Path, report: ProgressCallback
     ) -> Provided:
-        kind = request.platform.packages
+        component, kind, arch = (
+            request.components[0].name,
+            request.platform.packages,
+            request.platform.arch,
+        )
         is_rpm = kind == "rpm"
-        listed = await (self._rpm_index if is_rpm else self._deb_index)(place, into)
-        available = [p for p in listed if p.architecture == request.platform.arch]
-        chosen = {name: self._select_package(name, available, place, request) for name in PACKAGES}
+        listed = await (
+            self._rpm_index(place, into) if is_rpm else self._deb_index(place, into, arch)
+        )
+        available = [p for p in listed if p.architecture == arch]
+        chosen = {
+            n: self._select_package(n, available, place, request) for n in PACKAGES[component]
+        }
         files: dict[str, Path] = {}
         unofficial = []
         for name, package in chosen.items():
             expected = f"sha256:{package.sha256}" if package.sha256 else ""
-            path, _ = await place.fetch_file(package.path, expected, f"{name}.{kind}")
+            path, _ = await place.fetch_file(package.path, expected, f"{package.name}.{kind}")
             binary = into / name
             try:
                 unpack = partial(rpm.unpack if is_rpm else deb.unpack, path)
@@ -137,7 +156,7 @@ class KubeletPackages:
             except BadPackage as error:
                 raise ArtifactError(
                     f"{place.base}/{package.path} was rejected: {error}. Check the origin of the "
-                    "package, or set artifacts.packages to another repository."
+                    f"package, or set {self._setting} to another repository."
                 ) from error
             check_identity(name, binary, request.version)
             if await self._differs_from_upstream(place, binary, request, report):
@@ -146,7 +165,7 @@ class KubeletPackages:
             if name in EXTRACTED_BINARIES:
                 files[name] = binary
         caveat = f" (not the upstream build of {', '.join(unofficial)})" if unofficial else ""
-        return {KUBELET: Files(files, self._verified_by(place) + caveat)}
+        return {component: Files(files, self._verified_by(place) + caveat)}
 
     def _verified_by(self, place: _Repository) -> str:
         if self._key:
@@ -184,34 +203,34 @@ class KubeletPackages:
         report(ArtifactProgress(text=f"warning: {mismatch}"))
         return True
 
-    @staticmethod
     def _select_package(
-        name: str, available: Iterable[Package], place: _Repository, request: Request
+        self, name: str, available: Iterable[Package], place: _Repository, request: Request
     ) -> Package:
-        candidates = [p for p in available if p.name == name]
+        candidates = [p for p in available if ALIASES.get(p.name, p.name) == name]
         if found := aptindex.newest(candidates, request.version):
             return found
         versions = ", ".join(sorted({p.version for p in candidates})[:20]) or "none"
         raise SourceUnavailable(
             f"{place.base} has no package {name} {request.version} for {request.platform.arch} "
-            f"(available versions of {name}: {versions}); set artifacts.packages to a repository "
+            f"(available versions of {name}: {versions}); set {self._setting} to a repository "
             "that has this version"
         )
 
-    async def _deb_index(self, place: _Repository, into: Path) -> list[Package]:
+    async def _deb_index(self, place: _Repository, into: Path, arch: str) -> list[Package]:
         """Return the packages that a Debian repository lists, after verifying its index."""
         checksums = await self._release_checksums(place, into)
-        for name in ("Packages.gz", "Packages"):
+        directory = f"{self._section}/binary-{arch}/" if self._suite else ""
+        for name in (f"{directory}Packages.gz", f"{directory}Packages"):
             if checksums and name not in checksums:
                 continue
             try:
-                data = await place.read(name, MAX_INDEX)
+                data = await place.read(self._suite + name, MAX_INDEX)
             except FileMissing:
                 continue
             actual = hashlib.sha256(data).hexdigest()
             if checksums and actual != checksums[name]:
                 raise checksum_mismatch(
-                    f"{place.base}/{name}",
+                    f"{place.base}/{self._suite}{name}",
                     f"its SHA-256 is {actual}, but the Release file lists {checksums[name]}",
                 )
             text = _unzipped(data, f"{place.base}/{name}") if name.endswith(".gz") else data
@@ -220,7 +239,7 @@ class KubeletPackages:
             return list(aptindex.packages_from_file_names(*place.files()))
         raise SourceUnavailable(
             f"{place.base} has no Packages.gz or Packages: the minor version is not published "
-            "there, or it is not a Debian repository; correct artifacts.packages"
+            f"there, or it is not a Debian repository; correct {self._setting}"
         )
 
     async def _rpm_index(self, place: _Repository, into: Path) -> list[Package]:
@@ -236,7 +255,7 @@ class KubeletPackages:
                 return list(rpmindex.packages_from_file_names(*place.files()))
             raise SourceUnavailable(
                 f"{error}: the minor version is not published there, or it is not an RPM "
-                "repository, or it is not signed; correct artifacts.packages"
+                f"repository, or it is not signed; correct {self._setting}"
             ) from error
         except openpgp.NotSigned as error:
             raise ArtifactError(f"cannot verify the repository {place.base}: {error}.") from error
@@ -271,7 +290,7 @@ class KubeletPackages:
             raise ArtifactError(f"cannot verify the repository {place.base}: {error}.") from error
         # An unsigned local copy may be old on purpose, as on an air-gapped site.
         if self._key or not isinstance(place, _LocalRepository):
-            _check_not_expired(text, place.base)
+            _check_not_expired(text, place.base, self._setting)
         if checksums := aptindex.release_checksums(text):
             return checksums
         raise SourceUnavailable(f"the Release file of {place.base} lists no SHA-256 checksums")
@@ -281,14 +300,14 @@ class KubeletPackages:
         is configured, verify the signature and return only the signed text."""
         signature = None
         try:
-            data = await place.read("InRelease", MAX_INDEX)
+            data = await place.read(f"{self._suite}InRelease", MAX_INDEX)
             if not self._key:
                 return openpgp.text_of(data)
         except FileMissing:
-            data = await place.read("Release", MAX_INDEX)
+            data = await place.read(f"{self._suite}Release", MAX_INDEX)
             if not self._key:
                 return data.decode(errors="replace")
-            signature = await place.read("Release.gpg", MAX_INDEX)
+            signature = await place.read(f"{self._suite}Release.gpg", MAX_INDEX)
         verified = await anyio.to_thread.run_sync(openpgp.verify, self._key, data, signature, into)
         return verified.decode(errors="replace")
 
@@ -299,7 +318,7 @@ def _is_protected(url: httpx2.URL) -> bool:
     return url.scheme == "https" or is_private(url.host)
 
 
-def _check_not_expired(release: str, repository: str) -> None:
+def _check_not_expired(release: str, repository: str, setting: str) -> None:
     """Raise ArtifactError if the `Valid-Until` date of a `Release` file has passed."""
     try:
         expiry = aptindex.valid_until(release)
@@ -310,17 +329,17 @@ def _check_not_expired(release: str, repository: str) -> None:
     if expiry is not None and expiry < datetime.now(UTC):
         raise ArtifactError(
             f"the index of {repository} expired on {expiry:%Y-%m-%d %H:%M %Z} (Valid-Until). "
-            "Update the mirror, or set artifacts.packages to a current repository."
+            f"Update the mirror, or set {setting} to a current repository."
         )
 
 
 class _LocalRepository:
     """A local directory that contains a repository mirror, or package files without an index."""
 
-    def __init__(self, location: str, into: Path) -> None:
+    def __init__(self, location: str, into: Path, setting: str) -> None:
         directory = Path(location).expanduser()
         if not directory.is_dir():
-            raise SourceUnavailable(f"{directory} is not a directory; correct artifacts.packages")
+            raise SourceUnavailable(f"{directory} is not a directory; correct {setting}")
         self._directory, self._into = directory, into
         self.base = str(directory)
 

@@ -18,9 +18,9 @@ import posixpath
 import time
 from collections.abc import Sequence
 
-from pawl.core.adapters.artifacts.catalog import COMPONENTS, PACKAGE_SUFFIXES
+from pawl.core.adapters.artifacts.catalog import COMPONENTS
 from pawl.core.adapters.hosts import flagcheck, hashing, scripts
-from pawl.core.adapters.hosts.runtimes import images, installable
+from pawl.core.adapters.hosts.runtimes import images
 from pawl.core.adapters.hosts.runtimes.manifest import Manifest
 from pawl.core.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
 from pawl.core.adapters.hosts.runtimes.units import Units
@@ -60,22 +60,24 @@ It polls /proc, because each `crictl` call takes CPU time from the component tha
 HASH_RUNNING_BINARY = hashing.DIGEST + _CRICTL + scripts.load("hash_pod_binary")
 """A script that hashes a pod's running binary through /proc, regardless of the image tag."""
 IN_CONTAINER = hashing.DIGEST + _CRICTL + scripts.load("hash_pod_files")
-UNPACK = scripts.load("write", "unpack_debs")
-"""A script that extracts binaries from .deb packages and lists the directory.
-
-A binary is skipped if it has no package, or if its package has another format.
-"""
 
 
 class StaticPods:
-    """Manages the components that run as static pods. Operations on the kubelet, which is a systemd
-    unit, are delegated to `Units`."""
+    """Manages the components that run as static pods. Operations on systemd units, such as the
+    kubelet, are delegated to `Units`."""
 
-    def __init__(self, hosts: SshHosts, layout: LayoutConfig, timeouts: TimeoutConfig) -> None:
+    def __init__(
+        self,
+        hosts: SshHosts,
+        layout: LayoutConfig,
+        timeouts: TimeoutConfig,
+        *,
+        containerd_packages: bool = False,
+    ) -> None:
         self._hosts = hosts
         self._layout = layout
         self._timeouts = timeouts
-        self._units = Units(hosts, layout, timeouts)
+        self._units = Units(hosts, layout, timeouts, containerd_packages=containerd_packages)
         self._exited_at: dict[tuple[str, str], float] = {}
         """The monotonic time at which each pod's container was seen to exit, by host and
         component."""
@@ -84,20 +86,13 @@ class StaticPods:
         by host and image."""
 
     def delivery(self, component: str) -> Delivery:
-        if self._layout.is_pod(component):
-            return "image"
-        return "file" if self._layout.binary_path(component) else "packages"
+        return "image" if self._layout.is_pod(component) else self._units.delivery(component)
 
     async def stage(
         self, host: str, component: str, version: str, files: Sequence[StagedFile], epoch: int
     ) -> None:
         if not self._layout.is_pod(component):
-
-            async def upload(directory: str) -> None:
-                await self._upload(host, component, directory, files)
-                await self._check_dependencies(host, component, version, directory, files)
-
-            await self._units.stage_with(host, component, version, files, epoch, upload)
+            await self._units.stage(host, component, version, files, epoch)
             return
         image = await self._image(host, await self._manifest(host, component), version)
 
@@ -124,37 +119,6 @@ class StaticPods:
         await self._units.stage_with(
             host, component, version, files, epoch, extract_binaries, force=not same
         )
-
-    async def _upload(
-        self, host: str, component: str, directory: str, files: Sequence[StagedFile]
-    ) -> None:
-        """Upload release files to a new directory on a host. Binaries that the host can extract
-        from the uploaded packages are not uploaded separately."""
-        packages = [f for f in files if f.name.endswith(PACKAGE_SUFFIXES)]
-        others = [f for f in files if f not in packages]
-        if packages:
-            await self._units.upload_files(host, component, directory, packages)
-            argv = ["/bin/sh", "-c", UNPACK, "sh", directory, *(f.name for f in others)]
-            extracted = (await self._hosts.run(host, argv, seconds=self._timeouts.stage)).split()
-            others = [f for f in others if f.name not in extracted]
-        if others:
-            await self._units.upload_files(host, component, directory, others)
-
-    async def _check_dependencies(
-        self, host: str, component: str, version: str, directory: str, files: Sequence[StagedFile]
-    ) -> None:
-        """Raise `StepFailed` if the packages staged on a host have unmet dependencies."""
-        names = [f.name for f in files if f.name.endswith(PACKAGE_SUFFIXES)]
-        if not names:
-            return
-        packages = frozenset(name.rpartition(".")[0] for name in names)
-        argv = ["/bin/sh", "-c", installable.DRY_RUN, "sh", directory, names[0]]
-        output = await self._hosts.run(host, argv, seconds=self._timeouts.stage)
-        if lacking := "; ".join(installable.unmet_dependencies(output, packages)):
-            raise StepFailed(
-                f"the packages of {component} {version} cannot be installed on {host}: {lacking}. "
-                "Install the missing dependencies on the host, then run `pawl resume`."
-            )
 
     async def checksums(self, host: str, component: str, version: str) -> FileChecksums:
         staged = await self._units.checksums(host, component, version)
@@ -214,24 +178,7 @@ class StaticPods:
             await self._require_verified_image(host, changed)
             await self._stage_manifest(host, manifest, changed, epoch)
             return
-        if self._layout.binary_path(component):
-            await self._units.switch(host, release, epoch)
-            return
-        packages = [name for name in sorted(release.files) if name.endswith(PACKAGE_SUFFIXES)]
-        if not packages:
-            raise StepFailed(
-                f"the plan has no package of {component} {version} for {host}: set "
-                "`artifacts.packages` to a repository that has it, and create a new plan."
-            )
-        await self._hosts.guarded(
-            host,
-            epoch,
-            "package",
-            directory,
-            *packages,
-            stdin=checksums,
-            timeout=self._timeouts.stage,
-        )
+        await self._units.switch(host, release, epoch)
 
     async def set_flags(
         self, host: str, component: str, flags: Sequence[str], epoch: int, grace: int = 0

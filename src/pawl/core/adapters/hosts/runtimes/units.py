@@ -4,7 +4,8 @@ Implements the `Runtime` interface.
 Each version has its own directory under `layout.root`. The `current` link points to the version
 that the unit starts, and an environment file contains the flags (docs/reference/configuration.md,
 "layout"). If the unit starts a regular file instead (`layout.binaries`), pawl replaces that file
-and saves the previous binary in a version directory.
+and saves the previous binary in a version directory. It does the same for containerd. Components
+that come from packages are installed with the host's package manager.
 """
 
 from __future__ import annotations
@@ -14,18 +15,18 @@ import posixpath
 import time
 from collections.abc import Awaitable, Callable, Sequence
 
-from pawl.core.adapters.artifacts.catalog import RELEASED_WITH
+from pawl.core.adapters.artifacts.catalog import PACKAGE_SUFFIXES, RELEASED_WITH
 from pawl.core.adapters.hosts import flagcheck, hashing, scripts
-from pawl.core.adapters.hosts.runtimes import flagsfile
+from pawl.core.adapters.hosts.runtimes import containerd, flagsfile, installable
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.model.binaries import contains_files
 from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import FileChecksums
 from pawl.core.model.facts.flags import name_of
-from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.layout import CONTAINERD, LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.text import single_line
-from pawl.core.model.version import parse_reported_version
+from pawl.core.model.version import printed_version
 from pawl.core.ports.hosts import Delivery, HostRelease, StagedFile
 
 POLL_SECONDS = 0.1
@@ -40,6 +41,11 @@ WAIT_FOR_EXIT = scripts.load("wait_for_unit_exit")
 
 It polls /proc, because each `systemctl` call takes 15 ms of CPU time from the component that is
 shutting down.
+"""
+UNPACK = scripts.load("write", "unpack_debs")
+"""A script that extracts binaries from .deb packages and lists the directory.
+
+A binary is skipped if it has no package, or if its package has another format.
 """
 KILLED = (-1, 124)
 """The exit statuses of a remote command that mean the `timeout` utility killed it.
@@ -59,20 +65,35 @@ class Units:
         layout: LayoutConfig,
         timeouts: TimeoutConfig,
         probe_seconds: float = PROBE_SECONDS,
+        *,
+        containerd_packages: bool = False,
     ) -> None:
+        self._containerd_packages = containerd_packages
         self._hosts = hosts
         self._probe_seconds = probe_seconds
         self._layout = layout
         self._timeouts = timeouts
 
     def delivery(self, component: str) -> Delivery:
-        return "file" if self._layout.binary_path(component) else "files"
+        if component == CONTAINERD:
+            return "packages" if self._containerd_packages else "file"
+        if self._layout.binary_path(component):
+            return "file"
+        return "packages" if self._layout.kind == "kubeadm" else "files"
+
+    async def _binary_path(self, host: str, component: str) -> str:
+        """Return the regular file that pawl replaces to upgrade a component, or "" if there is
+        none."""
+        if component == CONTAINERD and not self._containerd_packages:
+            return await containerd.binary_path(self._hosts, host)
+        return self._layout.binary_path(component)
 
     async def stage(
         self, host: str, component: str, version: str, files: Sequence[StagedFile], epoch: int
     ) -> None:
         async def upload(directory: str) -> None:
-            await self.upload_files(host, component, directory, files)
+            await self._upload(host, component, directory, files)
+            await self._check_dependencies(host, component, version, directory, files)
 
         await self.stage_with(host, component, version, files, epoch, upload)
 
@@ -121,12 +142,43 @@ class Units:
             await self._hosts.guarded(host, epoch, "remove", upload)
             raise
 
-    async def upload_files(
+    async def _upload(
+        self, host: str, component: str, directory: str, files: Sequence[StagedFile]
+    ) -> None:
+        """Upload release files to a new directory on a host. Binaries that the host can extract
+        from the uploaded packages are not uploaded separately."""
+        packages = [f for f in files if f.name.endswith(PACKAGE_SUFFIXES)]
+        others = [f for f in files if f not in packages]
+        if packages:
+            await self._upload_files(host, component, directory, packages)
+            argv = ["/bin/sh", "-c", UNPACK, "sh", directory, *(f.name for f in others)]
+            extracted = (await self._hosts.run(host, argv, seconds=self._timeouts.stage)).split()
+            others = [f for f in others if f.name not in extracted]
+        if others:
+            await self._upload_files(host, component, directory, others)
+
+    async def _check_dependencies(
+        self, host: str, component: str, version: str, directory: str, files: Sequence[StagedFile]
+    ) -> None:
+        """Raise `StepFailed` if the packages staged on a host have unmet dependencies."""
+        names = [f.name for f in files if f.name.endswith(PACKAGE_SUFFIXES)]
+        if not names:
+            return
+        packages = frozenset(name.rpartition(".")[0] for name in names)
+        argv = ["/bin/sh", "-c", installable.DRY_RUN, "sh", directory, names[0]]
+        output = await self._hosts.run(host, argv, seconds=self._timeouts.stage)
+        if lacking := "; ".join(installable.unmet_dependencies(output, packages)):
+            raise StepFailed(
+                f"the packages of {component} {version} cannot be installed on {host}: {lacking}. "
+                "Install the missing dependencies on the host, then run `pawl resume`."
+            )
+
+    async def _upload_files(
         self, host: str, component: str, directory: str, files: Sequence[StagedFile]
     ) -> None:
         """Upload release files to a new directory on a host. If the host already has them
         installed, copy them from that location instead."""
-        binary = self._layout.binary_path(component)
+        binary = await self._binary_path(host, component)
         if binary and all(f.path is None for f in files):
             names = [f.name for f in files]
             argv = ["/bin/sh", "-c", COPY, "sh", posixpath.dirname(binary), directory, *names]
@@ -141,7 +193,7 @@ class Units:
 
     async def checksums(self, host: str, component: str, version: str) -> FileChecksums:
         staged = await self._staged_checksums(host, component, version)
-        if not self._layout.binary_path(component):
+        if self.delivery(component) != "file":
             return staged
         installed_version, installed = await self._installed_release(host, component)
         return staged | installed if installed_version == version else staged
@@ -171,13 +223,13 @@ class Units:
         The checksums cover the release's binaries in the same directory. Returns ("", {}) if the
         file does not exist.
         """
-        file = self._layout.binary_path(component)
+        file = await self._binary_path(host, component)
         names = RELEASED_WITH.get(component, (component,))
         argv = ["/bin/sh", "-c", INSPECT_INSTALLED, "sh", file, *names]
         version_output, _, checksums = (
             await self._hosts.query(host, argv, seconds=hashing.TIMEOUT_SECONDS)
         ).partition("\n")
-        version = parse_reported_version(version_output.rpartition(" ")[2]) or ""
+        version = printed_version(component, version_output)
         if version_output and not version:
             raise StepFailed(
                 f"cannot determine the version of {file} on {host}, so pawl could not roll it "
@@ -196,6 +248,10 @@ class Units:
         self, host: str, component: str, version: str, flags: Sequence[str]
     ) -> tuple[str, ...]:
         binary = posixpath.join(self._directory(component, version), component)
+        if component == CONTAINERD:
+            return await containerd.configuration_errors(
+                self._hosts, host, binary, version, replaces_files=not self._containerd_packages
+            )
         argv = ["env", "-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/nonexistent"]
         stop_flags, given = flagcheck.probe_of(component, flags).stop_flags, flags
         if flagsfile.is_prefix(variable := self._layout.variable_of(component)):
@@ -224,7 +280,9 @@ class Units:
     async def switch(self, host: str, release: HostRelease, epoch: int) -> None:
         directory = posixpath.join(self._layout.root, release.component)
         command = ["switch", directory, release.version]
-        if file := self._layout.binary_path(release.component):
+        if self.delivery(release.component) == "packages":
+            return await self._install_packages(host, release, epoch)
+        if file := await self._binary_path(host, release.component):
             installed_version, _ = await self._installed_release(host, release.component)
             command = ["replace", *command[1:], posixpath.dirname(file), installed_version]
         await self._hosts.guarded(
@@ -233,6 +291,23 @@ class Units:
             *command,
             stdin=hashing.format_checksums(release.files),
             timeout=hashing.TIMEOUT_SECONDS,
+        )
+
+    async def _install_packages(self, host: str, release: HostRelease, epoch: int) -> None:
+        packages = [name for name in sorted(release.files) if name.endswith(PACKAGE_SUFFIXES)]
+        if not packages:
+            raise StepFailed(
+                f"the plan has no package of {release.component} {release.version} for {host}: set "
+                "`artifacts.packages` to a repository that has it, and create a new plan."
+            )
+        await self._hosts.guarded(
+            host,
+            epoch,
+            "package",
+            self._directory(release.component, release.version),
+            *packages,
+            stdin=hashing.format_checksums(release.files),
+            timeout=self._timeouts.stage,
         )
 
     async def set_flags(
@@ -257,6 +332,8 @@ class Units:
         checked_at_uptime: float | None = None,
     ) -> None:
         unit = self._layout.unit_of(component)
+        if component == CONTAINERD:
+            await containerd.stop_containers(self._hosts, host, epoch)
         command = ["stop", component, unit]
         checksums = (
             hashing.format_checksums(restart_release.files) if restart_release is not None else ""
@@ -268,7 +345,7 @@ class Units:
                 restart_release.version,
                 self._layout.flags_file(restart_release.component),
             ]
-            command.append(posixpath.dirname(self._layout.binary_path(restart_release.component)))
+            command.append(posixpath.dirname(await self._binary_path(host, component)))
         await self._hosts.guarded(host, epoch, *command, stdin=checksums, since=checked_at_uptime)
         end = time.monotonic() + timeout
         while True:
@@ -302,6 +379,8 @@ class Units:
             # is ready, and a crash-looping unit keeps returning to it.
             state = await self._active_state(host, unit)
             if state in ("active", "activating"):
+                if component == CONTAINERD:
+                    await containerd.require_cri(self._hosts, host)
                 return
             queued = state in ("inactive", "unknown")
             wait_seconds = max(self._hosts.call_seconds, START_SECONDS if queued else 0.0)

@@ -18,7 +18,7 @@ from pawl.core.adapters.hosts.startup.launch import Launch, from_flags, of_pod, 
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.cluster import Host, Installed
 from pawl.core.model.facts.startup import ApiServerTrust
-from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.layout import CONTAINERD, LayoutConfig
 from pawl.core.model.text import single_line
 from pawl.core.preflight.host_config.static_pod import to_host_path
 
@@ -91,7 +91,7 @@ def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
     has_pods = any(installed.pod for installed in host.installed)
     for installed in host.installed:
         # An inactive unit without flags is unused, such as kube-proxy on a host without a kubelet.
-        if installed.component == "kubectl" or not (
+        if installed.component in ("kubectl", CONTAINERD) or not (
             installed.flags or installed.up or installed.stopped_by_pawl
         ):
             continue

@@ -1,0 +1,140 @@
+"""The host operations in which containerd differs from other systemd units.
+
+pawl never edits containerd's configuration. containerd 2.x converts an older configuration in
+memory at each start, so the same file also works after a rollback. `containerd config dump` prints
+the result of that conversion, which pawl checks before it stops anything.
+"""
+
+from __future__ import annotations
+
+import tomllib
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from pawl.core.adapters.hosts import scripts
+from pawl.core.adapters.hosts.ssh import SshHosts
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.text import single_line
+from pawl.core.model.version import Version
+
+SCRIPT = scripts.load("containerd")
+SCRIPT_SECONDS = 150.0
+"""The timeout for the script, whose own waits add up to at most 120 s."""
+GRACE_SECONDS = 30
+"""Seconds for containers to exit after their stop signal: the default grace period of a pod."""
+CRI_PLUGINS = (
+    "io.containerd.cri.v1.images",
+    "io.containerd.cri.v1.runtime",
+    "io.containerd.grpc.v1.cri",
+)
+"""The plugins that hold the CRI settings. containerd 1.x has only the last one."""
+DEFAULT_CONFIG_PATH = "/etc/containerd/certs.d:/etc/docker/certs.d"
+"""The `registry.config_path` that some releases print although the file does not set it."""
+REMOVED_IN_2 = ("io.containerd.runtime.v1.linux", "io.containerd.runc.v1", "aufs")
+"""The runtimes and the snapshotter that containerd 2.0 removed (its docs/containerd-2.0.md)."""
+
+Settings = dict[tuple[str, ...], Any]
+"""The CRI settings that have a value, by their path in the plugin's table."""
+
+
+def _command(*arguments: str) -> list[str]:
+    return ["/bin/sh", "-c", SCRIPT, "sh", *arguments]
+
+
+async def binary_path(hosts: SshHosts, host: str) -> str:
+    """Return the file that containerd.service starts. Raises `StepFailed` if it is not named
+    containerd."""
+    return (await hosts.query(host, _command("path"))).strip()
+
+
+async def stop_containers(hosts: SshHosts, host: str, epoch: int) -> None:
+    """Terminate all Kubernetes containers on a host whose kubelet is stopped.
+
+    Containers outlive containerd, but only the next minor version is guaranteed to support their
+    shims (containerd's RELEASES.md, "Upgrade Path"), and an older version is not.
+    """
+    arguments = (SCRIPT, "stop-containers", str(GRACE_SECONDS))
+    await hosts.guarded(host, epoch, "script", *arguments, timeout=SCRIPT_SECONDS)
+
+
+async def require_cri(hosts: SshHosts, host: str) -> None:
+    """Wait for containerd's API, and raise `StepFailed` unless the CRI plugin has loaded."""
+    status = (await hosts.run(host, _command("cri"), seconds=SCRIPT_SECONDS)).strip()
+    if status != "ok":
+        raise StepFailed(f"the CRI plugin of containerd on {host} did not load.")
+
+
+async def configuration_errors(
+    hosts: SshHosts, host: str, binary: str, version: str, *, replaces_files: bool
+) -> tuple[str, ...]:
+    """Return why a staged containerd would not work on a host, as one sentence for each problem.
+
+    Args:
+        binary: The path of the staged binary on the host.
+        version: The version of that binary.
+        replaces_files: Whether pawl replaces the installed binaries itself, without a package.
+    """
+    if replaces_files and (directory := (await hosts.query(host, _command("writable"))).strip()):
+        return (f"{single_line(directory)} is read-only, so pawl cannot replace the binaries.",)
+    staged, installed = [
+        await hosts.connections.query(host, _command("dump", file), timeout=SCRIPT_SECONDS)
+        for file in (binary, "")
+    ]
+    if staged.code != 0:
+        return (f"`containerd config dump` failed: {staged.error_line}.",)
+    try:
+        return tuple(
+            compare_dumps(installed.out if installed.code == 0 else "", staged.out, version)
+        )
+    except (tomllib.TOMLDecodeError, RecursionError):
+        return ("`containerd config dump` did not print valid TOML.",)
+
+
+def compare_dumps(installed: str, staged: str, version: str) -> Iterator[str]:
+    """Yield the problems in the configuration as the staged containerd `version` understands it.
+
+    `installed` and `staged` are the outputs of `containerd config dump` from the two binaries. The
+    messages contain no values of registry settings, because those include passwords.
+    """
+    old, new = _cri_settings(installed), _cri_settings(staged)
+    if lost := [
+        single_line(".".join(path))
+        for path, value in old.items()
+        if path[0] == "registry" and value not in (new.get(path), DEFAULT_CONFIG_PATH)
+    ]:
+        yield f"It would ignore {', '.join(lost)}. Move these settings to hosts.toml files."
+    if ("registry", "config_path") in new and any(p[:2] == ("registry", "mirrors") for p in new):
+        yield (
+            "Its CRI plugin would not load with both registry.mirrors and registry.config_path "
+            "(containerd issue 12612). Move the mirrors to hosts.toml files."
+        )
+    default = str(new.get(("containerd", "default_runtime_name")))
+    in_use = (
+        new.get(("containerd", "runtimes", default, "runtime_type")),
+        old.get(("containerd", "snapshotter")),
+    )
+    for name in REMOVED_IN_2 if Version.parse(version).major >= 2 else ():
+        if name in in_use:
+            yield f"containerd 2.0 removed {name}. Use io.containerd.runc.v2 and overlayfs."
+
+
+def _cri_settings(dump: str) -> Settings:
+    """Return the CRI settings that a containerd uses, from its `config dump` output."""
+    settings = dict(_leaves(tomllib.loads(dump)))
+    # containerd 2.x may print the tables of 1.x too, but it does not use them.
+    plugins = CRI_PLUGINS[:2] if any(CRI_PLUGINS[0] in path for path in settings) else CRI_PLUGINS
+    return {
+        path[2:]: value
+        for path, value in settings.items()
+        if len(path) > 2 and path[0] == "plugins" and path[1] in plugins
+    }
+
+
+def _leaves(
+    table: Mapping[str, Any], path: tuple[str, ...] = ()
+) -> Iterator[tuple[tuple[str, ...], Any]]:
+    for key, value in table.items():
+        if isinstance(value, dict):
+            yield from _leaves(value, (*path, key))
+        elif value:
+            yield (*path, key), value
