@@ -35,6 +35,7 @@ etcd: {{ca: pki/etcd-ca.crt, cert: pki/etcd-client.crt, key: pki/etcd-client.key
 api: {{endpoint: "https://198.18.4.1:6443", kubeconfig: admin.conf}}
 """
 _SPEED = re.compile(rb"speed: [0-9.e+]+")
+CONTAINERD_VERSION = "2.2.0"
 GRACEFUL_SHUTDOWN = ("--shutdown-delay-duration=5s", "--shutdown-watch-termination-grace-period=2s")
 
 
@@ -101,6 +102,7 @@ def _build(spec: DemoCluster) -> SimCluster:
         kubeadm=True,
         kubernetes=spec.kubernetes,
         etcd_version=spec.etcd,
+        containerd=CONTAINERD_VERSION,
         elections=None,
         created_at=time.time(),
     )

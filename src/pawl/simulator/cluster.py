@@ -11,7 +11,7 @@ from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
 from pawl.core.model.settings.config import Config
-from pawl.core.model.settings.layout import CONTROL_PLANE, STATIC_PODS, LayoutConfig
+from pawl.core.model.settings.layout import CONTAINERD, CONTROL_PLANE, STATIC_PODS, LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.machines import HostConfig, MachinesConfig
 from pawl.core.model.settings.policy import BackupConfig, PolicyConfig, SoakConfig
@@ -133,6 +133,7 @@ class SimCluster:
         elections: int | None = 1,
         stacked: bool = False,
         kubeadm: bool = False,
+        containerd: str = "",
         created_at: float = EPOCH,
     ) -> None:
         """Create a healthy simulated cluster.
@@ -142,6 +143,7 @@ class SimCluster:
                 them.
             stacked: Run the etcd members on the control plane hosts.
             kubeadm: Like `stacked`, with static pods and kube-proxy as a DaemonSet.
+            containerd: The containerd version on the nodes, or "" to simulate no runtime.
             created_at: The Unix time at which the virtual loop started.
         """
         stacked = stacked or kubeadm
@@ -179,6 +181,9 @@ class SimCluster:
                 kubelet=kubernetes,
                 kube_proxy="" if kubeadm else kubernetes,
             )
+        for node in world.nodes.values() if containerd else ():
+            self._run(world.hosts[node.host], CONTAINERD, containerd)
+            node.containerd = containerd
         for workload, name in KUBEADM_ADD_ONS.items() if kubeadm else ():
             release = kubernetes if name == "kube-proxy" else hosts.coredns_of(kubernetes)
             images = ((name, f"registry.k8s.io/{name}:v{release}"),)
@@ -216,12 +221,16 @@ class SimCluster:
             boot_id="boot-0",
         )
         for component, version in parts.items():
-            host.install(component, version)
-            unit = host.units[component]
-            unit.state, unit.version, unit.ready_at = "up", version, self.world.created_at - 3600
-            unit.checksum = host.staged_checksum(component, version)
-            unit.since = self.world.created_at - 3600
+            self._run(host, component, version)
         self.world.hosts[name] = host
+
+    def _run(self, host: SimHost, component: str, version: str) -> None:
+        """Install a component that has been running for an hour."""
+        host.install(component, version)
+        unit = host.units[component]
+        unit.state, unit.version, unit.ready_at = "up", version, self.world.created_at - 3600
+        unit.checksum = host.staged_checksum(component, version)
+        unit.since = self.world.created_at - 3600
 
     def _run_as_pods(self, host: SimHost) -> None:
         """Turn the host's components into static pods, as kubeadm does.

@@ -99,6 +99,7 @@ def simulate_cluster(
             host=node.host or node.name,
             kubelet=node.kubelet or "",
             kube_proxy=node.kube_proxy or "",
+            containerd=state.installed(node.host or node.name, "containerd").running_version,
             taints=list(node.taints),
             unschedulable=node.unschedulable,
             cordoned_by=node.cordoned_by,

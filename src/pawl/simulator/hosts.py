@@ -232,6 +232,8 @@ class SimRuntime(SimPort):
         world, found = await self._hosts.reach(host)
         if version not in found.staged.get(component, {}):
             raise StepFailed(f"{component} {version} is not staged on {host}.")
+        if component == "containerd" and (why := world.refused_configurations.get((host, version))):
+            return (why,)
         return tuple(
             why
             for (name, at), why in world.refused_flags.items()
@@ -292,6 +294,8 @@ class SimRuntime(SimPort):
     async def start(self, host: str, component: str, epoch: int) -> None:
         world, found = await self._hosts.guarded(host, epoch)
         self._start(world, found, component)
+        if component == "containerd" and found.units[component].state != "up":
+            raise StepFailed(f"the CRI plugin of containerd on {host} did not load.")
 
     def _start(self, world: World, found: SimHost, component: str) -> None:
         target = f"{found.name}/{component}"

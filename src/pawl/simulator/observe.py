@@ -213,6 +213,7 @@ def _node(world: World, name: str, pods: int) -> Node:
         zone=node.zone,
         kubelet=node.kubelet,
         kube_proxy=(node.kube_proxy or None) if world.runs(node.host, "kube-proxy") else None,
+        runtime=f"containerd://{node.containerd}" if node.containerd else "",
         ready=world.pods.ready(node),
         taints=tuple(node.taints),
         unschedulable=node.unschedulable,
@@ -262,7 +263,7 @@ def _machines(world: World) -> tuple[Machine, ...]:
 
 def _image(current: dict[str, str]) -> dict[str, str]:
     versions = dict(current)
-    kubernetes = {v for c, v in current.items() if c != "etcd"}
+    kubernetes = {v for c, v in current.items() if c not in ("etcd", "containerd")}
     if len(kubernetes) == 1:
         versions["kubernetes"] = kubernetes.pop()
     return versions

@@ -111,6 +111,8 @@ class World:
     bad_checksums: set[tuple[str, str]] = field(default_factory=set)
     lost_images: set[tuple[str, str, str]] = field(default_factory=set)
     """The (host, component, version) entries whose image was removed or replaced after staging."""
+    refused_configurations: dict[tuple[str, str], str] = field(default_factory=dict)
+    """Why a containerd version rejects the configuration of a host, by (host, version)."""
     refused_flags: dict[tuple[str, str], str] = field(default_factory=dict)
     blank_disks: set[str] = field(default_factory=set)
     silent: set[str] = field(default_factory=set)
@@ -321,6 +323,8 @@ class World:
             unit.state = "down"
             return False
         delay = 0.0
+        if component == "containerd":
+            self._stop_containers(host)
         if component == "kube-apiserver" and unit.up:
             self._stopped_in_service(host)
             delay = shutdown_seconds(host, component)
@@ -329,6 +333,19 @@ class World:
         if delay:
             self.later(delay, partial(self._ended, unit, self.now))
         return True
+
+    def _stop_containers(self, host: SimHost) -> None:
+        """Record a violation if stopping containerd terminates something that is still in use."""
+        running = [
+            c for c in ("kubelet", *host.pods) if host.units[c].state not in ("down", "failed")
+        ]
+        schedulable = [
+            f"node {n.name}"
+            for n in self.nodes.values()
+            if n.host == host.name and not n.unschedulable
+        ]
+        if in_use := [*running, *schedulable]:
+            self.violations.append(f"containerd on {host.name} was stopped under {in_use}")
 
     def _ended(self, unit: Unit, since: float) -> None:
         if unit.state == "stopping" and unit.since == since:

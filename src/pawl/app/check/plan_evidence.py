@@ -39,6 +39,7 @@ from pawl.core.preflight import skew
 from pawl.core.preflight.add_ons import add_ons_in_scope, is_outdated
 from pawl.core.preflight.checks import FlagRejection
 from pawl.core.preflight.checks.in_use import CONTROL_PLANE
+from pawl.core.preflight.container_runtime import with_planned_runtimes
 from pawl.core.preflight.host_config.error_location import locate_error
 from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
 from pawl.core.preflight.plan_evidence import PlanEvidence
@@ -133,8 +134,9 @@ class PreflightCollector:
         items, missing, newer = self._add_cached_notes(built_in, state, target)
         api = await self.session.api_facts() if items else ApiFacts()
         in_use = uses if "hosts" not in self.skipped_checks else None
+        planned = with_planned_runtimes(state, target)
         notes = evaluate_notes(
-            items, Facts(state, None, in_use, api), self.knowledge, self._acknowledged()
+            items, Facts(planned, None, in_use, api), self.knowledge, self._acknowledged()
         )
         include_notes = "changelog" not in self.skipped_checks
         # must run before the scan, because it needs ConfigMap values

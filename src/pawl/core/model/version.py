@@ -103,12 +103,17 @@ def parse_reported_version(text: str) -> str | None:
 def printed_version(component: str, output: str) -> str:
     """Return the version in the first line of `COMPONENT --version`, or "" if there is none.
 
-    containerd prints "containerd PACKAGE VERSION REVISION". Distributions append their own suffix
-    to that version, as in "1.6.20~ds1", which is dropped. Other components print the version last.
+    containerd prints "containerd PACKAGE VERSION REVISION". Other components print the version last.
     """
     if component != "containerd":
         return parse_reported_version(output.rpartition(" ")[2]) or ""
-    found = _REPORTED.match("".join(output.split()[2:3]))
+    return release_prefix("".join(output.split()[2:3]))
+
+
+def release_prefix(text: str) -> str:
+    """Return the "X.Y.Z" at the start of a version with a distribution's suffix, such as
+    "1.6.20~ds1", or "" if there is none."""
+    found = _REPORTED.match(text)
     return found[1] if found else ""
 
 

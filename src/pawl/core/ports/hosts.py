@@ -247,7 +247,8 @@ class Runtime(Protocol):
         Args:
             timeout: The time to wait, in seconds.
             restart_release: The release that `recover` starts if this process never restarts the
-                component. None means that the component is stopped permanently.
+                component. None means that the component is stopped permanently. A release without
+                files means that the installed binary is started as it is.
             checked_at_uptime: The host's `Hosts.uptime` from before the safety check. The host
                 rejects the command if it arrives more than `timeouts.check_ttl` later, because
                 other members may have failed since. Using the host's uptime avoids comparing two

@@ -1,4 +1,4 @@
-"""Reboot a drained host, or restart its control plane components.
+"""Upgrade the container runtime of a drained host, reboot it, or restart its control plane.
 
 A host that runs etcd or an API server needs the safety checks of both. The API server leaves the
 load balancer, etcd leadership is moved, and the components are stopped in order, because a system
@@ -16,9 +16,17 @@ from functools import partial
 from pawl.core.drain.execution.node_markers import NODES
 from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
 from pawl.core.model.actions import NodeAction
+from pawl.core.model.actions.container_runtime import UpgradeContainerd, containerd_change
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Host
-from pawl.core.steps import component, etcd_health, startup, startup_failure, static_pods
+from pawl.core.steps import (
+    component,
+    container_runtime,
+    etcd_health,
+    startup,
+    startup_failure,
+    static_pods,
+)
 from pawl.core.steps.reachability import wait_for_host
 
 RESTARTING, STOPPED, BOOT_ID = "restarting", "components stopped", "boot ID"
@@ -27,20 +35,44 @@ REBOOT_POLL_SECONDS = 2.0
 
 
 async def restart_host(ctx: Context, action: NodeAction) -> None:
-    """Perform the reboot and the restarts that the step's maintenance requires, if any, and wait
-    until the node and its control plane components are back in service."""
+    """Perform the runtime upgrade, reboot and restarts that the step's maintenance requires, if
+    any, and wait until the node and its control plane components are back in service.
+
+    If the node does not become healthy with a new containerd, the previous one is restored.
+    """
+    change = containerd_change(action, action.on(ctx.state))
+    components = action.maintenance.components
+    try:
+        await _restart(ctx, action, change)
+    except startup_failure.StartFailed as cause:
+        if change is not None:
+            async with container_runtime.rollback(ctx, change, cause, components):
+                await _start_components(ctx, action)
+                await static_pods.rejoin(ctx, change.host, components)
+        name = action.on(ctx.state)
+        summary = f"{name} did not become healthy after its restart: {cause}"
+        failure = await startup_failure.diagnose(ctx, name, "kubelet", summary, cause)
+        raise StepFailed(failure.message()) from cause
+
+
+async def _restart(ctx: Context, action: NodeAction, change: UpgradeContainerd | None) -> None:
     name, work = action.on(ctx.state), action.maintenance
     host = await wait_for_host(ctx, name)
     reboots = _needs_reboot(ctx, action, host)
+    runtime = change if change and container_runtime.is_pending(ctx, change) else None
 
-    if reboots or (work.restart and not ctx.has_reached(STOPPED)):
+    if runtime or reboots or (work.restart and not ctx.has_reached(STOPPED)):
         ctx.safe_point()
         await _require_restartable(ctx, action, host)
+        if runtime:
+            await container_runtime.prepare(ctx, runtime)
         ctx.reach(RESTARTING)
         await static_pods.leave_service(ctx, name, work.components)
-        if work.restart or _is_redundant(ctx.state):
+        if runtime or work.restart or _is_redundant(ctx.state):
             await static_pods.stop_pods(ctx, name, work.components)
             ctx.reach(STOPPED)
+        if runtime:
+            await container_runtime.install(ctx, runtime)
         if reboots:
             await _reboot(ctx, action, host.boot_id)
 
@@ -137,10 +169,10 @@ async def _start_components(ctx: Context, action: NodeAction) -> None:
             await ctx.until(
                 ready, name, seconds=ctx.timeouts.node_ready, times=3, every=1.0, parts=NODES
             )
+    except startup_failure.StartFailed:
+        raise
     except WaitTimeout as cause:
-        summary = f"{name} did not become healthy after its restart: {cause}"
-        failure = await startup_failure.diagnose(ctx, name, "kubelet", summary, cause)
-        raise StepFailed(failure.message()) from cause
+        raise startup_failure.StartFailed(str(cause), "kubelet") from cause
 
 
 def _unready_reason(action: NodeAction, old_boot_id: str | None, state: ClusterState) -> str | None:
@@ -153,4 +185,6 @@ def _unready_reason(action: NodeAction, old_boot_id: str | None, state: ClusterS
         return f"the kubelet of node {action.node} is not running yet."
     if node is None or (old_boot_id and node.boot_id == old_boot_id):
         return f"node {action.node} has not reported its status since the reboot."
+    if action.maintenance.containerd and (why := container_runtime.unreported_reason(node, state)):
+        return why
     return None if node.ready else f"node {action.node} is not Ready yet."

@@ -144,6 +144,10 @@ async def drain_and_maintain(ctx: Context, action: NodeAction, *, required: bool
     if not ctx.has_reached(DRAINED):
         await startup.require_restartable(ctx, action.on(ctx.state))
     await _drain_with_hooks(ctx, action, required=required)
+    # The newer kubelet may not work with the older containerd, so a rollback reverts it first.
+    reverts_runtime = ctx.plan.is_rollback and action.maintenance.containerd
+    if reverts_runtime and isinstance(action, UpgradeNode) and not action.is_at_target(ctx.state):
+        return
     if action.maintenance and not ctx.has_reached(MAINTAINED):
         await host_restart.restart_host(ctx, action)
         ctx.reach(MAINTAINED)

@@ -3,6 +3,8 @@ that they accept the current flags."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 
 from pawl.core.engine.context import Context
@@ -11,7 +13,7 @@ from pawl.core.model.binaries import HostComponent, approved_checksums, contains
 from pawl.core.model.errors import ArtifactError, StepFailed
 from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.facts.cluster import Host
-from pawl.core.model.settings.layout import WORKER
+from pawl.core.model.settings.layout import CONTAINERD, WORKER
 from pawl.core.model.version import Version
 from pawl.core.ports.hosts import StagedFile
 from pawl.core.steps import binaries
@@ -57,13 +59,19 @@ async def stage_binaries(action: StageBinaries, ctx: Context) -> str:
             action.host, action.component, action.version, flag_set
         )
     if errors:
-        details = " ".join(dict.fromkeys(errors))
-        raise StepFailed(
-            f"{action.component} {action.version} does not accept the flags in use on "
-            f"{action.host}: {details} Fix them on that host, then run `pawl resume`."
-        )
+        raise StepFailed(rejection(place, errors))
     await _stage_rollback(ctx, host, place)
-    return f"{action.component} {action.version} is staged on {action.host} and accepts its flags."
+    settings = "configuration" if action.component == CONTAINERD else "flags"
+    return f"{action.component} {action.version} is staged on {action.host} and accepts its {settings}."
+
+
+def rejection(place: HostComponent, errors: Sequence[str]) -> str:
+    """Return the error message for a staged binary that rejects the host's current settings."""
+    settings = "settings" if place.component == CONTAINERD else "flags"
+    return (
+        f"{place.component} {place.version} does not accept the {settings} in use on {place.host}: "
+        f"{' '.join(dict.fromkeys(errors))} Fix them on that host, then run `pawl resume`."
+    )
 
 
 async def _stage_rollback(ctx: Context, host: Host, place: HostComponent) -> None:

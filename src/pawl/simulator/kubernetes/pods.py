@@ -35,6 +35,7 @@ class SimNode:
     volumes: int = 0
     cpu: int = 64_000
     last_report: float = 0.0
+    containerd: str = ""
     zone: str = ""
 
 
@@ -176,11 +177,14 @@ class SimPods:
         if node is not None:
             if component == "kubelet":
                 node.kubelet, node.last_report = version, self.world.now
+                if runtime := host.units.get("containerd"):
+                    node.containerd = runtime.version
             else:
                 node.kube_proxy = version
 
     def alive(self, node: SimNode) -> bool:
-        return self.world.runs(node.host, "kubelet")
+        has_runtime = not node.containerd or self.world.runs(node.host, "containerd")
+        return has_runtime and self.world.runs(node.host, "kubelet")
 
     def ready(self, node: SimNode) -> bool:
         if self.alive(node):

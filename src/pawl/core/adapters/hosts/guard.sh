@@ -322,7 +322,9 @@ recover) # COMPONENT UNIT: start a stopped unit with its previous version and fl
 	[ -e "$stopped/$1/record" ] || exit 0
 	{ read -r _; read -r _; read -r directory; read -r version; read -r flags; read -r _; read -r place || place=''; } \
 		<"$stopped/$1/record"
-	if [ -n "$place" ]; then
+	if [ -z "$directory" ]; then
+		: # the binary was not going to change
+	elif [ -n "$place" ]; then
 		install_binaries "$directory/$version" "$place" "$1" <"$stopped/$1/sums"
 	else
 		verify "$directory/$version" <"$stopped/$1/sums"

@@ -14,6 +14,7 @@ from pawl.core.model.actions.action import (
     host_components,
     is_unread,
 )
+from pawl.core.model.actions.container_runtime import containerd_change
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE, Maintenance
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.facts import edits, markers
@@ -234,8 +235,11 @@ class UpgradeNode(Swap, frozen=True, kw_only=True, tag="upgrade-node"):
             return state
         if markers.is_cordoned_by_pawl(node):
             state = edits.node(state, self.node, unschedulable=False, cordoned_by="")
-        state = edits.node(state, self.node, kubelet=self.target, ready=True)
+        state = edits.node(_with_runtime(self, state), self.node, kubelet=self.target, ready=True)
         return edits.started(state, self.on(state), "kubelet", self.target)
+
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
+        return (*super().installs(state), *_runtime_releases(self, state))
 
 
 class MaintainNode(Action, frozen=True, kw_only=True, tag="maintain-node"):
@@ -273,7 +277,10 @@ class MaintainNode(Action, frozen=True, kw_only=True, tag="maintain-node"):
         node = state.node(self.node)
         if node is not None and markers.is_cordoned_by_pawl(node):
             state = edits.node(state, self.node, unschedulable=False, cordoned_by="", ready=True)
-        return state
+        return _with_runtime(self, state)
+
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
+        return _runtime_releases(self, state)
 
     def is_half_complete(self, state: ClusterState) -> bool:
         needed = (*self.maintenance.components, *(("kubelet",) if self.node else ()))
@@ -282,3 +289,13 @@ class MaintainNode(Action, frozen=True, kw_only=True, tag="maintain-node"):
 
 NodeAction = UpgradeNode | MaintainNode
 """The actions that take a node out of service and return it."""
+
+
+def _runtime_releases(action: NodeAction, state: ClusterState) -> tuple[HostComponent, ...]:
+    change = containerd_change(action, action.on(state))
+    return change.installs(state) if change else ()
+
+
+def _with_runtime(action: NodeAction, state: ClusterState) -> ClusterState:
+    change = containerd_change(action, action.on(state))
+    return change.after(state) if change else state

@@ -18,6 +18,7 @@ from pawl.core.model.facts.indexed import Indexed, indexed
 from pawl.core.model.facts.startup import ApiServerTrust, KubeletIdentity, StartupProblem
 from pawl.core.model.facts.workloads import AddOn, DisruptionBudget, Webhook, Workload
 from pawl.core.model.text import single_line
+from pawl.core.model.version import release_prefix
 
 CONTROL_PLANE_POOL = "control-plane"
 """The role of a control plane host, which is also the name of its node pool."""
@@ -139,6 +140,12 @@ class Node(Fact, frozen=True, kw_only=True):
     pods: int = 0
     volumes_attached: int = 0
     unmanaged_kind: UnmanagedNodeKind = ""
+
+    @property
+    def containerd(self) -> str:
+        """Return the containerd version that the kubelet reports, or "" for another runtime."""
+        name, _, version = self.runtime.partition("://")
+        return release_prefix(version) if name == "containerd" else ""
 
 
 class BalancerMember(Fact, frozen=True, kw_only=True):

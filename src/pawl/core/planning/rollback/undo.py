@@ -22,6 +22,7 @@ from pawl.core.model.actions import (
     EnableEtcdDowngrade,
     FinalizeApiServer,
     InstallAddOn,
+    NodeAction,
     RetireControlPlane,
     RetireNode,
     TaintNodes,
@@ -32,6 +33,7 @@ from pawl.core.model.actions import (
     UpgradeNode,
 )
 from pawl.core.model.actions.action import Action, Swap
+from pawl.core.model.actions.container_runtime import containerd_change
 from pawl.core.model.actions.etcd_member import SwapMember
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.add_ons import name_of, release_of
@@ -77,6 +79,21 @@ def _unavailable(why: str) -> StepRollback:
 
 def rollback_of(action: Action, state: ClusterState) -> StepRollback | None:
     """Return how to roll back an action, or None if none of its changes are in effect."""
+    found = _kubernetes_rollback(action, state)
+    change = containerd_change(action, action.on(state)) if isinstance(action, NodeAction) else None
+    if change is None or not _has_effect(change, state) or (found and found.closed):
+        return found
+    if found is None:
+        how = f"Nodes are drained again and rolled back to containerd {change.source}."
+        return _available("old-binary", how)
+    how = (
+        f"{found.path.description} containerd is rolled back to {change.source} in the same drain."
+    )
+    return found._replace(path=replace(found.path, description=how))
+
+
+def _kubernetes_rollback(action: Action, state: ClusterState) -> StepRollback | None:
+    """Return the result of `rollback_of` without regard to containerd."""
     match action:
         case FinalizeApiServer():
             return _blocked_if_serving(action.host, Minor.parse(action.target), state)

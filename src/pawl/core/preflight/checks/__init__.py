@@ -10,6 +10,7 @@ from pawl.core.model.findings import Finding
 from pawl.core.preflight.checks import (
     add_ons,
     api_server_stops,
+    container_runtime,
     control_plane,
     etcd,
     etcd_version,
@@ -38,6 +39,7 @@ SUBJECTS = (
     control_plane,
     api_server_stops,
     nodes,
+    container_runtime,
     add_ons,
     workloads,
     in_use,

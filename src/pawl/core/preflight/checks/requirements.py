@@ -21,6 +21,7 @@ from pawl.core.model.version_table import (
 )
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.preflight.checks.in_use import target_minor, upgraded_components
+from pawl.core.preflight.container_runtime import with_planned_runtimes
 from pawl.core.preflight.host_config.facts import HostUse, place
 from pawl.core.preflight.host_config.removed import gates
 from pawl.core.release_data.rows import VersionRequirement, minor_sort_key
@@ -63,7 +64,7 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
                 "U008",
                 subject,
                 "does not support CRI v1, which a 1.26 kubelet needs to register its node.",
-                "Upgrade containerd to 1.6 or newer first.",
+                _containerd_remedy("1.6+"),
                 minor=str(CRI_V1_REQUIRED_SINCE),
                 where=node.name,
             )
@@ -73,16 +74,21 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
                 subject,
                 f"is older than Kubernetes {unmet.minor} supports "
                 f"({unmet.value}: {unmet.requirement}).",
-                f"Upgrade the runtime before or soon after this upgrade. See {unmet.source}.",
+                f"{_containerd_remedy(unmet.value)} See {unmet.source}.",
                 minor=unmet.minor,
                 where=node.name,
                 warn=True,
             )
 
 
+def _containerd_remedy(versions: str) -> str:
+    return f"Plan with `--containerd VERSION` ({versions}) to upgrade it in the same drain."
+
+
 def _nodes(facts: Facts) -> Iterator[Node]:
-    """Yield the nodes whose kubelet the plan upgrades."""
-    for node in facts.state.nodes if facts.touches_nodes else ():
+    """Yield the nodes whose kubelet the plan upgrades, with the runtime that it will use."""
+    nodes = with_planned_runtimes(facts.state, facts.target).nodes
+    for node in nodes if facts.touches_nodes else ():
         if facts.target.pool in ("", facts.state.pool_of(node)):
             yield node
 

@@ -341,7 +341,7 @@ class Units:
         if restart_release is not None:
             directory = posixpath.join(self._layout.root, restart_release.component)
             command += [
-                directory,
+                directory if restart_release.files else "",
                 restart_release.version,
                 self._layout.flags_file(restart_release.component),
             ]
