@@ -46,6 +46,7 @@ nav:
       - Set up:
           - how-to/install.md
           - how-to/connect.md
+          - how-to/changing-workers.md
           - how-to/load-balancers.md
           - how-to/kubespray.md
           - how-to/air-gap.md

@@ -2,12 +2,15 @@
 
     python bench/kubeadm.py                                  # 3 control planes and 3 workers
     python bench/kubeadm.py --control-planes 1 --workers 2   # downtime of a single API server
+    python bench/kubeadm.py --methods prepared,manual        # duration after `pawl run --prepare`
     python bench/kubeadm.py --table kubeadm-results.jsonl    # print the tables again
 
 Requires root. Each method upgrades a new lab from Kubernetes 1.36.0 and etcd 3.6.8 to 1.37.0 and
 3.7.0, while the prober sends 50 etcd writes, 20 API requests and 10 workload requests per second.
 
 `pawl` plans, approves and runs an in-place upgrade.
+
+`prepared` is the same, but `pawl run --prepare` stages the binaries and images before the run.
 
 `manual` follows the kubeadm documentation (bench/_manual_kubeadm.py) under `pawl watch-upgrade`.
 
@@ -26,6 +29,7 @@ import json
 import os
 import random
 import re
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -34,6 +38,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -54,11 +59,12 @@ from pawl.core.report.report import Report
 from pawl.core.verify.prober import process
 
 MANUAL_SCRIPT = Path(__file__).with_name("_manual_kubeadm.py")
-METHODS = ("pawl", "manual", "killed")
+METHODS = ("pawl", "prepared", "manual", "killed")
 FROM, TO, ETCD = "1.36.0", "1.37.0", "3.7.0"
 CREATED = re.compile(r"ContainerMetadata{Name:([\w-]+),[^}]*} returns container id")
 DOWNTIME_THRESHOLD_SECONDS = 1.0
 """Seconds without a response after which the API counts as down. The probe interval is 0.1 s."""
+WORKING_TIME = "duration excluding soaks (s)"
 TARGETS = {
     "acknowledged writes lost": "0",
     "longest time without an etcd write (ms)": "-",
@@ -77,6 +83,7 @@ TARGETS = {
     "repeated steps and effects": "0",
     "total duration (s)": "not longer",
     "soak time (s)": "-",
+    WORKING_TIME: "prepared: not longer than manual",
     "host load before the upgrade": "-",
 }
 """The target value of each metric, in table order."""
@@ -109,6 +116,16 @@ def create_approved_plan(path: Path) -> list[str]:
 def upgrade_with_pawl(path: Path) -> Report:
     """Upgrade the cluster with pawl, and return the run's report."""
     run_visibly(*create_approved_plan(path))
+    return read_report(path)
+
+
+def upgrade_after_prepare(path: Path) -> Report:
+    """Stage everything with `pawl run --prepare`, then upgrade, and return the run's report."""
+    run = create_approved_plan(path)
+    began = time.monotonic()
+    run_visibly(*run, "--prepare")
+    print(f"--prepare took {time.monotonic() - began:.0f} s", file=sys.stderr)
+    run_visibly(*run)
     return read_report(path)
 
 
@@ -173,6 +190,18 @@ def operations(journal_events: Sequence[AnyEvent], report: Report) -> list[tuple
     return sorted(steps + effects)
 
 
+def soak_only_seconds(report: Report) -> float:
+    """Return the seconds during which soaks were the only running steps. Work that overlaps a soak
+    would still take time without that soak, so it is not subtracted from the duration."""
+    spans = [(s.start, s.start + s.seconds, s.kind) for s in report.steps if s.start and s.seconds]
+    times = sorted({at for start, end, _ in spans for at in (start, end)})
+    return sum(
+        later - at
+        for at, later in pairwise(times)
+        if {kind for start, end, kind in spans if start <= at < end} == {"soak"}
+    )
+
+
 def metrics_of(path: Path, report: Report) -> dict[str, Any]:
     config, m = load_config(path), report.measured
     if m is None or m.etcd is None:
@@ -214,6 +243,7 @@ def metrics_of(path: Path, report: Report) -> dict[str, Any]:
         "requests to `web` failed": probes["service web"].failed,
         "total duration (s)": round(report.end - report.start),
         "soak time (s)": round(soaks),
+        WORKING_TIME: round(report.end - report.start - soak_only_seconds(report)),
         **{
             f"restarts on each control plane: {n}": max(counts)
             for n, counts in restart_counts.items()
@@ -241,6 +271,7 @@ def run_benchmark(args: argparse.Namespace, method: str) -> dict[str, Any]:
         )
         methods: dict[str, Callable[[Path], Report]] = {
             "pawl": upgrade_with_pawl,
+            "prepared": upgrade_after_prepare,
             "manual": upgrade_manually,
             "killed": with_kills,
         }
@@ -271,6 +302,14 @@ def tables(results: list[dict[str, Any]]) -> str:
         for name, target in TARGETS.items():
             cells = [format_cell([f.get(name) for f in found]) for found in by_method.values()]
             parts.append(f"| {name} | {target} | {' | '.join(cells)} |")
+        medians = {
+            method: statistics.median(times)
+            for method, found in by_method.items()
+            if (times := [f[WORKING_TIME] for f in found if WORKING_TIME in f])
+        }
+        if medians.keys() >= {"prepared", "manual"}:
+            ratio = medians["prepared"] / medians["manual"]
+            parts.append(f"\nAfter --prepare, excluding soaks, relative to manual: {ratio:.2f}x")
         for method, found in by_method.items():
             parts += [
                 f"\n{method}:\n\n{_slow_requests.table(f['slow requests'])}"

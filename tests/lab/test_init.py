@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
+
+import yaml
 
 from lab.cluster import Lab
 from support.lab.discovery import pawl, run_init
@@ -28,3 +31,13 @@ def test_init_discovers_a_kubeadm_cluster(kubeadm_lab: Lab, tmp_path: Path) -> N
     assert_init_matches_lab(kubeadm_lab, tmp_path)
     # No flag refers to this file, but `kubeadm upgrade` uses it to reach the API server.
     assert "/etc/kubernetes/admin.conf" in pawl(tmp_path, "status", "-o", "json")
+
+
+def test_workers_are_read_from_the_api(kubeadm_lab: Lab, tmp_path: Path) -> None:
+    known, written = run_init(kubeadm_lab, tmp_path)
+    written["hosts"] = [h for h in written["hosts"] if h["roles"] != ["worker"]]
+    (tmp_path / "pawl.yaml").write_text(yaml.safe_dump(written | {"workers": {"from_api": True}}))
+    hosts = json.loads(pawl(tmp_path, "status", "-o", "json"))["hosts"]
+    assert {(h["name"], h["address"]) for h in hosts if h["reachable"]} == {
+        (h.name, h.address) for h in known.hosts
+    }

@@ -292,8 +292,8 @@ async def test_outdated_node_that_joined_during_the_run_is_reported() -> None:
     *_, verified = (e for e in cluster.journal.events("run-1") if isinstance(e, StepDone))
     (names,) = (name for name in group.lifecycles if name.startswith("i-"))
     assert (
-        f"An older kubelet runs on {names}, which joined during the run. Create a new plan."
-        in verified.note
+        f"An older kubelet runs on {names}, which this plan did not include. To finish the "
+        "upgrade, run `pawl plan --to" in verified.note
     )
 
 

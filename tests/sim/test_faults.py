@@ -38,6 +38,7 @@ from support.sim.harness import (
     EffectRecorder,
     build_plan,
     pause,
+    resume,
     run_plan,
     versions,
     virtual,
@@ -393,15 +394,13 @@ async def test_upgrade_can_continue_without_a_failed_worker(at: tuple[str, str])
     result = await run_plan(cluster, plan)
     assert result.outcome in ("failed", "paused")
     assert (
-        "To continue without the unreachable worker-3: run `kubectl delete node worker-3`, remove "
-        "worker-3 from `hosts` in pawl.yaml, then run `pawl abort` and `pawl plan --to 1.37.0 "
-        "--only nodes`."
+        "To continue without the unreachable worker-3: run `kubectl delete node worker-3`, then "
+        "`pawl resume`."
     ) in result.why
     del cluster.world.hosts["worker-3"], cluster.world.nodes["worker-3"]
-    cluster.journal.append(Aborted(at=0.0, run=RUN, why="one worker is dead.", by="test"))
-    assert (await run_plan(cluster, plan, holder="aborting")).outcome == "aborted"
     await asyncio.sleep(120.0)  # wait for its pods to start on other nodes
-    result = await run_plan(cluster, build_plan(cluster, target), holder="again", run="run-2")
+    resume(cluster)
+    result = await run_plan(cluster, plan, holder="again")
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert versions(cluster)["kubelet"] == {"1.37.0"}
 

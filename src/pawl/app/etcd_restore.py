@@ -161,6 +161,8 @@ async def run(session: Session, prepared: PreparedRestore, report: Report) -> Re
         for h in state.hosts
         if "worker" in h.roles and not h.reachable and state.node(h.name) is None
     ]
+    if session.config.workers.from_api and not state.nodes:
+        warnings.append("The worker list was unavailable. Restart the kubelet on every worker.")
     return RestoreResult(
         snapshot_revision=revision,
         revisions=revisions,

@@ -34,7 +34,7 @@ from pawl.core.engine.checksums import collect_checksums
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import ArtifactError, PawlError, Refused, StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.plan import KEEP, Plan, SkippedCheck, Source, Target
+from pawl.core.model.plan import KEEP, Plan, SkippedCheck, Target
 from pawl.core.model.run_state import fold
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, minor_of
@@ -45,6 +45,7 @@ from pawl.core.ports.hosts import Runtime
 from pawl.core.ports.journal import Journal
 from pawl.core.preflight import versions
 from pawl.core.preflight.default_etcd import with_default
+from pawl.core.preflight.excluded_workers import exclude
 from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.rows import latest_patches_by_minor
@@ -123,7 +124,7 @@ async def plan_with_state(
     *,
     without: Sequence[str] = (),
     report: ProgressCallback = ignore_progress,
-    as_of: Source | None = None,
+    as_of: Plan | None = None,
 ) -> tuple[Plan, ClusterState]:
     """Return the plan for the live cluster and the observed state, without storing anything.
 
@@ -192,7 +193,7 @@ async def compute_plan(
     accepted: Sequence[Waiver] = (),
     knowledge: ReleaseData | None = None,
     experience: DurationHistory | None = None,
-    as_of: Source | None = None,
+    as_of: Plan | None = None,
     kubeadm: KubeadmConfig | None = None,
 ) -> Plan:
     """Create an upgrade plan from the given cluster state.
@@ -216,8 +217,10 @@ async def compute_plan(
     target = with_default(
         requested, state, kubeadm, knowledge or default_release_data(), goal.releases
     )
+    planned = as_of.source.cordoned if as_of else None
+    included = exclude(state, target, config.policy.limits, planned=planned).apply(state)
     if check_compatibility is not None:
-        found = await check_compatibility(state, target, release_by_minor)
+        found = await check_compatibility(included, target, release_by_minor)
     else:
         skipped = tuple(
             SkippedCheck(name=what, why="planned from a saved state") for what in PREFLIGHT_CHECKS
@@ -251,7 +254,7 @@ async def compute_plan(
             query.why == BINARY_UNAVAILABLE for query in found.evidence.not_validated
         ):
             found = await check_compatibility(
-                state, target, release_by_minor
+                included, target, release_by_minor
             )  # can now query the downloaded binaries
         return make(target, *fetched)
     except Refused as refused:

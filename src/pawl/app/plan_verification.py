@@ -120,7 +120,7 @@ async def _replan_upgrade(cluster: Cluster, stored: Plan) -> tuple[Plan, Cluster
         allow_untested=target.allow_untested,
         releases=releases,
     )
-    return await plan_with_state(cluster, goal, as_of=stored.source)
+    return await plan_with_state(cluster, goal, as_of=stored)
 
 
 async def _replan_rollback(cluster: Cluster, stored: Plan) -> tuple[Plan, ClusterState]:

@@ -16,13 +16,14 @@ from pawl.core.model import backup
 from pawl.core.model.backup import BackupRecord
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import Plan, Target
 from pawl.core.model.run_state import RunState
 from pawl.core.model.similar_findings import merge_unread
 from pawl.core.planning.rollback import restore
 from pawl.core.planning.rollback.paths import RollbackOption, available_rollbacks
 from pawl.core.planning.rollback.steps import plan_before_restore, plan_rollback
 from pawl.core.preflight import interrupted
+from pawl.core.preflight.excluded_workers import exclude
 
 
 class RollbackOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,6 +74,9 @@ async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOpti
             ]
         )
     state = await observe_with_retry(session.observer, session.clock)
+    # A rollback can leave out only those unavailable workers that still have their old version.
+    original = Target(kubernetes=next(reversed(plan.source.versions.get("kubelet", ())), ""))
+    state = exclude(state, original, session.config.policy.limits).apply(state)
     unavailable = [u for u in state.unread if not interrupted.explained(u, state, plan.target)]
     if unavailable:
         reasons = [

@@ -124,7 +124,7 @@ def load_matching_state(config: Config, path: Path) -> ClusterState:
         errors += [
             f"{name} is in this file but not in pawl.yaml"
             for name in saved_hosts
-            if name not in configured_hosts
+            if name not in configured_hosts and not config.workers.from_api
         ]
     if errors:
         raise ConfigError(str(path), [*errors, "save the state again: pawl status -o json"])

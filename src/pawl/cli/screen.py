@@ -15,6 +15,7 @@ from pawl.core.engine.runner import StopRequest
 from pawl.core.model.events import AnyEvent
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, resume_command
+from pawl.core.ports.journal import PREPARATION
 from pawl.core.verify.analysis.pack import worst
 from pawl.output.live import Interval, LinePrinter, LiveView, Screen, screen_for
 
@@ -105,12 +106,13 @@ class RunScreen(Progress):
         if result is None:
             return
         if result.ended is None:
-            self.on_message(f"stopped immediately; continue with: pawl run {result.run}")
+            argument = "--prepare" if result.run == PREPARATION else result.run
+            self.on_message(f"stopped immediately; continue with: pawl run {argument}")
             return
         outcome = result.ended.outcome
         if isinstance(self._view, LiveView):  # the other formats have already printed the outcome
             LinePrinter(sys.stdout).print_line(f"{outcome}: {result.ended.why}")
-        if outcome not in ENDED:
+        if outcome not in ENDED and result.run != PREPARATION:
             self.on_message(
                 f"continue with: {resume_command(result.run, outcome, aborted=result.aborted)}"
             )

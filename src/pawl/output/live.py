@@ -221,7 +221,8 @@ class PlainLines(RunListener):
             case Aborted():
                 return f"  aborted by {event.by}: {event.why}"
             case Quarantined():
-                return f"  node {event.node} was not upgraded: {event.why}"
+                outcome = "skipped" if event.host else "not upgraded"
+                return f"  node {event.node} was {outcome}: {event.why}"
             case RunEnded():
                 return f"{event.outcome}: {event.why}"
             case HealthChecksStarted():
@@ -306,7 +307,8 @@ class LiveView(RunListener):
                 self._explained = event.why.partition("\n")[0]
                 self._print(Padding.indent(Text(event.why, "yellow"), 2))
             case Quarantined():
-                self._print(Text(f"! node {event.node} was not upgraded", "yellow"))
+                outcome = "skipped" if event.host else "not upgraded"
+                self._print(Text(f"! node {event.node} was {outcome}", "yellow"))
                 self._print(Padding.indent(Text(event.why, "yellow"), 2))
             case HealthChecksEvaluated():
                 self._checks = f"metric checks {event.verdict}: {event.why}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pawl.core.model.events import AnyEvent, Evidence
 from pawl.core.model.plan import Plan
+from pawl.core.ports.journal import PREPARATION
 
 
 class MemoryJournal:
@@ -31,7 +32,8 @@ class MemoryJournal:
         return events[:1] + events[1:][-last:]
 
     def runs(self) -> tuple[str, ...]:
-        return tuple(reversed(dict.fromkeys(e.run for e in self.entries if e.run)))
+        runs = (e.run for e in self.entries if e.run not in ("", PREPARATION))
+        return tuple(reversed(dict.fromkeys(runs)))
 
     def evidence(self, name: str) -> tuple[Evidence, ...]:
         return tuple(e for e in self.entries if isinstance(e, Evidence) and e.name == name)

@@ -511,3 +511,14 @@ def test_unreachable_node_is_assumed_to_be_a_worker_and_reported() -> None:
 )
 def test_control_plane_endpoint_is_read_from_kubeadm_config(text: str, endpoint: str) -> None:
     assert control_plane_endpoint(text) == endpoint
+
+
+def test_large_cluster_lists_only_the_workers_that_the_api_cannot_identify() -> None:
+    names = {f"10.0.1.{n}": f"w-{n}" for n in range(2, 13)}
+    hosts = {a: host(name, KUBELET, address=a) for a, name in names.items()}
+    hosts["10.0.1.2"] = host("renamed", KUBELET, address="10.0.1.2")
+    seen = cluster(STACKED, BALANCER | hosts)
+    nodes = (*seen.api.nodes, *(SurveyedNode(name=name, address=a) for a, name in names.items()))
+    config = draft_config(replace(seen, api=replace(seen.api, nodes=nodes))).config
+    assert config["workers"] == {"from_api": True}
+    assert [h["name"] for h in config["hosts"] if h["roles"] == ["worker"]] == ["w-2"]

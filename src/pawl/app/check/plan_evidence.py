@@ -112,6 +112,8 @@ class PreflightCollector:
             readings = (
                 () if "hosts" in self.skipped_checks else await self.session.read_host_usage()
             )
+            included = {host.name for host in state.hosts}  # without the workers that are left out
+            readings = tuple(r for r in readings if r.use.host in included)
             self._cached = readings, await self._collect_evidence(state, target, readings)
         readings, evidence = self._cached
         staged = await self._validate_flags_on_hosts(state, target, readings)

@@ -18,6 +18,9 @@ from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.config import sanitize_cluster_name
 from pawl.core.model.text import single_line
 
+MAX_LISTED_WORKERS = 10
+"""In a cluster with more workers, pawl.yaml has `workers.from_api` instead of a list of them."""
+
 
 class Draft(msgspec.Struct, frozen=True, kw_only=True):
     """A generated pawl.yaml, with notes for the operator.
@@ -93,7 +96,15 @@ def draft_config(survey: Survey, balancer: tuple[str, str] | None = None) -> Dra
         notes.append(
             f"could not be inspected and are assumed to be workers: {', '.join(unreachable)}"
         )
-    if sum("worker" in m.roles for m in hosts) > 1:
+    workers = sum("worker" in m.roles for m in hosts)
+    if workers > MAX_LISTED_WORKERS:
+        hosts = [m for m in hosts if m.roles != ("worker",) or m.mismatched_hostname]
+        sections["workers"] = {"from_api": True}
+        notes.append(
+            f"the {workers} workers are read from the API and are in one pool; set "
+            "workers.pool_label to upgrade them by a node label"
+        )
+    elif workers > 1:
         notes.append("all workers are in one pool; set `pool` on some to upgrade them separately")
     return Draft(
         config={

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
+from pawl.core.adapters.hosts.api_workers import is_name_of_node
 from pawl.core.model.endpoints import LOOPBACK, host_and_port
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.survey import Survey, SurveyedComponent, SurveyedHost
@@ -109,10 +110,7 @@ def _matches_node_name(surveyed: SurveyedHost, node: str) -> bool:
     """
     kubelet = surveyed.component("kubelet")
     names = (surveyed.name, kubelet.flag("--hostname-override") if kubelet else "")
-    return any(
-        name.lower() in (node, node.partition(".")[0]) or name.lower().partition(".")[0] == node
-        for name in names
-    )
+    return any(is_name_of_node(name.lower(), node) for name in names)
 
 
 def _roles(is_control_plane: bool, is_etcd: bool) -> tuple[Role, ...]:

@@ -46,6 +46,8 @@ async def check(*, hosts: Annotated[bool, SWITCH] = False, config: ConfigFile = 
     count = counted(len(loaded.hosts), "host")
     print(f"{path}: valid; cluster {loaded.cluster}, {count} ({parts})")
     print("pawl has root access to every host" if hosts else "pass --hosts to also test SSH access")
+    if loaded.workers.from_api:
+        print("the workers from the API are not included; `pawl status` connects to them")
     return 0
 
 

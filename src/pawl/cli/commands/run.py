@@ -110,6 +110,7 @@ async def run(
     *,
     wait: bool = True,
     dry_run: Annotated[bool, SWITCH] = False,
+    prepare: Annotated[bool, SWITCH] = False,
     probe: bool = True,
     now: str = "",
     fleet: Path | None = None,
@@ -132,6 +133,7 @@ async def run(
         pawl run 4f2a91c0             # a plan by digest
         pawl run plan.json --no-wait  # exit with 1 if an approval is missing
         pawl run 4f2a91c0 --dry-run   # list every change without making it
+        pawl run --prepare            # stage binaries and images, restart nothing
         pawl run -o json              # one event per line
         pawl run --now CVE-2027-1234  # outside of policy.window, with a reason
 
@@ -147,6 +149,9 @@ async def run(
         Send small synthetic requests during the run to measure the user impact.
     dry_run
         Run against a simulated copy of the cluster and list the changes, without making any.
+    prepare
+        Only copy the plan's binaries and images to the hosts, so that the run is shorter. This
+        starts no run, and works outside of maintenance windows.
     now
         Ignore maintenance windows and change freezes until the run finishes. The value is the
         reason, which is recorded in the journal.
@@ -154,9 +159,18 @@ async def run(
         A fleet.yaml whose windows and freezes also apply to this run, and whose `web_ui.url` is
         used for links in notifications.
     """
-    from pawl.cli.screen import RunScreen
+    from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
 
+    if prepare and (dry_run or now):
+        raise Refused(["--prepare cannot be combined with --dry-run or --now."])
     async with wiring.open_session(config, fleet=fleet) as session:
+        if prepare:
+            from pawl.app.prepare import prepare as stage
+
+            screen = RunScreen(output)
+            return exit_code(
+                await stage(session, plan_or_run, progress=screen, stop_listener=stop_on_signals)
+            )
         if dry_run:
             from pawl.app.dry_run import simulate_run
 

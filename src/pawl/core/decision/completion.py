@@ -153,7 +153,8 @@ class Completion:
 
 def _shared_inputs(view: RunState, state: ClusterState) -> object:
     """Return the inputs of `_is_satisfied` that can affect the steps of any worker."""
-    return view.quarantined, is_unread(state, "nodes"), is_unread(state, "machines")
+    skipped = view.quarantined, view.skipped_hosts
+    return skipped, is_unread(state, "nodes"), is_unread(state, "machines")
 
 
 def _has_stale_snapshot(step: Step, view: RunState, state: ClusterState) -> bool:
@@ -175,7 +176,7 @@ def _is_satisfied(step: Step, view: RunState, state: ClusterState, changed: int)
     A soak or approval step must be repeated if it completed before the last change that it guards.
     """
     action, history = step.action, view.step(step.id)
-    if action.node in view.quarantined:
+    if view.skips(action):
         return True
     if isinstance(action, Gate):
         obsolete = action.condition is not None and gate_condition.is_obsolete(

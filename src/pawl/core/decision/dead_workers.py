@@ -1,32 +1,103 @@
-"""Explains how to continue an upgrade without a dead worker, using a new plan."""
+"""Decides how a run continues when workers join, are deleted or become unavailable."""
 
 from __future__ import annotations
 
 import shlex
 
+from pawl.core.model.actions import Soak
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import Plan, Step
+from pawl.core.model.run_state import RunState
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.policy import PolicyConfig
+from pawl.core.preflight.excluded_workers import Exclusion, Worker, exclude
 
 
-def dead_worker_advice(plan: Plan, state: ClusterState) -> str:
-    """Return instructions for continuing without dead workers, or "" if there are none.
+def has_outage(state: ClusterState) -> bool:
+    """Return whether any source is unreadable or any node is not Ready."""
+    return not state.complete or False in state.node_index.counts("ready")
+
+
+def exclusion(plan: Plan, view: RunState, state: ClusterState, policy: PolicyConfig) -> Exclusion:
+    """Return the workers whose state must not block the run."""
+    at_planning = plan.source.cordoned
+    if not has_outage(state) and state.node_index.counts("name").keys() <= at_planning.keys():
+        return Exclusion()
+    planned, busy, changed = set(at_planning), set[str](), set[str]()
+    for step in plan.steps:
+        action, history = step.action, view.step(step.id)
+        planned.add(action.place)
+        if history.running:
+            busy.update(_canaries(step) if action.NON_DISRUPTIVE else action.affected_hosts)
+        if history.attempts:
+            changed.add(action.node)
+    limits = policy.limits
+    return exclude(state, plan.target, limits, planned=planned, busy=busy, changed=changed)
+
+
+def lost_workers(plan: Plan, view: RunState, state: ClusterState, config: Config) -> list[Worker]:
+    """Return the deleted and unavailable workers that the run may skip and has not skipped yet."""
+    lost = list(exclusion(plan, view, state, config.policy).unavailable)
+    deleted = plan.source.cordoned.keys() - state.node_index.counts("name").keys()
+    if deleted and all(u.source != "nodes" for u in state.unread):
+        deleted -= {
+            s.action.place
+            for s in plan.steps
+            if s.action.REMOVES_MACHINE
+            or s.action.ON_CONTROL_PLANE
+            or s.action.leaves_balancer(state)
+        }
+        deleted -= {n for h in config.hosts if h.roles != ("worker",) for n in (h.name, h.node)}
+        hosts = {h.node_name: h.name for h in config.hosts}
+        problem = "was deleted from the cluster"
+        lost[:0] = [Worker(node=n, host=hosts.get(n, n), problem=problem) for n in sorted(deleted)]
+    return [w for w in lost if w.host not in view.skipped_hosts]
+
+
+def needs(step: Step, worker: Worker) -> bool:
+    """Return whether the step changes the worker, or monitors it as a canary."""
+    return worker.node in (step.action.node, *_canaries(step)) or worker.host == step.action.host
+
+
+def due_step(plan: Plan, view: RunState, worker: Worker) -> Step | None:
+    """Return the step of this worker that could start now, or None if there is none or one of the
+    worker's steps is running."""
+    steps = [s for s in plan.steps if needs(s, worker) and not view.step(s.id).done]
+    if any(view.step(s.id).running for s in steps):
+        return None
+    return next((s for s in steps if all(view.step(a).done for a in s.after)), None)
+
+
+def is_canary(plan: Plan, view: RunState, worker: Worker) -> bool:
+    """Return whether a soak that has not completed depends on this worker alone."""
+    return any(_canaries(s) == (worker.node,) and not view.step(s.id).done for s in plan.steps)
+
+
+def _canaries(step: Step) -> tuple[str, ...]:
+    condition = step.action.condition if isinstance(step.action, Soak) else None
+    return condition.new if condition and condition.component == "kubelet" else ()
+
+
+def dead_worker_advice(plan: Plan, view: RunState, state: ClusterState, config: Config) -> str:
+    """Return instructions for continuing without the unavailable workers that block a run, or "" if
+    there are none.
 
     A worker is dead if it is unreachable over SSH and its node is not Ready.
     """
+    excluded = exclusion(plan, view, state, config.policy)
+    state = excluded.apply(state)
     dead = {
         node.name: host.name
-        for host in state.hosts
         for node in state.nodes
-        if not host.reachable
+        if not node.ready
+        and (host := state.host(node.host or node.name))
+        and not host.reachable
         and host.roles == ("worker",)
-        and not node.ready
-        and (node.host or node.name) == host.name
     }
     if not dead:
-        return ""
+        return excluded.refusal
     names, nodes = ", ".join(dead.values()), shlex.join(dead)
     return (
-        f"To continue without the unreachable {names}: run `kubectl delete node {nodes}`, remove "
-        f"{names} from `hosts` in pawl.yaml, then run `pawl abort` and `pawl plan "
-        f"{plan.target.options}`."
-    )
+        f"{excluded.refusal} To continue without the unreachable {names}: run `kubectl delete node "
+        f"{nodes}`, then `pawl resume`."
+    ).lstrip()

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from pawl.core.decision import approvals
+from pawl.core.decision import approvals, dead_workers
 from pawl.core.decision.completion import Completion
 from pawl.core.decision.rollout import RolloutProgress
 from pawl.core.model.actions import (
@@ -113,6 +113,17 @@ def decide(
     stopped = completion.attempted - running_ids
     half_done = {s for s in stopped if _half_done(plan.step(s), view, state)}
     startable = completion.in_order((completion.ready - running_ids) | half_done)
+    excluded = dead_workers.exclusion(plan, view, state, policy)
+    state = excluded.apply(state)
+    for worker in (w for w in excluded.unavailable if w.host not in view.skipped_hosts):
+        others = [s for s in startable if not dead_workers.needs(s, worker)]
+        if startable and not others:
+            why = (
+                f"Node {worker.node} {worker.problem}. pawl skips it unless it recovers within "
+                f"{policy.recovery_timeout:.0f} s."
+            )
+            return Wait(why=why, until=now + POLL_SECONDS, step=startable[0].id)
+        startable = others
     rollout = None
     if slot := next((s.slot for s in startable if s.slot), None):
         rollout = RolloutProgress(slot.rollout, completion)
@@ -159,6 +170,8 @@ def _quarantine_summary(view: RunState) -> str:
     if not view.quarantined:
         return ""
     reasons = " ".join(f"{node}: {why}" for node, why in sorted(view.quarantined.items()))
+    if view.skipped_hosts:
+        return f" pawl skipped {counted(len(view.quarantined), 'node')}. {reasons}"
     nodes = counted(len(view.quarantined), "node", "remain")
     return f" {nodes} cordoned at the old version. {reasons}"
 

@@ -14,9 +14,11 @@ from contextlib import AbstractAsyncContextManager
 import anyio
 import msgspec
 
+from pawl.core.decision import dead_workers
 from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.state.shared_state import DrainState
 from pawl.core.engine.run_scope import RunScope
+from pawl.core.model.actions.action import Action
 from pawl.core.model.errors import CheckExpired, StepFailed, Unreachable
 from pawl.core.model.events import Evidence, Milestone, Paused, Quarantined
 from pawl.core.model.facts.cluster import ClusterState
@@ -25,6 +27,7 @@ from pawl.core.model.plan import Step
 from pawl.core.model.settings.policy import PolicyConfig, TimeoutConfig
 from pawl.core.planning.rollback import paths
 from pawl.core.ports.observer import ALL_PARTS, StatePart
+from pawl.core.preflight.excluded_workers import Exclusion
 
 Condition = Callable[[ClusterState], str | None]
 """A check of the cluster state that returns None if it holds, and otherwise the reason for
@@ -169,10 +172,19 @@ class Context:
         """Return the nodes that this run has quarantined and will not upgrade."""
         return set(self._record.view().quarantined)
 
+    def skips(self, action: Action) -> bool:
+        """Return whether the action is for a node or a host that this run continues without."""
+        return self._record.view().skips(action)
+
+    def exclusion(self) -> Exclusion:
+        """Return the workers in the latest observation whose state must not block the run."""
+        return dead_workers.exclusion(self.plan, self._record.view(), self.state, self.policy)
+
     def quarantine(self, node: str, why: str) -> bool:
         """Quarantine a node: leave it cordoned and exclude it from the upgrade. Returns False if
         the configured maximum of quarantined nodes is reached."""
-        if len(self.quarantined | {node}) > self.policy.limits.max_quarantined:
+        undrained = self.quarantined.difference(self._record.view().skipped_hosts.values())
+        if len(undrained | {node}) > self.policy.limits.max_quarantined:
             return False
         stamp = self._record.stamp()
         self._record.append(Quarantined(step=self.step.id, node=node, why=why, **stamp))

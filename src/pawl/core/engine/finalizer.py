@@ -46,9 +46,10 @@ class RunFinalizer:
                 notes = await self._executor.uncordon_unchanged_nodes(ctx, self._record.view())
                 why = _with_notes(why, *notes)
             if outcome in ("failed", "paused") and not self._plan.is_rollback:
-                why = _with_notes(
-                    why, dead_workers.dead_worker_advice(self._plan, self._cluster.state)
+                advice = dead_workers.dead_worker_advice(
+                    self._plan, self._record.view(), self._cluster.state, ctx.tools.config
                 )
+                why = _with_notes(why, advice)
             if outcome not in run_state.ENDED and not self._plan.is_rollback:
                 ctx.evidence(paths.EVIDENCE, ctx.rollback_advice())
         if outcome != "aborted":

@@ -7,6 +7,7 @@ from anyio.abc import TaskGroup
 
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.model.actions import StageBinaries, StageImages
+from pawl.core.ports.journal import PREPARATION
 from pawl.core.verify.checks.monitor import MetricCheckMonitor, with_addresses
 from pawl.core.verify.checks.silencing import Silencer
 
@@ -20,7 +21,7 @@ class Monitors:
         self._cluster, self._live = run.cluster, run.live
         self._gates: MetricCheckMonitor | None = None
         self._silencer: Silencer | None = None
-        if (gating := tools.health_checks) is not None:
+        if (gating := tools.health_checks) is not None and record.run != PREPARATION:
             if run.plan.is_rollback:
                 held = "because health checks never block a rollback."
                 gating = msgspec.structs.replace(gating, advisory_reason=held)

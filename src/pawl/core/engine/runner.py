@@ -24,7 +24,7 @@ import anyio
 
 from pawl.core.decision.completion import Completion
 from pawl.core.decision.decide import Done, Halt, Start, Wait, decide
-from pawl.core.engine import plan_records
+from pawl.core.engine import plan_records, preparation
 from pawl.core.engine.active_steps import ActiveSteps
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.engine.concurrent import first_exception
@@ -39,6 +39,7 @@ from pawl.core.engine.run_journal import RunJournal, RunListener
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.engine.state_cache import StateCache
 from pawl.core.engine.step_runner import RECOVERY_STEP, StepRunner
+from pawl.core.engine.worker_skips import WorkerSkips
 from pawl.core.model import run_state
 from pawl.core.model.errors import JournalLost, PawlError, Refused
 from pawl.core.model.events import RunEnded, RunStarted, StepDone, Waiting
@@ -124,6 +125,24 @@ class Runner:
         finally:
             self._lock.release()
 
+    async def prepare(self, stage: preparation.Stage) -> RunEnded:
+        """Perform only the plan's staging steps, with the same locks as `run`, and return the final
+        event. Components that another process left out of service are not restored."""
+        previous = self._lock.acquire()
+        try:
+            state = await self._cluster.observe_all()
+            epochs = {h.name: h.epoch for h in state.hosts if h.reachable}
+            await self._fence.acquire(epochs, 0, previous, self._report_wait)
+            outcome, why = await self._with_steps(
+                lambda steps, _: preparation.prepare(self._run, steps, stage)
+            )
+            ended = RunEnded(outcome=outcome, why=why, **self._journal.stamp())
+            self._journal.append(ended)
+            await self._fence.release()
+            return ended
+        finally:
+            self._lock.release()
+
     async def _with_lock(self, previous: LockRecord) -> RunEnded:
         state = await self._cluster.observe_all()
         initial_view = self._journal.view()
@@ -202,6 +221,7 @@ class Runner:
 
     async def _loop(self, state: ClusterState, steps: StepRunner, watchers: Monitors) -> RunEnded:
         ending = RunFinalizer(self._run, self._executor, steps, self._recovery, watchers)
+        skips = WorkerSkips(self._run)
         # A component may have been stopped after the last observation.
         if hosts := self._recovery.hosts:
             state = await self._tools.observer.refresh(state, *hosts)
@@ -229,6 +249,8 @@ class Runner:
                     await self._recovery.restore(ctx, outages)
                     state = await self._cluster.observe_all(state)
                     continue
+            if not steps.stop_reason() and skips.record(view, state):
+                continue
             now, policy = self._tools.clock.now(), self._tools.config.policy
             decision = decide(self._plan, view, state, now, policy, self._completion)
             match decision:
@@ -279,7 +301,7 @@ class Runner:
         unrecorded = self._completion.update(view, state).unrecorded
         completed = [step_id for step_id in unrecorded if step_id not in self._active.steps]
         for step in self._completion.in_order(completed):
-            note = "Already done."
+            note = "Skipped." if view.skips(step.action) else "Already done."
             self._journal.append(StepDone(step=step.id, note=note, **self._journal.stamp()))
         return (
             run_state.mark_interrupted(self._journal.view(), self._active.steps)

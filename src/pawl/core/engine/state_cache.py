@@ -75,7 +75,7 @@ class StateCache:
         running = self._live.steps.values()
         is_removing_machine = any(isinstance(s.action, MACHINE_REMOVALS) for s in running)
         interval = FULL_INTERVAL_SECONDS if running and not is_removing_machine else idle_interval
-        if anyio.current_time() - self._fully_observed_at >= interval or not state.complete:
+        if anyio.current_time() - self._fully_observed_at >= interval or _is_incomplete(state):
             return await self.observe_all(state)
         hosts = self._live.hosts()
         touched, self._touched = self._touched | hosts, hosts
@@ -89,3 +89,12 @@ class StateCache:
         self.readings.note(self._observed_at, ALL_PARTS, state)
         self._state = state
         return state
+
+
+def _is_incomplete(state: ClusterState) -> bool:
+    """Return whether a source other than a worker could not be read. An unreachable worker can stay
+    down for the whole run, and must not turn every poll into a full observation."""
+    if state.complete:
+        return False
+    workers = {f"host {h.name}" for h in state.hosts if h.roles == ("worker",)}
+    return any(u.source not in workers for u in state.unread)

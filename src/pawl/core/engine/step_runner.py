@@ -20,6 +20,7 @@ import anyio
 import msgspec
 from anyio.abc import TaskGroup
 
+from pawl.core.decision import dead_workers
 from pawl.core.decision.decide import Start
 from pawl.core.drain.state.shared_state import DrainState
 from pawl.core.engine.context import Context, Interrupted
@@ -40,7 +41,7 @@ from pawl.core.model.events import Evidence, Paused, StepDone, StepStarted
 from pawl.core.model.events import StepFailed as StepFailedEvent
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Step
-from pawl.core.model.run_state import RunState
+from pawl.core.model.run_state import RunState, mark_interrupted
 from pawl.core.preflight import invariants
 from pawl.core.scheduling import scheduling
 from pawl.core.scheduling.predict import MAX_CONCURRENT_UPLOADS
@@ -80,10 +81,16 @@ class StepRunner:
             run.tools.kube,
             group,
             busy_nodes=lambda: with_addresses(run.cluster.state, run.live.hosts()),
-            skipped_nodes=lambda: set(run.record.view().quarantined),
+            skipped_nodes=self._skipped_nodes,
             pause=self._pause,
             recovery_seconds=run.tools.config.policy.recovery_timeout,
         )
+
+    def _skipped_nodes(self) -> set[str]:
+        """Return the nodes that the run continues without, for now or for good."""
+        view, policy = self._journal.view(), self._tools.config.policy
+        excluded = dead_workers.exclusion(self._plan, view, self._cluster.state, policy)
+        return {*view.quarantined, *(w.node for w in excluded.workers)}
 
     def _pause(self, why: str) -> None:
         """Pause the run because an invariant is violated, unless the run is already paused."""
@@ -174,7 +181,8 @@ class StepRunner:
         except (Temporary, Unreachable) as error:
             self._record_failure(step, str(error))
         except (StepFailed, ArtifactError, Refused) as error:
-            self._active.failed = self._active.failed or f"{step.id}: {error}"
+            if not await self._has_lost_worker(step):
+                self._active.failed = self._active.failed or f"{step.id}: {error}"
             self._record_failure(step, str(error))
         except PawlError as error:
             self._active.fatal = error  # The process was fenced, or the journal failed.
@@ -189,6 +197,23 @@ class StepRunner:
             self._active.cancelable.pop(step.id, None)
             self._active.window_bound.discard(step.id)
             self._active.over.set()
+
+    async def _has_lost_worker(self, step: Step) -> bool:
+        """Return whether a failed step's worker is gone, and the run can continue without it.
+
+        A worker that is reachable does not count, because the failure may then recur on others.
+        """
+        action, state = step.action, self._cluster.state
+        host = state.host(action.place)
+        if not action.place or (host is not None and host.roles != ("worker",)):
+            return False
+        state = await self._tools.observer.refresh(state, *action.affected_hosts)
+        view = mark_interrupted(self._journal.view(), self._active.steps.keys() - {step.id})
+        return any(
+            dead_workers.needs(step, worker)
+            and not (state.node(worker.node) and (h := state.host(worker.host)) and h.reachable)
+            for worker in dead_workers.lost_workers(self._plan, view, state, self._tools.config)
+        )
 
     def _record_failure(self, step: Step, why: str) -> None:
         try:

@@ -106,11 +106,16 @@ class RunEnded(Event, frozen=True, kw_only=True, tag="run-ended"):
 
 
 class Quarantined(Event, frozen=True, kw_only=True, tag="quarantined"):
-    """A node could not be drained. It stays cordoned at its old version, and the run continues."""
+    """The run continues without a node, which keeps its version.
+
+    If `host` is empty, the node could not be drained and stays cordoned. Otherwise the node was
+    deleted or is unavailable, and the run also skips the steps on that host.
+    """
 
     step: str
     node: str
     why: str
+    host: str = ""
 
 
 class Evidence(Event, frozen=True, kw_only=True, tag="evidence"):

@@ -150,6 +150,8 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     (see `pawl.core.planning.as_planned`)."""
     cordoned: dict[str, bool] = {}
     """For every node, whether it was cordoned when the plan was made."""
+    placement: dict[str, tuple[str, str, str]] = {}
+    """The host, pool and zone of every node."""
     pool_sizes: dict[str, int] = {}
     """The number of machines in each node pool when the plan was made. The plan's final step checks
     that no pool has shrunk."""

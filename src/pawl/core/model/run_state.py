@@ -13,6 +13,7 @@ from typing import assert_never
 import msgspec
 from msgspec.structs import replace
 
+from pawl.core.model.actions.action import Action
 from pawl.core.model.events import (
     Aborted,
     AnyEvent,
@@ -47,6 +48,10 @@ the run."""
 USED_UP = "approval-used-up"
 """The name of the journal entry that invalidates all earlier approvals of a plan. The entry
 contains the plan's digest."""
+LEFT_OUT = "outdated-nodes"
+"""The name of the journal entry that lists the outdated nodes that the plan did not include."""
+STALLED_ROLLOUT = "stalled-kube-proxy-rollout"
+"""The name of the journal entry that lists the NotReady nodes that stall the kube-proxy rollout."""
 UNHEALTHY = "unhealthy-workloads"
 """The name of the journal entry that lists the workloads that were already unhealthy during the
 preflight checks."""
@@ -178,13 +183,18 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     """The hosts that the run removed, or began to remove, from the load balancer and has not
     re-added."""
     quarantined: dict[str, str] = {}
-    """The nodes that stay cordoned at the old version because their drain failed, with the
-    reason."""
+    """The nodes that the run continues without, with the reason."""
+    skipped_hosts: dict[str, str] = {}
+    """The node name of each quarantined worker that was deleted or unavailable, by host name."""
     metric_checks: MetricCheckState | None = None
     """The state of the run's metric checks, or None if they are not running."""
 
     def step(self, step_id: str) -> StepState:
         return self.steps.get(step_id) or StepState(id=step_id)
+
+    def skips(self, action: Action) -> bool:
+        """Return whether the action is for a node or a host that the run continues without."""
+        return action.node in self.quarantined or action.host in self.skipped_hosts
 
     def approved(self, digest: str, name: str) -> bool:
         return (digest, name) in self.approvals
@@ -413,6 +423,8 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
             )
             return replace(view, metric_checks=checks)
         case Quarantined():
+            if event.host:
+                view = replace(view, skipped_hosts={**view.skipped_hosts, event.host: event.node})
             return replace(view, quarantined={**view.quarantined, event.node: event.why})
         case Evidence(name=name, data=data) if name == USED_UP:
             return replace(view, approvals=tuple(a for a in view.approvals if a[0] != data))

@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from pawl.core.model.facts import edits, markers
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Node
-from pawl.core.model.plan import Source
+from pawl.core.model.plan import Plan, Source
+from pawl.core.preflight.excluded_workers import WORKERS_PER_SKIP
 
 ADDRESS = "address"
 """The key under which a plan records the host that holds the Kubernetes API's virtual IP address
@@ -58,3 +59,29 @@ def as_planned(state: ClusterState, source: Source | None) -> ClusterState:
             if n.name in source.cordoned or state.pool_of(n) == CONTROL_PLANE_POOL
         ),
     )
+
+
+def with_lost_workers(state: ClusterState, stored: Plan) -> ClusterState:
+    """Return the cluster state with a stand-in for each worker that the stored plan changes and
+    that has since been deleted or become unavailable.
+
+    A stand-in is a copy of a live worker from the same pool. Stand-ins enlarge their pool, and so
+    its concurrency limit. There are none if more than about one worker in ten is missing.
+    """
+    versions = {s.action.node: s.action.source for s in reversed(stored.steps) if s.action.node}
+    lost = sorted(name for name in versions if state.node(name) is None)
+    if len(lost) > len(state.nodes) // WORKERS_PER_SKIP + 1:
+        return state
+    peers = {state.pool_of(n): n for n in state.nodes if n.name in versions}
+    for name in lost:
+        host, pool, zone = stored.source.placement.get(name, ("", "", ""))
+        peer = peers.get(pool)
+        template = state.host(peer.host) if peer else None
+        if peer is None or template is None or template.roles != ("worker",):
+            continue
+        node = replace(peer, name=name, host=host, zone=zone, kubelet=versions[name])
+        existing = state.host(host)
+        if existing is None or (existing.roles == ("worker",) and state.node_on(host) is None):
+            hosts = (*(h for h in state.hosts if h.name != host), replace(template, name=host))
+            state = replace(state, hosts=hosts, nodes=(*state.nodes, node))
+    return replace(state, nodes=tuple(sorted(state.nodes, key=lambda n: n.name))) if lost else state

@@ -57,6 +57,9 @@ class Draft:
     """How long steps took in earlier runs of this cluster."""
     binaries: tuple[Binaries, ...] = ()
     """The checksums of the binaries to install, if already known."""
+    stored_steps: frozenset[str] = frozenset()
+    """The step IDs of a stored plan that is being verified. Its staging steps are planned again
+    even if `pawl run --prepare` has completed them."""
     graceful_stops: dict[str, GracefulStop] = field(default_factory=dict)
     """The graceful shutdown settings that the plan adds to API server manifests, by host."""
     kubeadm_flags: tuple[str, ...] | None = None
@@ -121,7 +124,7 @@ class Draft:
         if isinstance(action, AddMachine):
             self._assert_name_is_free(action)
         satisfied = (
-            action.is_staged(self.state, self.binaries)
+            step_id not in self.stored_steps and action.is_staged(self.state, self.binaries)
             if isinstance(action, StageBinaries)
             else action.is_complete(self.state)
         )

@@ -117,6 +117,14 @@ def _checksum_differences(stored: Plan, local: Plan, state: ClusterState) -> Ite
     for row in stored.binaries:
         for place in _places(row):
             on_host = state.installed(place.host, place.component).staged.get(place.version)
+            host = state.host(place.host)
+            is_lost = place.host and (
+                host is None or (host.roles == ("worker",) and not host.reachable)
+            )
+            if is_lost and any(
+                r.files == row.files for r in local.binaries if r.version == row.version
+            ):
+                continue  # The worker is gone, and other hosts have the same files.
             if row not in local.binaries and row.files not in (
                 approved_checksums(local.binaries, place),
                 on_host,

@@ -35,7 +35,7 @@ from pawl.core.model.release_notes import URGENT
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import add_ons, kubeadm, restarts
-from pawl.core.planning.as_planned import as_planned, leaders
+from pawl.core.planning.as_planned import as_planned, leaders, with_lost_workers
 from pawl.core.planning.control_plane import plan_control_plane
 from pawl.core.planning.downtime import with_downtime
 from pawl.core.planning.draft import Draft
@@ -43,6 +43,7 @@ from pawl.core.planning.etcd import complete_etcd, plan_etcd
 from pawl.core.planning.nodes import plan_nodes
 from pawl.core.planning.rollback.paths import with_rollback_paths
 from pawl.core.preflight import checks, skew
+from pawl.core.preflight.excluded_workers import exclude, workers_of
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.preflight.pool_sizes import pool_sizes
 from pawl.core.preflight.root_causes import OUTAGES, root_causes
@@ -65,7 +66,7 @@ def plan(
     knowledge: ReleaseData | None = None,
     binaries: Sequence[Binaries] = (),
     experience: DurationHistory | None = None,
-    as_of: Source | None = None,
+    as_of: Plan | None = None,
 ) -> Plan:
     """Return the plan that upgrades the cluster from its current state to the requested versions.
 
@@ -82,13 +83,17 @@ def plan(
         binaries: The checksums of the binaries that may be installed. Without them, the plan only
             names the binaries that it needs.
         experience: Step durations from earlier runs on this cluster.
-        as_of: The source of a stored plan that is being verified. Steps are then ordered as they
-            were when that plan was made.
+        as_of: A stored plan that is being verified. Harmless changes since it was made, such as
+            elections, staged binaries and lost workers, then do not affect the steps.
 
     Raises:
         Refused: No plan is possible. The error lists every blocker from the checks and the planner.
     """
     data = knowledge or default_release_data()
+    excluded = exclude(
+        state, target, config.policy.limits, planned=as_of.source.cordoned if as_of else None
+    )
+    state = excluded.apply(state)
     facts = checks.Facts(
         state=state,
         target=target,
@@ -98,13 +103,15 @@ def plan(
         knowledge=data,
         moves=evidence.moves if evidence else None,
         binaries=tuple(binaries),
+        excluded=excluded,
     )
     findings, used = waiver_model.apply(checks.run(facts), tuple(waivers), iso_date(state.taken_at))
     blockers = [f for f in findings if f.is_blocking]
     for code in (waiver_model.UNSUPPORTED_VERSION, waiver_model.UNKNOWN_TARGET):
         if unsupported := [f.sentence() for f in blockers if f.code == code]:
             raise Refused(unsupported)  # Other findings are incomplete for such a version.
-    state = as_planned(state, as_of)  # only after the checks, which need the live facts
+    if as_of is not None:  # only after the checks, which need the live facts
+        state = as_planned(with_lost_workers(state, as_of), as_of.source)
     draft = Draft(
         state=state,
         target=target,
@@ -117,6 +124,7 @@ def plan(
         node_groups=facts.moves.node_groups if facts.moves else (),
         experience=experience or {},
         binaries=facts.binaries,
+        stored_steps=frozenset(s.id for s in as_of.steps) if as_of else frozenset(),
     )
     if evidence and evidence.kubeadm:
         draft.kubeadm_flags = evidence.kubeadm.extra_args.get("kube-apiserver", ())
@@ -125,6 +133,8 @@ def plan(
     expired_waivers = (
         [f.sentence() for f in findings if f.code == waiver_model.EXPIRED] if blockers else []
     )
+    if excluded.refusal:
+        blockers = _with_skip_refusal(blockers, excluded.refusal, state)
     reasons = (
         [
             waiver_model.format_blocker(f)
@@ -164,6 +174,17 @@ def plan(
                 "Use letters, digits, dots, dashes and underscores."
             ]
         ) from error
+
+
+def _with_skip_refusal(blockers: list[Finding], refusal: str, state: ClusterState) -> list[Finding]:
+    """Add the reason why pawl does not skip unavailable workers to the findings about them."""
+    subjects = {s for w in workers_of(state) for s in (f"host {w.host}", f"node {w.node}")}
+    return [
+        msgspec.structs.replace(f, remedy=f"{f.remedy} {refusal}")
+        if f.code in OUTAGES and f.subject in subjects
+        else f
+        for f in blockers
+    ]
 
 
 def _is_already_reported(problem: str, blockers: Sequence[Finding]) -> bool:
@@ -325,6 +346,7 @@ def source_of(state: ClusterState) -> Source:
         disks={h.name: h.etcd_data for h in state.hosts if h.etcd_data},
         leaders=leaders(state),
         pool_sizes=pool_sizes(state),
+        placement={n.name: (n.host or n.name, state.pool_of(n), n.zone) for n in state.nodes},
         cordoned={n.name: n.unschedulable for n in state.nodes},
     )
 

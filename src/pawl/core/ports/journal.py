@@ -8,6 +8,10 @@ from pawl.core.model.events import AnyEvent, Evidence
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
 
+PREPARATION = "prepare"
+"""The name under which the journal stores the events of `pawl run --prepare`. It is not a run, so
+`Journal.runs` omits it."""
+
 
 class OwnPlans(Protocol):
     """The set of upgrade plans that were created on this machine, each identified by a key. It is

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from pawl.core.model.events import AnyEvent, EffectDone, Quarantined, RunEnded
+from pawl.core.model.events import AnyEvent, EffectDone, Quarantined, RunEnded, decode_evidence
 from pawl.core.model.findings import Severity
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate
+from pawl.core.model.run_state import LEFT_OUT, STALLED_ROLLOUT
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.similar_findings import merge_similar
 from pawl.core.model.version import Minor
@@ -51,8 +52,9 @@ def follow_ups(
     tasks += [
         f"Node {e.node} is still cordoned and was not upgraded. Fix its drain, then plan again."
         for e in events
-        if isinstance(e, Quarantined)
+        if isinstance(e, Quarantined) and not e.host
     ]
+    tasks += _remaining_workers(plan, events)
     if completed:
         tasks += _after_completion(plan, layout)
     effects = [e.effect for e in events if isinstance(e, EffectDone)]
@@ -64,6 +66,26 @@ def follow_ups(
             "Delete them when you no longer need them for a rollback."
         )
     return tuple(tasks)
+
+
+def _remaining_workers(plan: Plan, events: Sequence[AnyEvent]) -> Iterator[str]:
+    """Yield the tasks for the workers that the run skipped or that the plan did not include."""
+    finish = "create a new plan"
+    if plan.target.kubernetes and not plan.is_rollback:
+        finish = f"run `pawl plan {plan.target.options}`"
+    for e in events:
+        if isinstance(e, Quarantined) and e.host:
+            yield f"Node {e.node} was skipped. {e.why} If the node returns, {finish}."
+    for names in decode_evidence(events, LEFT_OUT, list[str])[-1:]:
+        yield (
+            f"This plan did not include {abbreviate(names, 10)}, where an older kubelet runs. To "
+            f"finish the upgrade, {finish}."
+        )
+    for names in decode_evidence(events, STALLED_ROLLOUT, list[str])[-1:]:
+        yield (
+            f"Repair or delete {abbreviate(names, 10)}, so that the kube-proxy rollout continues. "
+            "Check it with `kubectl -n kube-system rollout status daemonset/kube-proxy`."
+        )
 
 
 def _aborted(events: Sequence[AnyEvent]) -> bool:

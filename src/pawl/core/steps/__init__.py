@@ -26,6 +26,7 @@ from pawl.core.steps.abort import resume_provider, revert_all
 from pawl.core.steps.checkpoints import clock_blockers
 from pawl.core.steps.executors import perform
 from pawl.core.steps.recovery import restore_components, uncordon_unchanged_nodes
+from pawl.core.steps.staging import stage_ahead
 
 __all__ = [
     "clock_blockers",
@@ -33,5 +34,6 @@ __all__ = [
     "restore_components",
     "resume_provider",
     "revert_all",
+    "stage_ahead",
     "uncordon_unchanged_nodes",
 ]

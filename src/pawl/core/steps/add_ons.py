@@ -6,11 +6,17 @@ from pawl.core.engine.context import Context
 from pawl.core.model.actions import InstallAddOn, SetAddOnImages, UpgradeAddOns
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.errors import StepFailed
-from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, name_of, release_of
+from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS, name_of, release_of
 from pawl.core.model.facts.workloads import AddOn
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.run_state import STALLED_ROLLOUT
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.steps import component, staging
 from pawl.core.steps.executors import performs
+
+
+class RolloutStalled(StepFailed):
+    """An add-on's rolling update makes no progress."""
 
 
 @performs(UpgradeAddOns)
@@ -33,11 +39,29 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
     for name in managed.values():
         async with ctx.effect("kubeadm-upgrade", f"{host} {name} {version}") as epoch:
             await kubeadm.upgrade(host, name, release, epoch)
+    note = ""
     for workload in reversed(managed):
-        await _wait_for_rollout(ctx, workload)
+        try:
+            await _wait_for_rollout(ctx, workload)
+        except RolloutStalled:
+            # The pod on a dead node never terminates, and counts against the DaemonSet's
+            # maxUnavailable (kubernetes/kubernetes, pkg/controller/daemon/update.go).
+            dead = _excluded_dead_nodes(ctx)
+            if workload != KUBE_PROXY or not dead:
+                raise
+            ctx.evidence(STALLED_ROLLOUT, dead)
+            note = (
+                f" The kube-proxy rollout is stalled until {abbreviate(dead)} is Ready or deleted."
+            )
     if not managed:
         return "this cluster no longer has a kube-proxy or CoreDNS that kubeadm manages."
-    return f"upgraded {' and '.join(sorted(managed.values()))} with kubeadm {version}."
+    return f"upgraded {' and '.join(sorted(managed.values()))} with kubeadm {version}.{note}"
+
+
+def _excluded_dead_nodes(ctx: Context) -> list[str]:
+    """Return the NotReady nodes that the run continues without."""
+    nodes = (ctx.state.node(w.node) for w in ctx.exclusion().unavailable)
+    return [node.name for node in nodes if node and not node.ready]
 
 
 @performs(SetAddOnImages)
@@ -108,7 +132,7 @@ async def _read(ctx: Context, workload: str) -> AddOn:
 async def _wait_for_rollout(ctx: Context, workload: str) -> None:
     """Wait until the workload's rollout is complete.
 
-    Raises `StepFailed` if no new pod becomes available for `timeouts.daemonsets_ready` seconds.
+    Raises `RolloutStalled` if no new pod becomes available for `timeouts.daemonsets_ready` seconds.
     """
 
     async def blocker() -> str | None:
@@ -120,7 +144,7 @@ async def _wait_for_rollout(ctx: Context, workload: str) -> None:
         if reason == previous:
             namespace, kind, name = workload.split("/")
             await ctx.observe_all()
-            raise StepFailed(
+            raise RolloutStalled(
                 f"{reason}, with no progress for {seconds:.0f} s. Check `kubectl -n {namespace} "
                 f"describe {kind.lower()}/{name}`, then run `pawl resume`. {ctx.rollback_advice()}"
             )

@@ -10,7 +10,7 @@ from pawl.core.model.actions import StageBinaries
 from pawl.core.model.actions.action import Action
 from pawl.core.model.binaries import HostComponent, approved_checksums, contains_files
 from pawl.core.model.errors import StepFailed
-from pawl.core.model.facts.cluster import FileChecksums
+from pawl.core.model.facts.cluster import ClusterState, FileChecksums
 
 STARTUP_SECONDS = 60.0
 """The timeout for all components on a new machine to start."""
@@ -87,17 +87,17 @@ async def verify_new_machine(ctx: Context, action: Action) -> None:
             )
 
 
-async def all_mismatches(ctx: Context, quarantined: set[str]) -> list[str]:
+async def all_mismatches(ctx: Context, state: ClusterState) -> list[str]:
     """Return an error message for each component whose running binary does not have the checksum of
     the final version that the upgrade plan installs.
 
-    The nodes in `quarantined` are skipped.
+    Only the hosts in `state` are checked, except for the nodes that the run has skipped.
     """
     last: dict[tuple[str, str], HostComponent] = {}
     for action in (s.action for s in ctx.plan.steps):
-        if action.node not in quarantined and not isinstance(action, StageBinaries):
+        if not isinstance(action, StageBinaries) and not ctx.skips(action):
             last.update({(p.host, p.component): p for p in action.installs(ctx.state)})
-    by_host: dict[str, list[HostComponent]] = {host.name: [] for host in ctx.state.hosts}
+    by_host: dict[str, list[HostComponent]] = {host.name: [] for host in state.hosts}
     for place in last.values():
         by_host.get(place.host, []).append(place)
     found = await gather(partial(_host_mismatches, ctx), by_host.values())

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from pawl.core.decision import gate_condition
+from pawl.core.decision import dead_workers, gate_condition
 from pawl.core.drain.execution import surge, temporary_changes
 from pawl.core.drain.planning.forecast import (
     DrainForecast,
@@ -34,7 +34,7 @@ from pawl.core.model.facts.cluster import ClusterState, Installed
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import abbreviate, counted
-from pawl.core.model.run_state import UNHEALTHY, RunState
+from pawl.core.model.run_state import LEFT_OUT, UNHEALTHY, RunState
 from pawl.core.model.settings.config import Config
 from pawl.core.model.similar_findings import describe_unread
 from pawl.core.model.version import Version
@@ -104,6 +104,7 @@ def clock_blockers(plan: Plan, view: RunState, state: ClusterState, config: Conf
     pending = (isinstance(s.action, Preflight) and not view.step(s.id).done for s in plan.steps)
     if view.aborted or not any(pending):
         return []
+    state = dead_workers.exclusion(plan, view, state, config.policy).apply(state)
     facts = checks.Facts(state=state, target=plan.target, config=config)
     return [f.sentence() for f in _unwaived_blockers(plan, hosts.clocks(facts))]
 
@@ -124,14 +125,18 @@ async def _run_preflight_checks(ctx: Context) -> tuple[list[str], bool, str]:
         The reasons that block the run, whether all of them may resolve on their own, and the step's
             note for the case that there are none.
     """
-    state = await ctx.observe_all()
+    await ctx.observe_all()
+    excluded, config = ctx.exclusion(), ctx.tools.config
+    state = excluded.apply(ctx.state)
     unread = [u for u in state.unread if not interrupted.explained(u, state, ctx.plan.target)]
     if unread:
         details = describe_unread(unread)
         raise Temporary(f"cannot start, because some sources could not be read: {details}", 5.0)
     moves = await _forecast(ctx, state)
     findings = checks.run(
-        checks.Facts(state=state, target=ctx.plan.target, config=ctx.tools.config, moves=moves)
+        checks.Facts(
+            state=state, target=ctx.plan.target, config=config, moves=moves, excluded=excluded
+        )
     )
     blockers = _unwaived_blockers(ctx.plan, findings)
     expired = waivers.expiry_errors(ctx.plan.waivers, iso_date(ctx.tools.clock.now()))
@@ -246,7 +251,8 @@ async def soak(action: Soak, ctx: Context) -> str:
             if regressions
             else min(CHECK_INTERVAL_SECONDS, remaining if remaining > 0 else CHECK_INTERVAL_SECONDS)
         )
-        state = await ctx.observe(*hosts)
+        await ctx.observe(*hosts)
+        state = ctx.exclusion().apply(ctx.state)
         regressions = _regressions(state, baseline)
         lasting = _regressions(_without_rebooted(state, baseline), baseline)
         healthy_at = healthy_at if regressions else ctx.now()
@@ -368,22 +374,24 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
 
 
 def _late_nodes_note(ctx: Context) -> str:
-    """Return a message about the nodes that joined the cluster during the upgrade with an older
-    kubelet, or "" if there are none."""
+    """Record the nodes with an older kubelet that the plan did not include, and return a message
+    about them, or "" if there are none."""
     target, state = ctx.plan.target, ctx.state
-    pending = () if ctx.plan.is_rollback else nodes_to_drain(state, target)
+    pending = {*(() if ctx.plan.is_rollback else nodes_to_drain(state, target))} - ctx.quarantined
     old = [
         n.name
         for n in state.nodes
-        if n.name in {*pending} - ctx.quarantined
+        if n.name in pending
         and n.kubelet
         and Version.parse(n.kubelet) < Version.parse(target.kubernetes)
     ]
-    note = (
-        f" An older kubelet runs on {abbreviate(old)}, which joined during the run. Create a new "
-        "plan."
+    if not old:
+        return ""
+    ctx.evidence(LEFT_OUT, old)
+    return (
+        f" An older kubelet runs on {abbreviate(old)}, which this plan did not include. To finish "
+        f"the upgrade, run `pawl plan {target.options}`."
     )
-    return note if old else ""
 
 
 def _persistent_steps(plan: Plan) -> list[Step]:
@@ -401,7 +409,8 @@ def _persistent_steps(plan: Plan) -> list[Step]:
 
 
 async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | None:
-    state = await ctx.observe_all()
+    await ctx.observe_all()
+    state = ctx.exclusion().apply(ctx.state)
     if not state.complete:
         details = describe_unread(state.unread)
         raise Temporary(
@@ -411,14 +420,14 @@ async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | No
     incomplete = [
         s.id
         for s in _persistent_steps(ctx.plan)
-        if s.action.node not in quarantined and s.action.is_complete(state) is False
+        if s.action.is_complete(state) is False and not ctx.skips(s.action)
     ]
     if incomplete:
         return (
             f"these steps are incomplete: {', '.join(incomplete)}. Check them, then run `pawl "
             "resume`."
         )
-    if shrunken := shrinkage_blocker(ctx.plan, state):
+    if shrunken := shrinkage_blocker(ctx.plan, ctx.state):
         return shrunken
     marked = [
         n.name
@@ -435,7 +444,7 @@ async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | No
     if changes := await ownership.temporary_changes(ctx):
         changed = ", ".join(x.name for x in changes)
         return f"{changed} still has a temporary change. Run `pawl resume` to revert it."
-    if mismatches := await binaries.all_mismatches(ctx, quarantined):
+    if mismatches := await binaries.all_mismatches(ctx, state):
         return " ".join(mismatches)
     drained = [b.name for b in state.balancer if b.admin != "ready"]
     if drained:

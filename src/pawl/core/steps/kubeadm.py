@@ -11,9 +11,9 @@ from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Context
 from pawl.core.model.actions import StageBinaries, StageImages, UpdateKubeadmConfig
 from pawl.core.model.binaries import HostComponent
-from pawl.core.model.errors import StepFailed
+from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.images import short_name
-from pawl.core.model.plural import counted
+from pawl.core.model.plural import abbreviate, counted
 from pawl.core.steps import staging
 from pawl.core.steps.executors import performs
 
@@ -49,17 +49,25 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
         ):
             static_pods[step.host] += step.installs(ctx.state)
     limit = anyio.Semaphore(PARALLEL_HOSTS)
+    unreachable: list[str] = []
 
     async def stage(host: str) -> None:
         async with limit:
-            for image in images[host]:
-                await kubeadm.pull_image(host, image)
+            try:
+                for image in images[host]:
+                    await kubeadm.pull_image(host, image)
+            except Unreachable:
+                if ctx.state.api_server(host) is not None:
+                    raise
+                unreachable.append(host)  # If the worker returns, its kubelet pulls the images.
             for place in static_pods[host]:
                 await staging.stage(ctx, place)
 
     hosts = sorted({*images, *static_pods})
     await gather(stage, hosts)
-    return f"the images for Kubernetes {action.target} are on {counted(len(hosts), 'host')}."
+    staged = counted(len(hosts) - len(unreachable), "host")
+    skipped = f" Skipped as unreachable: {abbreviate(sorted(unreachable))}." if unreachable else ""
+    return f"the images for Kubernetes {action.target} are on {staged}.{skipped}"
 
 
 @performs(UpdateKubeadmConfig)

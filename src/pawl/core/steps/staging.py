@@ -17,7 +17,7 @@ from pawl.core.model.settings.layout import CONTAINERD, WORKER
 from pawl.core.model.version import Version
 from pawl.core.ports.hosts import StagedFile
 from pawl.core.steps import binaries
-from pawl.core.steps.executors import performs
+from pawl.core.steps.executors import perform, performs
 from pawl.core.steps.reachability import wait_for_host
 
 API_SERVER = "kube-apiserver"
@@ -72,6 +72,19 @@ def rejection(place: HostComponent, errors: Sequence[str]) -> str:
         f"{place.component} {place.version} does not accept the {settings} in use on {place.host}: "
         f"{' '.join(dict.fromkeys(errors))} Fix them on that host, then run `pawl resume`."
     )
+
+
+async def stage_ahead(ctx: Context) -> str:
+    """Perform a staging step before the run starts.
+
+    The flags are checked only during the run, because earlier steps of the plan may change them.
+    """
+    action = ctx.step.action
+    if not isinstance(action, StageBinaries):
+        return await perform(action, ctx)
+    (place,) = action.installs(ctx.state)
+    await _stage_rollback(ctx, await stage(ctx, place), place)
+    return f"{action.component} {action.version} is staged on {action.host}."
 
 
 async def _stage_rollback(ctx: Context, host: Host, place: HostComponent) -> None:

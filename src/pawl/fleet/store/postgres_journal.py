@@ -15,6 +15,7 @@ import msgspec
 from pawl.core.adapters.store import entries
 from pawl.core.model.events import AnyEvent, Evidence
 from pawl.core.model.plan import Plan
+from pawl.core.ports.journal import PREPARATION
 from pawl.fleet.store.postgres import Database, advisory_lock_key
 
 
@@ -81,7 +82,7 @@ class PostgresJournal:
             "(SELECT min(id) FROM pawl.events e WHERE cluster = %s AND e.run = known.run) DESC",
             *3 * [self._cluster],
         )
-        return tuple(run for (run,) in rows)
+        return tuple(run for (run,) in rows if run != PREPARATION)
 
     def evidence(self, name: str) -> tuple[Evidence, ...]:
         rows = self._database.execute(

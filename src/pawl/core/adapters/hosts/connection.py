@@ -27,6 +27,7 @@ import asyncssh
 
 from pawl.core.adapters.call_log import READ, describe_command, logged
 from pawl.core.adapters.deadlines import root_cause
+from pawl.core.adapters.hosts.api_workers import IDENTITY_SCRIPT, identity_mismatch
 from pawl.core.adapters.hosts.inventory import Inventory
 from pawl.core.adapters.hosts.login import LOGIN_SECONDS, jump_host, log_in
 from pawl.core.adapters.hosts.persistent_shell import PersistentShell, ShellExited
@@ -40,6 +41,7 @@ from pawl.core.adapters.hosts.remote_output import (
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.cluster import NOT_ROOT
 from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.machines import ApiWorker
 from pawl.core.model.text import single_line
 
 SESSION_RETRY_SECONDS = 0.05
@@ -199,7 +201,7 @@ class Connections:
         The tunnel goes through the host that has the address, or else through the jump host.
         Returns 0 if there is neither.
         """
-        name = next((h.name for h in self.inventory.all() if h.address == address), "")
+        name = next((h.name for h in self.inventory.listed() if h.address == address), "")
         if name:
             async with self._use(name, timeout) as connection:
                 return await self._forwarded(connection, address, port)
@@ -342,6 +344,8 @@ class Connections:
             try:
                 await self._check_login_shell(name, connection)
                 await self._check_sudo(name, connection)
+                if isinstance(host, ApiWorker):
+                    await self._check_identity(host, connection)
             except BaseException:
                 connection.abort()
                 raise
@@ -395,6 +399,19 @@ class Connections:
             f"without a password or a terminal; add `{user} ALL=(root) NOPASSWD: ALL` and "
             f"`Defaults:{user} !requiretty` to /etc/sudoers.d/pawl"
         )
+
+    async def _check_identity(
+        self, worker: ApiWorker, connection: asyncssh.SSHClientConnection
+    ) -> None:
+        """Raise `Unreachable` unless the host at a node's reported address is that node."""
+        argv = ["/bin/sh", "-c", IDENTITY_SCRIPT, "sh", *worker.identity_files]
+        process = await self._start_process(worker.name, connection, argv)
+        out, _ = await read_output(worker.name, process, CHUNK_BYTES)
+        if reason := identity_mismatch(worker, out):
+            raise Unreachable(
+                f"node {worker.name} reports the address {worker.address}, but pawl does not use "
+                f"that host, because {reason}; if it is the right host, add it under `hosts`"
+            )
 
     @contextmanager
     def _track_use(self, name: str, connection: asyncssh.SSHClientConnection) -> Iterator[None]:

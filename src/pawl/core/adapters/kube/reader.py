@@ -24,7 +24,7 @@ from pawl.core.drain.inventory.owners import is_custom, top_level_owner
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ClusterState, Node, Unread
 from pawl.core.model.facts.workloads import AddOn, DisruptionBudget, Webhook, Workload
-from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.machines import ApiWorker, HostConfig
 from pawl.core.model.version import parse_reported_version
 from pawl.core.ports.lease import LEASES
 from pawl.core.ports.shared_call import SharedCall
@@ -210,7 +210,7 @@ def hosts_of(nodes: Sequence[NodePart], hosts: Sequence[HostConfig]) -> dict[str
     worker role, or the host and the node both belong to the control plane.
     """
     by_name = {h.node_name: h.name for h in hosts}
-    by_address = {h.address: h for h in hosts}
+    by_address = {h.address: h for h in hosts if not isinstance(h, ApiWorker)}
 
     def claimed(node: NodePart) -> str:
         candidates = (by_address.get(a.address) for a in node.status.addresses or ())

@@ -8,7 +8,7 @@ from pawl.core.adapters.kube.apiserver import advertised_api_servers
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.port import ApiKube
 from pawl.core.drain.inventory.api_objects import NodePart
-from pawl.core.model.endpoints import is_host, with_port
+from pawl.core.model.endpoints import with_port
 from pawl.core.model.facts.survey import ApiSurvey, SurveyedNode
 
 
@@ -36,12 +36,10 @@ def control_plane_endpoint(kubeadm: str) -> str:
 
 
 def _node(node: NodePart) -> SurveyedNode:
-    addresses = reversed(node.status.addresses or ())  # set by the kubelet and not validated
-    by_type = {a.type: a.address for a in addresses if is_host(a.address)}
     labels, annotations = node.metadata.labels or {}, node.metadata.annotations or {}
     return SurveyedNode(
         name=node.metadata.name,
-        address=by_type.get("InternalIP") or by_type.get("ExternalIP") or node.metadata.name,
+        address=node.address,
         control_plane=node.control_plane,
         kubelet=node.status.node_info.kubelet,
         os_image=node.status.node_info.os_image,

@@ -15,12 +15,15 @@ from typing import TypeVar
 import msgspec
 
 from pawl.core.adapters.etcd.reader import EtcdReader
+from pawl.core.adapters.hosts.api_workers import api_workers
 from pawl.core.adapters.hosts.inventory import Inventory
 from pawl.core.adapters.hosts.reader import HostReader
 from pawl.core.adapters.kube.apiserver import api_server_url, read_api_server, unlisted_api_servers
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.reader import KubeFacts, KubeReader
 from pawl.core.adapters.observer.controllers import controllers_of, leaders_in
+from pawl.core.drain.inventory.api_objects import NodePart
+from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.add_ons import add_on_workloads
 from pawl.core.model.facts.cluster import (
@@ -81,6 +84,8 @@ class LiveObserver:
         taken_at = self._clock.now()
         failures: list[Unread] = []
         machines = await self._machines(failures)
+        if self._config.workers.from_api:
+            await self._read_source("nodes", self._read_workers(), None, failures)
         inventory = self._inventory.all()
         before = {h.name: h for h in known.hosts} if known is not None else {}
         control_plane_count = len(self._inventory.with_role("control-plane"))
@@ -168,6 +173,15 @@ class LiveObserver:
 
     async def _machines(self, failures: list[Unread]) -> tuple[Machine, ...]:
         return await self._read_source("machines", self._inventory.refresh(), (), failures)
+
+    async def _read_workers(self) -> None:
+        """Update the inventory from the Node objects. If they cannot be read, it keeps the workers
+        of the previous observation."""
+        nodes, config = await self._client.list_all(PATHS["Node"], NodePart), self._config
+        listed = self._inventory.listed()
+        self._inventory.set_workers(
+            api_workers(nodes, listed, config.workers.pool_label, config.layout)
+        )
 
     async def _read_balancer(self, failures: list[Unread]) -> tuple[BalancerMember, ...]:
         if self._balancer is None:

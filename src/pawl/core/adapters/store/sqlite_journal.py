@@ -22,6 +22,7 @@ from pawl.core.adapters.store.entries import JOURNAL_FAILURE_ADVICE, validate_di
 from pawl.core.model.errors import JournalLost
 from pawl.core.model.events import AnyEvent, Evidence
 from pawl.core.model.plan import Plan
+from pawl.core.ports.journal import PREPARATION
 
 SCHEMA_VERSION = 1
 BUSY_SECONDS = 60.0
@@ -125,7 +126,8 @@ class SqliteJournal:
 
     def runs(self) -> tuple[str, ...]:
         with self._translate_errors("read"):
-            return tuple(run for (run,) in self._db.execute(_RUNS_QUERY).fetchall())
+            rows = self._db.execute(_RUNS_QUERY).fetchall()
+        return tuple(run for (run,) in rows if run != PREPARATION)
 
     def evidence(self, name: str) -> tuple[Evidence, ...]:
         with self._translate_errors("read"):

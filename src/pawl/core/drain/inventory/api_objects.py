@@ -20,6 +20,7 @@ from pawl.core.drain.inventory.api_common import (
 from pawl.core.drain.inventory.api_pods import HostPathPart, TemplatePart
 from pawl.core.drain.inventory.facts import CONTROL_PLANE
 from pawl.core.drain.inventory.quantity import Quantity
+from pawl.core.model.endpoints import is_host
 from pawl.core.model.facts.cluster import Taint, UnmanagedNodeKind
 
 
@@ -395,6 +396,14 @@ class NodePart(ApiStruct, frozen=True, kw_only=True):
     def control_plane(self) -> bool:
         """Whether the node has a control plane label, which a kubelet is not allowed to set."""
         return any(label in (self.metadata.labels or {}) for label in CONTROL_PLANE)
+
+    @property
+    def address(self) -> str:
+        """The node's first internal or else external address, or its name if it has none. The
+        kubelet sets the addresses, and the API does not validate them."""
+        addresses = reversed(self.status.addresses or ())
+        by_type = {a.type: a.address for a in addresses if is_host(a.address)}
+        return by_type.get("InternalIP") or by_type.get("ExternalIP") or self.metadata.name
 
     @property
     def special_type(self) -> UnmanagedNodeKind:

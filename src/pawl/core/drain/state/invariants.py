@@ -142,11 +142,13 @@ class DrainInvariants:
             self._group.start_soon(self._confirm_not_ready, node.name, since)
 
     async def _confirm_not_ready(self, node: str, since: float) -> None:
-        """Pause the run because a node became NotReady, unless the node is deleted or recovers in
-        time, for example after a reboot."""
+        """Pause the run because a node became NotReady, unless the node is deleted, recovers in
+        time, or is one that the run can continue without."""
         await anyio.sleep(self._recovery_seconds)
         if self._not_ready_since.get(node) == since:
             del self._not_ready_since[node]  # The operator checks the node before resuming.
+            if node in self._skipped_nodes():
+                return
             self._pause(f"Node {node} is no longer Ready. Check the node, then run `pawl resume`.")
 
     def _check_placement(self, pod: Pod) -> None:

@@ -20,7 +20,7 @@ from pawl.core.model.settings.gitops import GitopsConfig
 from pawl.core.model.settings.hooks import HookConfig
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
-from pawl.core.model.settings.machines import HostConfig, MachinesConfig, Role
+from pawl.core.model.settings.machines import HostConfig, MachinesConfig, Role, WorkersConfig
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.model.settings.policy import BackupConfig, PolicyConfig
 from pawl.core.model.settings.probes import ProbesConfig
@@ -77,11 +77,12 @@ class Config(Section, frozen=True, kw_only=True):
     with this name. If several clusters share a host, the name distinguishes their files on that
     host."""
     hosts: tuple[HostConfig, ...]
-    """All hosts of the cluster."""
+    """The hosts of the cluster. With `workers.from_api`, workers can be omitted."""
     ssh: SshConfig
     etcd: EtcdConfig
     api: ApiConfig
     load_balancer: LoadBalancerConfig | None = None
+    workers: WorkersConfig = field(default_factory=WorkersConfig)
     machines: MachinesConfig = field(default_factory=MachinesConfig)
     aws: AwsConfig = field(default_factory=AwsConfig)
     layout: LayoutConfig = field(default_factory=LayoutConfig)

@@ -72,3 +72,28 @@ class HostConfig(Section, frozen=True, kw_only=True):
     @property
     def node_name(self) -> str:
         return self.node or self.name
+
+
+class WorkersConfig(Section, frozen=True, kw_only=True):
+    """Workers that are not listed in `hosts`. See docs/how-to/changing-workers.md."""
+
+    from_api: bool = False
+    """Read the workers from the cluster's Node objects. Their SSH host keys must be in
+    `ssh.known_hosts`. An entry in `hosts` takes precedence."""
+    pool_label: str = ""
+    """Node label whose value is the pool of a worker that is read from the API. Workers without the
+    label are in the pool `default`."""
+
+
+class ApiWorker(HostConfig, frozen=True, kw_only=True):
+    """A worker that is known only from its Node object, so that its address is untrusted.
+
+    Attributes:
+        machine_id: The machine ID that its kubelet reports.
+        is_ambiguous: Whether another node claims the same identity.
+        identity_files: The arguments of the script that identifies the host.
+    """
+
+    machine_id: str
+    is_ambiguous: bool
+    identity_files: tuple[str, ...]

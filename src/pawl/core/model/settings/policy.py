@@ -140,7 +140,8 @@ class LimitConfig(Section, frozen=True, kw_only=True):
     max_quarantined: Annotated[int, Meta(ge=0)] = 0
     """Maximum number of nodes that may be left cordoned on the old version because they could not
     be drained. pawl reports each skipped node and continues. If the limit is exceeded, the run
-    pauses."""
+    pauses. This is also the number of unavailable workers that pawl skips, if it is higher than the
+    default of one worker in ten (at most ten)."""
 
     def for_pool(self, pool: str, setting: LimitSetting) -> int | str:
         """Return the pool's own value of a concurrency limit, or else the value for all pools."""

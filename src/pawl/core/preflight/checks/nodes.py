@@ -39,6 +39,19 @@ def ready(facts: Facts) -> Iterator[Finding]:
             )
 
 
+@check(N016="an unavailable worker is skipped")
+def skipped_workers(facts: Facts) -> Iterator[Finding]:
+    """Report the unavailable workers that the plan leaves out."""
+    for worker in facts.excluded.unavailable:
+        yield finding(
+            "N016",
+            f"node {worker.node}",
+            f"{worker.problem}, so this plan leaves it out.",
+            "Find the cause with `pawl status`. After the repair, a new plan upgrades the node.",
+            warn=True,
+        )
+
+
 @check(N002="a node was cordoned outside pawl")
 def cordoned(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
@@ -159,8 +172,8 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
                 "N009",
                 f"node {name}",
                 "does not match any host in pawl.yaml, so its kubelet cannot be upgraded.",
-                "Add its host under `hosts`, and set `node` if the names differ. If the host no "
-                "longer exists, delete the node.",
+                "Set workers.from_api, or add its host under `hosts` and set `node` if the names "
+                "differ. If the host no longer exists, delete the node.",
             )
 
 

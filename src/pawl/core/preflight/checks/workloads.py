@@ -183,7 +183,7 @@ def workloads(facts: Facts) -> Iterator[Finding]:
         return key in moves.down and key not in moves.node_bound  # PAWL-W121 reports the latter
 
     # A node that is not Ready explains missing add-on pods, and PAWL-N001 reports it.
-    nodes_ready = all(n.ready for n in facts.state.nodes)
+    nodes_ready = all(n.ready for n in facts.state.nodes) and not facts.excluded.unavailable
     draining = any(
         interrupted.is_node_interrupted(n, facts.state) or markers.has_upgrade_taint(n)
         for n in facts.state.nodes

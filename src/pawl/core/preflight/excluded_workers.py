@@ -1,0 +1,139 @@
+"""Selects the workers that a plan or a run leaves out, so that they do not block the other nodes.
+
+A worker is left out if it is not part of the plan, or if it is one of a few unavailable workers.
+Its version must also be within the skew policy of the target, because it can return at any time.
+The checks and the planner then see a cluster state without that worker.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Target
+from pawl.core.model.plural import abbreviate, counted
+from pawl.core.model.settings.policy import LimitConfig
+from pawl.core.model.version import minor_of
+from pawl.core.preflight import interrupted, skew
+
+WORKERS_PER_SKIP, MAX_SKIPPED = 10, 10
+"""By default, one worker in ten may be unavailable, but no more than ten. More failures suggest a
+common cause, and a smaller cluster is unlikely to have the spare capacity for a drain."""
+
+
+class Worker(Struct, frozen=True, kw_only=True):
+    """A worker, by the names of its node and its host.
+
+    Attributes:
+        problem: Why the worker is unavailable, such as "is not Ready", or "" if it is available.
+        versions: The versions of its kubelet and kube-proxy, as far as they are known.
+    """
+
+    node: str
+    host: str
+    problem: str = ""
+    versions: tuple[str, ...] = ()
+
+
+class Exclusion(Struct, frozen=True, kw_only=True):
+    """The workers that are left out. `refusal` explains why unavailable workers are not."""
+
+    workers: tuple[Worker, ...] = ()
+    refusal: str = ""
+
+    @property
+    def unavailable(self) -> tuple[Worker, ...]:
+        return tuple(w for w in self.workers if w.problem)
+
+    def apply(self, state: ClusterState) -> ClusterState:
+        """Return the cluster state without these workers and their read errors."""
+        if not self.workers:
+            return state
+        nodes, hosts = {w.node for w in self.workers}, {w.host for w in self.workers}
+        sources = {f"host {name}" for name in hosts}
+        return replace(
+            state,
+            nodes=tuple(n for n in state.nodes if n.name not in nodes),
+            hosts=tuple(h for h in state.hosts if h.name not in hosts),
+            machines=tuple(m for m in state.machines if m.name not in hosts),
+            unread=tuple(u for u in state.unread if u.source not in sources),
+        )
+
+
+def workers_of(state: ClusterState) -> list[Worker]:
+    """Return the nodes whose host is unknown or has only the worker role."""
+    hosts = {h.name: h for h in state.hosts}
+    found = []
+    for node in state.nodes:
+        name, problem = node.host or node.name, ""
+        if (host := hosts.get(name)) and host.roles != ("worker",):
+            continue
+        if host and not host.reachable:
+            problem = "is unreachable over SSH"
+        elif not node.ready and not interrupted.is_node_interrupted(node, state):
+            problem = "is not Ready"
+        versions = tuple(filter(None, (node.kubelet, node.kube_proxy)))
+        found.append(Worker(node=node.name, host=name, problem=problem, versions=versions))
+    return found
+
+
+def exclude(
+    state: ClusterState,
+    target: Target,
+    limits: LimitConfig,
+    *,
+    planned: Collection[str] | None = None,
+    busy: Collection[str] = (),
+    changed: Collection[str] = (),
+) -> Exclusion:
+    """Return the workers to leave out of an upgrade to `target`.
+
+    Args:
+        planned: The names of the nodes and hosts that the plan covers, or None while planning.
+        busy: The nodes and hosts that running steps need. They are never left out.
+        changed: The nodes that the run has changed. Only one of them may be unavailable, because a
+            second one suggests that the upgrade is the cause.
+    """
+    if any(u.source == "nodes" for u in state.unread):
+        return Exclusion()
+    workers = workers_of(state)
+    idle = [w for w in workers if w.node not in busy and w.host not in busy]
+    unplanned = {w.node for w in idle if planned is not None and w.node not in planned}
+    down = [w for w in idle if w.problem and w.node not in unplanned]
+    others = [w for w in idle if w.node in unplanned and _is_within_skew(w, target)]
+    with_node = {w.host for w in workers}
+    others += [
+        Worker(node=h.name, host=h.name, problem="is unreachable over SSH and has no Node object")
+        for h in state.hosts
+        if h.roles == ("worker",) and not h.reachable and h.name not in with_node
+        if h.name not in busy and state.node(h.name) is None
+        # A machine without a node may be one that pawl is creating or removing.
+        if state.machine(h.name) is None or (planned is not None and h.name not in planned)
+    ]
+    limit = max(limits.max_quarantined, min(len(workers) // WORKERS_PER_SKIP, MAX_SKIPPED))
+    suspects = [w.node for w in down if w.node in changed]
+    refusal = ""
+    if skewed := [w.node for w in down if not _is_within_skew(w, target)]:
+        refusal = f"The version of {abbreviate(skewed)} would violate the version skew policy."
+    elif len(down) > limit:
+        refusal = (
+            f"{counted(len(down), 'worker', 'are')} unavailable, and pawl skips at most {limit} in "
+            f"this cluster. To skip more, set policy.limits.max_quarantined to {len(down)}."
+        )
+    elif len(suspects) > max(1, limits.max_quarantined):
+        refusal = f"{abbreviate(suspects)} became unavailable after this run changed them."
+    return Exclusion(workers=(*others, *(() if refusal else down)), refusal=refusal)
+
+
+def _is_within_skew(worker: Worker, target: Target) -> bool:
+    """Return whether the worker may keep its version with API servers at the target version."""
+    goal = minor_of(target.kubernetes)
+    return goal is None or all(
+        minor is not None
+        and minor.major == goal.major
+        and 0 <= goal - minor <= skew.max_node_skew(minor)
+        for minor in map(minor_of, worker.versions)
+    )

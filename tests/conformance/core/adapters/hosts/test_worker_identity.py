@@ -1,0 +1,75 @@
+"""pawl runs no command on a host that does not confirm the identity of a worker from the API."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.core.adapters.hosts import Connections, Inventory
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.machines import ApiWorker
+from support.sshd import MOUNT_POINT, sshd
+
+
+@pytest.fixture
+def ssh(tmp_path: Path) -> Iterator[SshConfig]:
+    with sshd(tmp_path) as config:
+        yield config
+
+
+def local_worker(**changes: object) -> ApiWorker:
+    """Return a worker that describes the machine on which the tests run."""
+    files = (Path("/etc/machine-id"), Path("/var/lib/dbus/machine-id"))
+    worker = ApiWorker(
+        name=socket.gethostname().lower(),
+        address="127.0.0.1",
+        roles=("worker",),
+        machine_id=next((f.read_text().strip() for f in files if f.exists()), ""),
+        is_ambiguous=False,
+        identity_files=(f"{MOUNT_POINT}/kubelet.env", f"{MOUNT_POINT}/kube-apiserver.yaml"),
+    )
+    return replace(worker, **changes)
+
+
+async def touch(ssh: SshConfig, worker: ApiWorker) -> None:
+    inventory = Inventory(())
+    inventory.set_workers([worker])
+    connections = Connections(ssh, inventory, login_timeout=60.0)
+    try:
+        await connections.run(worker.name, ["touch", f"{MOUNT_POINT}/changed"], timeout=60.0)
+    finally:
+        await connections.aclose()
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("changes", [{}, {"name": "renamed"}])
+async def test_host_that_confirms_the_nodes_identity_is_used(
+    ssh: SshConfig, tmp_path: Path, changes: dict[str, str]
+) -> None:
+    (tmp_path / "kubelet.env").write_text('ARGS="--v=2 --hostname-override=renamed --x=1"\n')
+    await touch(ssh, local_worker(**changes))
+    assert (tmp_path / "changed").exists()
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize(
+    ("changes", "file", "error"),
+    [
+        ({"name": "evil"}, "", "neither its hostname"),
+        ({"machine_id": "another"}, "", "machine ID differs"),
+        ({}, "kube-apiserver.yaml", "runs an API server or etcd"),
+        ({}, "known_hosts", "is not trusted"),
+    ],
+)
+async def test_no_command_runs_on_a_host_that_is_not_the_node(
+    ssh: SshConfig, tmp_path: Path, changes: dict[str, str], file: str, error: str
+) -> None:
+    (tmp_path / (file or "unrelated")).write_text("# empty\n")
+    with pytest.raises(Unreachable, match=error):
+        await touch(ssh, local_worker(**changes))
+    assert not (tmp_path / "changed").exists()

@@ -1,0 +1,69 @@
+"""A kubelet cannot use its Node object to redirect pawl's commands to another host."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from pawl.core.adapters.hosts.api_workers import api_workers, identity_mismatch
+from pawl.core.adapters.kube.reader import hosts_of
+from pawl.core.drain.inventory.api_objects import NodePart
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.machines import ApiWorker, HostConfig
+
+LISTED = (
+    HostConfig(name="cp-1", address="10.0.0.1", roles=("control-plane",), node="ip-1"),
+    HostConfig(name="db", address="10.0.0.2", roles=("worker",), pool="db"),
+)
+
+
+def node(name: str, address: str = "10.0.1.1", machine: str = "", **labels: str) -> NodePart:
+    status = {
+        "addresses": [{"type": "InternalIP", "address": address}],
+        "nodeInfo": {"machineID": machine or f"id-of-{name}"},
+    }
+    return msgspec.convert(
+        {"metadata": {"name": name, "labels": labels}, "status": status}, NodePart
+    )
+
+
+def workers(*nodes: NodePart) -> list[ApiWorker]:
+    return api_workers(nodes, LISTED, "pool", LayoutConfig())
+
+
+def test_workers_get_their_address_and_pool_from_the_node() -> None:
+    found = workers(node("b", "10.0.1.2", pool="gpu"), node("a"))
+    assert [(w.name, w.address, w.roles, w.pool) for w in found] == [
+        ("a", "10.0.1.1", ("worker",), "default"),
+        ("b", "10.0.1.2", ("worker",), "gpu"),
+    ]
+
+
+@pytest.mark.parametrize(
+    "hostile",
+    [
+        node("cp-1"),
+        node("ip-1"),
+        node("a", "10.0.0.1"),
+        node("a", "10.0.0.2"),
+        node("-oProxyCommand=x"),
+        node("../a"),
+        node("cp-4", **{"node-role.kubernetes.io/control-plane": ""}),
+    ],
+)
+def test_node_cannot_take_the_place_of_a_listed_or_control_plane_host(hostile: NodePart) -> None:
+    assert workers(hostile) == []
+
+
+@pytest.mark.parametrize("pool", ["control-plane", "../x", "-x", ""])
+def test_label_cannot_select_a_reserved_or_invalid_pool(pool: str) -> None:
+    assert workers(node("a", pool=pool))[0].pool == "default"
+
+
+def test_worker_from_the_api_is_not_matched_to_another_node_by_address() -> None:
+    assert hosts_of([node("evil")], workers(node("deleted"))) == {"evil": ""}
+
+
+def test_alias_of_a_node_cannot_use_that_nodes_host() -> None:
+    _, alias = workers(node("a"), node("a.evil", machine="id-of-a"))
+    assert identity_mismatch(alias, "machine-id id-of-a\nname a\nend\n")

@@ -1,0 +1,234 @@
+"""Runs in which workers join, are deleted or become unavailable."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.app.operator_commands import approve
+from pawl.app.plan import Goal, plan
+from pawl.app.rollback import find_rollback, run_rollback
+from pawl.app.run import run
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.errors import Refused
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.policy import LimitConfig
+from pawl.core.report.follow_ups import follow_ups
+from pawl.simulator.cluster import SimCluster
+from pawl.simulator.world import World
+from support.sim.clusters import FAST_POLICY, prepare_node_upgrade
+from support.sim.harness import (
+    RUN,
+    Crash,
+    CrashAtEachEffect,
+    build_plan,
+    resume,
+    run_plan,
+    virtual,
+)
+
+KUBERNETES = Target(kubernetes="1.37.0")
+Fault = Callable[[World], None]
+
+
+def new_cluster(workers: int = 4, skips: int = 1, *, kubeadm: bool = False) -> SimCluster:
+    policy = replace(FAST_POLICY, limits=LimitConfig(max_quarantined=skips))
+    return SimCluster(
+        workers=workers, policy=policy, elections=None, workloads=False, kubeadm=kubeadm
+    )
+
+
+def power_off(name: str) -> Fault:
+    def fault(world: World) -> None:
+        world.excused.add(name)
+        world.power_off(name)
+
+    return fault
+
+
+def delete(name: str) -> Fault:
+    def fault(world: World) -> None:
+        power_off(name)(world)
+        del world.hosts[name], world.nodes[name]
+
+    return fault
+
+
+def outdated(cluster: SimCluster) -> set[str]:
+    return {n.name for n in cluster.world.nodes.values() if n.kubelet != "1.37.0"}
+
+
+def tasks(cluster: SimCluster, upgrade: Plan) -> str:
+    events = cluster.journal.events(RUN)
+    return " ".join(follow_ups(upgrade, events, (), LayoutConfig(), completed=True))
+
+
+@pytest.mark.parametrize("kubeadm", [False, True])
+@virtual
+async def test_worker_that_is_down_at_planning_is_left_for_a_later_plan(kubeadm: bool) -> None:
+    cluster = new_cluster(kubeadm=kubeadm)
+    power_off("worker-1")(cluster.world)
+    await asyncio.sleep(60.0)
+    upgrade = await plan(cluster.session(), Goal(kubernetes="1.37.0", etcd="keep"))
+    assert [f.subject for f in upgrade.findings if f.code == "PAWL-N016"] == ["node worker-1"]
+    result = await run_plan(cluster, upgrade)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+    assert outdated(cluster) == {"worker-1"}
+    assert "did not include worker-1" in tasks(cluster, upgrade)
+    cluster.world.boot("worker-1")
+    await asyncio.sleep(60.0)
+    result = await run_plan(cluster, build_plan(cluster, KUBERNETES), run="run-2")
+    assert (result.outcome, outdated(cluster)) == ("done", set()), result.why
+
+
+@pytest.mark.parametrize("fault", [power_off, delete])
+@pytest.mark.parametrize(
+    "at",
+    [
+        None,
+        ("after", "stop", "cp-1/kube-apiserver"),
+        ("after", "stop", "worker-2/kubelet"),
+        ("after", "cordon", "worker-3"),
+        ("after", "stop", "worker-3/kubelet"),
+        ("after", "stop", "worker-4/kubelet"),
+    ],
+    ids=["before the run", "control plane", "other node", "cordoned", "stopped", "upgraded"],
+)
+@virtual
+async def test_lost_worker_does_not_block_the_others(
+    fault: Callable[[str], Fault], at: tuple[str, str, str] | None
+) -> None:
+    cluster = new_cluster()
+    upgrade = build_plan(cluster, KUBERNETES)
+    if at is None:
+        fault("worker-3")(cluster.world)
+    else:
+        cluster.world.on(*at, fault("worker-3"))
+    result = await run_plan(cluster, upgrade)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+    assert outdated(cluster) <= {"worker-3"}
+    assert read_run_state(cluster.journal, RUN).skipped_hosts == {"worker-3": "worker-3"}
+    assert "Node worker-3 was skipped." in tasks(cluster, upgrade)
+    assert "run `pawl plan --to 1.37.0`" in tasks(cluster, upgrade)
+
+
+@virtual
+async def test_skipped_worker_stays_skipped_after_a_crash_at_every_effect() -> None:
+    cluster, hook = new_cluster(workers=3), CrashAtEachEffect()
+    upgrade = build_plan(cluster, prepare_node_upgrade(cluster))
+    power_off("worker-2")(cluster.world)
+    for _ in range(200):
+        with suppress(Crash):
+            result = await run_plan(cluster, upgrade, hook=hook)
+            break
+    assert (result.outcome, outdated(cluster)) == ("done", {"worker-2"}), result.why
+
+
+@virtual
+async def test_worker_that_reboots_is_not_skipped() -> None:
+    cluster = new_cluster()
+    upgrade = build_plan(cluster, prepare_node_upgrade(cluster))
+    cluster.world.on("after", "stop", "worker-2/kubelet", lambda w: w.reboot("worker-3", 40.0))
+    result = await run_plan(cluster, upgrade)
+    assert (result.outcome, outdated(cluster)) == ("done", set()), result.why
+
+
+@pytest.mark.parametrize("fault", [power_off, delete])
+@virtual
+async def test_lost_canary_pauses_the_run(fault: Callable[[str], Fault]) -> None:
+    cluster = new_cluster()
+    upgrade = build_plan(cluster, prepare_node_upgrade(cluster))
+    cluster.world.on("after", "stop", "worker-1/kubelet", fault("worker-1"))
+    result = await run_plan(cluster, upgrade)
+    assert (result.outcome, "The canary node worker-1" in result.why) == ("paused", True)
+    assert outdated(cluster) >= {"worker-2", "worker-3", "worker-4"}
+    resume(cluster)
+    result = await run_plan(cluster, upgrade)
+    assert (result.outcome, outdated(cluster) - {"worker-1"}) == ("done", set()), result.why
+
+
+@virtual
+async def test_second_worker_that_fails_during_its_upgrade_stops_the_run() -> None:
+    cluster = new_cluster(workers=20, skips=0)
+    limits = LimitConfig(max_unavailable=1)
+    cluster.config = replace(cluster.config, policy=replace(FAST_POLICY, limits=limits))
+    upgrade = build_plan(cluster, prepare_node_upgrade(cluster))
+    for name in ("worker-10", "worker-11"):
+        cluster.world.on("after", "stop", f"{name}/kubelet", power_off(name))
+    result = await run_plan(cluster, upgrade)
+    assert result.outcome == "failed"
+    assert "worker-10, worker-11 became unavailable after this run changed them" in result.why
+    assert len(outdated(cluster)) == 19
+
+
+@pytest.mark.parametrize("reachable", [True, False])
+@virtual
+async def test_worker_that_joined_is_reported_and_not_changed(reachable: bool) -> None:
+    cluster = new_cluster(workers=3, skips=0)
+    world = cluster.world
+    host, node = world.hosts.pop("worker-3"), world.nodes.pop("worker-3")
+    upgrade = build_plan(cluster, KUBERNETES)
+    world.hosts["worker-3"], world.nodes["worker-3"] = host, node
+    host.disk_free = 0  # would fail the preflight checks
+    if not reachable:
+        power_off("worker-3")(world)
+    result = await run_plan(cluster, upgrade)
+    assert (result.outcome, outdated(cluster)) == ("done", {"worker-3"}), result.why
+    assert "did not include worker-3" in tasks(cluster, upgrade)
+
+
+@pytest.mark.parametrize("fault", [power_off, delete])
+@pytest.mark.parametrize(("name", "kubeadm"), [("worker-2", False), ("worker-4", True)])
+@virtual
+async def test_plan_from_another_machine_is_valid_after_a_worker_is_lost(
+    fault: Callable[[str], Fault], name: str, kubeadm: bool
+) -> None:
+    cluster = new_cluster(kubeadm=kubeadm)
+    stored = await plan(cluster.session(), Goal(kubernetes="1.37.0", etcd="keep"))
+    fault(name)(cluster.world)
+    result = await run(cluster.session(), stored.digest, wait=False)
+    assert result.done, result.ended
+    assert outdated(cluster) <= {name}
+
+
+@virtual
+async def test_forged_plan_cannot_add_many_imaginary_workers() -> None:
+    cluster = new_cluster(workers=6)
+    stored = await plan(cluster.session(), Goal(kubernetes="1.37.0"))
+    for name in ("worker-4", "worker-5", "worker-6"):
+        delete(name)(cluster.world)
+    with pytest.raises(Refused, match="PAWL-P006"):
+        await run(cluster.session(), stored.digest, wait=False)
+
+
+@virtual
+async def test_nodes_roll_back_while_a_skipped_worker_is_down() -> None:
+    cluster = new_cluster()
+    prepare_node_upgrade(cluster)
+    session = cluster.session()
+    upgrade = await plan(session, Goal(kubernetes="1.37.0", only=("nodes",)))
+    approve(session, upgrade, by="ana")
+    power_off("worker-3")(cluster.world)
+    result = await run(session, upgrade.digest)
+    assert result.done
+    back = (await find_rollback(session)).selected.plan
+    assert back is not None
+    assert (await run_rollback(session, result.run, back, by="ana")).done
+    assert outdated(cluster) == set(cluster.world.nodes)
+
+
+@virtual
+async def test_kube_proxy_rollout_that_a_dead_node_stalls_is_reported() -> None:
+    cluster = new_cluster(kubeadm=True)
+    power_off("worker-1")(cluster.world)
+    await asyncio.sleep(60.0)
+    upgrade = build_plan(cluster, KUBERNETES)
+    cluster.world.add_ons["kube-system/DaemonSet/kube-proxy"].broken.add("1.37.0")
+    result = await run_plan(cluster, upgrade)
+    assert (result.outcome, outdated(cluster)) == ("done", {"worker-1"}), result.why
+    assert "Repair or delete worker-1, so that the kube-proxy rollout" in tasks(cluster, upgrade)
