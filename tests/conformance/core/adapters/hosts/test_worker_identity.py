@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,7 +14,13 @@ from pawl.core.adapters.hosts import Connections, Inventory
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import ApiWorker
-from support.sshd import MOUNT_POINT, sshd
+from support.sshd import MOUNT_POINT, SSHD, sshd
+
+pytestmark = [
+    pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),
+    pytest.mark.skipif(os.geteuid() != 0, reason="sshd needs root to log in"),
+    pytest.mark.anyio,
+]
 
 
 @pytest.fixture
@@ -46,7 +53,6 @@ async def touch(ssh: SshConfig, worker: ApiWorker) -> None:
         await connections.aclose()
 
 
-@pytest.mark.anyio
 @pytest.mark.parametrize("changes", [{}, {"name": "renamed"}])
 async def test_host_that_confirms_the_nodes_identity_is_used(
     ssh: SshConfig, tmp_path: Path, changes: dict[str, str]
@@ -56,7 +62,6 @@ async def test_host_that_confirms_the_nodes_identity_is_used(
     assert (tmp_path / "changed").exists()
 
 
-@pytest.mark.anyio
 @pytest.mark.parametrize(
     ("changes", "file", "error"),
     [

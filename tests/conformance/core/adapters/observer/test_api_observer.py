@@ -15,6 +15,8 @@ from pawl.core.adapters.hosts import Inventory
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.observer.live import LiveObserver
 from pawl.core.model.errors import Unreachable
+from pawl.core.model.facts.cluster import Host
+from pawl.core.model.settings.machines import HostConfig, WorkersConfig
 from pawl.core.verify.prober.prober import read_config
 from pawl.simulator.cluster import SimCluster
 from support.fake_api_server import fake_api
@@ -31,6 +33,11 @@ NODE = {
 VERSION = {"gitVersion": "v1.37.0"}
 
 
+class NoEtcd:
+    async def read(self, hosts: object) -> tuple[tuple[()], tuple[()]]:
+        return (), ()
+
+
 def mirror(component: str, image: str, ready: str = "True") -> dict[str, object]:
     return {
         "metadata": {"name": f"{component}-cp-1", "labels": {"component": component}},
@@ -45,10 +52,6 @@ async def test_windows_and_virtual_nodes_are_unmanaged(tmp_path: Path) -> None:
     def node(name: str, kubelet: str = "v1.36.0", system: str = "linux", **labels: str) -> object:
         info = {"kubeletVersion": kubelet, "operatingSystem": system}
         return {"metadata": {"name": name, "labels": labels}, "status": {"nodeInfo": info}}
-
-    class NoEtcd:
-        async def read(self, hosts: object) -> tuple[tuple[()], tuple[()]]:
-            return (), ()
 
     nodes = [
         node("worker-1", type="fast"),
@@ -76,6 +79,41 @@ async def test_windows_and_virtual_nodes_are_unmanaged(tmp_path: Path) -> None:
     assert [n.name for n in state.nodes] == [n.name for n in later.nodes] == ["worker-1"]
     unmanaged = {"win-1": "Windows", "aci": "virtual", "far": "virtual"}
     assert {n.name: n.unmanaged_kind for n in later.unmanaged_nodes} == unmanaged
+
+
+async def test_worker_list_follows_the_nodes_and_survives_an_api_outage(tmp_path: Path) -> None:
+    class AnyHost:
+        async def read(self, host: HostConfig, known: Host | None = None) -> Host:
+            return Host(name=host.name, address=host.address, roles=host.roles, pool=host.pool)
+
+    def nodes(*names: str) -> tuple[int, object]:
+        return 200, {"items": [{"metadata": {"name": n, "labels": {"pool": "gpu"}}} for n in names]}
+
+    workers = WorkersConfig(from_api=True, pool_label="pool")
+    observed = []
+    async with fake_api(tmp_path, {}) as (api, kubeconfig):
+        client = KubeClient(kubeconfig, "", 10.0)
+        observer = LiveObserver(
+            msgspec.structs.replace(SimCluster().config, workers=workers),
+            inventory=Inventory([]),
+            hosts=AnyHost(),  # type: ignore[arg-type]
+            etcd=NoEtcd(),  # type: ignore[arg-type]
+            kube=client,
+            balancer=None,
+            clock=SystemClock(),
+        )
+        try:
+            for response in (nodes("a", "b"), nodes("b", "c"), (403, {"code": 403})):
+                api.routes["/api/v1/nodes"] = response
+                observed.append(await observer.observe())
+        finally:
+            await client.aclose()
+    assert [[h.name for h in s.hosts] for s in observed] == [["a", "b"], ["b", "c"], ["b", "c"]]
+    assert [(n.host, observed[1].pool_of(n)) for n in observed[1].nodes] == [
+        ("b", "gpu"),
+        ("c", "gpu"),
+    ]
+    assert "nodes" in {u.source for u in observed[2].unread}
 
 
 async def test_control_plane_versions_are_read_from_static_pods(tmp_path: Path) -> None:
