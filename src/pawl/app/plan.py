@@ -37,6 +37,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import KEEP, Plan, SkippedCheck, Target
 from pawl.core.model.run_state import fold
 from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.hooks import RebootPolicy
 from pawl.core.model.version import Minor, minor_of
 from pawl.core.model.waivers import Waiver
 from pawl.core.planning import planner
@@ -78,6 +79,9 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
         single_step: Skips version emulation, and with it the rollback path that it provides.
         allow_untested: Permits a minor version that the release data does not cover.
         releases_by_minor: The exact release to use for a target or intermediate minor version.
+        containerd: The containerd release to install on the nodes.
+        hooks: The hooks to run once on every node.
+        reboot: Whether to reboot the hosts. None applies `policy.reboot` to the drained nodes.
     """
 
     kubernetes: str = ""
@@ -88,6 +92,11 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
     single_step: bool = False
     allow_untested: bool = False
     releases: dict[str, str] = {}
+    containerd: str = ""
+    hooks: tuple[str, ...] = ()
+    reboot: RebootPolicy | None = None
+    renew_certificates: bool = False
+    defragment_etcd: bool = False
 
 
 async def plan(
@@ -300,6 +309,11 @@ def resolve_target(goal: Goal, release_by_minor: Mapping[str, str]) -> Target:
         only=goal.only,
         pool=goal.pool,
         allow_untested=goal.allow_untested,
+        containerd=goal.containerd,
+        hooks=goal.hooks,
+        reboot=goal.reboot,
+        renew_certificates=goal.renew_certificates,
+        defragment_etcd=goal.defragment_etcd,
     )
 
 

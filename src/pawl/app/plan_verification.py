@@ -73,9 +73,7 @@ async def verified_plan(
         return replace(own, digest=plan.digest)
     accepted = waivers.load_if_exists(Path(cluster.config.findings.waivers)).by_code
     if found := differences(plan, own, state, accepted):
-        command = (
-            "pawl rollback" if plan.is_rollback else f"pawl plan {plan.target.options}".strip()
-        )
+        command = "pawl rollback" if plan.is_rollback else plan.target.command
         reason = (
             f"{CODE} plan {plan.digest[:12]}: this machine's planner and pawl.yaml produce a "
             f"different plan. {' '.join(found[:MAX_LISTED_DIFFERENCES])} The cluster or the "
@@ -119,6 +117,11 @@ async def _replan_upgrade(cluster: Cluster, stored: Plan) -> tuple[Plan, Cluster
         single_step=not target.two_step,
         allow_untested=target.allow_untested,
         releases=releases,
+        containerd=target.containerd,
+        hooks=target.hooks,
+        reboot=target.reboot,
+        renew_certificates=target.renew_certificates,
+        defragment_etcd=target.defragment_etcd,
     )
     return await plan_with_state(cluster, goal, as_of=stored)
 

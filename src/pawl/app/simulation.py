@@ -31,7 +31,7 @@ from pawl.simulator.storage import WorldFile
 from pawl.simulator.world import World
 
 SIMULATED_ATTRIBUTES = (
-    "add_ons", "api_facts", "artifacts", "balancer", "clock", "etcd", "holders", "hosts",
+    "add_ons", "api_facts", "artifacts", "balancer", "clock", "etcd", "holders", "hooks", "hosts",
     "inventory_source", "kube", "kubeadm", "lease", "machines", "oracle", "prober",
     "read_host_usage", "runtime", "scan_source", "temporary_changes", "workloads",
 )  # fmt: skip

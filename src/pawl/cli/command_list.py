@@ -32,6 +32,7 @@ COMMANDS: tuple[tuple[str, str, str, str], ...] = (
     ("Measure", "probe", "probe:app", "Measure availability with synthetic requests."),
     ("Measure", "verify", "verify:app", "Compare the metrics of upgraded nodes and old nodes."),
     ("Measure", "watch-upgrade", "watch_upgrade:watch_upgrade", "Measure another tool's upgrade."),
+    ("Maintain", "maintain", "maintain:maintain", "Plan reboots, hooks and other maintenance."),
     ("Maintain", "etcd", "etcd:app", "Save an etcd snapshot, or restore one on every member."),
     ("Maintain", "config", "config:app", "Check pawl.yaml, or print its schema."),
     ("Maintain", "terraform", "terraform:app", "Check that a Terraform module is safe to upgrade."),

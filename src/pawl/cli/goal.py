@@ -8,6 +8,7 @@ from pawl.app.plan import PARTS, STRATEGIES, Goal, Part, Strategy
 from pawl.app.releases import is_release
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.plan import KEEP
+from pawl.core.model.settings.hooks import RebootPolicy
 from pawl.core.model.version import Minor, Version
 
 
@@ -21,6 +22,8 @@ def parse_goal(
     single_step: bool = False,
     allow_untested: bool = False,
     release: Sequence[str] = (),
+    hook: Sequence[str] = (),
+    reboot: RebootPolicy | None = None,
     command: str = "pawl plan",
 ) -> Goal:
     """Convert the options of `pawl plan` to a `Goal`, which describes the requested upgrade. Raises
@@ -62,6 +65,8 @@ def parse_goal(
     option_parts: tuple[tuple[str, set[Part]], ...] = (
         (f"--etcd {etcd}" if version else "", {"etcd"}),
         (f"--to {to}" if to else "", {"control-plane", "nodes"}),
+        (f"--hook {hook[0]}" if hook else "", {"nodes"}),
+        (f"--reboot {reboot}" if reboot not in (None, "never") else "", {"nodes"}),
         *((f"--strategy {part}={method}", {part}) for part, method in strategies.items()),
     )
     problems += [
@@ -89,6 +94,8 @@ def parse_goal(
         single_step=single_step,
         allow_untested=allow_untested,
         releases=releases,
+        hooks=tuple(hook),
+        reboot=reboot,
     )
 
 

@@ -26,6 +26,7 @@ from pawl.core.verify.checks.silencing import SilenceSetup
 from pawl.simulator import hosts, ports
 from pawl.simulator.compat_sources import CompatibleCluster
 from pawl.simulator.etcd import Member
+from pawl.simulator.hooks import SimHooks
 from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.kubernetes.add_ons import SimAddOns
 from pawl.simulator.kubernetes.kube import SimKube
@@ -91,6 +92,7 @@ class SimSession(CompatibleCluster):
         self.etcd = ports.SimEtcdPort(self.process)
         self.kube = SimKube(self.process)
         self.add_ons = SimAddOns(self.process)
+        self.hooks = SimHooks(self.process, self.hosts)
         self.holders = SimLeaderLeases(self.process)
         self.temporary_changes = SimTemporaryChanges(self.process)
         self.workloads = ports.SimWorkloads(self.process)

@@ -55,6 +55,7 @@ def simulate_cluster(
             up=host.reachable,
             machine_id=host.machine_id,
             boot_id=host.boot_id,
+            awaits_reboot=host.awaits_reboot,
             hostname=host.hostname,
             current={i.component: i.selected_version for i in host.installed if i.selected_version},
             flags={i.component: i.flags for i in host.installed},

@@ -26,6 +26,8 @@ from pawl.simulator.ports import require_recent_check
 from pawl.simulator.process import SSH, PawlProcess, SimPort
 from pawl.simulator.world import World
 
+SHUTDOWN_SECONDS = 1.0
+"""The time for which a host stays reachable after a reboot is requested."""
 BALANCER, POD = "198.18.200.1", "198.18.201.1"
 """The IP addresses of the simulated API server clients: the load balancer, and a pod that connects
 through the Kubernetes Service."""
@@ -93,6 +95,17 @@ class SimHosts(SimPort):
     async def uptime(self, host: str) -> float:
         world, found = await self.reach(host)
         return world.now - found.booted
+
+    async def reboot(
+        self, host: str, boot_id: str, epoch: int, *, checked_at_uptime: float | None = None
+    ) -> None:
+        world, found = await self.guarded(host, epoch)
+        require_recent_check(world, found, checked_at_uptime)
+        if found.boot_id == boot_id and not found.rebooting:
+            found.rebooting = True
+            world.later(SHUTDOWN_SECONDS, lambda: world.shut_down(host))
+            world.changed("reboot", host)
+        world.trigger("after", "reboot", host)
 
     async def component_log(self, host: str, component: str) -> str:
         _, found = await self.reach(host)

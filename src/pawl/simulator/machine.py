@@ -70,6 +70,9 @@ class SimHost:
     machine_id: str = ""
     replaces: str = ""
     boot_id: str = ""
+    awaits_reboot: bool = False
+    rebooting: bool = False
+    """Whether a reboot that pawl requested is in progress."""
     hostname: str = ""
     """The hostname, or "" if it is the same as `name`."""
     epochs: dict[str, int] = field(default_factory=dict)

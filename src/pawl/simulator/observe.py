@@ -102,6 +102,7 @@ def _host(world: World, name: str, clock_offset: float) -> Host:
         architecture=host.architecture,
         machine_id=host.machine_id,
         boot_id=host.boot_id,
+        awaits_reboot=host.awaits_reboot,
         hostname=host.hostname,
         epoch=host.epochs.get(world.epoch_file, 0),
         installed=tuple(
@@ -212,6 +213,7 @@ def _node(world: World, name: str, pods: int) -> Node:
         host=node.host,
         zone=node.zone,
         kubelet=node.kubelet,
+        boot_id=node.boot_id,
         kube_proxy=(node.kube_proxy or None) if world.runs(node.host, "kube-proxy") else None,
         runtime=f"containerd://{node.containerd}" if node.containerd else "",
         ready=world.pods.ready(node),

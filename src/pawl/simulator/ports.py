@@ -125,6 +125,12 @@ class SimEtcdPort(SimPort):
         world.changed("move-leader", to_host)
         world.trigger("after", "move-leader", to_host)
 
+    async def defragment(self, host: str, timeout: float) -> None:
+        world = await self._process.spend(3.0)
+        if world.etcd.leader == host and len(world.etcd.members) > 1:
+            world.violations.append(f"etcd member {host} was defragmented while it was the leader")
+        world.changed("defragment", host)
+
     async def revision(self, host: str) -> MemberRevision:
         raise Unreachable("The simulator does not model etcd revisions.")
 

@@ -120,6 +120,12 @@ class World:
     balancer" or "etcd member list"."""
     installing: dict[str, str] = field(default_factory=dict)
     """The process that holds the package manager's lock, by host."""
+    failing_hooks: set[str] = field(default_factory=set)
+    """The names of the hooks whose command fails."""
+    hook_variables: dict[str, dict[str, str]] = field(default_factory=dict)
+    """The environment of the last attempt of each hook, keyed by "HOOK HOST"."""
+    reboot_seconds: float = 60.0
+    """The duration of a reboot that pawl requests."""
     slow_locks: dict[str, float] = field(default_factory=dict)
     """The seconds that a command waits for the host's lock, by host."""
     slow_reads: bool = False
@@ -187,6 +193,9 @@ class World:
         Their scheduled events are lost when the simulated cluster is saved.
         """
         for host in self.hosts.values():
+            if host.rebooting:
+                self.power_off(host.name)
+                self.boot(host.name)
             for component, unit in host.units.items():
                 if unit.state == "starting":  # in a crash loop
                     unit.state = "failed"
@@ -368,14 +377,23 @@ class World:
         return next(filter(None, found), None) or release_checksums(component, version)
 
     def boot(self, name: str) -> None:
-        """Power on a machine, which starts all of its units."""
+        """Power on a machine, which starts all of its units. A static pod that pawl has stopped has
+        no manifest and stays down."""
         host = self.hosts[name]
-        host.up = True
-        host.boot_id = f"boot-{next(self._order)}"
+        host.up, host.rebooting, host.awaits_reboot = True, False, False
+        host.boot_id = f"boot-{self.now:.3f}"
         host.booted = self.now
-        host.stopped.clear()
-        for component in list(host.current):
+        host.stopped = {c: record for c, record in host.stopped.items() if c in host.pods}
+        for component in [c for c in host.current if c not in host.stopped]:
             self.start(host, component)
+
+    def shut_down(self, name: str) -> None:
+        """Begin a reboot that pawl requested. The downtime is checked against the invariants."""
+        host = self.hosts[name]
+        for component in host.units:
+            self.stop(host, component)
+        self.power_off(name)
+        self.later(self.reboot_seconds, lambda: self.boot(name))
 
     def reboot(self, name: str, seconds: float = BOOT_SECONDS) -> None:
         self.excused.add(name)

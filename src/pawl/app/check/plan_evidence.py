@@ -105,8 +105,9 @@ class PreflightCollector:
                 the flags.
         """
         if not target.kubernetes:
+            moves = await self._forecast_drains(state, target)
             return PreflightResult(
-                PlanEvidence(), await self._validate_flags_on_hosts(state, target, ())
+                PlanEvidence(moves=moves), await self._validate_flags_on_hosts(state, target, ())
             )
         if self._cached is None:
             readings = (

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from pawl.core.engine.lease_watch import LeaseWatch
     from pawl.core.ports.add_ons import AddOns
     from pawl.core.ports.etcd import Etcd
+    from pawl.core.ports.hooks import Hooks
     from pawl.core.ports.hosts import Kubeadm
     from pawl.core.ports.kube import Kube, LeaderLeases
     from pawl.core.ports.temporary_changes import TemporaryChanges
@@ -109,6 +110,13 @@ class ApiSession(HostSession):
             kubeconfig=Path(self.config.api.kubeconfig),
             log=self.state_dir / "add-on.log",
         )
+
+    @cached_property
+    def hooks(self) -> Hooks:
+        from pawl.core.adapters.hooks import LiveHooks
+
+        kubeconfig = Path(self.config.api.kubeconfig)
+        return LiveHooks(self.hosts, directory=self.path.resolve().parent, kubeconfig=kubeconfig)
 
     @cached_property
     def holders(self) -> LeaderLeases:

@@ -21,6 +21,7 @@ from pawl.core.adapters.files import write_atomic
 from pawl.core.model import similar_findings, waivers
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.plan import Plan, encode
+from pawl.core.model.settings.hooks import RebootPolicy
 from pawl.core.planning import overview, render
 from pawl.output import terminal
 
@@ -29,6 +30,14 @@ if TYPE_CHECKING:
     from pawl.core.ports.artifacts import ArtifactProgress
 
 Output = Literal["text", "table", "json", "yaml"]
+Hooks = Annotated[
+    list[str] | None,
+    Parameter(help="Run this hook from pawl.yaml once on each node. Repeatable.", negative=()),
+]
+Reboot = Annotated[
+    RebootPolicy | None,
+    Parameter(help="Whether to reboot the hosts. By default, `policy.reboot` applies to drains."),
+]
 
 UNAVAILABLE_DATA_CODES = {
     f"PAWL-{c}" for c in ("H001", "H002", "U012", "W000", "S000", "A000", "K002", "K003")
@@ -173,6 +182,8 @@ def plan(
         Parameter(help="Upgrade only these parts: etcd, control-plane, nodes.", negative=()),
     ] = None,
     pool: Annotated[str, Parameter(help="Upgrade only the nodes in this pool.")] = "",
+    hook: Hooks = None,
+    reboot: Reboot = None,
     single_step: Annotated[
         bool,
         Parameter(
@@ -225,12 +236,12 @@ def plan(
         pawl plan --to 1.37
         pawl plan --to 1.37 --etcd 3.6 --details        # every step and checksum
         pawl plan --to 1.37 --strategy nodes=replace --strategy etcd=in-place -o json
+        pawl plan --to 1.37 --hook os-update --reboot if-required
         pawl plan --etcd 3.5 --only etcd                # an online downgrade
         pawl plan --to 1.37 --only nodes --pool default
         pawl plan --to 1.37 --from-state status.json    # offline, for a review
         pawl plan --to 1.37 --no-scan                   # skips a check
     """
-    from pawl.app.wiring import run_in_loop
     from pawl.cli.goal import parse_goal
 
     checks = {
@@ -250,7 +261,34 @@ def plan(
         single_step=single_step,
         allow_untested=allow_untested,
         release=release or (),
+        hook=hook or (),
+        reboot=reboot,
     )
+    return create_and_print(
+        requested,
+        config,
+        output,
+        by=by,
+        out=out,
+        details=details,
+        without=without,
+        from_state=from_state,
+    )
+
+
+def create_and_print(
+    requested: Goal,
+    config: Path | None,
+    output: Output,
+    *,
+    by: str,
+    out: Path | None,
+    details: bool,
+    without: Sequence[str] = (),
+    from_state: Path | None = None,
+) -> int:
+    """Create a plan and print it or the reasons for its refusal. Return the exit code."""
+    from pawl.app.wiring import run_in_loop
 
     try:
         if from_state is None:

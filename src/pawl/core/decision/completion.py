@@ -184,7 +184,8 @@ def _is_satisfied(step: Step, view: RunState, state: ClusterState, changed: int)
         )
         return obsolete or (history.done and history.number > changed)
     if not history.done:
-        must_run = isinstance(action, ConvergeEtcd)  # Its check has not run yet.
+        # The cluster state does not show whether a check or the last hooks have run.
+        must_run = isinstance(action, ConvergeEtcd) or (history.attempts and action.maintenance)
         return not must_run and not history.running and action.is_complete(state) is True
     if isinstance(action, ConvergeEtcd):
         return action.is_complete(state) is not False

@@ -316,7 +316,7 @@ def _start_blocker(
             return "etcd has no quorum."
         if alarm := quorum.alarm_blocker(state):
             return alarm
-    if action.ON_CONTROL_PLANE:
+    if action.ON_CONTROL_PLANE or action.maintenance.components:
         why = _control_plane_blocker(action, state)
         if why:
             return why

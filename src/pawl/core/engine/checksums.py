@@ -10,6 +10,7 @@ import msgspec
 from pawl.core.engine.concurrent import gather
 from pawl.core.model.actions import (
     BackupEtcd,
+    NodeAction,
     RetireControlPlane,
     UpgradeAddOns,
     UpgradeControlPlaneNode,
@@ -237,9 +238,11 @@ def _current_releases(
 
 
 def _pods_stopped_with_kubelets(plan: Plan, state: ClusterState) -> set[tuple[str, str]]:
-    """Return (host, component) for each static pod that is stopped during a kubelet upgrade."""
+    """Return (host, component) for each control plane component that a node step stops."""
+    actions = (s.action for s in plan.steps if isinstance(s.action, NodeAction))
+    stopped = {(a.on(state), name) for a in actions for name in a.maintenance.components}
     upgrades = (s.action for s in plan.steps if isinstance(s.action, UpgradeNode))
-    return {(a.on(state), pod) for a in upgrades for pod in a.pods_to_stop_first(state)}
+    return stopped | {(a.on(state), pod) for a in upgrades for pod in a.pods_to_stop_first(state)}
 
 
 def _running_releases(

@@ -17,6 +17,7 @@ import msgspec
 from pawl.core.model.actions import AnyAction
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.facts.indexed import indexed
+from pawl.core.model.facts.cluster import Host
 from pawl.core.model.findings import Finding
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.names import Name, OptionalName, OptionalVersion
@@ -109,6 +110,21 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         return {p: v for p, v in (("kubernetes", self.kubernetes), ("etcd", etcd)) if v}
 
     @property
+    def maintains_nodes(self) -> bool:
+        """Return whether hooks, reboots or a runtime upgrade were requested, for which nodes are
+        drained even if their kubelet does not change."""
+        return bool(self.hooks or self.containerd) or self.reboot in ("if-required", "always")
+
+    def reboots(self, host: Host) -> bool:
+        """Return whether the requested reboot applies to a host in its current state."""
+        return self.reboot == "always" or (self.reboot == "if-required" and host.awaits_reboot)
+
+    @property
+    def command(self) -> str:
+        """Return the command that creates a plan for this target."""
+        return f"pawl {'plan' if self.kubernetes or self.etcd else 'maintain'} {self.options}"
+
+    @property
     def options(self) -> str:
         """Return the `pawl plan` command-line options that request this upgrade."""
         strategies = {
@@ -119,6 +135,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         etcd = self.etcd or self.requested.get("etcd", "")
         given = [("--to", self.kubernetes), ("--etcd", etcd), ("--pool", self.pool)]
         given += [("--containerd", self.containerd)]
+        given += [("--reboot", self.reboot or ""), *(("--hook", name) for name in self.hooks)]
         given += [("--only", part) for part in self.only]
         given += [
             ("--strategy", f"{p}={strategy}")
@@ -127,6 +144,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         ]
         words = [word for option, value in given if value for word in (option, value)]
         words += ["--allow-untested"] if self.allow_untested else []
+        words += ["--renew-certificates"] if self.renew_certificates else []
+        words += ["--defragment-etcd"] if self.defragment_etcd else []
         return shlex.join([*words, *([] if self.two_step else ["--single-step"])])
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pawl.core.model.actions import AnyAction
+from pawl.core.model.actions import AnyAction, MaintainNode
 from pawl.core.model.actions.action import Swap
 from pawl.core.model.actions.api_server import RollApiServer
 from pawl.core.model.facts import edits, flags
@@ -103,8 +103,11 @@ def missing_shutdown_settings(
     """Return the graceful shutdown settings to add to the manifest of an API server that stops.
 
     Return None if the step stops no API server pod or if no setting is missing. A cluster's only
-    API server gets no shutdown delay, because the delay would extend every outage.
+    API server gets no shutdown delay, because the delay would extend every outage. Maintenance
+    does not change manifests, because the settings would take effect only after its restart.
     """
+    if isinstance(action, MaintainNode):
+        return None
     server = state.installed(action.host, API_SERVER)
     stops = server.pod and not action.during(state).installed(action.host, API_SERVER).up
     if not stops or len(state.api_servers) == 1:

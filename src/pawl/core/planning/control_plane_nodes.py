@@ -28,6 +28,7 @@ from pawl.core.model.facts.cluster import (
 )
 from pawl.core.model.plan import Target
 from pawl.core.model.version import Minor, Version
+from pawl.core.planning import maintenance
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.nodes import disruption, kubeadm_subcommand
 from pawl.core.preflight import skew
@@ -86,6 +87,7 @@ def finalize_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: V
             target=str(target),
             restarts=restarts,
             kubeadm=kubeadm_subcommand(draft, node, target),
+            maintenance=maintenance.for_node(draft, node),
             changes=(
                 FinalizeApiServer(host=host, target=str(target)),
                 *(

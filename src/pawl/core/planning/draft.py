@@ -75,6 +75,8 @@ class Draft:
     before_soak: tuple[str, ...] | None = None
     """The IDs of the last steps before the etcd soak. Steps that may run during the soak depend
     only on these steps."""
+    maintained: set[str] = field(default_factory=set)
+    """The hosts whose one-time maintenance, such as a reboot, is already part of a step."""
     problems: list[str] = field(default_factory=list)
     _parallel_group: list[str] | None = None
     """The IDs of the steps in the parallel group that is being built, if any."""

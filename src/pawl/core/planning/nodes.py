@@ -28,13 +28,13 @@ from pawl.core.model.actions.checkpoints import FINAL_SOAK, CheckpointCondition
 from pawl.core.model.facts import markers, stacked
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, Node
 from pawl.core.model.version import Version, keeps_newer_patch
-from pawl.core.planning import add_ons, api_server_stops
+from pawl.core.planning import add_ons, api_server_stops, maintenance
 from pawl.core.planning.draft import STAGE_DESCRIPTION, Draft
 from pawl.core.planning.rollout import roll_out, rollout_order
 from pawl.core.preflight import skew
 from pawl.core.preflight.versions import version_of
 
-_DRAIN_IMPACT = "the node's pods are evicted, respecting their PodDisruptionBudgets"
+DRAIN_IMPACT = "the node's pods are evicted, respecting their PodDisruptionBudgets"
 
 
 def plan_nodes(draft: Draft, target: Version) -> None:
@@ -166,6 +166,7 @@ def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version, *, rep
                     source=str(current),
                     target=str(target),
                     restarts=_restarts(draft, node),
+                    maintenance=maintenance.for_node(draft, node),
                 ),
                 why="Drains the node, restores its previous kubelet, and uncordons it.",
                 risk="An older kubelet may not understand state that a newer minor version wrote.",
@@ -231,6 +232,7 @@ def _upgrade(draft: Draft, pool: str, node: Node, target: Version) -> None:
             target=str(target),
             restarts=restarts,
             kubeadm=kubeadm_subcommand(draft, node, target),
+            maintenance=maintenance.for_node(draft, node),
         ),
         why="Upgrades this node first, because an interrupted step left it cordoned."
         if markers.is_cordoned_by_pawl(node)
@@ -253,10 +255,10 @@ def disruption(draft: Draft, host: str, restarts: tuple[str, ...]) -> str:
     facts = draft.state.host(host)
     others = sorted(set(facts.manifests if facts else ()) - set(restarts))
     if not restarts and not others:
-        return _DRAIN_IMPACT
+        return DRAIN_IMPACT
     pods = (*restarts, *others)
     restart = "restart" if len(pods) > 1 else "restarts"
-    impact = f"{_DRAIN_IMPACT}; {', '.join(pods)} {restart} with the kubelet"
+    impact = f"{DRAIN_IMPACT}; {', '.join(pods)} {restart} with the kubelet"
     if "etcd" in restarts and len(draft.state.voters) == 2:
         return f"{impact}: {api_server_stops.QUORUM_LOST}"
     if api_server_stops.API_SERVER not in restarts:
@@ -364,9 +366,10 @@ def _retire(draft: Draft, node: Node, target: Version) -> None:
             machine=node.host or node.name,
             successor=markers.successor_name(node.name, str(target)),
             source=_kubelet_version(node, draft),
+            maintenance=maintenance.for_retirement(draft, node),
         ),
         why="Drains the old node and removes its machine.",
-        disruption=_DRAIN_IMPACT,
+        disruption=DRAIN_IMPACT,
     )
 
 

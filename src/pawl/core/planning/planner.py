@@ -34,12 +34,13 @@ from pawl.core.model.plan import Plan, Source, Step, Target, decode
 from pawl.core.model.release_notes import URGENT
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version
-from pawl.core.planning import add_ons, kubeadm, restarts
+from pawl.core.planning import add_ons, kubeadm, maintenance, restarts
 from pawl.core.planning.as_planned import as_planned, leaders, with_lost_workers
 from pawl.core.planning.control_plane import plan_control_plane
 from pawl.core.planning.downtime import with_downtime
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.etcd import complete_etcd, plan_etcd
+from pawl.core.planning.maintenance_steps import plan_maintenance
 from pawl.core.planning.nodes import plan_nodes
 from pawl.core.planning.rollback.paths import with_rollback_paths
 from pawl.core.preflight import checks, skew
@@ -157,12 +158,14 @@ def plan(
         validated_by=evidence.validated_by if evidence else (),
         skipped_checks=evidence.skipped_checks if evidence else (),
         temporary_changes=evidence.moves.temporary_changes if evidence and evidence.moves else (),
+        hooks=maintenance.used_hooks(steps, config),
         pace=config.policy.pace,
         concurrency=tuple(draft.concurrency.values()),
         binaries=facts.binaries,
         restarts=restarts.count_pod_restarts(steps, state),
         graceful_stops=draft.graceful_stops,
-        api_outages=restarts.count_api_outages(steps, state),
+        api_outages=restarts.count_api_outages(steps, state)
+        + restarts.count_balancer_reboots(steps, state, config),
         steps=with_rollback_paths(steps, state),
     ).with_digest()
     try:
@@ -202,6 +205,7 @@ def _steps(draft: Draft) -> None:
         plan_etcd(draft)
     if draft.target.kubernetes:
         _kubernetes(draft, Version.parse(draft.target.kubernetes))
+    plan_maintenance(draft)
     add_ons.plan_configured_add_ons(draft, "after")
     kubeadm.plan_config_update(draft, "verify")
     draft.add(

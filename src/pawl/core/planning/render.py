@@ -6,6 +6,7 @@ There are three levels of detail: `summary` (a few lines), `table` (one line per
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import chain, groupby
@@ -72,6 +73,13 @@ def describe_target(plan: Plan) -> str:
             parts.append(f"{name_of(action.workload)} {action.old} -> {action.new}")
         elif isinstance(action, SetAddOnImages):
             parts.append(f"{name_of(action.workload)} -> previous image")
+    parts += [f"hook {name}" for name in t.hooks]
+    if t.reboot not in (None, "never"):
+        parts.append(f"reboot {t.reboot}")
+    if t.renew_certificates:
+        parts.append("certificate renewal")
+    if t.defragment_etcd:
+        parts.append("etcd defragmentation")
     if t.only:
         parts.append(f"only {', '.join(t.only)}")
     if t.pool:
@@ -313,12 +321,27 @@ def _shortened(rendered: Iterable[tuple[Step, list[str]]]) -> list[str]:
     return lines
 
 
+def maintenance(plan: Plan) -> list[str]:
+    """Return one line for each hook that the plan runs, and one for its reboots."""
+    work = [step.action.maintenance for step in plan.steps]
+    runs = Counter(name for w in work for name in w.hooks)
+    lines = [
+        f"{h.when} hook {h.name} ({counted(runs[h.name], 'time')}, on the {h.run_on}): "
+        f"{single_line(shlex.join(h.command))}"
+        for h in plan.hooks
+    ]
+    reboots = Counter(w.reboot for w in work if w.reboot != "never")
+    return lines + [f"reboot of {counted(n, 'host')}: {when}" for when, n in reboots.items()]
+
+
 def review_sections(plan: Plan) -> list[str]:
     """Return the findings and temporary workload changes that an operator accepts by approving the
     plan."""
     lines = []
     if plan.findings:
         lines += ["", "Findings", *(f"  {line}" for line in findings(plan.findings))]
+    if work := maintenance(plan):
+        lines += ["", "Node maintenance", *(f"  {line}" for line in work)]
     if plan.temporary_changes:
         lines += ["", "Temporary changes (reverted after the pods have moved)"]
         lines += [f"  {x.workload}: {TEMPORARY_CHANGES[x.kind]}" for x in plan.temporary_changes]

@@ -7,9 +7,10 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from pawl.core.model.actions import UpgradeNode
+from pawl.core.model.actions import NodeAction, UpgradeNode
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Step
+from pawl.core.model.settings.config import Config
 from pawl.core.preflight import quorum
 
 
@@ -25,8 +26,9 @@ def count_pod_restarts(steps: Iterable[Step], state: ClusterState) -> dict[str, 
     for step in steps:
         worst = step.action.during(state)
         for host in filter(None, map(state.host, set(step.action.affected_hosts))):
-            if isinstance(step.action, UpgradeNode):
-                stops.update((host.name, c) for c in step.action.restarted_pods)
+            if isinstance(action := step.action, NodeAction):
+                pods = action.restarted_pods if isinstance(action, UpgradeNode) else ()
+                stops.update((host.name, c) for c in (*action.maintenance.components, *pods))
                 continue
             for installed in host.installed:
                 if (
@@ -49,9 +51,21 @@ def count_api_outages(steps: Iterable[Step], state: ClusterState) -> int:
     """
     times, state = 0, _without_workers(state)
     for step in steps:
-        times += _is_api_available(state) and not _is_api_available(step.action.during(state))
-        state = step.action.after(state)
+        action = step.action
+        if _is_api_available(state) and not _is_api_available(action.during(state)):
+            upgrades_pods = isinstance(action, UpgradeNode) and action.restarts
+            times += 2 if upgrades_pods and action.maintenance.components else 1
+        state = action.after(state)
     return times
+
+
+def count_balancer_reboots(steps: Iterable[Step], state: ClusterState, config: Config) -> int:
+    """Return the number of steps that may reboot the host on which the API load balancer runs."""
+    host = config.load_balancer.host if config.load_balancer else ""
+    return sum(
+        isinstance(a, NodeAction) and a.maintenance.reboot != "never" and a.on(state) == host
+        for a in (step.action for step in steps)
+    )
 
 
 def _without_workers(state: ClusterState) -> ClusterState:

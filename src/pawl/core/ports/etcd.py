@@ -51,6 +51,13 @@ class Etcd(Protocol):
         """
         ...
 
+    async def defragment(self, host: str, timeout: float) -> None:
+        """Defragment the etcd member on a host, and wait up to `timeout` seconds for it to finish.
+
+        Raises `StepFailed` if etcd returns an error or does not respond in time.
+        """
+        ...
+
     async def snapshot(self, host: str, directory: Path, cluster: str) -> Snapshot:
         """Save a snapshot of a host's etcd member to a new local file, which has mode 0600 and is
         named after the cluster.

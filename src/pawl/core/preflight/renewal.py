@@ -21,9 +21,12 @@ def due(host: Host, state: ClusterState, target: Target, config: Config) -> tupl
     """Return the host's certificates that expire within `policy.limits.certificate_renewal_days`.
 
     The result is empty unless the host's API server is upgraded. Expired certificates are excluded
-    and must be renewed by an operator, because the API may already be down.
+    and must be renewed by an operator, because the API may already be down. If the operator
+    requested a renewal, all other certificates are due.
     """
     server = state.api_server(host.name)
+    if target.renew_certificates and server is not None and config.layout.kind == "kubeadm":
+        return tuple(c for c in certificates.renewable(host) if state.taken_at < c.not_after)
     in_scope = target.kubernetes and (not target.only or "control-plane" in target.only)
     if config.layout.kind != "kubeadm" or server is None or not in_scope:
         return ()

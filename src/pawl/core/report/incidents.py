@@ -31,7 +31,7 @@ Kind = Literal[
 HEALTH_WAIT = 30.0
 """The seconds that a run must wait for cluster health before the wait is reported as an incident.
 Shorter waits are routine after a component restarts."""
-MACHINE_EFFECTS = ("add-machine", "remove-machine", "replace-machine")
+MACHINE_EFFECTS = ("add-machine", "remove-machine", "replace-machine", "reboot")
 """The changes in a run's journal after which a host is expected to be unreachable."""
 
 
@@ -126,7 +126,7 @@ def _completion_time(events: Sequence[AnyEvent], index: int, step: str) -> float
 
 def _host_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
     """Yield an incident for each host that became unreachable or rebooted, except for machines that
-    the run replaces."""
+    the run replaces or reboots."""
     replacing: dict[str, str] = {}
     removed: set[str] = set()
     lost: dict[str, float] = {}

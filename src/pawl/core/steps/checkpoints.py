@@ -13,6 +13,7 @@ from pawl.core.drain.planning.forecast import (
     DrainForecast,
     forecast_drains,
     nodes_to_drain,
+    nodes_to_upgrade,
     unplanned_changes,
 )
 from pawl.core.engine import ownership
@@ -377,7 +378,7 @@ def _late_nodes_note(ctx: Context) -> str:
     """Record the nodes with an older kubelet that the plan did not include, and return a message
     about them, or "" if there are none."""
     target, state = ctx.plan.target, ctx.state
-    pending = {*(() if ctx.plan.is_rollback else nodes_to_drain(state, target))} - ctx.quarantined
+    pending = {*(() if ctx.plan.is_rollback else nodes_to_upgrade(state, target))} - ctx.quarantined
     old = [
         n.name
         for n in state.nodes

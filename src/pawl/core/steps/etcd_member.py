@@ -11,8 +11,8 @@ from contextlib import suppress
 from functools import partial
 
 from pawl.core.engine.context import Context, WaitTimeout
-from pawl.core.model.actions import UpgradeEtcdMember
-from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.model.actions import DefragmentEtcd, UpgradeEtcdMember
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import etcd_flags, stacked
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Minor, minor_of
@@ -104,6 +104,28 @@ async def _start_api_server(ctx: Context, host: str) -> None:
     """
     with suppress(WaitTimeout):
         await api_server.start(ctx, host)
+
+
+@performs(DefragmentEtcd)
+async def defragment_etcd(action: DefragmentEtcd, ctx: Context) -> str:
+    """Defragment one etcd member, with the same safety checks as for stopping it."""
+    host = action.host
+    before = (await etcd_health.observe_members(ctx)).member(host)
+    with_api_server = action.leaves_balancer(ctx.state)
+    affected = ("etcd", api_server.COMPONENT) if with_api_server else ("etcd",)
+    if not ctx.has_reached("defragmented"):
+        await static_pods.leave_service(ctx, host, affected)
+        async with ctx.effect("defragment", host, on_host=False):
+            state = await ctx.observe(parts=static_pods.PARTS)
+            if why := static_pods.stop_blocker(ctx, host, affected)(state):
+                raise Temporary(f"{why} etcd member {host} was not defragmented.", delay=1.0)
+            await ctx.tools.etcd.defragment(host, ctx.timeouts.stage)
+        ctx.reach("defragmented")
+    await etcd_health.wait_until_caught_up(ctx, host)
+    if with_api_server:
+        await api_server.enter_balancer(ctx, host)
+    old, new = (m.db_size / 1e6 if m else 0.0 for m in (before, ctx.state.member(host)))
+    return f"defragmented etcd member {host} from {old:.0f} MB to {new:.0f} MB."
 
 
 def upgraded_hosts(state: ClusterState, version: str) -> tuple[str, ...]:

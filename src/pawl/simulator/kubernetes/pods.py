@@ -36,6 +36,7 @@ class SimNode:
     cpu: int = 64_000
     last_report: float = 0.0
     containerd: str = ""
+    boot_id: str = ""
     zone: str = ""
 
 
@@ -179,6 +180,7 @@ class SimPods:
                 node.kubelet, node.last_report = version, self.world.now
                 if runtime := host.units.get("containerd"):
                     node.containerd = runtime.version
+                node.boot_id = host.boot_id
             else:
                 node.kube_proxy = version
 

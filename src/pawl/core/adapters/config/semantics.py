@@ -63,6 +63,7 @@ def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:
         *_load_balancer_problems(data, hosts),
         *_layout_problems(section(data, "layout")),
         *_add_on_problems(as_list(data.get("add_ons"))),
+        *_hook_problems(as_list(data.get("hooks"))),
         *_artifact_source_problems(as_list(section(data, "artifacts").get("sources"))),
         *_package_source_problems(section(data, "artifacts")),
         *_machine_problems(section(data, "machines"), section(data, "aws")),
@@ -349,6 +350,13 @@ def _add_on_problems(add_ons: list[Any]) -> Iterator[str]:
                 )
             if not add_on.dry_run:
                 yield f"{at}.dry_run: is empty; list the arguments that make the command a dry run"
+
+
+def _hook_problems(hooks: list[Any]) -> Iterator[str]:
+    names = [hook.get("name") if isinstance(hook, Mapping) else None for hook in hooks]
+    for index, name in enumerate(names):
+        if name and name in names[:index]:
+            yield f"hooks[{index}].name: `{name}` is used twice; give each hook its own name"
 
 
 def _duration_problems(durations: Mapping[str, Any]) -> Iterator[str]:

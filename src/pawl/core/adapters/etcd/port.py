@@ -78,6 +78,15 @@ class GatewayEtcd:
                 f"{leader_host} did not transfer leadership to {to_host}: {error.text}", delay=1.0
             ) from error
 
+    async def defragment(self, host: str, timeout: float) -> None:
+        try:
+            await self._gateway.call(self._url(host), "maintenance/defragment", {}, Range, timeout)
+        except (EtcdRefused, Unreachable) as error:
+            raise StepFailed(
+                f"the defragmentation of etcd member {host} failed: {error}. Check the member's "
+                "log and free disk space, then run `pawl resume`."
+            ) from error
+
     async def snapshot(self, host: str, directory: Path, cluster: str) -> Snapshot:
         """Save a snapshot of the etcd member on `host`, and return its path and metadata.
 

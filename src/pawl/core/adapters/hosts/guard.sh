@@ -439,6 +439,24 @@ script) # SCRIPT ARG...: run one of pawl's own scripts under the lock
 	shift
 	sh -c "$script" sh "$@" 9>&- </dev/null || exit 74
 	;;
+hook) # SECONDS [NAME=VALUE...] COMMAND...: run a hook, and print its exit status and the end of its output.
+	# A hook can run for a long time, so it holds its own lock instead of the guard's: another pawl process can take over,
+	# but cannot start a second hook. The output goes to a file first, so that the hook survives a lost connection.
+	limit=$1 log=$epoch_file.hook.log status=0
+	shift
+	umask 077
+	exec 8>>"$epoch_file.hook.lock"
+	flock -n 8 || fail 75 "an earlier hook is still running"
+	exec 9>&-
+	(umask 022 && exec timeout -k 5 "$limit" env -- "$@" 8>&-) >"$log" 2>&1 </dev/null || status=$?
+	echo "$status"
+	tail -c 65536 -- "$log"
+	;;
+reboot) # BOOT_ID: request a reboot, unless the host has rebooted since it had this boot ID or is shutting down
+	if [ "$1" = "$boot" ] && [ "$(systemctl is-system-running 2>/dev/null)" != stopping ]; then
+		output=$(systemctl reboot --no-block 2>&1) || fail 74 "systemctl reboot failed: $output"
+	fi
+	;;
 remove) # DIRECTORY: delete a temporary directory that pawl created
 	case $1 in */pawl-* | */.pawl-*) rm -rf -- "$1" ;; *) fail 64 "$1 is not a temporary directory of pawl" ;; esac
 	;;

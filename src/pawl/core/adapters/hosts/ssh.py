@@ -230,6 +230,11 @@ class SshHosts:
             raise Unreachable(f"cannot read the uptime of {host}: {result.error_line}")
         return float(match[1])
 
+    async def reboot(
+        self, host: str, boot_id: str, epoch: int, *, checked_at_uptime: float | None = None
+    ) -> None:
+        await self.guarded(host, epoch, "reboot", boot_id, since=checked_at_uptime)
+
     async def component_log(self, host: str, component: str) -> str:
         if self._layout.is_pod(component):
             node = (await self.connections.inventory.find(host)).node_name

@@ -242,6 +242,7 @@ def _nodes(
             kernel=n.status.node_info.kernel,
             os_image=n.status.node_info.os_image,
             machine_id=n.status.node_info.machine_id,
+            boot_id=n.status.node_info.boot_id,
             ready=n.status.ready,
             conditions=tuple(
                 c.type

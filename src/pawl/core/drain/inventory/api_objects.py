@@ -367,6 +367,7 @@ class NodeInfoPart(ApiStruct, frozen=True, kw_only=True):
     kernel: str = field(name="kernelVersion", default="")
     os_image: str = ""
     machine_id: str = field(name="machineID", default="")
+    boot_id: str = field(name="bootID", default="")
     system: str = field(name="operatingSystem", default="")
 
 

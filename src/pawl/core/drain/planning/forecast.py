@@ -89,6 +89,20 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def nodes_to_drain(state: ClusterState, target: Target) -> tuple[str, ...]:
+    """Return the nodes whose kubelet version changes or that need requested maintenance."""
+    return tuple(dict.fromkeys((*nodes_to_upgrade(state, target), *_maintained(state, target))))
+
+
+def _maintained(state: ClusterState, target: Target) -> Iterator[str]:
+    for node in state.nodes if target.maintains_nodes else ():
+        host = state.host(node.host or node.name)
+        changes_runtime = target.containerd and node.containerd not in ("", target.containerd)
+        is_due = target.hooks or changes_runtime or (host is not None and target.reboots(host))
+        if is_due and target.pool in ("", state.pool_of(node)):
+            yield node.name
+
+
+def nodes_to_upgrade(state: ClusterState, target: Target) -> tuple[str, ...]:
     """Return the nodes whose kubelet version the upgrade changes."""
     if not target.kubernetes or (target.only and "nodes" not in target.only):
         return ()
@@ -177,6 +191,8 @@ def _can_evict_unhealthy_pods(state: ClusterState, target: Target) -> bool:
     kubelets = [minor for node in state.nodes if (minor := minor_of(node.kubelet or ""))]
     if any(minor < WIDE_NODE_SKEW_SINCE for minor in kubelets):
         return False
+    if not target.kubernetes:  # No API server is older than a kubelet.
+        return any(minor >= UNHEALTHY_EVICTION_SINCE for minor in kubelets)
     return Minor.parse(target.kubernetes) >= UNHEALTHY_EVICTION_SINCE
 
 

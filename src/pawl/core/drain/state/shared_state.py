@@ -15,7 +15,7 @@ from pawl.core.drain.planning.move_plan import MovePlan
 from pawl.core.drain.planning.throttle import Throttle
 from pawl.core.drain.state.invariants import DrainInvariants
 from pawl.core.drain.state.watch_cache import WatchCache
-from pawl.core.model.actions import AddNode, RetireNode, TaintNodes, UpgradeNode
+from pawl.core.model.actions import AddNode, NodeAction, RetireNode, TaintNodes
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import counted
@@ -142,9 +142,7 @@ class DrainState:
             return
         self._limit_is_set = True
         nodes = {
-            s.action.node
-            for s in self._plan.steps
-            if isinstance(s.action, RetireNode | UpgradeNode)
+            s.action.node for s in self._plan.steps if isinstance(s.action, RetireNode | NodeAction)
         }
         kinds = {c.key: c.kind for c in facts.controllers}
         moves = sum(

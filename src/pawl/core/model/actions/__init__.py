@@ -23,6 +23,7 @@ from pawl.core.model.actions.controllers import UpgradeController, UpgradeKubePr
 from pawl.core.model.actions.etcd_cluster import (
     CancelEtcdDowngrade,
     ConvergeEtcd,
+    DefragmentEtcd,
     EnableEtcdDowngrade,
     MoveEtcdLeader,
 )
@@ -49,6 +50,7 @@ AnyAction = (
     | UpgradeEtcdMember
     | ReplaceEtcdMachine
     | ConvergeEtcd
+    | DefragmentEtcd
     | EnableEtcdDowngrade
     | CancelEtcdDowngrade
     | RenewCertificates

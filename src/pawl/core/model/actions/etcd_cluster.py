@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from pawl.core.model.actions.action import Action
-from pawl.core.model.facts import edits
+from pawl.core.model.facts import edits, stacked
 from pawl.core.model.facts.cluster import ClusterState, EtcdMember
 from pawl.core.model.names import Name, VersionText
 from pawl.core.model.version import Minor, minor_of
@@ -34,6 +34,28 @@ class MoveEtcdLeader(Action, frozen=True, kw_only=True, tag="move-etcd-leader"):
         if not edits.is_leader(state, self.away_from):
             return state
         return edits.move_leader(state, self.away_from, self.prefer)
+
+
+class DefragmentEtcd(Action, frozen=True, kw_only=True, tag="defragment-etcd"):
+    """Defragment the etcd member on `host`, which serves no requests meanwhile
+    (https://etcd.io/docs/v3.6/op-guide/maintenance/#defragmentation).
+
+    An API server that uses only this member leaves the load balancer first.
+    """
+
+    SECONDS = 10.0  # An assumption. The duration depends on the size of the database.
+    ON_CONTROL_PLANE = True
+
+    host: Name
+
+    def leaves_balancer(self, state: ClusterState) -> bool:
+        member = state.member(self.host)
+        return member is not None and stacked.is_only_etcd_endpoint(member, state)
+
+    def during(self, state: ClusterState) -> ClusterState:
+        if self.leaves_balancer(state):
+            state = edits.balancer(state, self.host, admin="drain")
+        return edits.member(state, self.host, healthy=False)
 
 
 class ConvergeEtcd(Action, frozen=True, kw_only=True, tag="converge-etcd"):

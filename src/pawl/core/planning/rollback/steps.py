@@ -46,6 +46,7 @@ from pawl.core.planning import nodes as plan_nodes
 from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.planning.control_plane_rollback import roll_back_control_plane
 from pawl.core.planning.draft import Draft
+from pawl.core.planning.maintenance import used_hooks
 from pawl.core.planning.planner import source_of
 from pawl.core.planning.rollback.paths import NOTHING, steps_to_undo
 from pawl.core.planning.rollback.undo import StepRollback, old_and_new_machine
@@ -206,6 +207,7 @@ def _plan(
         source=source_of(state),
         origin=origin,
         findings=warnings,
+        hooks=used_hooks(draft.steps, config),
         pace=config.policy.pace,
         binaries=plan.binaries,
         graceful_stops=draft.graceful_stops,
@@ -248,6 +250,9 @@ def _target(plan: Plan, actions: list[AnyAction], state: ClusterState) -> Target
         etcd=etcd,
         etcd_strategy="replace" if rebuilt else "in-place",
         only=(),
+        containerd="",
+        hooks=(),
+        reboot="never",
     )
 
 

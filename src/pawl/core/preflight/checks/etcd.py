@@ -142,13 +142,15 @@ def quota(facts: Facts) -> Iterator[Finding]:
     for m in facts.state.members:
         settings = facts.state.installed(m.host, "etcd").etcd_settings
         limit = parse_int(settings.value("--quota-backend-bytes")) or DEFAULT_QUOTA
-        if settings.error is None and m.db_size > ratio * limit > 0:
+        expected = m.db_in_use if facts.target.defragment_etcd else m.db_size
+        if settings.error is None and expected > ratio * limit > 0:
             yield finding(
                 "E007",
                 _subject(m),
                 f"uses {m.db_size / 1e6:.0f} MB of {limit / 1e6:.0f} MB "
                 f"(limit {ratio:.0%}); {m.db_in_use / 1e6:.0f} MB are in use.",
-                "Compact and defragment, one member at a time, or raise --quota-backend-bytes.",
+                "Compact etcd and run `pawl maintain --defragment-etcd`, or raise "
+                "--quota-backend-bytes.",
             )
 
 
@@ -160,7 +162,7 @@ def quota(facts: Facts) -> Iterator[Finding]:
 def size(facts: Facts) -> Iterator[Finding]:
     voters = len(facts.state.voters)
     static = any(facts.state.installed(m.host, "etcd").pod for m in facts.state.voters)
-    if voters == 2 and (facts.touches_etcd or (static and facts.touches_nodes)):
+    if voters == 2 and (facts.touches_etcd or (static and facts.drains_nodes)):
         yield finding(
             "E008",
             "etcd",
@@ -327,7 +329,7 @@ def _refused(
 
 def _restarts_with_kubelet(facts: Facts, installed: Installed) -> bool:
     """Return whether etcd is a static pod, which restarts when its kubelet is upgraded."""
-    return installed.pod and facts.touches_nodes
+    return installed.pod and facts.drains_nodes
 
 
 @check(

@@ -79,7 +79,7 @@ class Facts:
 
         It does if it touches etcd, or if API servers will serve a newer minor version.
         """
-        if self.touches_etcd:
+        if self.touches_etcd or self.target.defragment_etcd:
             return True
         span = skew.api_range(self.state)
         return (
@@ -91,6 +91,10 @@ class Facts:
     @property
     def touches_nodes(self) -> bool:
         return self._kubernetes("nodes")
+
+    @property
+    def drains_nodes(self) -> bool:
+        return self.touches_nodes or self.target.maintains_nodes
 
     def _kubernetes(self, part: str) -> bool:
         included = not self.target.only or part in self.target.only

@@ -127,13 +127,13 @@ def clocks(facts: Facts) -> Iterator[Finding]:
 @check(H015="a host has a pending reboot")
 def reboots(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
-        if host.awaits_reboot:
+        if host.awaits_reboot and (facts.target.reboot or facts.config.policy.reboot) == "never":
             yield finding(
                 "H015",
                 f"host {host.name}",
                 "has a pending reboot. A tool such as kured or unattended-upgrades may reboot it "
                 "while pawl is upgrading another host.",
-                "Reboot the host first, or suspend automatic reboots until the run is complete.",
+                "Add `--reboot if-required`, or suspend automatic reboots during the run.",
                 warn=True,
             )
 

@@ -35,7 +35,7 @@ def ready(facts: Facts) -> Iterator[Finding]:
                 f"node {n.name}",
                 "is not Ready.",
                 "Repair or remove the node first. Draining other nodes needs its capacity.",
-                warn=not facts.touches_nodes,
+                warn=not facts.drains_nodes,
             )
 
 
@@ -127,7 +127,7 @@ def pool_limits(facts: Facts) -> Iterator[Finding]:
 def spare_capacity(facts: Facts) -> Iterator[Finding]:
     """Report a cluster that has no second schedulable node to receive the pods of a drained
     node."""
-    if not facts.touches_nodes or facts.target.node_strategy != "in-place":
+    if not facts.drains_nodes or facts.target.node_strategy != "in-place":
         return
     schedulable = [
         n

@@ -52,7 +52,7 @@ def _restart_test(facts: Facts) -> Callable[[Host, str], bool]:
         if component not in (*WORKER, "kubeadm"):
             return True
         if not facts.touches_nodes:
-            return False
+            return component == "kubelet" and host.name in upgraded
         if component == "kubeadm":
             return True
         if facts.target.node_strategy == "replace" and "control-plane" not in host.roles:

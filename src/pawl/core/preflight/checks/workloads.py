@@ -64,7 +64,7 @@ def workloads_read(facts: Facts) -> Iterator[Finding]:
     W006="a PodDisruptionBudget currently allows no eviction",
 )
 def budgets(facts: Facts) -> Iterator[Finding]:
-    if not facts.touches_nodes:
+    if not facts.drains_nodes:
         return
     for b in facts.state.budgets:
         subject = f"PodDisruptionBudget {b.namespace}/{b.name}"
@@ -149,7 +149,7 @@ def _used_up(b: DisruptionBudget, subject: str) -> Finding:
 @check(W002="several PodDisruptionBudgets select the same pod")
 def overlapping(facts: Facts) -> Iterator[Finding]:
     """Report pods with several PDBs, for which the Eviction API always returns HTTP 500."""
-    if not facts.touches_nodes:
+    if not facts.drains_nodes:
         return
     counts = Counter(pod for b in facts.state.budgets for pod in set(b.selected))
     for pod, times in sorted(counts.items()):
@@ -200,7 +200,7 @@ def workloads(facts: Facts) -> Iterator[Finding]:
                 yield finding("W003", subject, message, "Fix its pods before the upgrade.")
             elif not _reported_elsewhere(facts, key):
                 yield finding("W003", subject, message, DEGRADED_REMEDY, warn=True)
-        elif facts.touches_nodes and w.desired == 1 and w.kind != "DaemonSet" and goes_down(key):
+        elif facts.drains_nodes and w.desired == 1 and w.kind != "DaemonSet" and goes_down(key):
             yield finding(
                 "W005",
                 subject,
@@ -255,7 +255,7 @@ def webhooks(facts: Facts) -> Iterator[Finding]:
                 "configuration if it is no longer used.",
                 warn=not _rejects_upgrade_requests(facts, w),
             )
-        elif len(set(w.nodes)) > 1 or not facts.touches_nodes or w.nodes[0] in untouched:
+        elif len(set(w.nodes)) > 1 or not facts.drains_nodes or w.nodes[0] in untouched:
             continue
         elif w.blocks_backend and "pods" in w.resources:
             message = DEADLOCK.format(service=w.service, node=w.nodes[0])

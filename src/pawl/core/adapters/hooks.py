@@ -1,0 +1,67 @@
+"""Runs hooks on the workstation and on hosts. Implements the `Hooks` interface."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Mapping
+from pathlib import Path
+
+from pawl.core.adapters.call_log import CHANGE
+from pawl.core.adapters.hosts.ssh import SshHosts
+from pawl.core.adapters.packs import commands
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.integers import parse_int
+from pawl.core.model.settings.hooks import HookConfig
+
+MAX_LOGGED_CHARS = 15_000
+"""The number of trailing output characters to log, which fits into one log record."""
+TIMEOUT_STATUSES = (124, 137)
+"""The exit statuses of `timeout` after it has sent SIGTERM and SIGKILL (GNU coreutils)."""
+
+
+class LiveHooks:
+    """Runs hooks for a live cluster.
+
+    Workstation hooks run in `directory`, with KUBECONFIG set to `kubeconfig`. The output of a hook
+    can contain secrets, so it goes only to the run log, which is redacted and private.
+    """
+
+    def __init__(self, hosts: SshHosts, *, directory: Path, kubeconfig: Path) -> None:
+        self._hosts, self._directory, self._kubeconfig = hosts, directory, kubeconfig
+
+    async def run(
+        self, hook: HookConfig, host: str, variables: Mapping[str, str], timeout: float, epoch: int
+    ) -> str | None:
+        if hook.run_on == "host":
+            failure, output = await self._run_on_host(hook, host, variables, timeout, epoch)
+        else:
+            environment = {"KUBECONFIG": str(self._kubeconfig), **variables}
+            result = await commands.run(hook.command, self._directory, environment, timeout)
+            failure = f"failed: {result.error}" if result.error else _failure(result.code)
+            output = result.output
+        summary = f"{hook.name} for {host} {failure or 'succeeded'}"
+        logging.getLogger("pawl.hook").log(CHANGE, "%s\n%s", summary, output[-MAX_LOGGED_CHARS:])
+        return failure
+
+    async def _run_on_host(
+        self, hook: HookConfig, host: str, variables: Mapping[str, str], timeout: float, epoch: int
+    ) -> tuple[str | None, str]:
+        """Run a hook through the host's guard script, and return its failure and its output."""
+        seconds = math.ceil(timeout)
+        words = [*(f"{name}={value}" for name, value in variables.items()), *hook.command]
+        deadline = seconds + commands.GRACE_SECONDS + 2 * self._hosts.call_seconds
+        response = await self._hosts.guarded(
+            host, epoch, "hook", str(seconds), *words, timeout=deadline
+        )
+        first_line, _, output = response.partition("\n")
+        status = parse_int(first_line)
+        if status is None:
+            raise Unreachable(f"{host} did not return the hook's exit status")
+        if status in TIMEOUT_STATUSES:
+            return f"failed: the command was killed or timed out after {seconds} s", output
+        return _failure(status), output
+
+
+def _failure(status: int | None) -> str | None:
+    return None if status == 0 else f"exited with status {status}"

@@ -1,0 +1,164 @@
+"""Plans the requested maintenance that no kubelet upgrade includes. For `pawl maintain`, these are
+all of the plan's changes.
+
+etcd is defragmented first. Control plane and etcd hosts follow, one at a time, and then each worker
+pool, with the same canary, soak and concurrency as in an upgrade.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from msgspec.structs import replace
+
+from pawl.core.model.actions import DefragmentEtcd, MaintainNode, RenewCertificates, Soak
+from pawl.core.model.actions.action import AddMachine
+from pawl.core.model.actions.maintenance import NO_MAINTENANCE
+from pawl.core.model.facts import edits, markers
+from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, Host, Node
+from pawl.core.model.plan import Phase
+from pawl.core.planning import api_server_stops, maintenance
+from pawl.core.planning.backups import back_up
+from pawl.core.planning.draft import Draft
+from pawl.core.planning.nodes import DRAIN_IMPACT
+from pawl.core.planning.rollout import roll_out, rollout_order
+from pawl.core.preflight import renewal
+from pawl.core.preflight.container_runtime import planned_version
+
+
+def plan_maintenance(draft: Draft) -> None:
+    """Add the steps for the requested maintenance of the hosts that no earlier step drains."""
+    target = draft.target
+    if target.defragment_etcd:
+        _defragment(draft)
+    if not (target.maintains_nodes or target.renew_certificates):
+        return
+    _validate(draft)
+    draft.maintained |= {s.action.place for s in draft.steps if isinstance(s.action, AddMachine)}
+    state = draft.state
+    nodes = {n.host or n.name: n for n in state.nodes}
+    hosts = [h for h in state.hosts if target.pool in ("", h.maintenance_pool)]
+    control_plane = {h.name for h in hosts if maintenance.components_of(h.name, state)}
+
+    def order(host: Host) -> tuple[bool, bool, bool, str]:
+        """Put a host that an interrupted step left first, and move leadership only once."""
+        is_untouched = host.name not in nodes or not markers.is_cordoned_by_pawl(nodes[host.name])
+        leads = edits.is_leader(state, host.name)
+        return is_untouched, state.holds_address(host.name), leads, host.name
+
+    for host in sorted((h for h in hosts if h.name in control_plane), key=order):
+        _control_plane_host(draft, host, nodes.get(host.name))
+    pools: dict[str, list[Node]] = {}
+    for host in (h for h in hosts if h.name in nodes and h.name not in control_plane):
+        if _is_due(draft, host, nodes[host.name]):
+            pools.setdefault(host.maintenance_pool, []).append(nodes[host.name])
+    for pool, members in sorted(pools.items()):
+        _worker_pool(draft, pool, rollout_order(draft, members))
+
+
+def _validate(draft: Draft) -> None:
+    target, defined = draft.target, [hook.name for hook in draft.config.hooks]
+    for name in (name for name in target.hooks if name not in defined):
+        known = ", ".join(defined) or "none"
+        draft.refuse(f"pawl.yaml defines no hook {name}. Pass one of its hooks to --hook: {known}.")
+    pools = sorted({h.maintenance_pool for h in draft.state.hosts})
+    if target.pool and target.pool not in pools and not target.kubernetes:
+        draft.refuse(
+            f"Pool {target.pool} does not exist. Pass an existing pool to --pool: "
+            f"{', '.join(pools)}."
+        )
+    if target.renew_certificates and draft.config.layout.kind != "kubeadm":
+        draft.refuse(
+            "pawl renews only certificates that kubeadm manages. Renew them with the tool that "
+            "issued them, for example in a hook."
+        )
+
+
+def _is_due(draft: Draft, host: Host, node: Node | None) -> bool:
+    """Return whether a host needs requested maintenance that is not planned yet."""
+    if host.name in draft.maintained or not draft.target.maintains_nodes:
+        return False
+    hooks = maintenance.hooks_for(draft, host.name, node)
+    return (
+        draft.target.reboots(host)
+        or (node is not None and bool(planned_version(node, draft.state, draft.target)))
+        or any(hook.name in draft.target.hooks for hook in hooks)
+        or (node is not None and markers.is_cordoned_by_pawl(node))
+    )
+
+
+def _control_plane_host(draft: Draft, host: Host, node: Node | None) -> None:
+    """Add the steps for a host that runs etcd or an API server.
+
+    Renewed certificates need a restart of the API server and the controllers, but no drain. etcd
+    reads its certificates for each new connection (see `pawl.core.preflight.renewal`).
+    """
+    name, is_due = host.name, _is_due(draft, host, node)
+    phase: Phase = "etcd" if host.maintenance_pool == "etcd" else CONTROL_PLANE_POOL
+    work = maintenance.for_host(draft, name, node) if is_due else NO_MAINTENANCE
+    if draft.target.renew_certificates and renewal.due(
+        host, draft.state, draft.target, draft.config
+    ):
+        draft.add(
+            f"{phase}/maintain/renew/{name}",
+            RenewCertificates(host=name),
+            why="Renews the host's certificates. Its components load them in the next step.",
+            risk="kubeadm signs the certificates with the CAs on the host.",
+        )
+        clients = tuple(c for c in maintenance.components_of(name, draft.state) if c != "etcd")
+        work = replace(work, restart=True, components=work.components or clients)
+    if work:
+        drained = node.name if node and is_due else ""
+        _add(draft, phase, MaintainNode(host=name, node=drained, maintenance=work))
+
+
+def _worker_pool(draft: Draft, pool: str, nodes: list[Node]) -> None:
+    canary, *rest = nodes
+    _worker(draft, canary)
+    if rest:
+        draft.add(
+            f"nodes/maintain/{pool}/soak",
+            Soak(scope="node", seconds=draft.config.policy.soak.node),
+            why=f"Monitors {canary.name}, the canary of pool {pool}, before other nodes change.",
+        )
+    roll_out(draft, f"nodes/maintain/{pool}", rest, partial(_worker, draft))
+
+
+def _worker(draft: Draft, node: Node) -> None:
+    work = maintenance.for_node(draft, node)
+    _add(
+        draft, "nodes", MaintainNode(host=node.host or node.name, node=node.name, maintenance=work)
+    )
+
+
+def _add(draft: Draft, phase: Phase, action: MaintainNode) -> None:
+    host, components = action.host, action.maintenance.components
+    impacts = [DRAIN_IMPACT] if action.node else []
+    if "etcd" in components and len(draft.state.voters) < 3:
+        impacts.append("the API is down during the restart, because etcd has no quorum")
+    elif api_server_stops.API_SERVER in components:
+        restart = "the API server restarts"
+        impacts.append(
+            api_server_stops.with_api_server_impact(restart, host, draft.state, draft.config)
+        )
+    draft.add(
+        f"{phase}/maintain/{action.node or host}",
+        action,
+        why="Drains the node, performs its maintenance, and uncordons it."
+        if action.node
+        else "Performs the host's maintenance without a drain.",
+        risk="Other nodes need spare capacity for the evicted pods." if action.node else "",
+        disruption="; ".join(impacts) or "none",
+    )
+
+
+def _defragment(draft: Draft) -> None:
+    """Add a snapshot and one step per member. The leader is last, so leadership moves only once."""
+    back_up(draft, "etcd/defragment/backup", "Takes an etcd snapshot before any member changes.")
+    for member in sorted(draft.state.members, key=lambda m: (m.leader, m.host)):
+        draft.add(
+            f"etcd/defragment/member/{member.host}",
+            DefragmentEtcd(host=member.host),
+            why="Moves leadership away from the member, and releases its unused disk space.",
+            disruption="requests to this member wait until it has been defragmented",
+        )
