@@ -64,6 +64,7 @@ nav:
           - how-to/run.md
           - how-to/concurrency.md
           - how-to/add-ons.md
+          - how-to/node-maintenance.md
           - how-to/replicated-storage.md
           - how-to/maintenance-windows.md
           - how-to/metric-checks.md

@@ -54,6 +54,10 @@ meanings are described with each command below.
 | `PAWL_ETCD_RELEASES` | An HTTPS mirror with the layout of etcd's release downloads. |
 | `PAWL_CONTAINERD_RELEASES` | An HTTPS mirror with the layout of containerd's release downloads. |
 
+pawl sets these variables for [hooks](../how-to/node-maintenance.md#define-hooks): `PAWL_CLUSTER`,
+`PAWL_RUN`, `PAWL_HOOK`, `PAWL_OPERATION`, `PAWL_NODE`, `PAWL_NODE_RETURNS`, `PAWL_HOST`,
+`PAWL_ADDRESS`, `PAWL_POOL`, `PAWL_FROM_VERSION` and `PAWL_TO_VERSION`.
+
 ## Shell completion
 
 ```shell

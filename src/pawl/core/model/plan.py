@@ -16,8 +16,8 @@ import msgspec
 
 from pawl.core.model.actions import AnyAction
 from pawl.core.model.binaries import Binaries
-from pawl.core.model.facts.indexed import indexed
 from pawl.core.model.facts.cluster import Host
+from pawl.core.model.facts.indexed import indexed
 from pawl.core.model.findings import Finding
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.names import Name, OptionalName, OptionalVersion

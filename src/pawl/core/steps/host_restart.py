@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import partial
 
 from pawl.core.drain.execution.node_markers import NODES
-from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
+from pawl.core.engine.context import HOSTS_ONLY, Context, Interrupted, WaitTimeout
 from pawl.core.model.actions import NodeAction
 from pawl.core.model.actions.container_runtime import UpgradeContainerd, containerd_change
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
@@ -145,10 +145,13 @@ async def _reboot(ctx: Context, action: NodeAction, boot_id: str) -> None:
 
     ctx.reach(BOOT_ID, boot_id)
     if reason := await ctx.poll(blocker, ctx.timeouts.reboot, REBOOT_POLL_SECONDS):
-        raise StepFailed(
+        # A pause, unlike a failure, never lets the run skip the host and reboot the next one.
+        why = (
             f"{reason} The reboot did not complete within {ctx.timeouts.reboot:.0f} s "
             "(`policy.timeouts.reboot`). Check the host's console, then run `pawl resume`."
         )
+        ctx.pause(why, by="pawl")
+        raise Interrupted(why)
 
 
 async def _start_components(ctx: Context, action: NodeAction) -> None:

@@ -391,6 +391,13 @@ def test_missing_config_suggests_the_file_in_a_parent_directory(
         find_config(None)
 
 
+def test_hooks_need_unique_names_and_a_command(good: dict[str, Any], tmp_path: Path) -> None:
+    hook = {"name": "a", "when": "after_drain", "run_on": "host", "command": ["true"]}
+    assert load({**good, "hooks": [{**hook, "timeout": "2m"}]}, tmp_path).hooks[0].timeout == 120
+    errors = problems({**good, "hooks": [hook, {**hook, "command": []}]}, tmp_path)
+    assert sorted(e.split(":")[0] for e in errors) == ["hooks[1].command", "hooks[1].name"]
+
+
 def test_all_add_on_errors_are_reported(good: dict[str, Any], tmp_path: Path) -> None:
     cni = {
         "workload": "kube-system/DaemonSet/cni",

@@ -19,9 +19,9 @@ umask 022
 LC_ALL=C
 export LC_ALL
 PATH=$PATH:/usr/local/bin:/opt/bin # binaries that are not from packages; `sudo` may not search these
-unset http_proxy https_proxy HTTP_PROXY HTTPS_PROXY # kubeadm only connects to the cluster's own API
 epoch_file=$1 epoch=$2 seconds=$3 window=$4 verb=$5
 shift 5
+[ "$verb" = hook ] || unset http_proxy https_proxy HTTP_PROXY HTTPS_PROXY # kubeadm only connects to the cluster's own API
 stopped=$epoch_file.stopped drained=$epoch_file.drained
 read -r boot </proc/sys/kernel/random/boot_id
 
