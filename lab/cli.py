@@ -85,6 +85,9 @@ def up(
     etcd_to: Annotated[
         tuple[str, ...], Parameter(help="etcd upgrade target for the mirror.", negative=())
     ] = (),
+    containerd_to: Annotated[
+        str, Parameter(help="containerd release to serve as a package on a kubeadm lab's mirror.")
+    ] = "",
     layout: Annotated[
         Layout, Parameter(help="Install with plain systemd units (pawl), kubeadm or kubespray.")
     ] = "pawl",
@@ -139,6 +142,8 @@ def up(
         ]
     elif to or etcd_to:
         problems.append("--to and --etcd-to require --layout kubeadm or kubespray")
+    if containerd_to and layout != "kubeadm":
+        problems.append("--containerd-to requires --layout kubeadm")
     if not 0 <= cri_o <= (control_planes if layout == "kubeadm" else 0):
         problems.append(f"--cri-o {cri_o}: only for control planes of --layout kubeadm")
     kubernetes = resolve("kubernetes", kubernetes)
@@ -161,6 +166,7 @@ def up(
         workers=workers,
         cri_o=cri_o,
         crictl=crictl,
+        containerd_target=containerd_to,
         encryption=encryption,
         scrape=scrape if monitoring else 0.0,
     )
@@ -179,6 +185,7 @@ SETTINGS = (
     "layout",
     "targets",
     "etcd_targets",
+    "containerd_target",
     "topology",
     "control_planes",
     "etcd_members",

@@ -60,7 +60,10 @@ def _artifacts(lab: LabSpec) -> ArtifactsConfig:
     if lab.layout != "kubeadm":
         return LAB_ARTIFACTS
     place = f"http://{lab.network.mirror}/{packages.repository('{minor}')}"
-    return msgspec.structs.replace(LAB_ARTIFACTS, packages=place)
+    containerd = (
+        f"http://{lab.network.mirror}/{packages.CONTAINERD}" if lab.containerd_target else ""
+    )
+    return msgspec.structs.replace(LAB_ARTIFACTS, packages=place, containerd_packages=containerd)
 
 
 def build(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> Config:

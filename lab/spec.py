@@ -98,6 +98,8 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Kubernetes releases that the mirror of a kubeadm lab serves for upgrades."""
     etcd_targets: tuple[str, ...] = ()
     """etcd releases that the mirror serves for upgrades."""
+    containerd_target: str = ""
+    """A containerd release that the mirror serves as a package, next to the host's version."""
     layout: Layout = "pawl"
     topology: Topology = "external"
     control_planes: int = 3

@@ -26,6 +26,9 @@ MONITORING = {"kube-state-metrics": "2.15.0"}
 CRI_O = {"cri-o": "1.34.0"}
 """The CRI-O release for machines that do not use containerd. It also works with newer kubelets."""
 
+CONTAINERD = "2.1.9"
+"""The containerd release that tests upgrade to. Lab machines start with the host's package."""
+
 
 def intermediate_releases(source: str, target: str) -> list[str]:
     """Return the `pawl plan` options that route an upgrade through the lab's releases.

@@ -8,7 +8,7 @@ from pathlib import Path
 from lab.archive import labapp_binary
 from lab.kubeadm import packages, registry
 from lab.kubeadm.releases import COREDNS, CRICTL, PAUSE
-from lab.machines import image
+from lab.machines import host, image
 from lab.machines.go_runtime import GOGC
 from lab.shell import run
 from lab.spec import LabSpec
@@ -29,6 +29,7 @@ def required_artifacts(lab: LabSpec) -> list[tuple[str, str]]:
         *(("etcd", version) for version in etcd),
         *([("crictl", CRICTL)] if lab.crictl else []),
         ("coredns", COREDNS),
+        *([("containerd", lab.containerd_target)] if lab.containerd_target else []),
     ]
 
 
@@ -43,6 +44,7 @@ def build(cache: Path, fetch: Callable[[str, str], Artifact], lab: LabSpec, arch
     inputs += sorted(
         f"{a.version} {f.name} {f.sha256}" for a in artifacts.values() for f in a.files
     )
+    inputs += [host.containerd_version()] if lab.containerd_target else []
 
     def fill(draft: Path) -> None:
         crictl = artifacts.get(("crictl", CRICTL))
@@ -66,6 +68,11 @@ def build(cache: Path, fetch: Callable[[str, str], Artifact], lab: LabSpec, arch
         for (name, _), artifact in artifacts.items():
             if name == "etcd":
                 publish_etcd(draft, artifact)
+            if name == "containerd":
+                new = {file.name: file.path for file in artifact.files}
+                old = {binary: Path("/usr/bin", binary) for binary in new}  # for rollbacks
+                releases = {host.containerd_version(): old, lab.containerd_target: new}
+                packages.publish_containerd(draft / ROOT, releases)
         coredns = {"/coredns": artifacts["coredns", COREDNS].file("coredns").path}
         for tag in tags["coredns/coredns"]:
             registry.publish(draft / _IMAGES, f"coredns/coredns:{tag}", coredns)

@@ -1,4 +1,4 @@
-"""Build Debian packages of kubelet, kubeadm, kubectl and cri-tools, and their repository.
+"""Build Debian packages of kubelet, kubeadm, kubectl, cri-tools and containerd, and repositories.
 
 Names, versions, files and units match the packages on pkgs.k8s.io
 (https://github.com/kubernetes/release, cmd/krel/templates/latest). Like there, each minor version
@@ -72,6 +72,8 @@ _DEPENDS = {
 }
 _PACKAGED = {"crictl": "cri-tools"}
 """Package names of the binaries whose package is named differently."""
+CONTAINERD = "containerd/deb"
+"""The path of the containerd repository."""
 
 
 def repository(minor: str) -> str:
@@ -87,8 +89,20 @@ def revision(version: str) -> str:
 def publish(root: Path, minor: str, binaries: Iterable[Binary]) -> None:
     """Write the repository of a minor version below `root`, with one package per binary."""
     directory = root / repository(minor)
-    (directory / "amd64").mkdir(parents=True)
-    index = "\n".join(_package(directory, *binary) for binary in sorted(binaries))
+    entries = (
+        _package(directory, name, version, {name: file}) for name, version, file in sorted(binaries)
+    )
+    _write_index(directory, entries)
+
+
+def publish_containerd(root: Path, releases: Mapping[str, Mapping[str, Path]]) -> None:
+    """Write the containerd repository below `root`. `releases` has the binaries of each version."""
+    directory = root / CONTAINERD
+    _write_index(directory, (_package(directory, "containerd", *each) for each in releases.items()))
+
+
+def _write_index(directory: Path, entries: Iterable[str]) -> None:
+    index = "\n".join(entries)
     write(directory / "Packages", index)
     digest = hashlib.sha256(index.encode()).hexdigest()
     write(
@@ -97,8 +111,8 @@ def publish(root: Path, minor: str, binaries: Iterable[Binary]) -> None:
     )
 
 
-def _package(directory: Path, program: str, version: str, binary: Path) -> str:
-    """Build the package for one binary and return its entry for the Packages index."""
+def _package(directory: Path, program: str, version: str, binaries: Mapping[str, Path]) -> str:
+    """Build the package of a program and return its entry for the Packages index."""
     name = _PACKAGED.get(program, program)
     control = (
         f"Package: {name}\nVersion: {revision(version)}\nArchitecture: {_architecture()}\n"
@@ -107,6 +121,7 @@ def _package(directory: Path, program: str, version: str, binary: Path) -> str:
         + f"Section: net\nPriority: optional\nDescription: {program} {version}, built for a lab\n"
     )
     file = directory / "amd64" / f"{name}_{revision(version)}_{_architecture()}.deb"
+    file.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=directory) as work:
         tree = Path(work)
         tree.chmod(0o755)
@@ -114,8 +129,9 @@ def _package(directory: Path, program: str, version: str, binary: Path) -> str:
             write(tree / path, text, 0o755 if path == "DEBIAN/postinst" else 0o644)
         (tree / "usr/bin").mkdir(parents=True, exist_ok=True)
         # Not a hard link: tar fails if another process links the cached file while tar reads it.
-        shutil.copyfile(binary, tree / "usr/bin" / program)
-        (tree / "usr/bin" / program).chmod(0o755)
+        for binary, source in binaries.items():
+            shutil.copyfile(source, tree / "usr/bin" / binary)
+            (tree / "usr/bin" / binary).chmod(0o755)
         run(["dpkg-deb", "--root-owner-group", "-Znone", "--build", work, str(file)])
     with file.open("rb") as data:
         digest = hashlib.file_digest(data, "sha256").hexdigest()

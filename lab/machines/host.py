@@ -6,7 +6,9 @@ import os
 import shutil
 from pathlib import Path
 
+from lab.shell import run
 from pawl.core.model.errors import Refused
+from pawl.core.model.version import printed_version
 
 _TOOLS = {
     "systemd-nspawn": "systemd-container",
@@ -57,6 +59,11 @@ def check(*, monitoring: bool = False, cri_o: bool = False) -> None:
         reasons.append("the kernel offers no overlay file system (modprobe overlay)")
     if reasons:
         raise Refused(reasons)
+
+
+def containerd_version() -> str:
+    """Return the version of the host's containerd, which every lab node starts with."""
+    return printed_version("containerd", run(["/usr/bin/containerd", "--version"]))
 
 
 def raise_limits() -> None:

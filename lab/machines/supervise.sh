@@ -7,8 +7,10 @@
 set -eu
 image=$1 dir=$2
 shift 2
+groups=''
 while [ "$1" != -- ]; do
     echo $$ > "$1"
+    groups="$groups ${1%/*}"
     shift
 done
 shift
@@ -27,4 +29,7 @@ while :; do
     "$@" || code=$?
     echo "pawl: the machine ended with $code at $(date -u +%FT%TZ)"
     [ "$code" -eq 133 ] || exit "$code"
+    # As on a real machine, the cgroups of units and pods do not survive. nspawn creates a new boot ID.
+    # shellcheck disable=SC2086 # the paths contain no spaces
+    find $groups -mindepth 1 -depth -type d -delete 2>/dev/null || true
 done

@@ -103,7 +103,7 @@ def parse_reported_version(text: str) -> str | None:
 def printed_version(component: str, output: str) -> str:
     """Return the version in the first line of `COMPONENT --version`, or "" if there is none.
 
-    containerd prints "containerd PACKAGE VERSION REVISION". Other components print the version last.
+    containerd prints "containerd PACKAGE VERSION REVISION". Other components print it last.
     """
     if component != "containerd":
         return parse_reported_version(output.rpartition(" ")[2]) or ""

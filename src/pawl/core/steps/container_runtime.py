@@ -22,7 +22,7 @@ from pawl.core.steps.reachability import wait_for_host
 from pawl.core.steps.startup_failure import StartFailed
 
 VERIFIED = "containerd"
-"""The milestone whose value is the verified new version, or "" while containerd is being changed."""
+"""The milestone whose value is the verified new version, or "" while containerd is replaced."""
 
 
 def is_pending(ctx: Context, change: UpgradeContainerd) -> bool:

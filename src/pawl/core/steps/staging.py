@@ -62,7 +62,8 @@ async def stage_binaries(action: StageBinaries, ctx: Context) -> str:
         raise StepFailed(rejection(place, errors))
     await _stage_rollback(ctx, host, place)
     settings = "configuration" if action.component == CONTAINERD else "flags"
-    return f"{action.component} {action.version} is staged on {action.host} and accepts its {settings}."
+    release = f"{action.component} {action.version}"
+    return f"{release} is staged on {action.host} and accepts its {settings}."
 
 
 def rejection(place: HostComponent, errors: Sequence[str]) -> str:

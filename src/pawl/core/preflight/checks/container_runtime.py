@@ -40,7 +40,7 @@ def containerd_upgrade(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "H041",
                 subject,
-                "is in /usr/bin, so the next update of its package would overwrite the new binaries.",
+                "is in /usr/bin, so an update of its package would overwrite the new binaries.",
                 "Set artifacts.containerd_packages, or hold the package with `apt-mark hold` or "
                 "`dnf versionlock`.",
                 warn=True,
