@@ -116,12 +116,14 @@ def test_etcd_never_starts_on_a_blank_disk(small_lab: Lab) -> None:
 def test_machine_recovers_from_a_reboot(small_lab: Lab) -> None:
     identity = small_lab.machine("etcd-1").dir.read().identity
     leader = small_lab.machine("etcd-1").leader()
+    boot_id = ssh(small_lab, "etcd-1", "cat", "/proc/sys/kernel/random/boot_id")
     ssh(small_lab, "etcd-1", "systemctl", "reboot", check=False)
     machine = small_lab.machine("etcd-1")
     wait("another PID 1", lambda: machine.leader() not in (None, leader))
     machine.wait_ssh()
     serves(small_lab, "etcd-1")
     assert machine.dir.read().identity == identity
+    assert ssh(small_lab, "etcd-1", "cat", "/proc/sys/kernel/random/boot_id") != boot_id
 
 
 def test_up_repairs_a_powered_off_machine(small_lab: Lab) -> None:
