@@ -63,6 +63,7 @@ nav:
       - Upgrade:
           - how-to/run.md
           - how-to/concurrency.md
+          - how-to/containerd.md
           - how-to/add-ons.md
           - how-to/node-maintenance.md
           - how-to/replicated-storage.md

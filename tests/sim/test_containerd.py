@@ -128,11 +128,14 @@ async def test_configuration_that_changes_after_staging_is_validated_again() -> 
     cluster = make_cluster(kubeadm=False)
     refused = cluster.world.refused_configurations
     cluster.world.on(
-        "after", "cordon", "worker-1", lambda _: refused.update({("worker-1", NEW): "Broken."})
+        "after",
+        "start",
+        "worker-1/containerd",
+        lambda _: refused.update({("worker-2", NEW): "Broken."}),
     )
     result = await run_plan(cluster, build_plan(cluster, ALONE))
-    assert (result.outcome, drains(cluster)) == ("failed", {"worker-1": 1})
-    assert "stop" not in {c.verb for c in cluster.world.changes}
+    assert (result.outcome, runtimes(cluster)) == ("failed", {"worker-1": NEW, "worker-2": OLD})
+    assert ("stop", "worker-2/kubelet") not in count_changes(cluster)
 
 
 @pytest.mark.parametrize("fault", ["crashing", "never_ready"])
@@ -218,7 +221,8 @@ async def test_control_plane_waits_while_another_etcd_member_is_down() -> None:
     world, upgrade = cluster.world, build_plan(cluster, ALONE)
     first = next(s.action.host for s in upgrade.steps if s.action.node)
     other = next(name for name in world.etcd.members if name != first)
-    world.on("after", "cordon", first, lambda _: world.reboot(other, seconds=90))
+    controller = f"{first}/kube-scheduler"
+    world.on("after", "stop", controller, lambda _: world.reboot(other, seconds=90))
     await complete(cluster, upgrade)
     stopped = next(c.at for c in world.changes if c.identity == ("stop", f"{first}/containerd"))
     assert stopped > world.hosts[other].booted > 0

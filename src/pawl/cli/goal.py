@@ -9,7 +9,7 @@ from pawl.app.releases import is_release
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.plan import KEEP
 from pawl.core.model.settings.hooks import RebootPolicy
-from pawl.core.model.version import Minor, Version
+from pawl.core.model.version import Minor, Version, release_prefix
 
 
 def parse_goal(
@@ -22,6 +22,7 @@ def parse_goal(
     single_step: bool = False,
     allow_untested: bool = False,
     release: Sequence[str] = (),
+    containerd: str = "",
     hook: Sequence[str] = (),
     reboot: RebootPolicy | None = None,
     command: str = "pawl plan",
@@ -30,7 +31,8 @@ def parse_goal(
     ConfigError listing every problem."""
     problems: list[str] = []
     version = "" if etcd == KEEP else etcd
-    if not to and not version:
+    problems += containerd_problems(containerd)
+    if not (to or version or containerd):
         problems.append("specify a target: --to 1.37 (Kubernetes), --etcd 3.6, or both")
     for name, text, product, major in (
         ("--to", to, "Kubernetes", 1),
@@ -65,6 +67,7 @@ def parse_goal(
     option_parts: tuple[tuple[str, set[Part]], ...] = (
         (f"--etcd {etcd}" if version else "", {"etcd"}),
         (f"--to {to}" if to else "", {"control-plane", "nodes"}),
+        (f"--containerd {containerd}" if containerd else "", {"nodes"}),
         (f"--hook {hook[0]}" if hook else "", {"nodes"}),
         (f"--reboot {reboot}" if reboot not in (None, "never") else "", {"nodes"}),
         *((f"--strategy {part}={method}", {part}) for part, method in strategies.items()),
@@ -94,9 +97,20 @@ def parse_goal(
         single_step=single_step,
         allow_untested=allow_untested,
         releases=releases,
+        containerd=containerd.removeprefix("v"),
         hooks=tuple(hook),
         reboot=reboot,
     )
+
+
+def containerd_problems(text: str) -> list[str]:
+    """Return what is wrong with the value of `--containerd`, which may be empty."""
+    release = text.removeprefix("v")
+    if text and (not release or release_prefix(release) != release):
+        return [f"--containerd {text}: specify an exact release, such as 2.1.9"]
+    if text and Version.parse(release) < Version(1, 6, 0):
+        return [f"--containerd {text}: pawl installs containerd 1.6.0 or newer"]
+    return []
 
 
 def _split_values(values: Sequence[str]) -> list[str]:

@@ -7,7 +7,7 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from pawl.cli.commands.plan import Hooks, Output, Reboot, create_and_print
+from pawl.cli.commands.plan import Containerd, Hooks, Output, Reboot, create_and_print
 from pawl.cli.options import OUTPUT, SWITCH, ConfigFile
 from pawl.core.model.errors import ConfigError
 
@@ -16,7 +16,7 @@ def maintain(
     *,
     hook: Hooks = None,
     reboot: Reboot = None,
-    containerd: Annotated[str, Parameter(help="Upgrade containerd to this release (2.1.9).")] = "",
+    containerd: Containerd = "",
     renew_certificates: Annotated[
         bool, SWITCH, Parameter(help="Renew the control plane certificates that kubeadm manages.")
     ] = False,
@@ -48,7 +48,10 @@ def maintain(
         pawl maintain --renew-certificates --defragment-etcd
     """
     from pawl.app.plan import Goal
+    from pawl.cli.goal import containerd_problems
 
+    if problems := containerd_problems(containerd):
+        raise ConfigError("pawl maintain", problems)
     reboots = reboot in ("if-required", "always")
     if not (hook or reboots or containerd or renew_certificates or defragment_etcd):
         options = "--hook, --reboot, --containerd, --renew-certificates or --defragment-etcd"
@@ -56,7 +59,7 @@ def maintain(
     goal = Goal(
         hooks=tuple(hook or ()),
         reboot=reboot,
-        containerd=containerd,
+        containerd=containerd.removeprefix("v"),
         renew_certificates=renew_certificates,
         defragment_etcd=defragment_etcd,
         pool=pool,

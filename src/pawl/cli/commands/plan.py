@@ -30,6 +30,9 @@ if TYPE_CHECKING:
     from pawl.core.ports.artifacts import ArtifactProgress
 
 Output = Literal["text", "table", "json", "yaml"]
+Containerd = Annotated[
+    str, Parameter(help="Install this containerd release (2.1.9) while each node is drained.")
+]
 Hooks = Annotated[
     list[str] | None,
     Parameter(help="Run this hook from pawl.yaml once on each node. Repeatable.", negative=()),
@@ -182,6 +185,7 @@ def plan(
         Parameter(help="Upgrade only these parts: etcd, control-plane, nodes.", negative=()),
     ] = None,
     pool: Annotated[str, Parameter(help="Upgrade only the nodes in this pool.")] = "",
+    containerd: Containerd = "",
     hook: Hooks = None,
     reboot: Reboot = None,
     single_step: Annotated[
@@ -236,6 +240,7 @@ def plan(
         pawl plan --to 1.37
         pawl plan --to 1.37 --etcd 3.6 --details        # every step and checksum
         pawl plan --to 1.37 --strategy nodes=replace --strategy etcd=in-place -o json
+        pawl plan --to 1.37 --containerd 2.2.0          # one drain for both
         pawl plan --to 1.37 --hook os-update --reboot if-required
         pawl plan --etcd 3.5 --only etcd                # an online downgrade
         pawl plan --to 1.37 --only nodes --pool default
@@ -261,6 +266,7 @@ def plan(
         single_step=single_step,
         allow_untested=allow_untested,
         release=release or (),
+        containerd=containerd,
         hook=hook or (),
         reboot=reboot,
     )

@@ -37,6 +37,7 @@ async def upgrade(
     *,
     to: str = "",
     etcd: str = "",
+    containerd: plan_command.Containerd = "",
     hook: plan_command.Hooks = None,
     reboot: plan_command.Reboot = None,
     yes: Annotated[bool, Parameter(name=["--yes", "-y"], negative=())] = False,
@@ -70,7 +71,14 @@ async def upgrade(
     probe
         Measure the user impact, as in `pawl run`.
     """
-    goal = parse_goal(to=to, etcd=etcd, hook=hook or (), reboot=reboot, command="pawl upgrade")
+    goal = parse_goal(
+        to=to,
+        etcd=etcd,
+        containerd=containerd,
+        hook=hook or (),
+        reboot=reboot,
+        command="pawl upgrade",
+    )
     async with wiring.open_session(config, offline=True) as session:
         for run in session.journal.runs()[:1]:
             _require_finished(read_run_state(session.journal, run))

@@ -75,6 +75,8 @@ class Draft:
     before_soak: tuple[str, ...] | None = None
     """The IDs of the last steps before the etcd soak. Steps that may run during the soak depend
     only on these steps."""
+    previous_containerd: Mapping[str, str] = field(default_factory=dict)
+    """For a rollback, the containerd version to restore on each host."""
     maintained: set[str] = field(default_factory=set)
     """The hosts whose one-time maintenance, such as a reboot, is already part of a step."""
     problems: list[str] = field(default_factory=list)

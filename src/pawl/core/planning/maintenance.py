@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from pawl.core.model.actions import StageBinaries
 from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.actions.maintenance import Maintenance
 from pawl.core.model.facts import stacked
@@ -37,10 +38,8 @@ def for_host(draft: Draft, host: str, node: Node | None) -> Maintenance:
         for hook in hooks_for(draft, host, node)
         if not hook.on_demand or (is_first and hook.name in target.hooks)
     )
-    if not is_first:
-        return Maintenance(hooks=hooks)
-    reboot = target.reboot or draft.config.policy.reboot
-    containerd = planned_version(node, draft.state, target) if node else ""
+    reboot = (target.reboot or draft.config.policy.reboot) if is_first else "never"
+    containerd = containerd_for(draft, node) if node else ""
     components = stacked.static_pods_of(host, draft.state) if containerd else ()
     return Maintenance(
         hooks=hooks,
@@ -49,6 +48,34 @@ def for_host(draft: Draft, host: str, node: Node | None) -> Maintenance:
         previous_containerd=draft.state.installed(host, CONTAINERD).version if containerd else "",
         components=components if reboot == "never" else components_of(host, draft.state),
     )
+
+
+def containerd_for(draft: Draft, node: Node) -> str:
+    """Return the containerd version that the plan still has to install on a node, or ""."""
+    host = node.host or node.name
+    previous = draft.previous_containerd.get(host)
+    if previous and previous != draft.state.installed(host, CONTAINERD).running_version:
+        return previous
+    return planned_version(node, draft.state, draft.target)
+
+
+def stage_containerd(draft: Draft) -> None:
+    """Add the steps that stage containerd and validate each node's configuration with it.
+
+    They are added even if the binaries are already staged, because the configuration can change.
+    """
+    with draft.parallel():
+        for node in draft.state.nodes:
+            if version := containerd_for(draft, node):
+                host = node.host or node.name
+                draft.add(
+                    f"containerd/{version}/stage/{host}",
+                    StageBinaries(host=host, component=CONTAINERD, version=version),
+                    phase="preflight",
+                    why="Stages containerd and checks that it accepts the host's configuration and "
+                    "keeps its registry settings, before any component is stopped.",
+                    keep=True,
+                )
 
 
 def for_retirement(draft: Draft, node: Node) -> Maintenance:

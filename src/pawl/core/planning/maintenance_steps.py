@@ -56,6 +56,15 @@ def plan_maintenance(draft: Draft) -> None:
         _worker_pool(draft, pool, rollout_order(draft, members))
 
 
+def roll_back_containerd(draft: Draft) -> None:
+    """Add a step for each node whose containerd is not rolled back together with its kubelet."""
+    nodes = [node for node in draft.state.nodes if maintenance.containerd_for(draft, node)]
+    for node in rollout_order(draft, nodes):
+        work = maintenance.for_node(draft, node)
+        action = MaintainNode(host=node.host or node.name, node=node.name, maintenance=work)
+        _add(draft, CONTROL_PLANE_POOL if work.components else "nodes", action)
+
+
 def _validate(draft: Draft) -> None:
     target, defined = draft.target, [hook.name for hook in draft.config.hooks]
     for name in (name for name in target.hooks if name not in defined):

@@ -43,7 +43,7 @@ from pawl.core.planning.etcd import complete_etcd, plan_etcd
 from pawl.core.planning.maintenance_steps import plan_maintenance
 from pawl.core.planning.nodes import plan_nodes
 from pawl.core.planning.rollback.paths import with_rollback_paths
-from pawl.core.preflight import checks, skew
+from pawl.core.preflight import checks, interrupted, skew
 from pawl.core.preflight.excluded_workers import exclude, workers_of
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.preflight.pool_sizes import pool_sizes
@@ -200,6 +200,8 @@ def _is_already_reported(problem: str, blockers: Sequence[Finding]) -> bool:
 
 
 def _steps(draft: Draft) -> None:
+    if not interrupted.out_of_service(draft.state, draft.target):  # else, end the outage first
+        maintenance.stage_containerd(draft)
     add_ons.plan_configured_add_ons(draft, "before")
     if draft.includes("etcd"):
         plan_etcd(draft)

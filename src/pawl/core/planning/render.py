@@ -73,6 +73,12 @@ def describe_target(plan: Plan) -> str:
             parts.append(f"{name_of(action.workload)} {action.old} -> {action.new}")
         elif isinstance(action, SetAddOnImages):
             parts.append(f"{name_of(action.workload)} -> previous image")
+    runtimes = [s.action.maintenance for s in plan.steps if s.action.maintenance.containerd]
+    if runtimes:
+        current = ", ".join(sorted({work.previous_containerd for work in runtimes}))
+        parts.append(
+            f"containerd {current} -> {', '.join(sorted({w.containerd for w in runtimes}))}"
+        )
     parts += [f"hook {name}" for name in t.hooks]
     if t.reboot not in (None, "never"):
         parts.append(f"reboot {t.reboot}")

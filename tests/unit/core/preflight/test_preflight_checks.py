@@ -767,6 +767,7 @@ def test_every_code_has_a_test_case() -> None:
     assert {f"PAWL-{c}" for c, *_ in CASES} == {c for c in CODES if c[5] in "ECHNW"} - {
         "PAWL-C029",  # only in rollback plans: tests/sim/test_canary.py
         "PAWL-N016",  # tests/sim/test_changing_workers.py
+        *("PAWL-H040", "PAWL-H041", "PAWL-H042"),  # test_containerd_checks.py
         "PAWL-E033",
         "PAWL-E034",
     }  # see tests/sim/test_default_etcd.py

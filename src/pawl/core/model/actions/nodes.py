@@ -197,8 +197,10 @@ class UpgradeNode(Swap, frozen=True, kw_only=True, tag="upgrade-node"):
         node = state.node(self.node)
         if node is None:
             return None
+        runtime = containerd_change(self, self.on(state))
         return all_of(
             self.is_at_target(state),
+            runtime is None or runtime.runs(state) == runtime.target,
             node.ready,
             not markers.is_cordoned_by_pawl(node),
             "kube-apiserver" not in self.restarts or state.is_serving(self.on(state)),

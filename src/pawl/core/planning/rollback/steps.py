@@ -18,6 +18,8 @@ from pawl.core.model.actions import (
     AnyAction,
     EnableEtcdDowngrade,
     InstallAddOn,
+    MaintainNode,
+    NodeAction,
     ReplaceEtcdMachine,
     RetireControlPlane,
     RetireNode,
@@ -47,6 +49,7 @@ from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.planning.control_plane_rollback import roll_back_control_plane
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.maintenance import used_hooks
+from pawl.core.planning.maintenance_steps import roll_back_containerd
 from pawl.core.planning.planner import source_of
 from pawl.core.planning.rollback.paths import NOTHING, steps_to_undo
 from pawl.core.planning.rollback.undo import StepRollback, old_and_new_machine
@@ -135,11 +138,10 @@ def plan_before_restore(
 def _split(action: AnyAction) -> tuple[AnyAction, ...]:
     """Split an action that upgrades several components of a control plane node into separate
     actions that can be rolled back individually."""
-    return (
-        action.parts_without_api_server
-        if isinstance(action, UpgradeControlPlaneNode)
-        else (action,)
-    )
+    if not isinstance(action, UpgradeControlPlaneNode):
+        return (action,)
+    work = MaintainNode(host=action.host, node=action.node, maintenance=action.maintenance)
+    return (*action.parts_without_api_server, work)
 
 
 def _changed_after(
@@ -177,10 +179,16 @@ def _plan(
         config=config,
         releases={},
         binaries=plan.binaries,
+        previous_containerd={
+            a.on(state): a.maintenance.previous_containerd
+            for a in actions
+            if isinstance(a, NodeAction) and a.maintenance.containerd
+        },
     )
     _add_ons(draft, actions, "after")
     _kube_proxies(draft, actions)
     _nodes(draft, actions)
+    roll_back_containerd(draft)
     _control_plane(draft, actions, best_effort=bool(warnings))
     _etcd(draft, actions)
     _add_ons(draft, actions, "before")

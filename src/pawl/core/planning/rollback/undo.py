@@ -35,6 +35,7 @@ from pawl.core.model.actions import (
 from pawl.core.model.actions.action import Action, Swap
 from pawl.core.model.actions.container_runtime import containerd_change
 from pawl.core.model.actions.etcd_member import SwapMember
+from pawl.core.model.actions.maintenance import NO_MAINTENANCE
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.add_ons import name_of, release_of
 from pawl.core.model.facts.cluster import ApiServer, ClusterState
@@ -137,7 +138,9 @@ def _has_effect(action: Swap, state: ClusterState) -> bool:
     """Return whether an in-place upgrade has left any change to revert, even a partial one."""
     if action.source in ("", action.target):
         return False
-    overrides = {"emulate": ""} if action.emulate else {}
+    overrides: dict[str, object] = {"emulate": ""} if action.emulate else {}
+    if action.maintenance:
+        overrides["maintenance"] = NO_MAINTENANCE
     reverse = replace(action, source=action.target, target=action.source, **overrides)
     return reverse.is_complete(state) is not True
 

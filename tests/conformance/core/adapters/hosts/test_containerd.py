@@ -41,6 +41,7 @@ PASSWORD = "s3cr3t-of-the-registry"
 MIRROR = f'[{CRI}.registry.mirrors."docker.io"]\nendpoint = ["https://mirror.example"]\n'
 LOGIN = f'[{CRI}.registry.configs."r.example".auth]\nusername = "me"\npassword = "{PASSWORD}"\n'
 CERTS = f'[{CRI}.registry]\nconfig_path = "/etc/containerd/hosts.d"\n'
+RUNC_V1 = f'[{CRI}.containerd.runtimes.runc]\nruntime_type = "io.containerd.runc.v1"\n'
 TLS = f'[{CRI}.registry.configs."r.example".tls]\nca_file = "/etc/r.crt"\n'
 
 
@@ -181,7 +182,7 @@ def test_default_configuration_of_the_old_version_is_accepted(node: Node) -> Non
         (f"version = 2\n{LOGIN}{TLS}", "ignore registry.configs.r.example.tls.ca_file"),
         (f"version = 2\n{CERTS}{MIRROR}", "both registry.mirrors and registry.config_path"),
         (
-            f'version = 2\n[{CRI}.containerd.runtimes.runc]\nruntime_type = "io.containerd.runc.v1"\n',
+            f"version = 2\n{RUNC_V1}",
             "removed io.containerd.runc.v1",
         ),
     ],
