@@ -19,6 +19,7 @@ from pawl.core.model.actions import NodeAction
 from pawl.core.model.actions.container_runtime import UpgradeContainerd, containerd_change
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Host
+from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.steps import (
     component,
     container_runtime,
@@ -27,6 +28,7 @@ from pawl.core.steps import (
     startup_failure,
     static_pods,
 )
+from pawl.core.steps.daemonsets import wait_for_daemonsets
 from pawl.core.steps.reachability import wait_for_host
 
 RESTARTING, STOPPED, BOOT_ID = "restarting", "components stopped", "boot ID"
@@ -79,6 +81,8 @@ async def _restart(ctx: Context, action: NodeAction, change: UpgradeContainerd |
     if ctx.has_reached(RESTARTING):
         await _start_components(ctx, action)
         await static_pods.rejoin(ctx, name, work.components)
+        if action.node:  # Its CNI and storage plugins have restarted too.
+            await wait_for_daemonsets(ctx, action.node)
 
 
 def _needs_reboot(ctx: Context, action: NodeAction, host: Host) -> bool:
@@ -163,7 +167,10 @@ async def _start_components(ctx: Context, action: NodeAction) -> None:
             f"{name} has {mismatch} after its restart, and starting an etcd member without its "
             "Raft log is unsafe. Mount the original disk, then run `pawl resume`."
         )
+    node = ctx.state.node(action.node)
     try:
+        if node and node.containerd and host.component(CONTAINERD).state not in ("", "up"):
+            await component.start(ctx, name, CONTAINERD)  # SSH can be available first.
         if host.component("kubelet").state in ("down", "failed"):  # The unit may not be enabled.
             await component.start(ctx, name, "kubelet")
         await static_pods.start_pods(ctx, name, components)

@@ -79,9 +79,10 @@ async def stage_ahead(ctx: Context) -> str:
     """Perform a staging step before the run starts.
 
     The flags are checked only during the run, because earlier steps of the plan may change them.
+    containerd's configuration is checked now, because no step changes it.
     """
     action = ctx.step.action
-    if not isinstance(action, StageBinaries):
+    if not isinstance(action, StageBinaries) or action.component == CONTAINERD:
         return await perform(action, ctx)
     (place,) = action.installs(ctx.state)
     await _stage_rollback(ctx, await stage(ctx, place), place)

@@ -40,12 +40,14 @@ elif [ -d /sys/fs/cgroup/memory ]; then
 	emit cgroup 1
 fi
 first_line epoch "$epoch" 0
+kubelet_stopped=''
 for record in "$epoch.stopped"/*/record; do # written by guard.sh; units start automatically after a reboot
 	[ -r "$record" ] || continue
 	{ read -r _ && read -r since; } <"$record" || continue
 	[ "$since" = "$boot" ] || [ -e "${record%/record}/pod.yaml" ] || continue
 	record=${record%/record}
 	emit stopped "${record##*/}"
+	[ "${record##*/}" != kubelet ] || kubelet_stopped=yes
 done
 old_ifs=$IFS
 IFS=:
@@ -115,7 +117,7 @@ if [ -n "$pods" ]; then
 		# Only the kubelet sets these labels, so they reliably identify the pods in kube-system.
 		set -- ps -a -o json --label io.kubernetes.pod.namespace=kube-system
 		# crictl prints the error, and the output stays incomplete. But if pawl has stopped the kubelet, it may be replacing the runtime.
-		containers=$(crictl "$@" 2>/dev/null) || [ -e "$epoch.stopped/kubelet/record" ] || containers=$(crictl "$@") || exit 0
+		containers=$(crictl "$@" 2>/dev/null) || [ -n "$kubelet_stopped" ] || containers=$(crictl "$@") || exit 0
 		emit containers "$(printf '%s' "$containers" | base64 | tr -d '\n')"
 		in_use=$(printf '%s' "$containers" | grep -o '"imageRef": *"[^"]*"' | sort -u | cksum)
 		emit in-use "$in_use"

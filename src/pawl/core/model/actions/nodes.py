@@ -200,7 +200,7 @@ class UpgradeNode(Swap, frozen=True, kw_only=True, tag="upgrade-node"):
         runtime = containerd_change(self, self.on(state))
         return all_of(
             self.is_at_target(state),
-            runtime is None or runtime.runs(state) == runtime.target,
+            runtime is None or runtime.is_complete(state),
             node.ready,
             not markers.is_cordoned_by_pawl(node),
             "kube-apiserver" not in self.restarts or state.is_serving(self.on(state)),
