@@ -33,6 +33,7 @@ from typing import Any
 
 import anyio
 import yaml
+from msgspec.structs import replace
 from status import PAGE, certificate, kubeconfig_of, serve_bodies
 from workloads import GeneratedCluster
 
@@ -45,6 +46,7 @@ from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.scenario import Scenario
 from pawl.core.drain.state.shared_state import DrainState
 from pawl.core.drain.state.watch_cache import WatchCache
+from pawl.core.engine.checksums import collect_checksums
 from pawl.core.engine.runner import Runner
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Target
@@ -55,9 +57,10 @@ from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
+from support.sim.clusters import prepare_node_upgrade
 from support.sshd import sshd
 
-REPEATS = 5
+REPEATS = 3
 PODS_PER_NODE = 30
 SAMPLE_SECONDS = 0.002
 Result = dict[str, Any]
@@ -123,7 +126,8 @@ class CpuSampler:
             signal.signal(signal.SIGPROF, signal.SIG_IGN)
 
     def _sample(self, _signal: int, frame: FrameType | None) -> None:
-        elapsed, owner, functions = time.process_time() - self._sampled_at, "", set()
+        elapsed, owner = time.process_time() - self._sampled_at, ""
+        functions: set[str] = set()
         while frame is not None:
             code, module = frame.f_code, frame.f_globals.get("__name__", "")
             if module.startswith("pawl.") and module != "pawl.simulator.virtual":
@@ -136,7 +140,7 @@ class CpuSampler:
             frame = frame.f_back
         self.seconds[owner or "engine"] += elapsed
         for function in functions:
-            self.functions[owner or "engine", function] += elapsed  # type: ignore[assignment]
+            self.functions[owner or "engine", function] += elapsed
         self._sampled_at = time.process_time()
         signal.setitimer(signal.ITIMER_PROF, SAMPLE_SECONDS)
 
@@ -145,34 +149,27 @@ def measure_run(workers: int, args: argparse.Namespace) -> Result:
     """Upgrade only the workers, so that the control plane's fixed cost does not hide the growth."""
     sampler = CpuSampler()
 
-    async def upgrade(cluster: SimCluster, target: Target, run: str) -> float:
-        plan = plan_with_checksums(cluster.state(), target, cluster.config)
-        session, started = cluster.session(), cluster.world.now
+    async def run() -> float:
+        cluster = simulated_cluster(workers, args)
+        target = replace(prepare_node_upgrade(cluster), node_strategy=target_of(args).node_strategy)
+        session, state = cluster.session(), cluster.state()
+        draft = planner.plan(state, target, cluster.config)
+        state, binaries = await collect_checksums(draft, state, session.artifacts, session.runtime)
         runner = Runner(
             executor=pawl.core.steps,
             tools=session,
-            plan=plan,
-            run=run,
+            plan=planner.plan(state, target, cluster.config, binaries=binaries),
+            run="run-1",
             holder="bench",
             known_dead=lambda _: True,
             lock=cluster.lock,
         )
+        started = cluster.world.now
         with sampler.sampling():
             ended = await runner.run()
         if ended.outcome != "done" or cluster.world.violations:
             raise SystemExit(f"{ended.why} {cluster.world.violations}")
         return cluster.world.now - started
-
-    async def run() -> float:
-        cluster = simulated_cluster(workers, args)
-        for host in cluster.world.hosts.values():
-            for component, unit in host.units.items():
-                if "control-plane" in host.roles and component not in ("etcd", "kubelet"):
-                    host.install(component, "1.37.0")
-                    unit.version = "1.37.0"
-        strategy = target_of(args).node_strategy
-        target = Target(kubernetes="1.37.0", only=("nodes",), node_strategy=strategy)
-        return await upgrade(cluster, target, "run-1")
 
     duration = run_virtual(run())
     for (owner, function), seconds in sampler.functions.most_common() if args.profile else ():

@@ -146,7 +146,8 @@ class SimKube(SimPort):
                 known, is_disconnected = {}, True
                 continue
             is_disconnected = False
-            current = _watched_objects(world)
+            with world.instant():
+                current = _watched_objects(world)
             for what, items in current.items():
                 before = known.get(what)
                 if before is None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import heapq
 import itertools
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
@@ -211,8 +213,8 @@ class SimPods:
             self._cover(daemon)
         for deployment in self.deployments:
             existing = self._own(deployment)
-            for _ in range(deployment.replicas - len(existing)):
-                self._create_pod(deployment)
+            if len(existing) < deployment.replicas:
+                self._create_pods(deployment, deployment.replicas - len(existing))
             self._roll(deployment)
             if self.world.changes:
                 ready = self.serving(deployment)
@@ -241,13 +243,15 @@ class SimPods:
         Pods that are not Ready come first, then those with the lowest deletion cost, then the
         youngest.
         """
+        if len(existing) <= deployment.replicas:
+            return []
         now = self.world.now
         order = sorted(existing, key=lambda p: (p.ready_at <= now, not p.victim, -p.ready_at))
-        return order[: max(0, len(existing) - deployment.replicas)]
+        return order[: len(existing) - deployment.replicas]
 
     def _roll(self, deployment: Deployment) -> None:
         """Advance a rolling update with maxSurge 1 and maxUnavailable 0 by one step."""
-        own = self._own(deployment)
+        own = self._own(deployment) if deployment.revision else []
         old = [p for p in own if p.revision < deployment.revision]
         new = [p for p in own if p.revision == deployment.revision]
         if not old:
@@ -256,13 +260,13 @@ class SimPods:
             if all(p.ready_at <= self.world.now for p in new):
                 self.end(old[0].uid)
         elif all(p.ready_at <= self.world.now for p in new):
-            self._create_pod(deployment)
+            self._create_pods(deployment, 1)
 
     def pods_of(self, deployment: Deployment) -> list[SimPod]:
         owner, namespace = deployment.owner, deployment.namespace
         return [p for p in self.pods.values() if p.owner == owner and p.namespace == namespace]
 
-    def _create_pod(self, deployment: Deployment) -> None:
+    def _create_pods(self, deployment: Deployment, count: int) -> None:
         accepts_pods = (
             self.alive if deployment.tolerant or deployment.node_name else self.is_schedulable
         )
@@ -272,14 +276,14 @@ class SimPods:
         ]
         if not open_nodes or self.full:
             return
-        load = {n.name: 0 for n in open_nodes}
-        for pod in self.pods.values():
-            if pod.node in load:
-                load[pod.node] += 1
-        node = min(load, key=lambda n: (load[n], n))
-        name = f"{deployment.name}-{next(self.numbers)}"
-        pod = self._add(deployment.namespace, name, node, deployment.owner, deployment.starts)
-        pod.revision, pod.tolerant = deployment.revision, deployment.tolerant
+        pod_counts = Counter(pod.node for pod in self.pods.values())
+        by_load = sorted((pod_counts[n.name], n.name) for n in open_nodes)
+        for _ in range(count):
+            load, node = by_load[0]
+            heapq.heapreplace(by_load, (load + 1, node))
+            name = f"{deployment.name}-{next(self.numbers)}"
+            pod = self._add(deployment.namespace, name, node, deployment.owner, deployment.starts)
+            pod.revision, pod.tolerant = deployment.revision, deployment.tolerant
 
     def _add(self, namespace: str, name: str, node: str, owner: str, starts: float) -> SimPod:
         uid = f"uid-{name.rpartition('-')[2]}"
@@ -371,7 +375,8 @@ class SimPods:
         d = self._named(namespace, owner)
         if d is None:
             return 0, 0
-        ready = sum(p.ready_at <= self.world.now and p.node in self.nodes for p in self._own(d))
+        now = self.world.now
+        ready = sum(p.ready_at <= now and p.node in self.nodes for p in self._own(d))
         return ready, d.replicas
 
     def scheduling_failure(self, namespace: str, owner: str) -> str | None:

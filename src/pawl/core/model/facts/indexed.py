@@ -51,8 +51,9 @@ class Indexed(tuple[F, ...]):
         items[position] = new
         copy = Indexed(items)
         copy._positions = {f: index for f, index in self._positions.items() if f not in changes}
-        for fields, before in self._counts.items():
-            key, counts = attrgetter(*fields), dict(before)
+        copy._counts = dict(self._counts)
+        for fields in (f for f in self._counts if not changes.keys().isdisjoint(f)):
+            key, counts = attrgetter(*fields), dict(self._counts[fields])
             counts[key(old)] -= 1
             counts[key(new)] = counts.get(key(new), 0) + 1
             copy._counts[fields] = {value: count for value, count in counts.items() if count}
