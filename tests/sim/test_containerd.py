@@ -10,7 +10,9 @@ from msgspec.structs import replace
 from pawl.app.plan import Goal, plan
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.model.events import Aborted, Rollback, decode_evidence
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.config import Config
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.dry_run import simulate_run
 from pawl.simulator.virtual import run_virtual
@@ -239,12 +241,10 @@ async def test_pool_limits_the_upgrade() -> None:
 
 
 def test_dry_run_includes_containerd() -> None:
-    async def prepare() -> SimCluster:
-        return make_cluster()
+    async def prepare() -> tuple[Plan, ClusterState, Config]:
+        cluster = make_cluster()
+        return build_plan(cluster, ALONE), cluster.state(), cluster.config
 
-    cluster = run_virtual(prepare())
-    ended, changes, violations = simulate_run(
-        build_plan(cluster, ALONE), cluster.state(), cluster.config
-    )
+    ended, changes, violations = simulate_run(*run_virtual(prepare()))
     assert (ended.outcome, violations) == ("done", ()), ended.why
     assert ("switch", f"cp-1/containerd to {NEW}") in {c.identity for c in changes}

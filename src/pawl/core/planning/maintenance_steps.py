@@ -62,7 +62,7 @@ def roll_back_containerd(draft: Draft) -> None:
     for node in rollout_order(draft, nodes):
         work = maintenance.for_node(draft, node)
         action = MaintainNode(host=node.host or node.name, node=node.name, maintenance=work)
-        _add(draft, CONTROL_PLANE_POOL if work.components else "nodes", action)
+        _add(draft, "control-plane" if work.components else "nodes", action)
 
 
 def _validate(draft: Draft) -> None:

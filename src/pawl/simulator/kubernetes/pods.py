@@ -179,9 +179,10 @@ class SimPods:
             self.nodes[host.name] = node
         if node is not None:
             if component == "kubelet":
+                if node.containerd and not self.world.runs(host.name, "containerd"):
+                    return  # A kubelet reports nothing until its runtime responds.
                 node.kubelet, node.last_report = version, self.world.now
-                if runtime := host.units.get("containerd"):
-                    node.containerd = runtime.version
+                node.containerd = node.containerd and host.units["containerd"].version
                 node.boot_id = host.boot_id
             else:
                 node.kube_proxy = version
