@@ -189,15 +189,18 @@ async def test_plan_reports_downtime_if_a_rebooted_node_runs_the_load_balancer()
 
 
 @virtual
-async def test_pdb_that_allows_no_eviction_blocks_maintenance() -> None:
+async def test_strict_pdb_is_checked_only_if_the_maintenance_drains_nodes() -> None:
     cluster = cluster_with()
     database = Deployment(namespace="shop", name="db", replicas=2, minimum=2, surges=False)
     cluster.world.pods.deployments.append(database)
     cluster.world.settle()
     await cluster.session().clock.sleep(60.0)
     with pytest.raises(Refused, match="PAWL-W001"):
-        plan_with_drain_forecast(cluster, REBOOT)
-    assert plan_with_drain_forecast(cluster, Target(defragment_etcd=True)).steps
+        build_plan(cluster, REBOOT)
+    assert [c.kind for c in plan_with_drain_forecast(cluster, REBOOT).temporary_changes] == [
+        "scale"
+    ]
+    assert build_plan(cluster, Target(defragment_etcd=True)).steps
 
 
 @pytest.mark.parametrize("crashes", [False, True])
