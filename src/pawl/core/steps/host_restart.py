@@ -171,8 +171,9 @@ async def _start_components(ctx: Context, action: NodeAction) -> None:
     try:
         if node and node.containerd and host.component(CONTAINERD).state not in ("", "up"):
             await component.start(ctx, name, CONTAINERD)  # SSH can be available first.
-        if host.component("kubelet").state in ("down", "failed"):  # The unit may not be enabled.
-            await component.start(ctx, name, "kubelet")
+        needs_kubelet = action.node or any(it.pod for it in host.installed)
+        if needs_kubelet and host.component("kubelet").state in ("down", "failed"):
+            await component.start(ctx, name, "kubelet")  # The unit may not be enabled.
         await static_pods.start_pods(ctx, name, components)
         if action.node:
             ready = partial(_unready_reason, action, ctx.milestone(BOOT_ID))
