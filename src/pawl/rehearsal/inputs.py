@@ -14,7 +14,8 @@ class Component(msgspec.Struct, frozen=True, kw_only=True):
         flags: The flags that the cluster uses or that the plan would set, without the program name.
             The rehearsal replaces the flags that refer to keys, addresses and external services.
         files: The content of the configuration files, keyed by their path on the cluster's host.
-            Never include a file that contains a key or a token.
+            This includes the files that an admission configuration refers to with `path`. Never
+            include a file that contains a key or a token.
     """
 
     version: str
