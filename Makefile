@@ -3,7 +3,7 @@
 .PHONY: help setup demo demo-gitops test test-faults test-full fast docs dist pages golden pictures bench clean
 
 help:
-	@echo "make demo    create a real cluster, upgrade it under load, print the report (FROM=1.36 TO=1.37)"
+	@echo "make demo    create a real cluster, rehearse and run its upgrade, print the report (FROM=1.36 TO=1.37)"
 	@echo "make demo-gitops  upgrade dev and prod through pull requests, then roll back with a revert"
 	@echo "make test    install the prerequisites and run the tests (needs root on Debian or Ubuntu)"
 	@echo "make test-faults  run the fault injection suites on real clusters"

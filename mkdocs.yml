@@ -61,6 +61,7 @@ nav:
           - how-to/inventory.md
           - how-to/watch.md
       - Upgrade:
+          - how-to/rehearse.md
           - how-to/run.md
           - how-to/concurrency.md
           - how-to/containerd.md

@@ -121,7 +121,7 @@ def demo(
     node_strategy: Literal["replace", "in-place"] | None = None,
     keep: Annotated[bool, SWITCH] = False,
 ) -> int:
-    """Create a test cluster, upgrade it under load, print the report, and delete the cluster.
+    """Create a test cluster, rehearse and run its upgrade, print the report, and delete it.
 
     For example:
 
@@ -259,6 +259,9 @@ def _upgrade(
         plan_data["digest"],
         [s["approval"] for s in plan_data["steps"] if s.get("approval")],
     )
+    narrator.title("Rehearse the upgrade and its rollback on a copy of the cluster's data")
+    # The approval shows the result. The test cluster is upgraded even if the rehearsal fails.
+    narrator.run("rehearse", digest[:12], "--config", config, may_fail=True)
     narrator.title("Approve the plan (the demo does this for you)")
     narrator.run("approve", digest[:12], "plan", *dict.fromkeys(approvals), "--config", config)
     narrator.title("Run the upgrade while the prober measures user impact")

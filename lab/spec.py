@@ -111,6 +111,9 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
     crictl: bool = True
     """Whether the nodes of a kubeadm lab have the cri-tools package."""
     encryption: bool = False
+    audit: bool = False
+    """Whether the API servers of a kubeadm lab write an audit log, as those of the "pawl" layout
+    always do."""
     scrape: float = 0.0
     """Prometheus scrape interval in seconds, or 0 for a lab without monitoring."""
     token: str = ""

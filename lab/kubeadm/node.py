@@ -14,13 +14,15 @@ from lab.kubeadm.releases import PAUSE
 from lab.machines.cloudinit import File, Files, Seed
 from lab.pki import Pki
 from lab.probe import APPLY, Prober, wait
-from lab.roles import worker
+from lab.roles import control_plane, worker
 from lab.spec import LabSpec, MachineSpec
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import WATCH_TERMINATION_SINCE
 from pawl.core.preflight.graceful_stop import DELAY, WATCHES
 
 _FILE = "/etc/kubernetes/kubeadm.yaml"
+_AUDIT_POLICY, _AUDIT_LOGS = "/etc/kubernetes/audit-policy.yaml", "/var/log/kubernetes"
+_ENCRYPTION = "/etc/kubernetes/encryption.yaml"
 _PULL_FILE = "/root/kubeadm-images.yaml"
 _V1BETA4_SINCE = Minor(1, 31)
 _REGISTRIES = ("registry.k8s.io", "k8s.gcr.io")
@@ -56,6 +58,10 @@ def render(seed: Seed, files: Files) -> None:
     )
     if seed.machine.role == "control-plane":
         authorities(seed, files, "/etc/kubernetes/pki")
+        if seed.lab.audit:
+            files.text(_AUDIT_POLICY, control_plane.AUDIT_POLICY)
+        if seed.lab.encryption:
+            files.text(_ENCRYPTION, control_plane.encryption_config(seed), 0o600)
     first_boot(seed, files, init_configuration(seed), "/usr/bin/kubeadm")
 
 
@@ -183,14 +189,37 @@ def _join(seed: Seed) -> dict[str, Any]:
     return document
 
 
-def init_configuration(seed: Seed) -> list[dict[str, Any]]:
-    """Return the configuration documents for `kubeadm init`."""
-    network = seed.lab.network
+def _api_server(seed: Seed) -> dict[str, Any]:
+    """Return the `apiServer` section of kubeadm's ClusterConfiguration."""
     # The same flags as in lab/roles/control_plane.py. With a single API server, a shutdown delay
     # only extends the downtime.
     shutdown = {DELAY.removeprefix("--"): "5s" if seed.lab.control_planes > 1 else "0s"}
     if seed.minor >= WATCH_TERMINATION_SINCE:
         shutdown[WATCHES.removeprefix("--")] = "2s"
+    flags, volumes = dict(shutdown), []
+    if seed.lab.audit:
+        flags |= {"audit-policy-file": _AUDIT_POLICY, "audit-log-path": f"{_AUDIT_LOGS}/audit.log"}
+        volumes += [
+            ("audit-policy", _AUDIT_POLICY, "File"),
+            ("audit-logs", _AUDIT_LOGS, "DirectoryOrCreate"),
+        ]
+    if seed.lab.encryption:
+        flags["encryption-provider-config"] = _ENCRYPTION
+        volumes.append(("encryption", _ENCRYPTION, "File"))
+    mounts = [
+        {"name": name, "hostPath": path, "mountPath": path, "pathType": kind}
+        for name, path, kind in volumes
+    ]
+    return {
+        "certSANs": [str(seed.lab.network.load_balancer), "lb"],
+        "extraArgs": _flags(seed, flags),
+        **({"extraVolumes": mounts} if mounts else {}),
+    }
+
+
+def init_configuration(seed: Seed) -> list[dict[str, Any]]:
+    """Return the configuration documents for `kubeadm init`."""
+    network = seed.lab.network
     return [
         {
             "apiVersion": _api_version(seed),
@@ -211,10 +240,7 @@ def init_configuration(seed: Seed) -> list[dict[str, Any]]:
                 "podSubnet": str(network.pods),
                 "serviceSubnet": str(network.services),
             },
-            "apiServer": {
-                "certSANs": [str(network.load_balancer), "lb"],
-                "extraArgs": _flags(seed, shutdown),
-            },
+            "apiServer": _api_server(seed),
             # Each machine knows its pod range from its slot (lab/machines/addressing.py).
             "controllerManager": {"extraArgs": _flags(seed, {"allocate-node-cidrs": "false"})},
         },

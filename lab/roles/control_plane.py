@@ -15,7 +15,7 @@ from pawl.core.preflight.graceful_stop import WATCHES
 
 _PKI = "/etc/kubernetes/pki"
 
-_AUDIT = """\
+AUDIT_POLICY = """\
 apiVersion: audit.k8s.io/v1
 kind: Policy
 omitStages: [RequestReceived]
@@ -76,9 +76,9 @@ def _certificates(seed: Seed, files: Files) -> None:
 
 
 def _api_server(seed: Seed, files: Files) -> None:
-    files.text("/etc/kubernetes/audit-policy.yaml", _AUDIT)
+    files.text("/etc/kubernetes/audit-policy.yaml", AUDIT_POLICY)
     if seed.lab.encryption:
-        files.text("/etc/kubernetes/encryption.yaml", _encryption(seed), 0o600)
+        files.text("/etc/kubernetes/encryption.yaml", encryption_config(seed), 0o600)
     etcd = [seed.machine] if seed.machine.stacked else seed.with_etcd()
     flags = [
         f"--advertise-address={seed.address()}",
@@ -126,7 +126,8 @@ def _api_server(seed: Seed, files: Files) -> None:
     files.text("/var/log/kubernetes/.keep", "")
 
 
-def _encryption(seed: Seed) -> str:
+def encryption_config(seed: Seed) -> str:
+    """Return an EncryptionConfiguration that encrypts Secrets."""
     # Secretbox key of 32 bytes, derived from the lab's service account key so that all API
     # servers of the lab agree and nothing more must be stored.
     key = hashlib.sha256(b"encryption " + seed.pki.service_account_key()[1]).digest()

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from pawl.app.plan import Goal as Goal
     from pawl.app.plan import plan as plan
     from pawl.app.progress import Progress as Progress
+    from pawl.app.rehearse import rehearse as rehearse
     from pawl.app.report import report_on as report_on
     from pawl.app.run import run as run
     from pawl.app.status import status as status
@@ -26,6 +27,7 @@ else:
         "approve": "operator_commands",
         "open_session": "wiring",
         "plan": "plan",
+        "rehearse": "rehearse",
         "report_on": "report",
         "run": "run",
         "status": "status",

@@ -200,3 +200,10 @@ def test_exited_process_is_detected_without_proc(tmp_path: Path) -> None:
         pass
     missing = tmp_path / "proc"
     assert (start_time(os.getpid(), missing), start_time(exited.pid, missing)) == (0, None)
+
+
+def test_simulated_cluster_is_reported_as_not_rehearsed(sandbox: Path) -> None:
+    output = pawl(sandbox, "upgrade", "--to", NEW, "--yes", "--rehearse", code=3)
+    assert "The plan was not rehearsed. This cluster is simulated" in output
+    assert versions(sandbox) == ({OLD}, {OLD})
+    assert json.loads(pawl(sandbox, "rehearse", "-o", "json", code=3))["verdict"] == "not-rehearsed"

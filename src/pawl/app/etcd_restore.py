@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, nullcontext, suppress
 from itertools import product
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from pawl.core.adapters.etcd.snapshot import verified_checksum
 from pawl.core.engine.fence import Fence
 from pawl.core.engine.identity import holder_identity, known_dead
 from pawl.core.model import backup
@@ -94,7 +94,7 @@ async def prepare(session: Session, file: Path, report: Report) -> PreparedResto
         Refused: The snapshot is damaged or too new, or a required host is unreachable.
     """
     async with _progress("Reading the snapshot and the cluster", report):
-        sha256 = await asyncio.to_thread(_checksum, file)
+        sha256 = await asyncio.to_thread(verified_checksum, file)
         state = await session.observe()
         required = [h for h in state.hosts if {"etcd", "control-plane"} & set(h.roles)]
         if unreachable := [h.name for h in required if not h.reachable]:
@@ -323,26 +323,6 @@ async def _progress(message: str, report: Report) -> AsyncIterator[None]:
         yield
     finally:
         task.cancel()
-
-
-def _checksum(file: Path) -> str:
-    """Return the file's SHA-256, after checking the digest that etcd appends to a snapshot."""
-    digest = hashlib.sha256()
-    remaining = file.stat().st_size - digest.digest_size
-    with file.open("rb") as stream:
-        while remaining > 0 and (chunk := stream.read(min(remaining, 1 << 20))):
-            digest.update(chunk)
-            remaining -= len(chunk)
-        trailer = stream.read()
-    if trailer != digest.digest():
-        raise Refused(
-            [
-                f"{file} is not a complete etcd snapshot: its checksum does not match. Use a file "
-                "from `pawl etcd snapshot` or `etcdctl snapshot save`."
-            ]
-        )
-    digest.update(trailer)
-    return digest.hexdigest()
 
 
 def _version(state: ClusterState, host: str) -> Version:

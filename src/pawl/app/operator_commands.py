@@ -13,10 +13,12 @@ import msgspec
 from pawl.app.fleet.launch import has_live_runner
 from pawl.app.selection import load_plan, require_same_cluster, require_unfinished
 from pawl.core.decision.approvals import approval_names
+from pawl.core.decision.rehearsal_policy import rehearsal_blocker
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.events import Aborted, AnyEvent, Approved, Evidence, Paused, Resumed
 from pawl.core.model.plan import Plan
+from pawl.core.model.rehearsal import ACCEPT_FAILURE, Verdict
 from pawl.core.model.run_state import GATES, RunState
 from pawl.core.scheduling.scheduling import OVERRIDE_APPROVAL
 
@@ -43,18 +45,27 @@ def approve(
 
     Raises:
         PawlError: The plan has no approval with one of the names. Nothing is approved.
+        Refused: The policy requires a rehearsal that the plan has not passed.
     """
     if isinstance(plan, str):
         plan = load_plan(cluster.journal, plan)
     require_same_cluster(plan, cluster.config.cluster)
-    known = approval_names(plan)
+    names, known = names or ("plan",), approval_names(plan)
+    view = read_run_state(cluster.journal, APPROVALS)
+    if (rehearsal := view.rehearsals.get(plan.digest)) and rehearsal.verdict is Verdict.FAILED:
+        known = (*known, ACCEPT_FAILURE)
     for name in names:
         if name not in known:
             raise PawlError(f"this plan has no approval {name!r}; choose from: {', '.join(known)}")
+    if ACCEPT_FAILURE in names:
+        if not why.strip():
+            raise PawlError("accepting a failed rehearsal requires a reason: pass --reason")
+    elif "plan" in names and (blocker := rehearsal_blocker(plan, view, cluster.config.policy)):
+        raise Refused([blocker])
     now = cluster.clock.now()
     approvals = tuple(
         Approved(at=now, run=APPROVALS, digest=plan.digest, name=name, by=by, why=why)
-        for name in names or ("plan",)
+        for name in names
     )
     for approval in approvals:
         cluster.journal.append(approval)

@@ -130,10 +130,12 @@ def report_on(cluster: Cluster, run: str = "") -> Report:
         for e in written
         if e.run == chosen or (isinstance(e, Approved) and e.digest == plan.digest)
     ]
+    layout = cluster.config.layout
+    rehearsal = fold(e for e in written if e.run == APPROVALS).rehearsals.get(plan.digest)
     if cluster.prober is None:
-        return build(plan, relevant_events, None, cluster.config.layout)
+        return build(plan, relevant_events, None, layout, rehearsal)
     start, end = measurement_window(relevant_events, started.at)
     earlier = (journal.events(r)[-1].at for r in runs[runs.index(chosen) + 1 :][:1])
     before = baseline_interval(events, max(earlier, default=0.0))
     records = cluster.prober.records(min(start, before.start), end)
-    return build(plan, relevant_events, measure(records, start, end, before), cluster.config.layout)
+    return build(plan, relevant_events, measure(records, start, end, before), layout, rehearsal)

@@ -10,6 +10,7 @@ COMMANDS: tuple[tuple[str, str, str, str], ...] = (
     ("Start", "upgrade", "upgrade:upgrade", "Plan, confirm, run and report in one command."),
     ("Upgrade", "plan", "plan:plan", "Create an upgrade plan with its risks and rollback paths."),
     ("Upgrade", "workloads", "workloads:workloads", "Show how and when each pod will be moved."),
+    ("Upgrade", "rehearse", "rehearse:rehearse", "Try a plan on a copy of the cluster's data."),
     ("Upgrade", "waive", "waive:waive", "Accept a blocker, with an owner and a reason."),
     ("Upgrade", "approve", "run:approve", "Approve a plan or a point of no return, by digest."),
     ("Upgrade", "run", "run:run", "Run an approved plan, or continue an unfinished run."),

@@ -18,7 +18,7 @@ COMMANDS_BY_OPTION = {
         "abort", "approve", "artifact fetch", "changelog", "config check",
         "etcd restore", "etcd snapshot", "etcd verify",
         "inventory", "pause", "plan", "probe start", "probe status", "probe stop", "report",
-        "resume", "rollback", "run", "runs", "scan", "status",
+        "rehearse", "resume", "rollback", "run", "runs", "scan", "status",
         "support-bundle", "terraform check", "upgrade", "verify",
         "verify checks", "verify pack", "versions", "waive", "watch", "watch-upgrade", "workloads",
     ),

@@ -136,10 +136,10 @@ def simulate_run(
             cluster.journal.append(given)
         runner = Runner(
             executor=pawl.core.steps,
-            tools=cluster.session("rehearsal"),
+            tools=cluster.session("dry-run"),
             plan=plan,
             run=RUN,
-            holder="rehearsal",
+            holder="dry-run",
             known_dead=lambda _: True,
             lock=cluster.lock,
         )

@@ -10,6 +10,7 @@ import hashlib
 import itertools
 from collections.abc import Collection, Mapping
 from pathlib import Path
+from typing import IO
 
 import msgspec
 
@@ -144,6 +145,11 @@ class SimEtcdPort(SimPort):
         digest = hashlib.sha256(path.name.encode()).hexdigest()
         world.etcd.snapshots[str(path)] = (digest, world.etcd.cluster)
         return Snapshot(path=path, sha256=digest, size=SNAPSHOT_BYTES, revision=revision)
+
+    async def copy_snapshot(self, host: str, file: IO[bytes]) -> None:
+        await self._process.spend(0.9)
+        file.write(host.encode() + hashlib.sha256(host.encode()).digest())
+        file.flush()
 
     async def snapshot_exists(self, path: Path, size: int) -> bool:
         return str(path) in self._process.world.etcd.snapshots and size == SNAPSHOT_BYTES

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from pawl.core.decision import approvals
 from pawl.core.decision.cluster_status import KINDS, NEEDS_OPERATOR, ClusterStatus, Kind
+from pawl.core.decision.rehearsal_policy import rehearsal_blocker
 from pawl.core.decision.run_notifications import alert_for
 from pawl.core.model.actions import PointOfNoReturn
 from pawl.core.model.actions.action import Swap
@@ -33,6 +34,8 @@ from pawl.core.model.plural import counted
 from pawl.core.model.similar_findings import merge_similar
 from pawl.core.model.text import escape_controls
 from pawl.core.planning.render import concurrency, describe_target
+from pawl.core.planning.rollback.paths import without_failed_rollbacks
+from pawl.core.report import rehearsal
 from pawl.core.report.plan_comparison import compare
 from pawl.core.scheduling.predict import wall_seconds
 from pawl.core.scheduling.windows import format_time_short
@@ -211,7 +214,8 @@ def cluster_page(
     available actions."""
     view = tracked.full_run_state()
     plan = tracked.summary.plan(view.plan) if view.plan else None
-    steps: tuple[Step, ...] = plan.steps if plan else ()
+    failed = tracked.summary.plan_approvals.failed_rollbacks(view.plan)
+    steps: tuple[Step, ...] = without_failed_rollbacks(plan, failed).steps if plan else ()
     done = [s for s in steps if view.step(s.id).done]
     running = [s for s in steps if view.step(s.id).running]
     upcoming = [s for s in steps if not (view.step(s.id).done or view.step(s.id).running)]
@@ -303,10 +307,14 @@ def plan_page(
         for number, s in enumerate(shown_plan.steps, 1)
         if isinstance(s.action, PointOfNoReturn)
     ]
+    evidence = context.view if context else tracked.summary.plan_approvals
+    rehearsed = evidence.rehearsals.get(shown_plan.digest)
     values = {
         "options": {"--config": str(tracked.path)},
         "name": tracked.name,
         "plan": shown_plan,
+        "rehearsal": rehearsal.rows(rehearsed) if rehearsed else (),
+        "rehearsal_blocker": rehearsal_blocker(shown_plan, evidence, tracked.policy),
         "target": describe_target(shown_plan),
         "seconds": wall_seconds(shown_plan.steps),
         "timing": timing,

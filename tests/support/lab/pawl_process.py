@@ -153,9 +153,17 @@ class Pawl:
         """Create a plan as soon as the cluster is healthy enough, approve it, and return its
         digest.
 
-        Grants the approvals in `approve`, or all approvals by default. Also acknowledges the
-        release notes that require manual review.
+        Grants the approvals in `approve`, or all approvals by default.
         """
+        self.create_plan(*words)
+        if approve is None:
+            approve = ("plan", *{s["approval"] for s in self.steps if s["approval"]})
+        self("approve", self.digest, *approve)
+        return self.digest
+
+    def create_plan(self, *words: str) -> str:
+        """Create a plan without approving it, and return its digest. Acknowledges the release notes
+        that require manual review."""
         out = self.config.parent / f"plan-{time.monotonic_ns()}.json"
 
         def well(done: subprocess.CompletedProcess[str]) -> bool:
@@ -170,9 +178,6 @@ class Pawl:
         assert result.returncode == 0, _describe_failure(words, result)
         plan = json.loads(out.read_text())
         self.digest, self.steps = str(plan["digest"]), plan["steps"]
-        if approve is None:
-            approve = ("plan", *{s["approval"] for s in plan["steps"] if s["approval"]})
-        self("approve", self.digest, *approve)
         return self.digest
 
     def measured(self, *run: str) -> ProbeResults:

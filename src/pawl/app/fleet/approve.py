@@ -15,8 +15,10 @@ from pawl.app import operator_commands, wiring
 from pawl.app.fleet.members import open_tracked_clusters, rollout_calendar, rollout_members
 from pawl.app.fleet.tracked_cluster import TrackedCluster
 from pawl.core.decision.approvals import approval_names
+from pawl.core.decision.rehearsal_policy import rehearsal_blocker
 from pawl.core.model.errors import PawlError
 from pawl.core.model.plan import Plan
+from pawl.core.model.rehearsal import Rehearsal
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.fleet import Fleet, Wave
 from pawl.fleet.calendar import CalendarEntry
@@ -36,6 +38,7 @@ class PendingApproval(msgspec.Struct, frozen=True, kw_only=True):
         later: The other approvals that the plan will still need.
         file: The cluster's pawl.yaml.
         when: The predicted start and end of the run if the plan is approved now.
+        rehearsal: The result of the plan's rehearsal, or None if it has none.
     """
 
     plan: Plan
@@ -43,6 +46,7 @@ class PendingApproval(msgspec.Struct, frozen=True, kw_only=True):
     later: tuple[str, ...]
     file: Path
     when: CalendarEntry
+    rehearsal: Rehearsal | None = None
 
 
 class WaveApprovals(msgspec.Struct, frozen=True, kw_only=True):
@@ -92,7 +96,12 @@ async def pending_approvals(fleet: Fleet, wave: Wave, names: Sequence[str]) -> W
                     when, file = entries[member.name], cluster.path
                     plans.append(
                         PendingApproval(
-                            plan=plan, names=requested, later=later, file=file, when=when
+                            plan=plan,
+                            names=requested,
+                            later=later,
+                            file=file,
+                            when=when,
+                            rehearsal=view.rehearsals.get(plan.digest),
                         )
                     )
     if required and (unknown := [n for n in names if n not in required]):
@@ -126,7 +135,8 @@ def _exclusion_reason(
     if pending[0].is_rollback and not pending[1].run:
         command = cluster.with_config_option(f"pawl approve {pending[0].digest[:12]}")
         return f"its plan is a rollback, which must be approved separately: {command}"
-    return None
+    blocker = rehearsal_blocker(*pending, cluster.policy)
+    return blocker and cluster.with_config_option(blocker)
 
 
 async def approve(plans: Iterable[PendingApproval], *, by: str, why: str) -> tuple[str, ...]:

@@ -8,7 +8,7 @@ run, or has upgraded the cluster to newer versions outside of Git.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 from pawl.app.cluster import Cluster
@@ -18,9 +18,14 @@ from pawl.app.gitops.desired_plan import out_of_band_upgrade_errors, plan_for_ve
 from pawl.app.gitops.proposing import policy_violations
 from pawl.app.operator_commands import approve
 from pawl.app.progress import SILENT, Progress, RunResult
+from pawl.app.rehearse import rehearse
 from pawl.app.run import run
+from pawl.core.decision.rehearsal_policy import needs_rehearsal
 from pawl.core.model.errors import Refused
+from pawl.core.model.plan import Plan
+from pawl.core.model.rehearsal import ACCEPT_FAILURE, Rehearsal, Verdict
 from pawl.core.model.settings.machines import HostConfig
+from pawl.core.report.rehearsal import rows as rehearsal_rows
 from pawl.infra.ports.infrastructure import Infrastructure
 from pawl.infra.ports.repository import Commit, Repository
 from pawl.infra.terraform.policy import address_mismatches
@@ -41,6 +46,8 @@ async def apply_merged(
     progress: Progress = SILENT,
     stop_listener: StopListener = no_stop_listener,
     probe: bool = True,
+    rehearser: Callable[[Cluster, Plan], Awaitable[Rehearsal]] = rehearse,
+    accept_rehearsal: str = "",
 ) -> RunResult | None:
     """Upgrade the cluster to the merged versions.
 
@@ -49,6 +56,9 @@ async def apply_merged(
 
     `folder` is the environment's directory. With `again`, the merge is applied even if an operator
     has aborted or rolled back its run, or has upgraded past its versions.
+
+    If the policy requires a rehearsal, `rehearser` rehearses the new plan and stores the result.
+    `accept_rehearsal` is the reason to continue if that rehearsal fails, or "" to stop.
 
     Returns:
         The result of the run, or None if the cluster already runs the merged versions.
@@ -98,11 +108,31 @@ async def apply_merged(
         )
     if not again and (reasons := out_of_band_upgrade_errors(repository, file, desired, plan)):
         raise Refused(reasons)
+    if needs_rehearsal(plan, cluster.config.policy):
+        rehearsal = await rehearser(cluster, plan)
+        _require_passed(cluster, plan, rehearsal, by=actor, accept=accept_rehearsal)
     names = dict.fromkeys(s.approval for s in plan.steps if s.approval)
     approve(cluster, plan, "plan", *names, by=actor, why=history.approval_reason(merge))
     return await run(
         cluster, plan, progress=progress, stop_listener=stop_listener, wait=False, probe=probe
     )
+
+
+def _require_passed(
+    cluster: Cluster, plan: Plan, rehearsal: Rehearsal, *, by: str, accept: str
+) -> None:
+    """Raise `Refused` unless the rehearsal passed, or it failed and `accept` gives a reason to
+    continue."""
+    has_failed = rehearsal.verdict is Verdict.FAILED
+    if has_failed and accept:
+        approve(cluster, plan, ACCEPT_FAILURE, by=by, why=accept)
+    elif rehearsal.verdict is not Verdict.PASSED:
+        reasons = [f"{label}: {text}" for label, text in rehearsal_rows(rehearsal)]
+        remedy = (
+            "Revert the merge, or accept the findings: pawl gitops apply ENVIRONMENT "
+            "--accept-rehearsal REASON"
+        )
+        raise Refused([*reasons, remedy] if has_failed else reasons)
 
 
 def require_merged(repository: Repository, folder: Path, branch: str) -> Commit:

@@ -20,6 +20,7 @@ from pawl.core.adapters.config.structure import spelling_hint
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.plural import counted
 from pawl.core.planning.render import points_of_no_return
+from pawl.core.report.rehearsal import summary
 from pawl.core.scheduling.windows import format_local_time
 from pawl.fleet.calendar import CalendarEntry
 from pawl.fleet.plan_groups import group_plans
@@ -109,6 +110,9 @@ def _describe_plans(plans: Sequence[PendingApproval]) -> Iterator[str]:
         named = ", ".join(f"{p.cluster}{NO_BREAK_SPACE}{p.digest[:12]}" for p in group.plans)
         for line in textwrap.wrap(named, width - 2, break_on_hyphens=False):
             yield f"  {line.replace(NO_BREAK_SPACE, ' ')}"
+    yield from (
+        f"{each.plan.cluster}: {summary(each.rehearsal)}" for each in plans if each.rehearsal
+    )
     yield from dict.fromkeys(line for each in plans for line in points_of_no_return(each.plan))
 
 

@@ -18,13 +18,16 @@ from pawl.app.gitops.promotion import ProposedChange, promote, revert
 from pawl.app.gitops.proposing import describe_checkout, propose
 from pawl.app.monitoring import with_heartbeat
 from pawl.cli import exit_codes
+from pawl.cli.commands import rehearse as rehearse_command
 from pawl.cli.commands.plan import refusal_code
 from pawl.cli.identity import ci_actor
 from pawl.cli.options import OUTPUT, SWITCH, ProgressFormat
 from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
 from pawl.core.adapters.config import load_config
+from pawl.core.decision.rehearsal_policy import control_plane_hops
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import ConfigError, Refused
+from pawl.core.model.rehearsal import Verdict
 from pawl.core.report import proposal
 from pawl.core.scheduling import predict
 from pawl.output import suggested
@@ -42,7 +45,7 @@ app = App(
 
 
 @app.command
-async def plan(environment: Environment, /) -> int:
+async def plan(environment: Environment, /, *, rehearse: Annotated[bool, SWITCH] = False) -> int:
     """Print the upgrade plan for a pull request as Markdown, without changing anything.
 
     Exit codes: 0 safe to merge, 2 must not be merged, 3 some data could not be read.
@@ -50,6 +53,11 @@ async def plan(environment: Environment, /) -> int:
     For example:
 
         pawl gitops plan envs/prod > comment.md
+
+    Parameters
+    ----------
+    rehearse
+        Add a rehearsal of the plan. This is the default if `policy.require_rehearsal` is set.
     """
     async with wiring.open_session(_config(environment)) as session:
         terraform, folder = session.infrastructure, _folder(environment)
@@ -59,9 +67,17 @@ async def plan(environment: Environment, /) -> int:
         preview = replace(
             preview, commit=describe_checkout(session.repository, folder, *terraform_dirs)
         )
+        is_wanted = (rehearse or session.config.policy.require_rehearsal) and not preview.refused
+        if is_wanted and preview.plan and control_plane_hops(preview.plan):
+            result = await rehearse_command.rehearse_with_progress(
+                session, preview.plan, keep=False
+            )
+            preview = replace(preview, rehearsal=result)
     print(proposal.render_comment(preview))
     if preview.policy_violations:
         return exit_codes.REFUSED
+    if preview.rehearsal and preview.rehearsal.verdict is not Verdict.PASSED:
+        return rehearse_command.exit_code(preview.rehearsal)
     return refusal_code(Refused(preview.refused)) if preview.refused else exit_codes.DONE
 
 
@@ -72,6 +88,7 @@ async def apply(
     *,
     branch: str = "main",
     reapply: Annotated[bool, SWITCH] = False,
+    accept_rehearsal: str = "",
     probe: Annotated[bool, Parameter(help="Measure the user impact, as in `pawl run`.")] = True,
     output: Annotated[ProgressFormat, OUTPUT] = "table",
 ) -> int:
@@ -90,6 +107,9 @@ async def apply(
         The protected branch. Set this option in the CI job, because pawl.yaml cannot override it.
     reapply
         Apply the merge even if its run was aborted or rolled back, or the cluster is now newer.
+    accept_rehearsal
+        Continue even if the rehearsal that `policy.require_rehearsal` requires fails. The value is
+        the reason, which is recorded in the journal.
     """
     async with wiring.open_session(_config(environment)) as session:
         apply = partial(
@@ -103,6 +123,8 @@ async def apply(
             again=reapply,
             stop_listener=stop_on_signals,
             probe=probe,
+            rehearser=rehearse_command.rehearse_with_progress,
+            accept_rehearsal=accept_rehearsal,
         )
         phase = "preparing the upgrade"
         result = await with_heartbeat(

@@ -109,14 +109,21 @@ def print_plan(plan: Plan, output: Output, *, details: bool = False) -> bool:
     if is_text and not has_changes:
         target = render.describe_target(plan)
         print(f"Nothing to do, the cluster is already at the target: {target}.")
-    elif is_text and sys.stdout.isatty():
-        console = terminal.console(soft_wrap=True)
-        for line in text.splitlines():
-            wrapped = wrap(line, console.width) if output == "text" else line
-            console.print(wrapped, style=_style(line))
+    elif is_text:
+        print_text(text, wrapped=output == "text")
     else:
         print(text.rstrip("\n"))
     return has_changes
+
+
+def print_text(text: str, *, wrapped: bool = True) -> None:
+    """Print a plan or a rehearsal. On a terminal, the text is colored and optionally wrapped."""
+    if not sys.stdout.isatty():
+        print(text.rstrip("\n"))
+        return
+    console = terminal.console(soft_wrap=True)
+    for line in text.splitlines():
+        console.print(wrap(line, console.width) if wrapped else line, style=_style(line))
 
 
 async def plan_live(

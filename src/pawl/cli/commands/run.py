@@ -17,7 +17,7 @@ import msgspec
 
 from pawl.app import operator_commands, wiring
 from pawl.app.fleet.launch import has_live_runner
-from pawl.app.selection import require_unfinished, run_reference, select_run
+from pawl.app.selection import load_plan, require_unfinished, run_reference, select_run
 from pawl.app.session import complete
 from pawl.cli import exit_codes
 from pawl.cli.identity import current_operator
@@ -26,7 +26,7 @@ from pawl.cli.tabular import emit, print_table
 from pawl.core.decision import approvals
 from pawl.core.decision.activity import current_activity
 from pawl.core.decision.cluster_status import orphaned_run_message
-from pawl.core.engine.run_journal import read_run_state
+from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import ConfigError, JournalLost, Refused
 from pawl.core.model.run_state import ENDED, RunState, resume_command
@@ -49,6 +49,8 @@ async def approve(
     as a failed post-run check or a missed availability target. In a fleet, such problems block the
     next wave until they are accepted.
 
+    If the plan was rehearsed, pawl prints the result of the rehearsal first.
+
     For example:
 
         pawl approve 4f2a91c0                         # the plan itself
@@ -61,11 +63,13 @@ async def approve(
     digest
         The plan's digest (at least six digits) or file, or the ID of a completed run.
     names
-        The points of no return to approve, or `plan` (the default) for the plan itself.
+        The points of no return to approve, `plan` (the default) for the plan itself, or
+        `failed-rehearsal` to accept the findings of a rehearsal that the policy requires.
     by
         The name of the approver. Defaults to the current user.
     reason
-        The reason to record, such as a change ticket number. Required for a completed run.
+        The reason to record, such as a change ticket number. Required for a completed run and for
+        `failed-rehearsal`.
     """
     async with wiring.open_session(config, offline=True) as session:
         if not names and digest in session.journal.runs():
@@ -80,8 +84,14 @@ async def approve(
             )
             print(f"{approval.by} accepted run {digest}, so it no longer blocks other clusters")
             return 0
+        plan = load_plan(session.journal, digest)
+        if rehearsal := read_run_state(session.journal, APPROVALS).rehearsals.get(plan.digest):
+            from pawl.cli.commands.plan import print_text
+            from pawl.core.report.rehearsal import text
+
+            print_text(text(rehearsal))
         for approval in operator_commands.approve(
-            session, digest, *names, by=by or current_operator(), why=reason
+            session, plan, *names, by=by or current_operator(), why=reason
         ):
             part = "" if approval.name == "plan" else f"{approval.name} of "
             print(f"approved {part}plan {approval.digest[:12]} by {approval.by}")
@@ -435,8 +445,13 @@ async def runs(
             command = resume_command(newest.run, state, aborted=bool(newest.aborted))
             print(f"continue with: {command}", file=sys.stderr)
     elif output != "table":
-        emit(views, (), output)
+        emit([_with_own_rehearsal(view) for view in views], (), output)
     return 0
+
+
+def _with_own_rehearsal(view: RunState) -> RunState:
+    own = {digest: result for digest, result in view.rehearsals.items() if digest == view.plan}
+    return msgspec.structs.replace(view, rehearsals=own)
 
 
 def _row(view: RunState, *, alive: bool) -> tuple[str, ...]:

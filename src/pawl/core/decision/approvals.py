@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from itertools import takewhile
 
+from pawl.core.decision.rehearsal_policy import rehearsal_blocker
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.policy import PolicyConfig
@@ -34,7 +35,9 @@ def newest_approved(plans: Iterable[str], given: RunState) -> str:
 
 
 def plan_blocker(plan: Plan, view: RunState, policy: PolicyConfig) -> str | None:
-    """Return a message if the plan still needs approval to start, otherwise None."""
+    """Return a message if the plan still needs a rehearsal or approval to start, otherwise None."""
+    if unrehearsed := rehearsal_blocker(plan, view, policy):
+        return unrehearsed
     if "plan" not in policy.approvals or view.approved(plan.digest, "plan"):
         return None
     return f"The plan needs an approval: pawl approve {plan.digest[:12]}."

@@ -8,11 +8,13 @@ has not started, so losing the journal loses history and repeats soaks and appro
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from functools import reduce
 from typing import assert_never
 
 import msgspec
 from msgspec.structs import replace
 
+from pawl.core.model import rehearsal
 from pawl.core.model.actions.action import Action
 from pawl.core.model.events import (
     Aborted,
@@ -35,6 +37,7 @@ from pawl.core.model.events import (
     Waiting,
     decode_evidence,
 )
+from pawl.core.model.rehearsal import Rehearsal, Verdict
 
 ENDED = ("done", "aborted")
 """The final outcomes, after which a run cannot be resumed."""
@@ -162,6 +165,8 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     exiting."""
     approvals: tuple[tuple[str, str], ...] = ()
     """The approvals that have been given, as (plan digest, approval name) pairs."""
+    rehearsals: dict[str, Rehearsal] = {}
+    """The latest rehearsal of each plan, by plan digest."""
     paused: str = ""
     """The reason for the pause, or "" if the run is not paused."""
     paused_by: str = ""
@@ -199,6 +204,12 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     def approved(self, digest: str, name: str) -> bool:
         return (digest, name) in self.approvals
 
+    def failed_rollbacks(self, digest: str) -> frozenset[str]:
+        """Return the Kubernetes versions whose rollback failed in the rehearsal of a plan."""
+        return (
+            self.rehearsals[digest].failed_rollbacks if digest in self.rehearsals else frozenset()
+        )
+
     @property
     def done(self) -> tuple[str, ...]:
         return tuple(s.id for s in self.steps.values() if s.done)
@@ -226,9 +237,10 @@ def fold(events: Iterable[AnyEvent]) -> RunState:
 
 
 def with_approvals(view: RunState, given: RunState) -> RunState:
-    """Return the run state with the approvals from `given` added. Those approvals were granted for
-    a plan's digest rather than for a particular run."""
-    return replace(view, approvals=tuple(dict.fromkeys((*given.approvals, *view.approvals))))
+    """Return the run state with the approvals and rehearsals from `given` added. They refer to a
+    plan's digest rather than to a particular run."""
+    approvals = tuple(dict.fromkeys((*given.approvals, *view.approvals)))
+    return replace(view, approvals=approvals, rehearsals=given.rehearsals)
 
 
 def mark_interrupted(view: RunState, active: Collection[str] = ()) -> RunState:
@@ -437,10 +449,24 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 milestones = {**old.milestones, reached.name: reached.value}
                 view = _with(view, replace(old, milestones=milestones))
             return view
+        case Evidence(name=rehearsal.EVIDENCE):
+            return reduce(_with_rehearsal, decode_evidence([event], event.name, Rehearsal), view)
         case Evidence():
             return view
         case _:
             assert_never(event)
+
+
+def _with_rehearsal(view: RunState, result: Rehearsal) -> RunState:
+    """Record a plan's rehearsal, which cancels the acceptance of an earlier failed one.
+
+    An inconclusive rehearsal does not replace a result, because it could then hide a failure.
+    """
+    earlier = view.rehearsals.get(result.plan, result)
+    if result.verdict is Verdict.NOT_REHEARSED and earlier.verdict is not Verdict.NOT_REHEARSED:
+        return view
+    approvals = tuple(a for a in view.approvals if a != (result.plan, rehearsal.ACCEPT_FAILURE))
+    return replace(view, approvals=approvals, rehearsals={**view.rehearsals, result.plan: result})
 
 
 def _activities(view: RunState, event: AnyEvent) -> dict[str, Activity]:

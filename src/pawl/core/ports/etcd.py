@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from pathlib import Path
-from typing import Protocol
+from typing import IO, Protocol
 
 import msgspec
 
@@ -64,6 +64,10 @@ class Etcd(Protocol):
 
         Raises `StepFailed` if the file cannot be stored on this machine.
         """
+        ...
+
+    async def copy_snapshot(self, host: str, file: IO[bytes]) -> None:
+        """Write a snapshot of a host's etcd member to an open file, without verifying it."""
         ...
 
     async def snapshot_exists(self, path: Path, size: int) -> bool:

@@ -11,8 +11,11 @@ from pawl.core.model.actions import PointOfNoReturn
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import counted
+from pawl.core.model.rehearsal import Rehearsal, Verdict
 from pawl.core.model.text import code, markdown
 from pawl.core.planning import render
+from pawl.core.planning.rollback.paths import without_failed_rollbacks
+from pawl.core.report.rehearsal import rows as rehearsal_rows
 from pawl.core.scheduling import predict
 
 COLLAPSE_ABOVE_STEPS = 40
@@ -33,6 +36,7 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
         refused: The reasons why pawl rejects the upgrade.
         applied: Terraform changes, other than to machines, that are applied before the upgrade.
         policy_violations: Violations of the Terraform policy, which block the merge.
+        rehearsal: The result of rehearsing the plan, or None if no rehearsal was requested.
     """
 
     environment: str
@@ -42,6 +46,7 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     refused: tuple[str, ...] = ()
     applied: tuple[str, ...] = ()
     policy_violations: tuple[str, ...] = ()
+    rehearsal: Rehearsal | None = None
 
     @property
     def nothing(self) -> bool:
@@ -75,6 +80,9 @@ def _lines(p: Proposal) -> Iterator[str]:
     elif p.nothing:
         yield "The cluster already runs these versions, so merging does not start an upgrade."
         yield ""
+    elif p.plan is not None and p.rehearsal is not None:
+        yield from _rehearsal_lines(p.rehearsal)
+        yield from _plan_lines(without_failed_rollbacks(p.plan, p.rehearsal.failed_rollbacks))
     elif p.plan is not None:
         yield from _plan_lines(p.plan)
     if p.applied:
@@ -85,6 +93,16 @@ def _lines(p: Proposal) -> Iterator[str]:
     if p.commit:
         yield f"Planned from {markdown(p.commit)}. Each later push gets a new plan."
         yield ""
+
+
+def _rehearsal_lines(rehearsal: Rehearsal) -> Iterator[str]:
+    if rehearsal.verdict is Verdict.FAILED:
+        yield "**Do not merge.** The upgrade failed on a copy of the cluster's data."
+        yield ""
+    yield "| rehearsal | details |"
+    yield "| --- | --- |"
+    yield from (f"| {markdown(k)} | {markdown(v)} |" for k, v in rehearsal_rows(rehearsal))
+    yield ""
 
 
 def _plan_lines(plan: Plan) -> Iterator[str]:

@@ -32,6 +32,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.holder import describe_holder
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate
+from pawl.core.model.rehearsal import Rehearsal
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.planning.rollback import paths
 from pawl.core.report.drain_times import DrainTimes, drain_times, summarize_drains
@@ -160,6 +161,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     """The periods of reduced control plane redundancy, or None if another tool performed the
     upgrade."""
     follow_ups: tuple[str, ...] = ()
+    rehearsal: Rehearsal | None = None
 
     @property
     def seconds(self) -> float:
@@ -192,6 +194,7 @@ def build(
     events: Sequence[AnyEvent],
     measured: ProbeResults | None,
     layout: LayoutConfig | None = None,
+    rehearsal: Rehearsal | None = None,
 ) -> Report:
     """Build the report for one run.
 
@@ -262,6 +265,7 @@ def build(
         follow_ups=follow_ups(
             plan, run_events, changes, layout or LayoutConfig(), completed=outcome == "done"
         ),
+        rehearsal=rehearsal,
     )
 
 

@@ -10,6 +10,7 @@ from typing import NamedTuple, TypeVar
 
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plural import abbreviate, counted
+from pawl.core.report import rehearsal
 from pawl.core.report.incidents import Incident
 from pawl.core.report.report import Report, StepRow
 
@@ -199,6 +200,11 @@ def tables(report: Report) -> list[Table]:
             "Verification packs",
             ("check", "phase", "verdict", "details"),
             [(x.check, x.phase, x.verdict, x.why) for x in report.packs],
+        ),
+        Table(
+            "Rehearsal",
+            ("item", "details"),
+            rehearsal.rows(report.rehearsal) if report.rehearsal else [],
         ),
         Table(
             "Approvals",

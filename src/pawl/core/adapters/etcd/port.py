@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable, Collection, Sequence
 from contextlib import aclosing, suppress
 from pathlib import Path
+from typing import IO
 
 import anyio.to_thread
 
@@ -103,6 +104,13 @@ class GatewayEtcd:
             return writer.finish(host, before.header.revision)
         finally:
             writer.close()
+
+    async def copy_snapshot(self, host: str, file: IO[bytes]) -> None:
+        stream = self._gateway.snapshot(self._url(host), SNAPSHOT_CHUNK_SECONDS)
+        async with aclosing(stream) as chunks:
+            async for chunk in chunks:
+                file.write(chunk)
+        file.flush()
 
     async def snapshot_exists(self, path: Path, size: int) -> bool:
         return await anyio.to_thread.run_sync(exists_with_size, path, size)

@@ -9,7 +9,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.model.errors import Refused, StepFailed, Unreachable
 from pawl.core.ports.etcd import Snapshot
 
 DIGEST_BYTES = hashlib.sha256().digest_size
@@ -101,6 +101,30 @@ class SnapshotWriter:
             os.close(self._file)
             self._open = False
             self._partial.unlink(missing_ok=True)
+
+
+def verified_checksum(file: Path) -> str:
+    """Return the file's SHA-256, after checking the digest that etcd appends to a snapshot.
+
+    Raises:
+        Refused: The snapshot is truncated or corrupt.
+    """
+    digest = hashlib.sha256()
+    remaining = file.stat().st_size - digest.digest_size
+    with file.open("rb") as stream:
+        while remaining > 0 and (chunk := stream.read(min(remaining, 1 << 20))):
+            digest.update(chunk)
+            remaining -= len(chunk)
+        trailer = stream.read()
+    if trailer != digest.digest():
+        raise Refused(
+            [
+                f"{file} is not a complete etcd snapshot: its checksum does not match. Use a file "
+                "from `pawl etcd snapshot` or `etcdctl snapshot save`."
+            ]
+        )
+    digest.update(trailer)
+    return digest.hexdigest()
 
 
 def exists_with_size(path: Path, size: int) -> bool:

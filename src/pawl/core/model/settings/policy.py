@@ -184,6 +184,9 @@ class PolicyConfig(Section, frozen=True, kw_only=True):
     reboot: RebootPolicy = "never"
     """Whether a node reboots while pawl has drained it. `if-required` reboots the node if
     /run/reboot-required exists after its `after_drain` hooks. `--reboot` overrides this setting."""
+    require_rehearsal: bool = False
+    """Whether a plan that upgrades the control plane must pass `pawl rehearse` before it can be
+    approved or started. See docs/how-to/rehearse.md."""
     soak: SoakConfig = field(default_factory=SoakConfig)
     timeouts: TimeoutConfig = field(default_factory=TimeoutConfig)
     limits: LimitConfig = field(default_factory=LimitConfig)

@@ -7,7 +7,7 @@ rolled back without data loss, the last path restores the snapshot taken before 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import takewhile
 
 import msgspec
@@ -17,7 +17,7 @@ from pawl.core.model.actions import BackupEtcd
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, RollbackPath, Step
 from pawl.core.model.run_state import RunState
-from pawl.core.planning.rollback.undo import StepRollback, rollback_of
+from pawl.core.planning.rollback.undo import StepRollback, rehearsed_rollback, rollback_of
 from pawl.core.preflight import canary
 
 NOTHING = RollbackPath(
@@ -60,6 +60,20 @@ def with_rollback_paths(steps: Sequence[Step], state: ClusterState) -> tuple[Ste
             path = restores[0].path if restores else rollback.path
         annotated.append(replace(step, rollback=path))
     return tuple(annotated)
+
+
+def without_failed_rollbacks(plan: Plan, failed: Collection[str]) -> Plan:
+    """Return a copy of the plan for display, without the rollback paths that failed in its
+    rehearsal. `failed` is `Rehearsal.failed_rollbacks`."""
+    if not failed:
+        return plan
+    steps, planned, shown = [], NOTHING, NOTHING
+    for step in plan.steps:
+        if step.rollback.name != SNAPSHOT and (rollback := rehearsed_rollback(step, failed)):
+            planned, shown = step.rollback, rollback.path
+        # A step that changes nothing, such as a soak, has the path of the step before it.
+        steps.append(replace(step, rollback=shown) if step.rollback == planned else step)
+    return replace(plan, steps=tuple(steps))
 
 
 def _snapshots(why: str, backups: Sequence[str]) -> list[RollbackOption]:
@@ -150,10 +164,12 @@ def steps_to_undo(
 ) -> Iterator[tuple[Step, StepRollback]]:
     """Yield each step whose changes are still in effect, together with a description of how to roll
     it back, newest step first."""
+    failed = view.failed_rollbacks(view.plan)
     for step in reversed(steps):
         progress = view.step(step.id)
         if (progress.attempts or progress.done) and (rollback := rollback_of(step.action, state)):
-            yield step, rollback
+            rehearsed = None if rollback.closed else rehearsed_rollback(step, failed)
+            yield step, rehearsed or rollback
 
 
 def _parts(plan: Plan) -> Iterator[tuple[str, list[Step]]]:

@@ -12,6 +12,7 @@ These events end a rollback path:
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -40,7 +41,7 @@ from pawl.core.model.facts import markers
 from pawl.core.model.facts.add_ons import name_of, release_of
 from pawl.core.model.facts.cluster import ApiServer, ClusterState
 from pawl.core.model.facts.effective_version import effective_api_server_minor
-from pawl.core.model.plan import RollbackPath
+from pawl.core.model.plan import RollbackPath, Step
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.planning.etcd import pending_cluster_minor
 from pawl.core.preflight import etcd, skew
@@ -131,6 +132,25 @@ def _kubernetes_rollback(action: Action, state: ClusterState) -> StepRollback | 
         case InstallAddOn() if release_of(state.add_on(action.workload)) == action.new:
             how = f"{name_of(action.workload)} is rolled back to {action.old} by its installer."
             return _available("old-add-on", how)
+    return None
+
+
+def rehearsed_rollback(step: Step, failed: Collection[str]) -> StepRollback | None:
+    """Return the rollback that replaces a step's usual one after a rehearsal, or None to keep it.
+
+    `failed` holds the Kubernetes versions whose rollback failed in the rehearsal. Their API servers
+    are not rolled back. Controllers still are, because they store no data.
+    """
+    action = step.action
+    version = next((v for v in failed if step.id.startswith(f"control-plane/{v}/")), "")
+    if version and isinstance(action, UpgradeApiServer | AddControlPlane | RetireControlPlane):
+        return _unavailable(
+            f"The rollback of the API servers from {version} failed in the plan's rehearsal. To "
+            f"attempt it regardless, plan a downgrade with `pawl plan --to {action.source}`."
+        )
+    if version and isinstance(action, UpgradeController):
+        how = f"Controllers are rolled back to {action.source}; API servers keep their version."
+        return _available("old-binary", how)
     return None
 
 

@@ -6,6 +6,7 @@ import asyncio
 import resource
 import signal
 import stat
+import tempfile
 import time
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -17,6 +18,7 @@ from pawl.check.scan.facts import ScannedCount, UnavailableSource, UnreadableObj
 from pawl.check.scan.storage_versions import AtRiskResource
 from pawl.core.adapters.etcd import EtcdReader, Gateway, GatewayEtcd
 from pawl.core.adapters.etcd.gateway import Range, RangePage
+from pawl.core.adapters.etcd.snapshot import verified_checksum
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import EtcdMember
 from pawl.core.model.settings.access import EtcdConfig
@@ -104,6 +106,12 @@ async def test_snapshot_is_complete_and_private(port: GatewayEtcd, tmp_path: Pat
     assert snapshot.path.stat().st_size == snapshot.size
     assert [p.name for p in snapshot.path.parent.iterdir()] == [snapshot.path.name]
     assert snapshot.path.name == f"shop-etcd-2-{snapshot.revision}.db"
+
+
+async def test_snapshot_copied_to_an_open_file_is_complete(port: GatewayEtcd) -> None:
+    with tempfile.NamedTemporaryFile() as file:
+        await port.copy_snapshot("etcd-2", file)
+        assert verified_checksum(Path(file.name))
 
 
 async def test_snapshot_never_overwrites_a_file(port: GatewayEtcd, tmp_path: Path) -> None:

@@ -19,6 +19,7 @@ import pytest
 
 from pawl.core.adapters.store import FileLock, SqliteJournal
 from pawl.core.adapters.store.append_only import _enable_wal
+from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.events import Approved, Evidence, Paused, RunStarted, StepDone
 from pawl.core.model.plan import Plan, Source, Target, encode
@@ -26,6 +27,7 @@ from pawl.core.ports.journal import Journal
 from pawl.core.ports.lock import LockRecord
 from pawl.simulator.journal import MemoryJournal
 from support.postgres import journal_in
+from support.rehearsals import FAILED_ROLLBACK, store
 
 
 def make_plan(cluster: str = "lab") -> Plan:
@@ -67,6 +69,13 @@ def test_evidence_is_found_by_name_across_runs(fresh: Callable[[], Journal]) -> 
     ):
         journal.append(event)
     assert journal.evidence("backup") == (first, last)
+
+
+def test_rehearsal_is_stored_with_its_plan_and_is_not_a_run(fresh: Callable[[], Journal]) -> None:
+    journal, plan = fresh(), make_plan()
+    store(journal, plan, FAILED_ROLLBACK)
+    stored = read_run_state(journal, APPROVALS).rehearsals[plan.digest]
+    assert (stored.stages, journal.runs()) == (FAILED_ROLLBACK.stages, ())
 
 
 def test_since_returns_only_new_events(fresh: Callable[[], Journal]) -> None:

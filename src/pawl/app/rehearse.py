@@ -1,0 +1,191 @@
+"""Rehearse a plan on a copy of the cluster's data, and store the result as evidence.
+
+A rehearsal only reads from the cluster, so it takes no lock and can be stopped at any time.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Awaitable, Callable, Iterator
+from pathlib import Path
+
+import anyio.to_thread
+import msgspec
+from msgspec.structs import replace
+
+from pawl.app.cluster import Cluster
+from pawl.app.observe import observe_with_retry
+from pawl.app.rehearsal_inputs import InputCollector
+from pawl.app.selection import load_plan, require_same_cluster
+from pawl.core.adapters.etcd.snapshot import verified_checksum
+from pawl.core.decision.rehearsal_policy import control_plane_hops
+from pawl.core.engine.run_journal import APPROVALS
+from pawl.core.model.durations import format_duration
+from pawl.core.model.errors import PawlError, Refused, Unreachable
+from pawl.core.model.events import Evidence
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan
+from pawl.core.model.rehearsal import EVIDENCE, Rehearsal, Verdict
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.layout import CONTROL_PLANE
+from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback, ignore_progress
+from pawl.core.ports.journal import Journal
+from pawl.core.preflight import versions
+from pawl.rehearsal import launcher
+from pawl.rehearsal.inputs import Inputs
+from pawl.rehearsal.messages import StageProgress
+
+SIMULATED = (
+    "This cluster is simulated, so it has no etcd data or binaries to rehearse with. Run "
+    "`make demo` in pawl's repository to see a rehearsal of a real test cluster."
+)
+
+
+class Sandbox(msgspec.Struct, frozen=True, kw_only=True):
+    """The functions that run a rehearsal on this machine.
+
+    Attributes:
+        blocker: Returns why this machine cannot run a rehearsal, or None if it can.
+        rehearse: Runs the stages, and reports their progress to its second argument.
+    """
+
+    blocker: Callable[[], str | None]
+    rehearse: Callable[[Inputs, Callable[[StageProgress], None]], Awaitable[Rehearsal]]
+
+
+LOCAL_SANDBOX = Sandbox(blocker=launcher.platform_blocker, rehearse=launcher.rehearse)
+
+
+def unavailable_reason(config: Config, sandbox: Sandbox = LOCAL_SANDBOX) -> str | None:
+    """Return why this machine cannot rehearse any plan of the cluster, or None if it can."""
+    return SIMULATED if config.simulator else sandbox.blocker()
+
+
+async def rehearse(
+    cluster: Cluster,
+    plan: Plan | str = "",
+    *,
+    snapshot: Path | None = None,
+    report: ProgressCallback = ignore_progress,
+    keep: bool = True,
+    sandbox: Sandbox = LOCAL_SANDBOX,
+) -> Rehearsal:
+    """Run a plan's control plane upgrade and its rollback in a sandbox, and return the result.
+
+    Args:
+        cluster: The cluster that the plan is for. It is not changed.
+        plan: A plan, its digest or the path of a plan file. Defaults to the newest plan.
+        snapshot: An etcd snapshot of the cluster. By default, pawl takes a temporary one.
+        report: Receives the progress of downloads and stages.
+        keep: Whether to store the result in the journal, where approvals and reports find it.
+        sandbox: Runs the stages.
+
+    Raises:
+        Refused: The plan does not upgrade the control plane or is outdated, the snapshot is
+            corrupt, or the sandbox cannot be isolated.
+        Unreachable: The cluster's flags or a snapshot could not be read.
+        ArtifactError: A binary is not available for this machine.
+    """
+    if isinstance(plan, str):
+        plan = load_plan(cluster.journal, plan or _newest_plan(cluster.journal))
+    require_same_cluster(plan, cluster.config.cluster)
+    hops = _hops(plan)
+    if reason := unavailable_reason(cluster.config, sandbox):
+        now = cluster.clock.now()
+        return Rehearsal(verdict=Verdict.NOT_REHEARSED, reason=reason, plan=plan.digest, at=now)
+
+    def show(line: str) -> None:
+        report(ArtifactProgress(text=line))
+
+    # A snapshot contains every Secret. A file without a name disappears even after kill -9.
+    with tempfile.TemporaryFile() as temporary:
+        path = snapshot or Path(f"/proc/self/fd/{temporary.fileno()}")
+        sha256 = await anyio.to_thread.run_sync(verified_checksum, path) if snapshot else ""
+        show("Reading the cluster's versions, flags and configuration files")
+        state = await observe_with_retry(cluster.observer, cluster.clock)
+        member = _snapshot_source(state)
+        _require_planned_versions(plan, state)
+        readings = await cluster.read_host_usage()
+        collector = InputCollector(plan, state, readings, cluster.artifacts, report)
+        inputs = await collector.collect(hops, str(path))
+        if snapshot is None:
+            show(f"Taking a temporary etcd snapshot from {member}")
+            await cluster.etcd.copy_snapshot(member, temporary)
+            sha256 = await anyio.to_thread.run_sync(verified_checksum, path)
+        result = await sandbox.rehearse(inputs, lambda stage: report(_stage_line(stage)))
+    result = replace(
+        result,
+        plan=plan.digest,
+        at=cluster.clock.now(),
+        snapshot_sha256=sha256,
+        binaries=tuple(collector.binaries),
+        not_rehearsed=(*result.not_rehearsed, *collector.gaps, *_gaps(plan, snapshot)),
+    )
+    if keep:
+        data = msgspec.json.encode(result).decode()
+        cluster.journal.append(Evidence(at=result.at, run=APPROVALS, name=EVIDENCE, data=data))
+    return result
+
+
+def _stage_line(stage: StageProgress) -> ArtifactProgress:
+    """Return a transient line for a stage's current activity, or a permanent one for its result."""
+    status = stage.activity
+    if result := stage.result:
+        status = f"{result.status} ({format_duration(result.seconds)})"
+    line = f"[{stage.number}/{stage.total}] {stage.name} {stage.version}: {status}"
+    return ArtifactProgress(text=line, transient=stage.result is None)
+
+
+def _gaps(plan: Plan, snapshot: Path | None) -> Iterator[str]:
+    """Yield the parts of the plan and of the cluster's data that the rehearsal does not cover."""
+    if plan.target.etcd and plan.source.versions.get("etcd") != (plan.target.etcd,):
+        yield "the etcd upgrade"
+    if any(step.action.node or step.phase == "add-ons" for step in plan.steps):
+        yield "pod restarts caused by drains and add-on upgrades"
+    if snapshot:
+        yield f"changes to the cluster since {snapshot.name} was saved"
+
+
+def _newest_plan(journal: Journal) -> str:
+    if digests := journal.plans():
+        return digests[0]
+    raise PawlError("there is no plan to rehearse; create one with `pawl plan --to VERSION`")
+
+
+def _hops(plan: Plan) -> dict[str, str]:
+    """Return the hops to rehearse, or raise `Refused` if there are none.
+
+    A plan for the version that the cluster already runs is rehearsed from that version to itself,
+    which tests whether rehearsals work with this cluster.
+    """
+    if hops := control_plane_hops(plan):
+        return hops
+    if plan.target.kubernetes and len(plan.steps) == 1 and not plan.target.only:
+        return {plan.target.kubernetes: ""}
+    raise Refused(
+        [
+            f"plan {plan.digest[:12]} does not upgrade the control plane, so it needs no "
+            "rehearsal. Create a plan that does with `pawl plan --to VERSION`."
+        ]
+    )
+
+
+def _snapshot_source(state: ClusterState) -> str:
+    """Return the host of a healthy etcd member, preferably a follower."""
+    if healthy := sorted((m.leader, m.host) for m in state.voters if m.healthy and m.version):
+        return healthy[0][1]
+    raise Unreachable("No etcd member is healthy. Run `pawl status` for details.")
+
+
+def _require_planned_versions(plan: Plan, state: ClusterState) -> None:
+    """Raise `Refused` if the control plane runs a version that the plan does not start from."""
+    running = versions.running(state)
+    for name in CONTROL_PLANE:
+        if new := set(running.get(name, ())) - set(plan.source.versions.get(name, ())):
+            raise Refused(
+                [
+                    f"{name} runs {', '.join(sorted(new))}, which it did not when plan "
+                    f"{plan.digest[:12]} was created. Create a new plan with "
+                    f"`pawl plan {plan.target.options}`, and rehearse that."
+                ]
+            )

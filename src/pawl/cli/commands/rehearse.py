@@ -1,0 +1,74 @@
+"""`pawl rehearse`: run a plan's upgrade and rollback on a copy of the cluster's data."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Literal
+
+from pawl.app import rehearse as use_case
+from pawl.app import wiring
+from pawl.app.cluster import Cluster
+from pawl.cli import exit_codes
+from pawl.cli.commands.plan import print_text
+from pawl.cli.options import OUTPUT, ConfigFile
+from pawl.cli.tabular import document
+from pawl.core.model.findings import Severity
+from pawl.core.model.plan import Plan
+from pawl.core.model.rehearsal import Rehearsal, Verdict
+from pawl.core.report.rehearsal import text
+from pawl.output.artifact_progress import ProgressLines
+
+
+async def rehearse(
+    plan: str = "",
+    /,
+    *,
+    snapshot: Path | None = None,
+    output: Annotated[Literal["text", "json", "yaml"], OUTPUT] = "text",
+    config: ConfigFile = None,
+) -> int:
+    """Run a plan's upgrade and rollback in a sandbox, on a copy of the cluster's own data.
+
+    pawl restores an etcd snapshot on this machine, without its Secrets and without network access.
+    It starts the real control plane with the cluster's flags, upgrades it, rolls it back, and
+    reports what broke and which workloads were restarted. The cluster is not changed, so Ctrl-C is
+    always safe. The result is stored with the plan and is shown at approval. Requires Linux.
+
+    Exit codes: 0 passed, 1 passed with warnings, 2 failed or refused, 3 not rehearsed.
+
+    For example:
+
+        pawl rehearse                       # the newest plan
+        pawl rehearse 4f2a91c0 -o json
+        pawl rehearse --snapshot backups/shop-manual-etcd-2-4711.db
+
+    Parameters
+    ----------
+    plan
+        A plan digest or a plan file. Defaults to the newest plan.
+    snapshot
+        An existing etcd snapshot of this cluster. By default, pawl takes a temporary snapshot.
+    """
+    async with wiring.open_session(config) as session:
+        result = await rehearse_with_progress(session, plan, snapshot=snapshot)
+    if output == "text":
+        print_text(text(result))
+    else:
+        print(document(result, output), end="")
+    return exit_code(result)
+
+
+async def rehearse_with_progress(
+    cluster: Cluster, plan: Plan | str, *, snapshot: Path | None = None, keep: bool = True
+) -> Rehearsal:
+    """Rehearse a plan, and show the progress on standard error."""
+    with ProgressLines() as lines:
+        return await use_case.rehearse(cluster, plan, snapshot=snapshot, report=lines, keep=keep)
+
+
+def exit_code(result: Rehearsal) -> int:
+    """Return the exit code for the result of a rehearsal."""
+    if result.verdict is not Verdict.PASSED:
+        return exit_codes.REFUSED if result.verdict is Verdict.FAILED else exit_codes.INCOMPLETE
+    has_warnings = any(f.severity is not Severity.INFO for f in result.findings)
+    return exit_codes.FINDINGS if has_warnings else exit_codes.DONE

@@ -1,0 +1,41 @@
+"""Rehearsal results for tests of the code that stores, enforces and displays them."""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec.structs import replace
+
+from pawl.core.engine.run_journal import APPROVALS
+from pawl.core.model.events import Evidence
+from pawl.core.model.findings import finding
+from pawl.core.model.plan import Plan
+from pawl.core.model.rehearsal import EVIDENCE, Rehearsal, StageResult, Verdict
+from pawl.core.ports.journal import Journal
+
+PASSED = Rehearsal(
+    verdict=Verdict.PASSED,
+    stages=(StageResult(name="control", version="1.36.0", status="completed"),),
+    not_rehearsed=("kubelets",),
+    replaced_flags=("kube-apiserver --etcd-servers", "kube-apiserver --tls-cert-file"),
+    snapshot_revision=4711,
+)
+FAILED_ROLLBACK = replace(
+    PASSED,
+    verdict=Verdict.FAILED,
+    stages=(
+        StageResult(
+            name="rollback",
+            version="1.36.0",
+            hop="1.37.0",
+            status="failed",
+            findings=(finding("R001", "Widget shop/<b>x</b>", "cannot be read.", "Delete it."),),
+        ),
+    ),
+)
+INCONCLUSIVE = Rehearsal(verdict=Verdict.NOT_REHEARSED, reason="The control stage failed.")
+
+
+def store(journal: Journal, plan: Plan, result: Rehearsal) -> None:
+    """Store a result as the rehearsal of a plan."""
+    data = msgspec.json.encode(replace(result, plan=plan.digest)).decode()
+    journal.append(Evidence(at=0.0, run=APPROVALS, name=EVIDENCE, data=data))
