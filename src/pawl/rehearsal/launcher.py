@@ -61,7 +61,7 @@ async def rehearse(
         start_new_session=True,
         limit=MAX_MESSAGE_BYTES,
     )
-    assert worker.stdin and worker.stdout and worker.stderr
+    assert worker.stdin and worker.stdout and worker.stderr  # noqa: PT018
     is_isolated = False
     try:
         worker.stdin.write(msgspec.json.encode(inputs) + b"\n")

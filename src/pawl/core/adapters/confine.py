@@ -43,8 +43,13 @@ _CREATE, _ADD, _RESTRICT = 444, 445, 446
 _EXECUTE, _WRITE, _READ, _LIST = 1, 2, 4, 8
 _RIGHTS = {1: 13, 2: 14, 3: 15, 4: 15}
 """The number of filesystem access rights in each Landlock ABI version; 16 since version 5."""
-_SOCKET = {"x86_64": (0xC000003E, 41), "aarch64": (0xC00000B7, 198)}
-"""For each CPU architecture, the AUDIT_ARCH (linux/audit.h) and the number of socket(2)."""
+_SYSTEM_CALLS = {
+    "x86_64": (0xC000003E, 41, (425, 248, 249, 250)),
+    "aarch64": (0xC00000B7, 198, (425, 217, 218, 219)),
+}
+"""For each CPU architecture: the AUDIT_ARCH (linux/audit.h), the number of socket(2), and the
+numbers of io_uring_setup(2), add_key(2), request_key(2) and keyctl(2)."""
+_X32_BIT = 0x40000000
 _LIBRARIES = ("/lib", "/lib64", "/usr/lib", "/usr/lib64", "/etc/ld.so.cache")
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -70,7 +75,7 @@ def chown_to_sandbox_user(place: str) -> None:
 
 def sandbox_blocker() -> str | None:
     """Return why this machine cannot run a binary in a sandbox, or None if it can."""
-    if platform.machine() not in _SOCKET:
+    if platform.machine() not in _SYSTEM_CALLS:
         return f"pawl cannot sandbox binaries on {platform.machine()}"
     if _landlock_version() < 1:
         return "this machine has no sandbox, which requires Linux 5.13 or newer with Landlock"
@@ -88,7 +93,7 @@ def _run(place: str, binary: str, arguments: Sequence[str]) -> None:
         raise OSError(errno.ENOSYS, reason)
     file = os.open(binary, os.O_RDONLY | os.O_CLOEXEC)
     _set_resource_limits()
-    _check(_libc.prctl(38, 1, 0, 0, 0), "PR_SET_NO_NEW_PRIVS")
+    check_result(_libc.prctl(38, 1, 0, 0, 0), "PR_SET_NO_NEW_PRIVS")
     _restrict_files(place, file)
     if os.geteuid() == 0:
         os.setgroups([])
@@ -96,7 +101,7 @@ def _run(place: str, binary: str, arguments: Sequence[str]) -> None:
         os.setresuid(NOBODY, NOBODY, NOBODY)
     # Fail here if the directory is inaccessible; otherwise its files would appear to be valid.
     os.listdir(place)
-    _block_sockets()
+    restrict_system_calls()
     os.execve(file, [binary, *arguments], os.environ)
 
 
@@ -114,7 +119,7 @@ def _set_resource_limits() -> None:
 
 def _restrict_files(place: str, binary: int) -> None:
     everything = (1 << _RIGHTS.get(_landlock_version(), 16)) - 1
-    rules = _check(
+    rules = check_result(
         _libc.syscall(
             _CREATE, struct.pack("Q", everything), ctypes.c_size_t(8), ctypes.c_uint32(0)
         ),
@@ -129,43 +134,45 @@ def _restrict_files(place: str, binary: int) -> None:
         if os.path.exists(path):
             opened = os.open(path, os.O_PATH | os.O_CLOEXEC)
             _allow(rules, opened, rights if os.path.isdir(path) else rights & ~_LIST)
-    _check(_libc.syscall(_RESTRICT, ctypes.c_int(rules), ctypes.c_uint32(0)), "Landlock")
+    check_result(_libc.syscall(_RESTRICT, ctypes.c_int(rules), ctypes.c_uint32(0)), "Landlock")
 
 
 def _allow(rules: int, opened: int, rights: int) -> None:
     """Add a Landlock rule that grants `rights` on an open file or directory tree."""
     what = struct.pack("=Qi", rights, opened)
-    _check(
+    check_result(
         _libc.syscall(_ADD, ctypes.c_int(rules), ctypes.c_int(1), what, ctypes.c_uint32(0)),
         "Landlock",
     )
 
 
-def _block_sockets() -> None:
-    """Install a seccomp filter that blocks socket(2).
+def restrict_system_calls(socket_families: Sequence[int] = ()) -> None:
+    """Install a seccomp filter that allows socket(2) only for the given address families.
 
-    System calls of other architectures are all blocked, because their numbers differ.
+    The filter also blocks io_uring, which can create sockets, and the kernel's keyrings, which may
+    hold the user's credentials. System calls of other architectures and of the x32 ABI are all
+    blocked, because their numbers differ. The process must have set PR_SET_NO_NEW_PRIVS.
     """
-    machine, number = _SOCKET[platform.machine()]
-    instructions = b"".join(
-        struct.pack("HBBI", code, yes, no, value)
-        for code, yes, no, value in (
-            (0x20, 0, 0, 4),  # load the architecture
-            (0x15, 0, 2, machine),  # another one: refuse
-            (0x20, 0, 0, 0),  # load the call's number
-            (0x15, 0, 1, number),  # another call: allow
-            (0x06, 0, 0, 0x00050000 | errno.EACCES),
-            (0x06, 0, 0, 0x7FFF0000),
-        )
-    )
+    machine, socket_call, blocked_calls = _SYSTEM_CALLS[platform.machine()]
+    load, equals, at_least = 0x20, 0x15, 0x35  # classic BPF (linux/bpf_common.h)
+    refuse, allow = (0x06, 0, 0, 0x00050000 | errno.EACCES), (0x06, 0, 0, 0x7FFF0000)
+    program = [(load, 0, 0, 4), (equals, 1, 0, machine), refuse]
+    program += [(load, 0, 0, 0), (at_least, 0, 1, _X32_BIT), refuse]
+    for call in blocked_calls:
+        program += [(equals, 0, 1, call), refuse]
+    program += [(equals, 1, 0, socket_call), allow, (load, 0, 0, 16)]  # 16: the first argument
+    for family in socket_families:
+        program += [(equals, 0, 1, family), allow]
+    instructions = b"".join(struct.pack("HBBI", *each) for each in (*program, refuse))
     code = ctypes.create_string_buffer(instructions, len(instructions))
     filter_ = ctypes.create_string_buffer(
         struct.pack("HP", len(instructions) // 8, ctypes.addressof(code))
     )
-    _check(_libc.prctl(22, 2, filter_, 0, 0), "seccomp")
+    check_result(_libc.prctl(22, 2, filter_, 0, 0), "seccomp")
 
 
-def _check(result: int, what: str) -> int:
+def check_result(result: int, what: str) -> int:
+    """Return the result of the C library call `what`, or raise OSError if the call failed."""
     if result < 0:
         number = ctypes.get_errno()
         raise OSError(number, f"{what}: {os.strerror(number)}")

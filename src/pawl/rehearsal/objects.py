@@ -1,0 +1,156 @@
+"""The data that a rehearsal observes in each stage."""
+
+from __future__ import annotations
+
+from typing import Any, Literal, NamedTuple
+from urllib.parse import quote
+
+import msgspec
+
+Json = dict[str, Any]
+API_SERVER = "kube-apiserver"
+CONTROLLER_MANAGER = "kube-controller-manager"
+SCHEDULER = "kube-scheduler"
+CANARY_NAMESPACE = "pawl-rehearsal"
+_STORAGE_PREFIXES = {
+    "nodes": "minions",
+    "services": "services/specs",
+    "endpoints": "services/endpoints",
+    "replicationcontrollers": "controllers",
+    "ingresses.networking.k8s.io": "ingress",
+}
+"""The resources whose etcd keys do not start with their name (`SpecialDefaultResourcePrefixes` in
+Kubernetes, pkg/kubeapiserver/default_storage_factory_builder.go)."""
+
+
+class Key(NamedTuple):
+    """Identifies an object. `resource` has the form "deployments.apps" or "pods"."""
+
+    resource: str
+    namespace: str
+    name: str
+
+    @property
+    def path(self) -> str:
+        """Return "namespace/name", or the name of a cluster-scoped object."""
+        return f"{self.namespace}/{self.name}".lstrip("/")
+
+
+class Resource(msgspec.Struct, frozen=True, kw_only=True):
+    """One resource of the API, in its preferred version."""
+
+    api_version: str
+    plural: str
+    kind: str
+
+    @property
+    def name(self) -> str:
+        """Return the resource's name with its group, such as "deployments.apps"."""
+        return f"{self.plural}.{self.api_version.rpartition('/')[0]}".rstrip(".")
+
+    def url(self, namespace: str = "", name: str = "") -> str:
+        """Return the URL path of the collection, or of the object `name`."""
+        root = "/apis" if "/" in self.api_version else "/api"
+        scope = ("namespaces", namespace) if namespace else ()
+        parts = (quote(part, safe="") for part in (*scope, self.plural, name) if part)
+        return "/".join((root, self.api_version, *parts))
+
+
+def storage_prefixes(resource: str) -> tuple[str, str]:
+    """Return the possible starts of a resource's etcd keys, after the API server's own prefix.
+
+    The keys of custom resources start with their group, and those of built-in resources do not.
+    """
+    plural, _, group = resource.partition(".")
+    return f"{group}/{plural}/", f"{_STORAGE_PREFIXES.get(resource, plural)}/"
+
+
+class Probe(NamedTuple):
+    """Identifies a dry-run request across stages.
+
+    Attributes:
+        action: "update" or "create" for the object itself, and "pod" for a workload's pod.
+        subject: The object, such as "Service shop/web". One pod represents all pods of its owner.
+    """
+
+    action: Literal["update", "create", "pod"]
+    subject: str
+
+
+class Outcome(msgspec.Struct, frozen=True):
+    """The response to a probe. It omits the messages, because their wording changes between
+    versions and because they quote values.
+
+    Attributes:
+        status: The HTTP status of a rejection, or 0 if the request was accepted.
+        fields: The paths of the invalid fields.
+        warnings: The path of the field that each warning starts with, or "" if it has none.
+    """
+
+    status: int = 0
+    fields: frozenset[str] = frozenset()
+    warnings: frozenset[str] = frozenset()
+
+
+class Write(NamedTuple):
+    """One type of write request by a control plane component."""
+
+    user: str
+    verb: str
+    resource: str
+
+
+class Observation(msgspec.Struct, kw_only=True):
+    """The state of the sandbox at the end of a stage.
+
+    Attributes:
+        unlistable: The HTTP status for each resource that could not be listed.
+        stored: The keys in etcd, without the API server's prefix.
+        webhook_calls: The API server's own calls to webhooks with `failurePolicy: Fail`, as
+            (webhook, resource). `startup_calls` has those that it made before it was ready.
+        deleted_by: The user that deleted each object.
+        rejected_writes: The number of rejections for each type of write.
+        unsettled: The writes that were still continuing when the stage timed out.
+    """
+
+    resources: dict[str, Resource] = {}
+    objects: dict[Key, Json] = {}
+    unlistable: dict[str, int] = {}
+    stored: frozenset[str] = frozenset()
+    probes: dict[Probe, Outcome] = {}
+    webhook_calls: frozenset[tuple[str, str]] = frozenset()
+    startup_calls: frozenset[tuple[str, str]] = frozenset()
+    deleted_by: dict[Key, str] = {}
+    rejected_writes: dict[Write, int] = {}
+    unsettled: frozenset[Write] = frozenset()
+
+    def of(self, resource: str) -> dict[Key, Json]:
+        """Return the objects of one resource."""
+        return {key: value for key, value in self.objects.items() if key.resource == resource}
+
+    def subject(self, key: Key) -> str:
+        """Return the name of an object for findings, such as "Deployment shop/web"."""
+        return f"{self.resources[key.resource].kind} {key.path}"
+
+    def url(self, key: Key) -> str:
+        """Return the URL path of an object."""
+        return self.resources[key.resource].url(key.namespace, key.name)
+
+
+def field(value: Any, *path: str) -> Any:
+    """Return a nested field of an object, or None if any part of the path is absent."""
+    for name in path:
+        value = value.get(name) if isinstance(value, dict) else None
+    return value
+
+
+def controller_of(value: Json) -> Json:
+    """Return the owner reference of the object's controller, or {} if it has none."""
+    owners = value["metadata"].get("ownerReferences") or ()
+    return next((owner for owner in owners if owner.get("controller")), {})
+
+
+def is_ready(value: Json) -> bool:
+    """Return whether a node or a pod has the condition Ready."""
+    conditions = field(value, "status", "conditions") or ()
+    return any((each["type"], each["status"]) == ("Ready", "True") for each in conditions)

@@ -1,0 +1,93 @@
+"""Builds the dry-run requests that test whether objects can still be updated and created."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator
+
+from pawl.rehearsal.objects import Json, Observation, Outcome, Probe, Resource, controller_of, field
+
+_DRY_RUN = "?dryRun=All"
+_PODS = Resource(api_version="v1", plural="pods", kind="Pod")
+_UPDATE = {"metadata": {"annotations": {"pawl-rehearsal": "probe"}}}
+_POD_TEMPLATES = {
+    "deployments.apps": ("spec", "template"),
+    "statefulsets.apps": ("spec", "template"),
+    "daemonsets.apps": ("spec", "template"),
+    "replicasets.apps": ("spec", "template"),
+    "replicationcontrollers": ("spec", "template"),
+    "cronjobs.batch": ("spec", "jobTemplate", "spec", "template"),
+}
+_BUILT_IN_OWNERS = ("v1", "apps/v1", "batch/v1")
+_FIELD_PATH = re.compile(r'(?:\d+ \S+ ")?((?:spec|metadata)(?:\.\w+|\[\d+\])+)')
+_SUBSCRIPT = re.compile(r"\[[^\]]*\]")
+
+
+def requests(
+    state: Observation, excluded: Collection[str]
+) -> Iterator[tuple[Probe, str, str, Json]]:
+    """Yield each probe with its method, path and body, except for the `excluded` resources.
+
+    Every object is updated. It is also created again, because the API server tolerates existing
+    invalid values on update, and validates a new object before it checks for a name conflict. Of
+    the objects that a built-in controller generates, one per owner is updated.
+    """
+    seen = set()
+    for key, value in state.objects.items():
+        metadata, owner = value["metadata"], controller_of(value)
+        if key.resource in excluded or metadata.get("deletionTimestamp"):
+            continue
+        resource, subject = state.resources[key.resource], state.subject(key)
+        is_generated = owner.get("apiVersion") in _BUILT_IN_OWNERS
+        if is_generated or (owner and key.resource == "pods"):
+            subject = f"{resource.kind} of {owner['kind']} {key._replace(name=owner['name']).path}"
+        if subject in seen:
+            continue
+        seen.add(subject)
+        yield Probe("update", subject), "PATCH", state.url(key) + _DRY_RUN, _UPDATE
+        # The API server generates a Job's selector, and rejects a new Job that already has one.
+        if not is_generated and key.resource != "jobs.batch":
+            url = resource.url(key.namespace) + _DRY_RUN
+            yield Probe("create", subject), "POST", url, _as_new(value, resource)
+        path = _POD_TEMPLATES.get(key.resource)
+        if path and not is_generated and (template := field(value, *path)):
+            url = _PODS.url(key.namespace) + _DRY_RUN
+            yield Probe("pod", subject), "POST", url, _pod_of(value, template)
+
+
+def outcome(status: int, body: Json, warnings: Iterable[str]) -> Outcome:
+    """Reduce the response to a probe to its status and field paths."""
+    paths = (match[1] if (match := _FIELD_PATH.match(text)) else "" for text in warnings)
+    warned = frozenset(_SUBSCRIPT.sub("[]", path) for path in paths)
+    # 409 follows successful validation, and 404 means that the object has just been deleted.
+    if 200 <= status < 300 or status in (404, 409):
+        return Outcome(warnings=warned)
+    causes = field(body, "details", "causes") or ()
+    fields = frozenset(_SUBSCRIPT.sub("[]", each["field"]) for each in causes if each.get("field"))
+    return Outcome(status, fields, warned)
+
+
+def _as_new(value: Json, resource: Resource) -> Json:
+    """Return an object without the fields that the API server assigns."""
+    kept = ("name", "namespace", "labels", "annotations", "finalizers")
+    metadata = {name: item for name, item in value["metadata"].items() if name in kept}
+    new = value | {"apiVersion": resource.api_version, "kind": resource.kind, "metadata": metadata}
+    if resource.name == "services":
+        allocated = ["healthCheckNodePort"]
+        if value["spec"].get("clusterIP") != "None":
+            allocated += ["clusterIP", "clusterIPs"]
+        spec = new["spec"] = {k: item for k, item in value["spec"].items() if k not in allocated}
+        spec["ports"] = [port | {"nodePort": None} for port in spec.get("ports") or ()]
+    return new
+
+
+def _pod_of(workload: Json, template: Json) -> Json:
+    """Return the pod that a workload's controller would create."""
+    claims = [each["metadata"]["name"] for each in workload["spec"].get("volumeClaimTemplates", ())]
+    volumes = [each for each in template["spec"].get("volumes", ()) if each["name"] not in claims]
+    volumes += [{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in claims]
+    metadata = {name: field(template, "metadata", name) for name in ("labels", "annotations")}
+    return {
+        "metadata": metadata | {"name": "pawl-rehearsal-probe"},
+        "spec": template["spec"] | {"volumes": volumes},
+    }
