@@ -26,6 +26,20 @@ from pawl.rehearsal.objects import (
     storage_prefixes,
 )
 
+CODES = {
+    "R001": "a component exits or does not start working",
+    "R002": "stored objects cannot be listed",
+    "R003": "a workload is restarted",
+    "R004": "the pods of a workload are rejected",
+    "R005": "an object can no longer be updated or created",
+    "R006": "the API server calls a webhook during startup",
+    "R007": "a permission is lost",
+    "R008": "the rollback does not work",
+    "R009": "objects are deleted or no longer served",
+    "R010": "a controller does not finish its work",
+    "R011": "the new version changes objects",
+    "R012": "the API server returns a new warning",
+}
 PERSISTENT_REJECTIONS = 3
 """A controller retries a rejected write, so fewer rejections than this indicate a race."""
 _RBAC = "rbac.authorization.k8s.io"

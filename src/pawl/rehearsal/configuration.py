@@ -201,7 +201,9 @@ def _adapt_file(
                             f"the admission plugin {plugin['name']}, whose file pawl could not read"
                         )
             case "AuthorizationConfiguration":
-                pass
+                for authorizer in document.get("authorizers", ()):
+                    if webhook := authorizer.get("webhook"):
+                        webhook["connectionInfo"] = {"type": "KubeConfigFile", "kubeConfigFile": ""}
             case _:
                 return data
         return msgspec.json.encode(_with_webhook_stand_in(document))

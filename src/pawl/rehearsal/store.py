@@ -70,7 +70,8 @@ class Store:
         status = subprocess.run(
             [etcdutl, "snapshot", "restore", str(SNAPSHOT), _DATA],
             stdin=subprocess.DEVNULL,
-            capture_output=True,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
             check=False,
         ).returncode
         SNAPSHOT.unlink()

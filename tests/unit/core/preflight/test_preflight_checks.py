@@ -50,6 +50,7 @@ from pawl.core.preflight import checks
 from pawl.core.preflight.checks import CODES, Facts, FlagRejection
 from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
 from pawl.core.preflight.plan_evidence import PlanEvidence
+from pawl.rehearsal.comparison import CODES as REHEARSAL_CODES
 from pawl.simulator.machine import release_checksums
 from support.cluster_states import TAKEN_AT, cluster, config
 from support.paths import ROOT
@@ -777,6 +778,7 @@ def test_every_code_is_documented_with_its_meaning() -> None:
     page = (ROOT / "docs/reference/findings.md").read_text()
     sections = set(re.findall(r"^### (PAWL-\w+)", page, re.MULTILINE))
     other_codes = {*SCAN_CODES.values(), *INVENTORY_CODES, *(f"PAWL-{c}" for c in DRAIN_CODES)}
+    other_codes |= {f"PAWL-{code}" for code in REHEARSAL_CODES}
     assert sections == set(CODES) | other_codes
     for code, meaning in CODES.items():
         assert f"### {code}: {meaning}" in page
