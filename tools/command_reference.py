@@ -74,6 +74,7 @@ PAGES = {
     "upgrade": "../tutorials/first-upgrade.md",
     "plan": "../explanation/planning.md",
     "workloads": "../how-to/blocked-drains.md",
+    "rehearse": "../how-to/rehearse.md",
     "waive": "findings.md",
     "approve": "../how-to/run.md",
     "run": "../how-to/run.md",

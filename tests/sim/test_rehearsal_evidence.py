@@ -119,7 +119,7 @@ async def test_rehearsal_gets_the_flags_of_the_cluster_and_of_the_plan() -> None
         "kubelets",
         "/etc/plugin.yaml on cp-1, which contains a credential",
         "the kube-scheduler flags of cp-3, which differ from cp-1",
-        "pod restarts caused by drains and add-on upgrades",
+        "add-on upgrades",
     } <= set(result.not_rehearsed)
 
 
@@ -340,7 +340,7 @@ async def test_merge_is_applied_only_after_its_rehearsal(tmp_path: Path) -> None
             accept_rehearsal=accept,
         )
 
-    with pytest.raises(Refused, match=r"(?s)PAWL-R001.*--accept-rehearsal"):
+    with pytest.raises(Refused, match=r"(?s)PAWL-R002.*--accept-rehearsal"):
         await apply(FAILED_ROLLBACK)
     with pytest.raises(Refused, match="The control stage failed"):
         await apply(INCONCLUSIVE, accept="trust me")

@@ -138,10 +138,8 @@ def _stage_line(stage: StageProgress) -> ArtifactProgress:
 
 def _gaps(plan: Plan, snapshot: Path | None) -> Iterator[str]:
     """Yield the parts of the plan and of the cluster's data that the rehearsal does not cover."""
-    if plan.target.etcd and plan.source.versions.get("etcd") != (plan.target.etcd,):
-        yield "the etcd upgrade"
-    if any(step.action.node or step.phase == "add-ons" for step in plan.steps):
-        yield "pod restarts caused by drains and add-on upgrades"
+    if any(step.phase == "add-ons" for step in plan.steps):
+        yield "add-on upgrades"
     if snapshot:
         yield f"changes to the cluster since {snapshot.name} was saved"
 
