@@ -5,8 +5,8 @@
 function __fish_pawl_using_command
     set -l cmd (commandline -opc)
     set -l subcommands
-    set -l options_with_values '--accept --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --release --revision --sha256 --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
-    set -l all_commands 'abort apply approve artifact changelog check checks completion config configurations coverage data demo disagreements etcd fetch fields flags fleet gates gitops help import in-tree init inventory knowledge lint list pack pause plan plugins probe promote prune reference releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle terraform update upgrade verify version versions waive watch watch-upgrade work workloads'
+    set -l options_with_values '--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
+    set -l all_commands 'abort apply approve artifact changelog check checks completion config configurations coverage data demo disagreements etcd fetch fields flags fleet gates gitops help import in-tree init inventory knowledge lint list pack pause plan plugins probe promote prune reference rehearse releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle terraform update upgrade verify version versions waive watch watch-upgrade work workloads'
     set -l skip_next 0
     # Extract command words (only real subcommand names) from command line
     set -e cmd[1]
@@ -45,7 +45,7 @@ end
 function __fish_pawl_positional_index
     set -l cmd (commandline -opc)
     set -l path_len $argv[1]
-    set -l options_with_values '--accept --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --release --revision --sha256 --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
+    set -l options_with_values '--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
     set -l skip_next 0
     set -l consumed_path 0
     set -l count 0
@@ -98,6 +98,7 @@ complete -c pawl -n __fish_use_subcommand -a 'status' -d 'Show the live version 
 complete -c pawl -n __fish_use_subcommand -a 'upgrade' -d 'Plan an upgrade, prompt for confirmation, run it, and print a summary of the re…'
 complete -c pawl -n __fish_use_subcommand -a 'plan' -d 'Create an upgrade plan, and show its duration, downtime, points of no return an…'
 complete -c pawl -n __fish_use_subcommand -a 'workloads' -d 'Show how each pod will be moved off the old nodes, and what would block the mov…'
+complete -c pawl -n __fish_use_subcommand -a 'rehearse' -d 'Run a plan'\''s upgrade and rollback in a sandbox, on a copy of the cluster'\''s own …'
 complete -c pawl -n __fish_use_subcommand -a 'waive' -d 'Accept a blocker, so that it no longer prevents a plan.'
 complete -c pawl -n __fish_use_subcommand -a 'approve' -d 'Approve a plan, or a point of no return in it, by the plan'\''s digest.'
 complete -c pawl -n __fish_use_subcommand -a 'run' -d 'Run an approved plan, or continue a run that was stopped or killed.'
@@ -377,6 +378,7 @@ complete -c pawl -n '__fish_pawl_using_command gitops apply' -s h -d 'Display th
 complete -c pawl -n '__fish_pawl_using_command gitops apply' -l version -d 'Display application version.'
 complete -c pawl -n '__fish_pawl_using_command gitops apply' -l branch -r -d 'The protected branch. Set this option in the CI job, because pawl.yaml cannot o…'
 complete -c pawl -n '__fish_pawl_using_command gitops apply' -l reapply -d 'Apply the merge even if its run was aborted or rolled back, or the cluster is n…'
+complete -c pawl -n '__fish_pawl_using_command gitops apply' -l accept-rehearsal -r -d 'Continue even if the rehearsal that policy.require_rehearsal requires fails. Th…'
 complete -c pawl -n '__fish_pawl_using_command gitops apply' -l probe -d 'Measure the user impact, as in pawl run.'
 complete -c pawl -n '__fish_pawl_using_command gitops apply' -l no-probe -d 'Measure the user impact, as in pawl run.'
 complete -c pawl -n '__fish_pawl_using_command gitops apply' -l output -x -a 'table json' -d 'The output format.'
@@ -386,6 +388,7 @@ complete -c pawl -n '__fish_pawl_using_command gitops apply' -s o -x -a 'table j
 complete -c pawl -n '__fish_pawl_using_command gitops plan' -l help -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command gitops plan' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command gitops plan' -l version -d 'Display application version.'
+complete -c pawl -n '__fish_pawl_using_command gitops plan' -l rehearse -d 'Add a rehearsal of the plan. This is the default if policy.require_rehearsal is…'
 
 # Options for: gitops promote
 complete -c pawl -n '__fish_pawl_using_command gitops promote' -l help -d 'Display this message and exit.'
@@ -648,6 +651,16 @@ complete -c pawl -n '__fish_pawl_using_command probe stop' -l version -d 'Displa
 complete -c pawl -n '__fish_pawl_using_command probe stop' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command probe stop' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 
+# Options for: rehearse
+complete -c pawl -n '__fish_pawl_using_command rehearse' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command rehearse' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command rehearse' -l version -d 'Display application version.'
+complete -c pawl -n '__fish_pawl_using_command rehearse' -l snapshot -r -F -d 'An existing etcd snapshot of this cluster. By default, pawl takes a temporary s…'
+complete -c pawl -n '__fish_pawl_using_command rehearse' -l output -x -a 'text json yaml' -d 'The output format.'
+complete -c pawl -n '__fish_pawl_using_command rehearse' -s o -x -a 'text json yaml' -d 'The output format.'
+complete -c pawl -n '__fish_pawl_using_command rehearse' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
+complete -c pawl -n '__fish_pawl_using_command rehearse' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
+
 # Options for: report
 complete -c pawl -n '__fish_pawl_using_command report' -l help -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command report' -s h -d 'Display this message and exit.'
@@ -777,6 +790,8 @@ complete -c pawl -n '__fish_pawl_using_command upgrade' -l to -r -d 'The target 
 complete -c pawl -n '__fish_pawl_using_command upgrade' -l etcd -r -d 'The target etcd minor version or release, or keep, as in pawl plan.'
 complete -c pawl -n '__fish_pawl_using_command upgrade' -l yes -d 'Approve the plan and all of its points of no return without prompting.'
 complete -c pawl -n '__fish_pawl_using_command upgrade' -s y -d 'Approve the plan and all of its points of no return without prompting.'
+complete -c pawl -n '__fish_pawl_using_command upgrade' -l rehearse -r -d 'Rehearse the plan without prompting, or do not offer a rehearsal. With --yes, t…'
+complete -c pawl -n '__fish_pawl_using_command upgrade' -l no-rehearse -d 'Rehearse the plan without prompting, or do not offer a rehearsal. With --yes, t…'
 complete -c pawl -n '__fish_pawl_using_command upgrade' -l probe -d 'Measure the user impact, as in pawl run.'
 complete -c pawl -n '__fish_pawl_using_command upgrade' -l no-probe -d 'Measure the user impact, as in pawl run.'
 complete -c pawl -n '__fish_pawl_using_command upgrade' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'

@@ -41,6 +41,7 @@ _cyclopts_pawl() {
         'upgrade:Plan an upgrade, prompt for confirmation, run it, and print a summary of the re…'
         'plan:Create an upgrade plan, and show its duration, downtime, points of no return an…'
         'workloads:Show how each pod will be moved off the old nodes, and what would block the mov…'
+        'rehearse:Run a plan'\''s upgrade and rollback in a sandbox, on a copy of the cluster'\''s own …'
         'waive:Accept a blocker, so that it no longer prevents a plan.'
         'approve:Approve a plan, or a point of no return in it, by the plan'\''s digest.'
         'run:Run an approved plan, or continue a run that was stopped or killed.'
@@ -209,6 +210,7 @@ _cyclopts_pawl() {
                 plan)
                   _arguments \
                     '1:The environment'\''s directory, with its pawl.yaml.:_files' \
+                    '--rehearse[Add a rehearsal of the plan. This is the default if policy.require_rehearsal is…]' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -226,6 +228,7 @@ _cyclopts_pawl() {
                     '1:The environment'\''s directory, with its pawl.yaml.:_files' \
                     '*--branch[The protected branch. Set this option in the CI job, because pawl.yaml cannot o…]:branch' \
                     '--reapply[Apply the merge even if its run was aborted or rolled back, or the cluster is n…]' \
+                    '*--accept-rehearsal[Continue even if the rehearsal that policy.require_rehearsal requires fails. Th…]:accept-rehearsal' \
                     '--probe[Measure the user impact, as in pawl run.]' \
                     '--no-probe[Measure the user impact, as in pawl run.]' \
                     "*--output[The output format.]:output:(table json)" \
@@ -1565,6 +1568,8 @@ _cyclopts_pawl() {
             '*--etcd[The target etcd minor version or release, or keep, as in pawl plan.]:etcd' \
             '--yes[Approve the plan and all of its points of no return without prompting.]' \
             '-y[Approve the plan and all of its points of no return without prompting.]' \
+            '*--rehearse[Rehearse the plan without prompting, or do not offer a rehearsal. With --yes, t…]:rehearse' \
+            '--no-rehearse[Rehearse the plan without prompting, or do not offer a rehearsal. With --yes, t…]' \
             '--probe[Measure the user impact, as in pawl run.]' \
             '--no-probe[Measure the user impact, as in pawl run.]' \
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
@@ -1655,6 +1660,36 @@ _cyclopts_pawl() {
             '--version[Display application version.]'
 
           ;;
+        rehearse)
+          case ${words[CURRENT]} in
+            --snapshot=*)
+              compset -P '--snapshot='
+              _files
+              return
+              ;;
+            --output=*)
+              compset -P '--output='
+              compadd -- 'text' 'json' 'yaml'
+              return
+              ;;
+            --config=*)
+              compset -P '--config='
+              _files
+              return
+              ;;
+          esac
+          _arguments \
+            '1:A plan digest or a plan file. Defaults to the newest plan.' \
+            '*--snapshot[An existing etcd snapshot of this cluster. By default, pawl takes a temporary s…]:snapshot:_files' \
+            "*--output[The output format.]:output:(text json yaml)" \
+            "*-o[The output format.]:o:(text json yaml)" \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]'
+
+          ;;
         waive)
           case ${words[CURRENT]} in
             --output=*)
@@ -1693,7 +1728,7 @@ _cyclopts_pawl() {
           esac
           _arguments \
             '1:The plan'\''s digest (at least six digits) or file, or the ID of a completed run.' \
-            '*:The points of no return to approve, or plan (the default) for the plan itself.' \
+            '*:The points of no return to approve, plan (the default) for the plan itself, or …' \
             '*--by[The name of the approver. Defaults to the current user.]:by' \
             '*--reason[The reason to record, such as a change ticket number. Required for a completed …]:reason' \
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
