@@ -103,7 +103,7 @@ def inputs_with(snapshot: Path, etcdutl: str) -> Inputs:
     plane = ControlPlane(api_server=component, controller_manager=component, scheduler=component)
     hop = Hop(first_api_server=component, target=plane)
     return Inputs(
-        snapshot=str(snapshot), etcd="/bin/true", etcdutl=etcdutl, current=plane, hops=(hop,)
+        snapshot=str(snapshot), etcd="/bin/sh", etcdutl=etcdutl, current=plane, hops=(hop,)
     )
 
 
@@ -169,8 +169,10 @@ def wait_until(condition: Callable[[], bool]) -> None:
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT])
 def test_nothing_remains_after_pawl_is_killed(number: signal.Signals, tmp_path: Path) -> None:
-    """`yes` replaces etcdutl, as a process that never exits."""
-    inputs = inputs_with(write_snapshot(tmp_path / "snapshot.db"), "/usr/bin/yes")
+    never_exits = tmp_path / "etcdutl"
+    never_exits.write_text("#!/binaries/0\nkill -STOP $$\n")  # The first binary is /bin/sh.
+    never_exits.chmod(0o755)
+    inputs = inputs_with(write_snapshot(tmp_path / "snapshot.db"), str(never_exits))
     with subprocess.Popen(
         [sys.executable, "-c", PAWL],
         stdin=subprocess.PIPE,
@@ -188,7 +190,7 @@ def test_nothing_remains_after_pawl_is_killed(number: signal.Signals, tmp_path: 
             wait_until(lambda: not any(map(is_running, started)))
         finally:
             pawl.kill()
-    assert [path.name for path in tmp_path.iterdir()] == ["snapshot.db"]
+    assert {path.name for path in tmp_path.iterdir()} == {"etcdutl", "snapshot.db"}
 
 
 @pytest.mark.parametrize(

@@ -63,7 +63,15 @@ def prepare(tmp_path_factory: pytest.TempPathFactory) -> Prepare:
 
 
 def run(inputs: Inputs) -> Rehearsal:
-    return asyncio.run(rehearse(inputs))
+    """Rehearse, and print the result, which pytest shows if the test fails."""
+    events: list[StageProgress] = []
+    result = asyncio.run(rehearse(inputs, events.append))
+    for stage in result.stages:
+        print(stage.name, stage.status, stage.seconds)
+        print(*(f"  {each.sentence()}\n" for each in stage.findings), sep="", end="")
+    print(result.reason, result.not_rehearsed)
+    assert tuple(event.result for event in events if event.result) == result.stages
+    return result
 
 
 def problems(result: Rehearsal) -> list[tuple[str, str, str]]:
@@ -84,8 +92,7 @@ def message(result: Rehearsal, code: str, subject: str = "") -> str:
 
 def test_1_34_0_restarts_statefulsets_in_the_upgrade_and_in_the_rollback(prepare: Prepare) -> None:
     """Covers #134773, and the false warnings of #134040."""
-    events: list[StageProgress] = []
-    result = asyncio.run(rehearse(prepare(SHOP, "1.33.4", "1.34.0"), events.append))
+    result = run(prepare(SHOP, "1.33.4", "1.34.0"))
 
     assert problems(result) == [
         (stage, "R003", name) for stage in ("target", "rollback") for name in STATEFUL_SETS
@@ -95,7 +102,6 @@ def test_1_34_0_restarts_statefulsets_in_the_upgrade_and_in_the_rollback(prepare
     assert "statefulset-controller deletes 2 pods" in message(result, "R003")
     assert "spec.SessionAffinity" in message(result, "R012", "Service")
     assert not result.failed_rollbacks
-    assert tuple(event.result for event in events if event.result) == result.stages
     assert result.snapshot_revision > 1
     assert "kube-apiserver --encryption-provider-config" in result.replaced_flags
     assert "kube-apiserver --authorization-mode" not in result.replaced_flags

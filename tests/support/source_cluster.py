@@ -7,6 +7,7 @@ sandbox, as the program `python -m support.source_cluster`, which prints the sna
 from __future__ import annotations
 
 import asyncio
+import functools
 import os
 import subprocess
 import sys
@@ -92,6 +93,7 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
         return self.apps * self.replicas + 4 + self.nodes
 
 
+@functools.cache
 def cached(component: str, version: str) -> dict[str, str]:
     """Return the paths of a cached release's binaries by name, or raise `LookupError`."""
     from lab.artifacts import lab_store

@@ -26,7 +26,7 @@ TIMEOUT_SECONDS = 90.0
 """This exceeds the API server's default request timeout of 60 s."""
 RETRY_DELAYS = (0.2, 1.0, 3.0)
 PAGE_SIZE = 500
-_NOT_OBSERVED = ("events", "leases", "secrets")
+_NOT_OBSERVED = ("events", "leases", "leasecandidates", "secrets")
 
 
 class Response(NamedTuple):

@@ -219,7 +219,10 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
         for key, old in self.before.objects.items():
             if key in self.after.objects or key not in self.control.objects:
                 continue
-            if _is_derived(key, old) or key.resource in ("pods", *self.after.unlistable):
+            is_dependent = (
+                old["metadata"].get("ownerReferences") and key.resource in self.after.resources
+            )
+            if is_dependent or key.resource in ("pods", *_VOLATILE, *self.after.unlistable):
                 continue
             keys = {prefix + key.path for prefix in storage_prefixes(key.resource)}
             missing[key.resource, bool(keys & self.after.stored)].append(key.path)
@@ -242,7 +245,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
             for write, count in self.after.rejected_writes.items()
             if count >= PERSISTENT_REJECTIONS and write not in known
         }
-        for write in self.after.unsettled:
+        for write in self.after.unsettled - self.before.unsettled:
             problems[write] = f"continues to {write.verb} {write.resource} for minutes"
         for write, problem in sorted(problems.items()):
             subject = f"controller {write.user}"

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from pawl.rehearsal.isolation import DIRECTORY
 
-POLL_SECONDS = 0.1
+POLL_SECONDS = 0.2
 FIRST_TIMEOUT_SECONDS = 300.0
 """The timeout for an event that has not yet been timed on this machine."""
 BASE_TIMEOUT_SECONDS, TIMEOUT_FACTOR = 60.0, 5
@@ -103,11 +103,15 @@ class Processes:
         timeout = FIRST_TIMEOUT_SECONDS
         if first is not None:
             timeout = BASE_TIMEOUT_SECONDS + TIMEOUT_FACTOR * first
+        slept = 0.0
         while not has_happened():
             self.check()
-            if time.monotonic() - started > timeout:
-                raise ComponentFailure(component, f"did not {event} within {timeout:.0f} s")
+            # Slow polls indicate that the machine has become busy, so they extend the timeout.
+            elapsed = time.monotonic() - started
+            if slept > timeout or elapsed > TIMEOUT_FACTOR * timeout:
+                raise ComponentFailure(component, f"did not {event} within {elapsed:.0f} s")
             time.sleep(POLL_SECONDS)
+            slept += POLL_SECONDS
         self._first_durations.setdefault(component + event, time.monotonic() - started)
 
 

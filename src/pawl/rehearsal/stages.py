@@ -178,7 +178,6 @@ class StageRunner:
     def _run_and_compare(self, stage: Stage, result: StageResult) -> StageResult:
         description = _DESCRIPTIONS[stage.name].format(stage.version)
         failure: ComponentFailure | None = None
-        after = None
         try:
             if stage.name == "write-back":
                 self._write_back()
@@ -192,27 +191,33 @@ class StageRunner:
             after = replace(observed, unsettled=unsettled)
         except ComponentFailure as error:
             failure = error
-            if error.component != API_SERVER:  # The objects may explain the controller's failure.
+            # Unreadable objects often explain the failure. Nothing else that an unready API server
+            # returns is reliable.
+            if error.component == API_SERVER:
+                listed = observe(self._plane.api).unlistable
+                unlistable = {resource: status for resource, status in listed.items() if status}
+                after = replace(self._latest, unlistable=unlistable, stored=self._store.keys())
+            else:
                 after = self._observe(stage)
 
         findings = [_failure_finding(failure, description)] if failure else []
-        has_failed = failure is not None
-        if after is not None:
-            comparison = Comparison(
-                control=self._control,
-                before=self._latest,
-                after=after,
-                stage=description,
-                is_rollback=stage.name == "rollback",
-            )
-            findings += comparison.findings()
-            has_failed |= bool(comparison.unlistable())
-            result = replace(result, restarted=tuple(comparison.restarted()))
-            self._latest = after
+        comparison = Comparison(
+            control=self._control,
+            before=self._latest,
+            after=after,
+            stage=description,
+            is_rollback=stage.name == "rollback",
+        )
+        self._latest = after
+        findings += comparison.findings()
+        has_failed = bool(failure or comparison.unlistable())
         if has_failed and stage.name == "rollback":
             findings.append(_rollback_finding(stage))
         return replace(
-            result, status="failed" if has_failed else "completed", findings=tuple(findings)
+            result,
+            status="failed" if has_failed else "completed",
+            findings=tuple(findings),
+            restarted=tuple(comparison.restarted()),
         )
 
     def _start_api_server(self, stage: Stage) -> None:
