@@ -93,6 +93,8 @@ class ConfiguredSession(SimSession):
 
 
 def configured(cluster: SimCluster) -> SimSession:
+    etcd = cluster.world.release("etcd", "3.5.33")
+    cluster.world.releases["etcd", "3.5.33", ""] = {**etcd, "etcdutl": "e" * 64}
     return ConfiguredSession(cluster.world, cluster.config, cluster.journal, cluster.lock, "pawl")
 
 

@@ -9,7 +9,6 @@ import tempfile
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 
-import anyio.to_thread
 import msgspec
 from msgspec.structs import replace
 
@@ -100,7 +99,7 @@ async def rehearse(
     # A snapshot contains every Secret. A file without a name disappears even after kill -9.
     with tempfile.TemporaryFile() as temporary:
         path = snapshot or Path(f"/proc/self/fd/{temporary.fileno()}")
-        sha256 = await anyio.to_thread.run_sync(verified_checksum, path) if snapshot else ""
+        sha256 = verified_checksum(path) if snapshot else ""
         show("Reading the cluster's versions, flags and configuration files")
         state = await observe_with_retry(cluster.observer, cluster.clock)
         member = _snapshot_source(state)
@@ -111,7 +110,7 @@ async def rehearse(
         if snapshot is None:
             show(f"Taking a temporary etcd snapshot from {member}")
             await cluster.etcd.copy_snapshot(member, temporary)
-            sha256 = await anyio.to_thread.run_sync(verified_checksum, path)
+            sha256 = verified_checksum(path)
         result = await sandbox.rehearse(inputs, lambda stage: report(_stage_line(stage)))
     result = replace(
         result,

@@ -22,6 +22,7 @@ import shlex
 import time
 from collections.abc import Iterator, Sequence
 from importlib import resources
+from itertools import dropwhile
 from typing import Literal
 
 import msgspec
@@ -31,7 +32,7 @@ from pawl.core.model.backup import BackupRecord
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import Plan, Step
 from pawl.core.model.settings import openssh
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version
@@ -123,13 +124,17 @@ def versions_after_restore(
     """
     versions = {("etcd", m.host): snapshot.backup.etcd for m in state.members}
     hop = f"{snapshot.backup.step.rpartition('/')[0]}/"
-    before = {
-        markers.base_name(_host(step.action)): step.action.source
-        for step in plan.steps
-        if step.id.startswith(hop) and isinstance(step.action, UpgradeApiServer | AddControlPlane)
-    }
+    first_upgrades: dict[str, Step] = {}
+    for step in dropwhile(lambda step: not step.id.startswith(hop), plan.steps):
+        if isinstance(step.action, UpgradeApiServer | AddControlPlane):
+            first_upgrades.setdefault(markers.base_name(_host(step.action)), step)
     for server in state.api_servers:  # The original machine may have been replaced since.
-        if source := before.get(markers.base_name(server.host)):
+        upgrade = first_upgrades.get(markers.base_name(server.host))
+        if upgrade is None or not (source := upgrade.action.source):
+            continue
+        # A later hop is usually rolled back first, but not if its rollback failed in a rehearsal.
+        selected = state.installed(server.host, API_SERVER).selected_version
+        if upgrade.id.startswith(hop) or selected not in ("", source):
             controllers = [c.component for c in state.controllers if c.host == server.host]
             versions |= {(c, server.host): source for c in (API_SERVER, *controllers)}
     return versions
