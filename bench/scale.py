@@ -24,7 +24,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -110,8 +110,8 @@ class CpuSampler:
     """
 
     def __init__(self) -> None:
-        self.seconds: Counter[str] = Counter()
-        self.functions: Counter[tuple[str, str]] = Counter()
+        self.seconds: dict[str, float] = defaultdict(float)
+        self.functions: dict[tuple[str, str], float] = defaultdict(float)
         """The CPU seconds of each function of pawl, including the functions that it calls."""
         self._sampled_at = 0.0
 

@@ -72,6 +72,7 @@ PAGES = {
     "init": "../how-to/connect.md",
     "status": "../how-to/status.md",
     "upgrade": "../tutorials/first-upgrade.md",
+    "maintain": "../how-to/node-maintenance.md",
     "plan": "../explanation/planning.md",
     "workloads": "../how-to/blocked-drains.md",
     "rehearse": "../how-to/rehearse.md",

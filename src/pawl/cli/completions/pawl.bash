@@ -9,10 +9,10 @@ _pawl() {
   prev="${COMP_WORDS[COMP_CWORD-1]}"
 
   # Build list of options that take values (to skip their arguments)
-  local options_with_values='--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
+  local options_with_values='--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --containerd --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --hook --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --reboot --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
 
   # Build list of all valid command names (to distinguish from positionals)
-  local all_commands='abort apply approve artifact changelog check checks completion config configurations coverage data demo disagreements etcd fetch fields flags fleet gates gitops help import in-tree init inventory knowledge lint list pack pause plan plugins probe promote prune reference rehearse releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle terraform update upgrade verify version versions waive watch watch-upgrade work workloads'
+  local all_commands='abort apply approve artifact changelog check checks completion config configurations coverage data demo disagreements etcd fetch fields flags fleet gates gitops help import in-tree init inventory knowledge lint list maintain pack pause plan plugins probe promote prune reference rehearse releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle terraform update upgrade verify version versions waive watch watch-upgrade work workloads'
 
   # Detect command path by collecting valid command words only
   local -a cmd_path=()
@@ -74,7 +74,7 @@ _pawl() {
           [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
         done
       else
-        local -a _c=("fleet" "gitops" "versions" "changelog" "lint" "scan" "inventory" "watch" "knowledge" "etcd" "config" "terraform" "artifact" "data" "support-bundle" "probe" "verify" "watch-upgrade" "completion" "version" "help" "demo" "init" "status" "upgrade" "plan" "workloads" "rehearse" "waive" "approve" "run" "pause" "resume" "abort" "rollback" "runs" "report" "serve")
+        local -a _c=("fleet" "gitops" "versions" "changelog" "lint" "scan" "inventory" "watch" "knowledge" "maintain" "etcd" "config" "terraform" "artifact" "data" "support-bundle" "probe" "verify" "watch-upgrade" "completion" "version" "help" "demo" "init" "status" "upgrade" "plan" "workloads" "rehearse" "waive" "approve" "run" "pause" "resume" "abort" "rollback" "runs" "report" "serve")
         local _q
         COMPREPLY=()
         for _x in "${_c[@]}"; do
@@ -594,6 +594,71 @@ _pawl() {
             esac
           fi
           ;;
+        "maintain")
+          if [[ ${cur} == -* ]]; then
+            local -a _c=("--hook" "--reboot" "--containerd" "--renew-certificates" "--defragment-etcd" "--pool" "--by" "--out" "--details" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
+            local _q
+            COMPREPLY=()
+            for _x in "${_c[@]}"; do
+              [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+            done
+          else
+            local _value_prev="${prev}"
+            if [[ "$_value_prev" == "=" && $COMP_CWORD -ge 2 ]]; then
+              _value_prev="${COMP_WORDS[COMP_CWORD-2]}"
+            fi
+            case "$_value_prev" in
+              --hook)
+                COMPREPLY=()
+                ;;
+              --reboot)
+                local -a _c=("never" "if-required" "always")
+                local _q
+                COMPREPLY=()
+                for _x in "${_c[@]}"; do
+                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+                done
+                ;;
+              --containerd)
+                COMPREPLY=()
+                ;;
+              --pool)
+                COMPREPLY=()
+                ;;
+              --by)
+                COMPREPLY=()
+                ;;
+              --out)
+                COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              --output)
+                local -a _c=("text" "table" "json" "yaml")
+                local _q
+                COMPREPLY=()
+                for _x in "${_c[@]}"; do
+                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+                done
+                ;;
+              -o)
+                local -a _c=("text" "table" "json" "yaml")
+                local _q
+                COMPREPLY=()
+                for _x in "${_c[@]}"; do
+                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+                done
+                ;;
+              --config)
+                COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              -c)
+                COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              *)
+                COMPREPLY=()
+                ;;
+            esac
+          fi
+          ;;
         "pause")
           if [[ ${cur} == -* ]]; then
             local -a _c=("--reason" "--config" "-c" "--help" "-h" "--version")
@@ -625,7 +690,7 @@ _pawl() {
           ;;
         "plan")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--to" "--etcd" "--strategy" "--only" "--pool" "--single-step" "--allow-untested" "--release" "--scan" "--no-scan" "--hosts" "--no-hosts" "--binaries" "--no-binaries" "--changelog" "--no-changelog" "--inventory" "--no-inventory" "--from-state" "--by" "--out" "--details" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
+            local -a _c=("--to" "--etcd" "--strategy" "--only" "--pool" "--containerd" "--hook" "--reboot" "--single-step" "--allow-untested" "--release" "--scan" "--no-scan" "--hosts" "--no-hosts" "--binaries" "--no-binaries" "--changelog" "--no-changelog" "--inventory" "--no-inventory" "--from-state" "--by" "--out" "--details" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -651,6 +716,20 @@ _pawl() {
                 ;;
               --pool)
                 COMPREPLY=()
+                ;;
+              --containerd)
+                COMPREPLY=()
+                ;;
+              --hook)
+                COMPREPLY=()
+                ;;
+              --reboot)
+                local -a _c=("never" "if-required" "always")
+                local _q
+                COMPREPLY=()
+                for _x in "${_c[@]}"; do
+                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+                done
                 ;;
               --release)
                 COMPREPLY=()
@@ -891,7 +970,7 @@ _pawl() {
           ;;
         "run")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--wait" "--no-wait" "--dry-run" "--probe" "--no-probe" "--now" "--fleet" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
+            local -a _c=("--wait" "--no-wait" "--dry-run" "--prepare" "--probe" "--no-probe" "--now" "--fleet" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -1158,7 +1237,7 @@ _pawl() {
           ;;
         "upgrade")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--to" "--etcd" "--yes" "-y" "--rehearse" "--no-rehearse" "--probe" "--no-probe" "--config" "-c" "--help" "-h" "--version")
+            local -a _c=("--to" "--etcd" "--containerd" "--hook" "--reboot" "--yes" "-y" "--rehearse" "--no-rehearse" "--probe" "--no-probe" "--config" "-c" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -1175,6 +1254,20 @@ _pawl() {
                 ;;
               --etcd)
                 COMPREPLY=()
+                ;;
+              --containerd)
+                COMPREPLY=()
+                ;;
+              --hook)
+                COMPREPLY=()
+                ;;
+              --reboot)
+                local -a _c=("never" "if-required" "always")
+                local _q
+                COMPREPLY=()
+                for _x in "${_c[@]}"; do
+                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+                done
                 ;;
               --rehearse)
                 COMPREPLY=()

@@ -5,8 +5,8 @@
 function __fish_pawl_using_command
     set -l cmd (commandline -opc)
     set -l subcommands
-    set -l options_with_values '--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
-    set -l all_commands 'abort apply approve artifact changelog check checks completion config configurations coverage data demo disagreements etcd fetch fields flags fleet gates gitops help import in-tree init inventory knowledge lint list pack pause plan plugins probe promote prune reference rehearse releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle terraform update upgrade verify version versions waive watch watch-upgrade work workloads'
+    set -l options_with_values '--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --containerd --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --hook --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --reboot --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
+    set -l all_commands 'abort apply approve artifact changelog check checks completion config configurations coverage data demo disagreements etcd fetch fields flags fleet gates gitops help import in-tree init inventory knowledge lint list maintain pack pause plan plugins probe promote prune reference rehearse releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle terraform update upgrade verify version versions waive watch watch-upgrade work workloads'
     set -l skip_next 0
     # Extract command words (only real subcommand names) from command line
     set -e cmd[1]
@@ -45,7 +45,7 @@ end
 function __fish_pawl_positional_index
     set -l cmd (commandline -opc)
     set -l path_len $argv[1]
-    set -l options_with_values '--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
+    set -l options_with_values '--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --containerd --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --hook --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --reboot --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
     set -l skip_next 0
     set -l consumed_path 0
     set -l count 0
@@ -80,6 +80,7 @@ complete -c pawl -n __fish_use_subcommand -a 'scan' -d 'Scan a live cluster for 
 complete -c pawl -n __fish_use_subcommand -a 'inventory' -d 'List Kubernetes API clients with their owner, chart, library and upgrade compat…'
 complete -c pawl -n __fish_use_subcommand -a 'watch' -d 'Scan the cluster periodically, serve metrics, and notify owners once per new fi…'
 complete -c pawl -n __fish_use_subcommand -a 'knowledge' -d 'Show the release data that the checks use, derived from upstream source code (d…'
+complete -c pawl -n __fish_use_subcommand -a 'maintain' -d 'Plan rolling maintenance, such as reboots, without changing the Kubernetes vers…'
 complete -c pawl -n __fish_use_subcommand -a 'etcd' -d 'Save an etcd snapshot, or restore one on every member.'
 complete -c pawl -n __fish_use_subcommand -a 'config' -d 'Validate pawl.yaml, or print its schema or settings reference.'
 complete -c pawl -n __fish_use_subcommand -a 'terraform' -d 'Work with machines that Terraform or OpenTofu manages.'
@@ -579,6 +580,24 @@ complete -c pawl -n '__fish_pawl_using_command lint' -l waivers -r -F -d 'Waiver
 complete -c pawl -n '__fish_pawl_using_command lint' -l owners -r -F -d 'CODEOWNERS file (default: the one in the repository).'
 complete -c pawl -n '__fish_pawl_using_command lint' -l corrections -r -F -d 'A file of release data overrides; repeatable.'
 
+# Options for: maintain
+complete -c pawl -n '__fish_pawl_using_command maintain' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command maintain' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command maintain' -l version -d 'Display application version.'
+complete -c pawl -n '__fish_pawl_using_command maintain' -l hook -r -d 'Run this hook from pawl.yaml once on each node. Repeatable.'
+complete -c pawl -n '__fish_pawl_using_command maintain' -l reboot -x -a 'never if-required always' -d 'Whether to reboot the hosts. By default, policy.reboot applies to drains.'
+complete -c pawl -n '__fish_pawl_using_command maintain' -l containerd -r -d 'Install this containerd release (2.1.9) while each node is drained.'
+complete -c pawl -n '__fish_pawl_using_command maintain' -l renew-certificates -d 'Renew the control plane certificates that kubeadm manages.'
+complete -c pawl -n '__fish_pawl_using_command maintain' -l defragment-etcd -d 'Defragment the etcd members, one at a time.'
+complete -c pawl -n '__fish_pawl_using_command maintain' -l pool -r -d 'Maintain only this node pool, control-plane or etcd.'
+complete -c pawl -n '__fish_pawl_using_command maintain' -l by -r -d 'The author'\''s user name in the web UI. Defaults to the current user.'
+complete -c pawl -n '__fish_pawl_using_command maintain' -l out -r -F -d 'Also write the plan to this file as JSON.'
+complete -c pawl -n '__fish_pawl_using_command maintain' -l details -d 'Also show every step.'
+complete -c pawl -n '__fish_pawl_using_command maintain' -l output -x -a 'text table json yaml' -d 'The output format.'
+complete -c pawl -n '__fish_pawl_using_command maintain' -s o -x -a 'text table json yaml' -d 'The output format.'
+complete -c pawl -n '__fish_pawl_using_command maintain' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
+complete -c pawl -n '__fish_pawl_using_command maintain' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
+
 # Options for: pause
 complete -c pawl -n '__fish_pawl_using_command pause' -l help -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command pause' -s h -d 'Display this message and exit.'
@@ -596,6 +615,9 @@ complete -c pawl -n '__fish_pawl_using_command plan' -l etcd -r -d 'Target etcd 
 complete -c pawl -n '__fish_pawl_using_command plan' -l strategy -r -d 'PART=STRATEGY, repeatable. PART is etcd, control-plane or nodes. STRATEGY is in…'
 complete -c pawl -n '__fish_pawl_using_command plan' -l only -r -d 'Upgrade only these parts: etcd, control-plane, nodes.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l pool -r -d 'Upgrade only the nodes in this pool.'
+complete -c pawl -n '__fish_pawl_using_command plan' -l containerd -r -d 'Install this containerd release (2.1.9) while each node is drained.'
+complete -c pawl -n '__fish_pawl_using_command plan' -l hook -r -d 'Run this hook from pawl.yaml once on each node. Repeatable.'
+complete -c pawl -n '__fish_pawl_using_command plan' -l reboot -x -a 'never if-required always' -d 'Whether to reboot the hosts. By default, policy.reboot applies to drains.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l single-step -d 'Upgrade a canary API server first, instead of using --emulated-version.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l allow-untested -d 'Allow a minor version that the release data does not cover.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l release -r -d 'Pin a minor version to a release, as in 1.37=1.37.3.'
@@ -705,6 +727,7 @@ complete -c pawl -n '__fish_pawl_using_command run' -l version -d 'Display appli
 complete -c pawl -n '__fish_pawl_using_command run' -l wait -d 'Wait for approval at a point of no return (run pawl approve in another shell), …'
 complete -c pawl -n '__fish_pawl_using_command run' -l no-wait -d 'Wait for approval at a point of no return (run pawl approve in another shell), …'
 complete -c pawl -n '__fish_pawl_using_command run' -l dry-run -d 'Run against a simulated copy of the cluster and list the changes, without makin…'
+complete -c pawl -n '__fish_pawl_using_command run' -l prepare -d 'Only copy the plan'\''s binaries and images to the hosts, so that the run is short…'
 complete -c pawl -n '__fish_pawl_using_command run' -l probe -d 'Send small synthetic requests during the run to measure the user impact.'
 complete -c pawl -n '__fish_pawl_using_command run' -l no-probe -d 'Send small synthetic requests during the run to measure the user impact.'
 complete -c pawl -n '__fish_pawl_using_command run' -l now -r -d 'Ignore maintenance windows and change freezes until the run finishes. The value…'
@@ -788,6 +811,9 @@ complete -c pawl -n '__fish_pawl_using_command upgrade' -s h -d 'Display this me
 complete -c pawl -n '__fish_pawl_using_command upgrade' -l version -d 'Display application version.'
 complete -c pawl -n '__fish_pawl_using_command upgrade' -l to -r -d 'The target Kubernetes minor version (1.37) or release (1.37.0).'
 complete -c pawl -n '__fish_pawl_using_command upgrade' -l etcd -r -d 'The target etcd minor version or release, or keep, as in pawl plan.'
+complete -c pawl -n '__fish_pawl_using_command upgrade' -l containerd -r -d 'Install this containerd release (2.1.9) while each node is drained.'
+complete -c pawl -n '__fish_pawl_using_command upgrade' -l hook -r -d 'Run this hook from pawl.yaml once on each node. Repeatable.'
+complete -c pawl -n '__fish_pawl_using_command upgrade' -l reboot -x -a 'never if-required always' -d 'Whether to reboot the hosts. By default, policy.reboot applies to drains.'
 complete -c pawl -n '__fish_pawl_using_command upgrade' -l yes -d 'Approve the plan and all of its points of no return without prompting.'
 complete -c pawl -n '__fish_pawl_using_command upgrade' -s y -d 'Approve the plan and all of its points of no return without prompting.'
 complete -c pawl -n '__fish_pawl_using_command upgrade' -l rehearse -r -d 'Rehearse the plan without prompting, or do not offer a rehearsal. With --yes, t…'

@@ -23,6 +23,7 @@ _cyclopts_pawl() {
         'inventory:List Kubernetes API clients with their owner, chart, library and upgrade compat…'
         'watch:Scan the cluster periodically, serve metrics, and notify owners once per new fi…'
         'knowledge:Show the release data that the checks use, derived from upstream source code (d…'
+        'maintain:Plan rolling maintenance, such as reboots, without changing the Kubernetes vers…'
         'etcd:Save an etcd snapshot, or restore one on every member.'
         'config:Validate pawl.yaml, or print its schema or settings reference.'
         'terraform:Work with machines that Terraform or OpenTofu manages.'
@@ -811,6 +812,48 @@ _cyclopts_pawl() {
               ;;
           esac
           ;;
+        maintain)
+          case ${words[CURRENT]} in
+            --reboot=*)
+              compset -P '--reboot='
+              compadd -- 'never' 'if-required' 'always'
+              return
+              ;;
+            --out=*)
+              compset -P '--out='
+              _files
+              return
+              ;;
+            --output=*)
+              compset -P '--output='
+              compadd -- 'text' 'table' 'json' 'yaml'
+              return
+              ;;
+            --config=*)
+              compset -P '--config='
+              _files
+              return
+              ;;
+          esac
+          _arguments \
+            '*--hook[Run this hook from pawl.yaml once on each node. Repeatable.]:hook' \
+            "*--reboot[Whether to reboot the hosts. By default, policy.reboot applies to drains.]:reboot:(never if-required always)" \
+            '*--containerd[Install this containerd release (2.1.9) while each node is drained.]:containerd' \
+            '--renew-certificates[Renew the control plane certificates that kubeadm manages.]' \
+            '--defragment-etcd[Defragment the etcd members, one at a time.]' \
+            '*--pool[Maintain only this node pool, control-plane or etcd.]:pool' \
+            '*--by[The author'\''s user name in the web UI. Defaults to the current user.]:by' \
+            '*--out[Also write the plan to this file as JSON.]:out:_files' \
+            '--details[Also show every step.]' \
+            "*--output[The output format.]:output:(text table json yaml)" \
+            "*-o[The output format.]:o:(text table json yaml)" \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]'
+
+          ;;
         etcd)
           _arguments -C \
             '--help[Display this message and exit.]' \
@@ -1557,6 +1600,11 @@ _cyclopts_pawl() {
           ;;
         upgrade)
           case ${words[CURRENT]} in
+            --reboot=*)
+              compset -P '--reboot='
+              compadd -- 'never' 'if-required' 'always'
+              return
+              ;;
             --config=*)
               compset -P '--config='
               _files
@@ -1566,6 +1614,9 @@ _cyclopts_pawl() {
           _arguments \
             '*--to[The target Kubernetes minor version (1.37) or release (1.37.0).]:to' \
             '*--etcd[The target etcd minor version or release, or keep, as in pawl plan.]:etcd' \
+            '*--containerd[Install this containerd release (2.1.9) while each node is drained.]:containerd' \
+            '*--hook[Run this hook from pawl.yaml once on each node. Repeatable.]:hook' \
+            "*--reboot[Whether to reboot the hosts. By default, policy.reboot applies to drains.]:reboot:(never if-required always)" \
             '--yes[Approve the plan and all of its points of no return without prompting.]' \
             '-y[Approve the plan and all of its points of no return without prompting.]' \
             '*--rehearse[Rehearse the plan without prompting, or do not offer a rehearsal. With --yes, t…]:rehearse' \
@@ -1581,6 +1632,11 @@ _cyclopts_pawl() {
           ;;
         plan)
           case ${words[CURRENT]} in
+            --reboot=*)
+              compset -P '--reboot='
+              compadd -- 'never' 'if-required' 'always'
+              return
+              ;;
             --from-state=*)
               compset -P '--from-state='
               _files
@@ -1608,6 +1664,9 @@ _cyclopts_pawl() {
             '*--strategy[PART=STRATEGY, repeatable. PART is etcd, control-plane or nodes. STRATEGY is in…]:strategy' \
             '*--only[Upgrade only these parts\: etcd, control-plane, nodes.]:only' \
             '*--pool[Upgrade only the nodes in this pool.]:pool' \
+            '*--containerd[Install this containerd release (2.1.9) while each node is drained.]:containerd' \
+            '*--hook[Run this hook from pawl.yaml once on each node. Repeatable.]:hook' \
+            "*--reboot[Whether to reboot the hosts. By default, policy.reboot applies to drains.]:reboot:(never if-required always)" \
             '--single-step[Upgrade a canary API server first, instead of using --emulated-version.]' \
             '--allow-untested[Allow a minor version that the release data does not cover.]' \
             '*--release[Pin a minor version to a release, as in 1.37=1.37.3.]:release' \
@@ -1761,6 +1820,7 @@ _cyclopts_pawl() {
             '--wait[Wait for approval at a point of no return (run pawl approve in another shell), …]' \
             '--no-wait[Wait for approval at a point of no return (run pawl approve in another shell), …]' \
             '--dry-run[Run against a simulated copy of the cluster and list the changes, without makin…]' \
+            '--prepare[Only copy the plan'\''s binaries and images to the hosts, so that the run is short…]' \
             '--probe[Send small synthetic requests during the run to measure the user impact.]' \
             '--no-probe[Send small synthetic requests during the run to measure the user impact.]' \
             '*--now[Ignore maintenance windows and change freezes until the run finishes. The value…]:now' \

@@ -15,7 +15,7 @@ from pawl.core.model.actions import DefragmentEtcd, MaintainNode, RenewCertifica
 from pawl.core.model.actions.action import AddMachine
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
 from pawl.core.model.facts import edits, markers
-from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, Host, Node
+from pawl.core.model.facts.cluster import Host, Node
 from pawl.core.model.plan import Phase
 from pawl.core.planning import api_server_stops, maintenance
 from pawl.core.planning.backups import back_up
@@ -103,7 +103,7 @@ def _control_plane_host(draft: Draft, host: Host, node: Node | None) -> None:
     reads its certificates for each new connection (see `pawl.core.preflight.renewal`).
     """
     name, is_due = host.name, _is_due(draft, host, node)
-    phase: Phase = "etcd" if host.maintenance_pool == "etcd" else CONTROL_PLANE_POOL
+    phase: Phase = "etcd" if host.maintenance_pool == "etcd" else "control-plane"
     work = maintenance.for_host(draft, name, node) if is_due else NO_MAINTENANCE
     if draft.target.renew_certificates and renewal.due(
         host, draft.state, draft.target, draft.config

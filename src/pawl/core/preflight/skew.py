@@ -120,7 +120,8 @@ def skew_violations(state: ClusterState) -> tuple[str, ...]:
     # A large cluster has few distinct versions. Versions that every API server allows are also
     # allowed by a node's local API server, so the nodes rarely have to be checked one by one.
     versions = state.node_index.counts("kubelet", "kube_proxy")
-    if any(_node_sentences(*pair, {"kubelet": span, "kube-proxy": span}) for pair in versions):
+    everywhere = {"kubelet": span, "kube-proxy": span}
+    if any(_node_sentences(kubelet, proxy, everywhere) for kubelet, proxy in versions):
         for node in state.nodes:
             reached = local_ranges.get((node.host or node.name, "kubelet"), span)
             ranges = {"kubelet": reached, "kube-proxy": span}
