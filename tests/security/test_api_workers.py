@@ -4,12 +4,18 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from pawl.core.adapters.hosts.api_workers import api_workers, identity_mismatch
 from pawl.core.adapters.kube.reader import hosts_of
 from pawl.core.drain.inventory.api_objects import NodePart
+from pawl.core.model.facts.cluster import ClusterState, Host, Installed, Node
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import LayoutConfig
-from pawl.core.model.settings.machines import ApiWorker, HostConfig
+from pawl.core.model.settings.machines import ApiWorker, HostConfig, WorkersConfig
+from pawl.core.preflight import checks
+from support.cluster_states import cluster, config
 
 LISTED = (
     HostConfig(name="cp-1", address="10.0.0.1", roles=("control-plane",), node="ip-1"),
@@ -67,3 +73,47 @@ def test_worker_from_the_api_is_not_matched_to_another_node_by_address() -> None
 def test_alias_of_a_node_cannot_use_that_nodes_host() -> None:
     _, alias = workers(node("a"), node("a.evil", machine="id-of-a"))
     assert identity_mismatch(alias, "machine-id id-of-a\nname a\nend\n")
+
+
+def impostors(state: ClusterState, settings: Config, node: Node) -> list[str]:
+    state = replace(state, nodes=(*state.nodes, node))
+    findings = checks.run(checks.Facts(state=state, target=Target(), config=settings))
+    return [f.message for f in findings if f.code == "PAWL-N017"]
+
+
+@pytest.mark.parametrize("name", ["etcd-1", "cp-1"])
+def test_node_cannot_take_the_name_of_a_host_without_a_kubelet(name: str) -> None:
+    state = cluster()
+    (message,) = impostors(state, config(state), Node(name=name, host=name))
+    assert message.endswith("has no kubelet.")
+
+
+@pytest.mark.parametrize(("machine_id", "is_refused"), [("real", False), ("guess", True)])
+def test_node_on_an_etcd_host_must_have_its_machine_id(machine_id: str, is_refused: bool) -> None:
+    kubelet = Installed(component="kubelet", running_version="1.36.0", state="up")
+    etcd = Host(
+        name="e",
+        address="e",
+        roles=("etcd",),
+        reachable=True,
+        machine_id="real",
+        installed=(kubelet,),
+    )
+    state, node = cluster(), Node(name="e", host="e", machine_id=machine_id)
+    assert bool(impostors(replace(state, hosts=(etcd,)), config(state), node)) is is_refused
+
+
+def test_node_cannot_take_the_name_of_a_host_whose_node_has_another_name() -> None:
+    state = cluster(control_plane_nodes=True)
+    state = replace(state, nodes=(Node(name="ip-1", host="cp-1"),))
+    (message,) = impostors(state, replace(config(state), hosts=LISTED), Node(name="cp-1"))
+    assert "runs the node ip-1" in message
+
+
+def test_unlisted_machine_without_a_kubelet_is_not_a_worker() -> None:
+    """Cloned machines share a machine ID, so such a machine can pass the identity check."""
+    state = cluster()
+    settings = replace(config(state), workers=WorkersConfig(from_api=True))
+    mail = Host(name="mail", address="10.0.9.9", roles=("worker",), reachable=True)
+    state = replace(state, hosts=(*state.hosts, mail))
+    assert len(impostors(state, settings, Node(name="mail", host="mail"))) == 1

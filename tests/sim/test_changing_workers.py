@@ -15,12 +15,19 @@ from pawl.app.rollback import find_rollback, run_rollback
 from pawl.app.run import run
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
+from pawl.core.model.facts.add_ons import KUBE_PROXY
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.add_ons import AddOnConfig
+from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.report.follow_ups import follow_ups
 from pawl.simulator.cluster import SimCluster
+from pawl.simulator.dry_run import simulate_run
+from pawl.simulator.virtual import run_virtual
 from pawl.simulator.world import World
+from support.sim.add_ons import CILIUM, with_add_ons
 from support.sim.clusters import FAST_POLICY, prepare_node_upgrade
 from support.sim.harness import (
     RUN,
@@ -222,13 +229,72 @@ async def test_nodes_roll_back_while_a_skipped_worker_is_down() -> None:
     assert outdated(cluster) == set(cluster.world.nodes)
 
 
+async def with_dead_worker(*add_ons: AddOnConfig) -> SimCluster:
+    """Return a small kubeadm cluster in which worker-1 is off and not Ready."""
+    policy = replace(FAST_POLICY, limits=LimitConfig(max_quarantined=1))
+    policy = replace(policy, timeouts=replace(policy.timeouts, daemonsets_ready=30.0))
+    cluster = SimCluster(
+        etcd=1, control_planes=1, policy=policy, elections=None, workloads=False, kubeadm=True
+    )
+    power_off("worker-1")(with_add_ons(cluster, *add_ons).world)
+    await asyncio.sleep(60.0)
+    return cluster
+
+
 @virtual
 async def test_kube_proxy_rollout_that_a_dead_node_stalls_is_reported() -> None:
-    cluster = new_cluster(kubeadm=True)
-    power_off("worker-1")(cluster.world)
-    await asyncio.sleep(60.0)
+    cluster = await with_dead_worker()
     upgrade = build_plan(cluster, KUBERNETES)
-    cluster.world.add_ons["kube-system/DaemonSet/kube-proxy"].broken.add("1.37.0")
     result = await run_plan(cluster, upgrade)
     assert (result.outcome, outdated(cluster)) == ("done", {"worker-1"}), result.why
     assert "Repair or delete worker-1, so that the kube-proxy rollout" in tasks(cluster, upgrade)
+
+
+@virtual
+async def test_dead_node_does_not_hide_a_broken_kube_proxy() -> None:
+    cluster = await with_dead_worker()
+    cluster.world.add_ons[KUBE_PROXY].broken.add("1.37.0")
+    result = await run_plan(cluster, build_plan(cluster, KUBERNETES))
+    assert (result.outcome, "describe daemonset/kube-proxy" in result.why) == ("failed", True)
+
+
+@virtual
+async def test_add_on_needs_to_roll_out_only_on_the_live_nodes() -> None:
+    cluster = await with_dead_worker(CILIUM)
+    upgrade = build_plan(cluster, KUBERNETES)
+    result = await run_plan(cluster, upgrade)
+    assert result.outcome == "failed"
+    assert "Repair or delete worker-1, or raise the DaemonSet's maxUnavailable" in result.why
+    cluster.world.add_ons[CILIUM.workload].max_unavailable = 2
+    resume(cluster)
+    result = await run_plan(cluster, upgrade)
+    assert (result.outcome, outdated(cluster)) == ("done", {"worker-1"}), result.why
+
+
+def stop_kubelet(name: str) -> Fault:
+    def fault(world: World) -> None:
+        world.excused.add(name)
+        world.hosts[name].units["kubelet"].state = "failed"
+
+    return fault
+
+
+@pytest.mark.parametrize(
+    ("fault", "is_planned"), [(power_off, False), (power_off, True), (stop_kubelet, True)]
+)
+def test_dry_run_continues_without_an_unavailable_worker(
+    fault: Callable[[str], Fault], is_planned: bool
+) -> None:
+    async def observe() -> tuple[Plan, ClusterState, Config]:
+        cluster = new_cluster()
+        target = prepare_node_upgrade(cluster)
+        earlier = build_plan(cluster, target)
+        fault("worker-3")(cluster.world)
+        await asyncio.sleep(60.0)
+        upgrade = earlier if is_planned else build_plan(cluster, target)
+        return upgrade, cluster.state(), cluster.config
+
+    ended, changes, violations = simulate_run(*run_virtual(observe()))
+    assert (ended.outcome, violations) == ("done", ()), ended.why
+    assert {c.target for c in changes if c.verb == "cordon"} == {f"worker-{n}" for n in (1, 2, 4)}
+    assert ("worker-3: It is" in ended.why) is is_planned

@@ -12,11 +12,13 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 import pawl.core.steps
+from pawl.core.decision.dead_workers import exclusion
 from pawl.core.engine.runner import Runner
 from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
-from pawl.core.model.events import Approved, RunEnded
+from pawl.core.model.events import Approved, Quarantined, RunEnded
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor
 from pawl.core.scheduling.scheduling import OVERRIDE_APPROVAL
@@ -129,11 +131,18 @@ def simulate_run(
     """Run the plan in the simulator. Returns its outcome, changes and invariant violations."""
 
     async def run() -> tuple[RunEnded, tuple[Change, ...], tuple[str, ...]]:
-        cluster = simulate_cluster(state, config, plan.binaries)
+        # The simulated workers would be healthy, so those that a run leaves out are omitted.
+        excluded = exclusion(plan, RunState(), state, config.policy)
+        cluster = simulate_cluster(excluded.apply(state), config, plan.binaries)
         for name in sorted({OVERRIDE_APPROVAL, *(s.approval for s in plan.steps if s.approval)}):
             # A real run would wait here for an operator's approval or a maintenance window.
             given = Approved(at=EPOCH, run=RUN, digest=plan.digest, name=name, by=RUN)
             cluster.journal.append(given)
+        for w in (w for w in excluded.unavailable if w.node in plan.source.cordoned):
+            why = f"It {w.problem}."
+            cluster.journal.append(
+                Quarantined(at=EPOCH, run=RUN, step="", node=w.node, host=w.host, why=why)
+            )
         runner = Runner(
             executor=pawl.core.steps,
             tools=cluster.session("dry-run"),

@@ -84,7 +84,7 @@ def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> C
         else tuple(_node(world, name, pod_counts[name]) for name in sorted(world.nodes)),
         balancer=_balancer(world),
         machines=_machines(world),
-        add_ons=tuple(a.observe(world.now, len(world.nodes)) for a in world.add_ons.values()),
+        add_ons=tuple(map(world.observe_add_on, world.add_ons.values())),
         unread=tuple(unread),
     )
 

@@ -21,6 +21,7 @@ from functools import partial
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import FileChecksums, Host
+from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.version import Minor
 from pawl.core.ports.lease import LeaseRecord
@@ -365,6 +366,11 @@ class World:
         serving = [e for e in self.balancer.values() if e.admin == "ready"]
         if entry is not None and entry.admin == "ready" and len(serving) > 1:
             self.violations.append(f"API server {host.name} was stopped while in the balancer")
+
+    def observe_add_on(self, add_on: SimAddOn) -> AddOn:
+        hosts = (self.hosts.get(node.host) for node in self.nodes.values())
+        dead = sum(h is not None and not h.up and not h.rebooting for h in hosts)
+        return add_on.observe(self.now, len(self.nodes), dead)
 
     def power_off(self, name: str) -> None:
         host = self.hosts[name]

@@ -60,7 +60,9 @@ async def collect_checksums(
     rows += found
     for place in sorted(present, key=str):
         _require_rollback_checksums(place, rows, hosts[place.host], runtime)
-    changed = {(p.host, p.component) for p in places if p.host in hosts}
+    # A stored plan that is being verified can have steps for workers that are now unreachable.
+    lost = {h.name for h in state.hosts if h.roles == ("worker",) and not h.reachable}
+    changed = {(p.host, p.component) for p in places if p.host in hosts and p.host not in lost}
     return await _with_running_checksums(state, runtime, changed), tuple(rows)
 
 

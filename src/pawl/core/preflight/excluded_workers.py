@@ -29,12 +29,14 @@ class Worker(Struct, frozen=True, kw_only=True):
 
     Attributes:
         problem: Why the worker is unavailable, such as "is not Ready", or "" if it is available.
+        is_dead: Whether it has a Node object that is not Ready.
         versions: The versions of its kubelet and kube-proxy, as far as they are known.
     """
 
     node: str
     host: str
     problem: str = ""
+    is_dead: bool = False
     versions: tuple[str, ...] = ()
 
 
@@ -48,14 +50,22 @@ class Exclusion(Struct, frozen=True, kw_only=True):
     def unavailable(self) -> tuple[Worker, ...]:
         return tuple(w for w in self.workers if w.problem)
 
+    @property
+    def dead_nodes(self) -> list[str]:
+        return [w.node for w in self.workers if w.is_dead]
+
     def apply(self, state: ClusterState) -> ClusterState:
-        """Return the cluster state without these workers and their read errors."""
+        """Return the cluster state without these workers, their read errors and their pods."""
         if not self.workers:
             return state
         nodes, hosts = {w.node for w in self.workers}, {w.host for w in self.workers}
         sources = {f"host {name}" for name in hosts}
+        dead = len(self.dead_nodes)
         return replace(
             state,
+            add_ons=tuple(
+                replace(a, rolling="") if a.is_rolled_out(dead) else a for a in state.add_ons
+            ),
             nodes=tuple(n for n in state.nodes if n.name not in nodes),
             hosts=tuple(h for h in state.hosts if h.name not in hosts),
             machines=tuple(m for m in state.machines if m.name not in hosts),
@@ -76,7 +86,15 @@ def workers_of(state: ClusterState) -> list[Worker]:
         elif not node.ready and not interrupted.is_node_interrupted(node, state):
             problem = "is not Ready"
         versions = tuple(filter(None, (node.kubelet, node.kube_proxy)))
-        found.append(Worker(node=node.name, host=name, problem=problem, versions=versions))
+        found.append(
+            Worker(
+                node=node.name,
+                host=name,
+                problem=problem,
+                is_dead=not node.ready,
+                versions=versions,
+            )
+        )
     return found
 
 

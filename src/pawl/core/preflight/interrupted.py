@@ -3,10 +3,10 @@
 After a crash, a component may be down because pawl stopped it: an etcd member between its binary
 switch and its restart, a drained API server, or a new machine that is still booting. A new plan
 must complete that work first instead of being refused. A real failure looks similar, so each
-predicate requires evidence. Either the host has a record that pawl stopped the unit, or the unit is
-inactive (not failed) in the middle of an upgrade: another version is staged, or the provider shows
-that pawl created the machine to replace one that still exists. Without such evidence, the outage
-counts as a failure and the plan is refused.
+predicate requires evidence: the host has a record that pawl stopped the component, the component
+has been switched to a new version, or the provider shows that pawl created the machine to replace
+one that still exists. Staged binaries are not enough, because `pawl run --prepare` stages them long
+before a run. Without evidence, the outage counts as a failure and the plan is refused.
 """
 
 from __future__ import annotations
@@ -36,10 +36,6 @@ plan."""
 RESUMED_BY_PLAN = "No action is required: the plan completes the interrupted step first."
 
 
-def _stopped_cleanly(host: str, component: str, state: ClusterState) -> bool:
-    return _live_component(host, component, state).state in _ORDERLY
-
-
 def _live_component(host: str, component: str, state: ClusterState) -> Installed:
     """Return a component's current status, or an empty status if its host is unreachable."""
     found = state.host(host)
@@ -48,36 +44,30 @@ def _live_component(host: str, component: str, state: ClusterState) -> Installed
     )
 
 
-def _has_upgrade_evidence(host: str, component: str, state: ClusterState) -> bool:
-    """Return whether the state of a host indicates that pawl was in the middle of upgrading this
-    component.
-
-    The evidence is either several versions on disk, or a record that pawl stopped the component.
-    """
-    installed = state.installed(host, component)
-    return (
-        _live_component(host, component, state).stopped_by_pawl
-        or len({*installed.staged, installed.selected_version} - {""}) > 1
-    )
+def _is_mid_restart(host: str, component: str, state: ClusterState) -> bool:
+    """Return whether pawl has stopped the component, or the component is starting after a switch
+    from an older version."""
+    found = _live_component(host, component, state)
+    if found.state == "starting" and found.selected_version:
+        selected = Version.parse(found.selected_version)
+        if any(Version.parse(v) < selected for v in found.staged):
+            return True
+    return found.stopped_by_pawl and found.state in _ORDERLY
 
 
 def _is_mid_upgrade(m: EtcdMember, state: ClusterState, target: str) -> bool:
-    """Return whether the member's host is in the middle of an etcd upgrade to `target`.
-
-    This is the case if `target` or an intermediate release is staged or selected for the next
-    start. Files left by an earlier, completed upgrade do not count.
-    """
-    installed = state.installed(m.host, "etcd")
-    if not target or not installed.selected_version:
+    """Return whether the member has been switched to the etcd version `target`, or to a version
+    that the rest of the cluster has not reached yet."""
+    version = state.installed(m.host, "etcd").selected_version
+    if not target or not version:
         return False
-    selected, end = Version.parse(installed.selected_version), Version.parse(target)
-    on_disk = {Version.parse(v) for v in installed.staged} | {selected}
-    if end in on_disk or any(selected < v < end for v in on_disk):
-        return True
-    cluster_versions = [
-        o.cluster_version for o in state.members if o.host != m.host and o.cluster_version
-    ]
-    return any(Version.parse(v).minor_line < selected.minor_line for v in cluster_versions)
+    selected, others = Version.parse(version), [o for o in state.members if o.host != m.host]
+    minors = [Version.parse(o.cluster_version).minor_line for o in others if o.cluster_version]
+    return (
+        selected == Version.parse(target)
+        or any(Version.parse(o.version) < selected for o in others if o.version)
+        or any(minor < selected.minor_line for minor in minors)
+    )
 
 
 def is_member_interrupted(m: EtcdMember, state: ClusterState, target: Target) -> bool:
@@ -85,9 +75,8 @@ def is_member_interrupted(m: EtcdMember, state: ClusterState, target: Target) ->
     is rebuilding it."""
     if m.healthy:
         return False
-    if _live_component(m.host, "etcd", state).stopped_by_pawl:
-        return True
-    if _stopped_cleanly(m.host, "etcd", state) and _is_mid_upgrade(m, state, target.etcd):
+    etcd = _live_component(m.host, "etcd", state)
+    if etcd.stopped_by_pawl or (etcd.state in _ORDERLY and _is_mid_upgrade(m, state, target.etcd)):
         return True
     if target.etcd_strategy != "replace":
         return False
@@ -102,16 +91,15 @@ def is_server_interrupted(a: ApiServer, state: ClusterState) -> bool:
     drained = entry is None or entry.admin != "ready"
     if state.balancer and not drained and a.ready:
         return False
-    stopped_by_pawl = (
-        _has_upgrade_evidence(a.host, "kube-apiserver", state)
-        or _is_new(a.host, state)
-        or is_replaced(a.host, state)
-    )
-    if not stopped_by_pawl:
-        return False
-    stopped = _stopped_cleanly(a.host, "kube-apiserver", state)
-    booting = _is_new(a.host, state) and not a.ready
-    return stopped or booting or (bool(state.balancer) and drained)
+    found, is_new = _live_component(a.host, "kube-apiserver", state), _is_new(a.host, state)
+    drained = drained and bool(state.balancer)
+    if is_new or is_replaced(a.host, state):
+        return drained or found.state in _ORDERLY or (is_new and not a.ready)
+    # The cluster state does not show who drained a running server, so staged binaries count here.
+    has_two_versions = len({*found.staged, found.selected_version} - {""}) > 1
+    if drained and (found.stopped_by_pawl or (has_two_versions and found.state != "down")):
+        return True
+    return _is_mid_restart(a.host, "kube-apiserver", state)
 
 
 def is_controller_interrupted(c: Controller, state: ClusterState) -> bool:
@@ -119,11 +107,8 @@ def is_controller_interrupted(c: Controller, state: ClusterState) -> bool:
     because its new machine is still booting."""
     if c.healthy and c.version is not None:
         return False
-    if _stopped_cleanly(c.host, c.component, state) and (
-        _has_upgrade_evidence(c.host, c.component, state) or _is_new(c.host, state)
-    ):
-        return True
-    return _is_new(c.host, state) or is_replaced(c.host, state)
+    is_replacing = _is_new(c.host, state) or is_replaced(c.host, state)
+    return is_replacing or _is_mid_restart(c.host, c.component, state)
 
 
 def out_of_service(state: ClusterState, target: Target) -> list[str]:

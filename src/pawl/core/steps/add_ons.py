@@ -15,10 +15,6 @@ from pawl.core.steps import component, staging
 from pawl.core.steps.executors import performs
 
 
-class RolloutStalled(StepFailed):
-    """An add-on's rolling update makes no progress."""
-
-
 @performs(UpgradeAddOns)
 async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
     """Upgrade the installed kubeadm add-ons, kube-proxy and CoreDNS. kube-proxy goes first, because
@@ -39,29 +35,10 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
     for name in managed.values():
         async with ctx.effect("kubeadm-upgrade", f"{host} {name} {version}") as epoch:
             await kubeadm.upgrade(host, name, release, epoch)
-    note = ""
-    for workload in reversed(managed):
-        try:
-            await _wait_for_rollout(ctx, workload)
-        except RolloutStalled:
-            # The pod on a dead node never terminates, and counts against the DaemonSet's
-            # maxUnavailable (kubernetes/kubernetes, pkg/controller/daemon/update.go).
-            dead = _excluded_dead_nodes(ctx)
-            if workload != KUBE_PROXY or not dead:
-                raise
-            ctx.evidence(STALLED_ROLLOUT, dead)
-            note = (
-                f" The kube-proxy rollout is stalled until {abbreviate(dead)} is Ready or deleted."
-            )
+    note = "".join([await _wait_for_rollout(ctx, workload) for workload in reversed(managed)])
     if not managed:
         return "this cluster no longer has a kube-proxy or CoreDNS that kubeadm manages."
     return f"upgraded {' and '.join(sorted(managed.values()))} with kubeadm {version}.{note}"
-
-
-def _excluded_dead_nodes(ctx: Context) -> list[str]:
-    """Return the NotReady nodes that the run continues without."""
-    nodes = (ctx.state.node(w.node) for w in ctx.exclusion().unavailable)
-    return [node.name for node in nodes if node and not node.ready]
 
 
 @performs(SetAddOnImages)
@@ -129,23 +106,37 @@ async def _read(ctx: Context, workload: str) -> AddOn:
     return found
 
 
-async def _wait_for_rollout(ctx: Context, workload: str) -> None:
-    """Wait until the workload's rollout is complete.
+async def _wait_for_rollout(ctx: Context, workload: str) -> str:
+    """Wait until the workload's rollout is complete on all nodes but the skipped ones.
 
-    Raises `RolloutStalled` if no new pod becomes available for `timeouts.daemonsets_ready` seconds.
+    Returns a note if such nodes stall the rollout of kube-proxy, which the version skew policy
+    allows to stay behind. Otherwise raises `StepFailed` if no new pod becomes available for
+    `timeouts.daemonsets_ready` seconds.
     """
 
     async def blocker() -> str | None:
         ctx.safe_point()
-        return (await _read(ctx, workload)).rolling or None
+        add_on = await _read(ctx, workload)
+        return None if add_on.is_rolled_out(len(ctx.exclusion().dead_nodes)) else add_on.rolling
 
     seconds, previous = ctx.timeouts.daemonsets_ready, ""
     while seconds and (reason := await ctx.poll(blocker, seconds)):
-        if reason == previous:
-            namespace, kind, name = workload.split("/")
-            await ctx.observe_all()
-            raise RolloutStalled(
-                f"{reason}, with no progress for {seconds:.0f} s. Check `kubectl -n {namespace} "
-                f"describe {kind.lower()}/{name}`, then run `pawl resume`. {ctx.rollback_advice()}"
-            )
-        previous = reason
+        await ctx.observe_all()  # A node may have failed during the rollout.
+        if reason != previous:
+            previous = reason
+            continue
+        namespace, kind, name = workload.split("/")
+        remedy = f"Check `kubectl -n {namespace} describe {kind.lower()}/{name}`"
+        # The pod on a dead node never terminates, and counts against the DaemonSet's
+        # maxUnavailable (kubernetes/kubernetes, pkg/controller/daemon/update.go).
+        dead = ctx.exclusion().dead_nodes
+        if 0 < (await _read(ctx, workload)).unready <= len(dead):
+            if workload == KUBE_PROXY and not ctx.plan.is_rollback:
+                ctx.evidence(STALLED_ROLLOUT, dead)
+                return f" The rollout is stalled until {abbreviate(dead)} is Ready or deleted."
+            remedy = f"Repair or delete {abbreviate(dead)}, or raise the DaemonSet's maxUnavailable"
+        raise StepFailed(
+            f"{reason}, with no progress for {seconds:.0f} s. {remedy}, then run `pawl resume`. "
+            f"{ctx.rollback_advice()}"
+        )
+    return ""

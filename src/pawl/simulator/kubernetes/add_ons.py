@@ -16,7 +16,7 @@ class SimAddOns(SimPort):
     async def read(self, workload: str) -> AddOn | None:
         world = await self._call_api()
         found = world.add_ons.get(workload)
-        return found.observe(world.now, len(world.nodes)) if found else None
+        return world.observe_add_on(found) if found else None
 
     async def set_images(self, workload: str, images: Images) -> None:
         world = await self._call_api()

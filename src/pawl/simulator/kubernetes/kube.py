@@ -92,6 +92,7 @@ class SimKube(SimPort):
             return found.cordoned_by == owner
         found.unschedulable, found.cordoned_by = True, owner
         world.changed("cordon", node)
+        world.trigger("after", "cordon", node)
         return True
 
     async def uncordon(self, node: str, owner: str) -> None:

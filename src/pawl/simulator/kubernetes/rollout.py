@@ -23,6 +23,8 @@ class SimAddOn:
     """The versions of the simulated add-on whose pods never become Ready."""
     unknown: set[str] = field(default_factory=set)
     """The versions of the simulated add-on for which the install command fails."""
+    max_unavailable: int = 1
+    """The number of dead nodes that stall a DaemonSet's rollout."""
 
     def roll(self, images: Images, now: float, batches: int) -> bool:
         """Start a simulated rolling update of the add-on that replaces `batches` pods one after
@@ -34,15 +36,22 @@ class SimAddOn:
         self.complete_at = inf if broken else now + SECONDS_PER_POD * self._pods(batches)
         return True
 
-    def observe(self, now: float, nodes: int) -> AddOn:
-        pods = self._pods(nodes)
-        remaining = ceil(min(pods, max(0.0, self.complete_at - now) / SECONDS_PER_POD))
+    def observe(self, now: float, nodes: int, dead: int = 0) -> AddOn:
+        """Return the add-on's status in a cluster of `nodes` nodes, of which `dead` are off."""
+        is_daemonset = self.workload.split("/")[1] == "DaemonSet"
+        pods, dead = self._pods(nodes), dead if is_daemonset else 0
+        outdated = ceil(min(pods, max(0.0, self.complete_at - now) / SECONDS_PER_POD))
+        if self.complete_at and dead >= self.max_unavailable:
+            outdated = pods
+        remaining = max(outdated, dead)
         status = f"{self.workload}: {pods - remaining} of {pods} new pods are available"
         return AddOn(
             workload=self.workload,
             images=self.images,
             rolling=status if remaining else "",
             externally_managed=self.externally_managed,
+            unready=dead + (self.complete_at == inf) if is_daemonset else 0,
+            outdated=outdated if is_daemonset else 0,
         )
 
     def _pods(self, nodes: int) -> int:

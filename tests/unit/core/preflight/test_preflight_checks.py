@@ -134,9 +134,13 @@ def drained() -> ClusterState:
     return replace(s, balancer=(replace(first, admin="maint"), *rest))
 
 
-def stopped_mid_upgrade(component: str, name: str, versions: tuple[str, ...]) -> ClusterState:
-    ready = {v: {} for v in versions}
-    s = edits.installed(cluster(), name, component, running_version="", state="down", staged=ready)
+def stopped_mid_upgrade(
+    component: str, name: str, versions: tuple[str, ...], *, by_pawl: bool = True
+) -> ClusterState:
+    s = edits.installed(cluster(), name, component, running_version="", state="down")
+    s = edits.installed(
+        s, name, component, staged={v: {} for v in versions}, stopped_by_pawl=by_pawl
+    )
     return replace(
         s,
         members=tuple(
@@ -767,6 +771,7 @@ def test_every_code_has_a_test_case() -> None:
     """Codes based on plan evidence are tested with the in-use checks and the waivers."""
     assert {f"PAWL-{c}" for c, *_ in CASES} == {c for c in CODES if c[5] in "ECHNW"} - {
         "PAWL-C029",  # only in rollback plans: tests/sim/test_canary.py
+        "PAWL-N017",  # tests/security/test_api_workers.py
         "PAWL-N016",  # tests/sim/test_changing_workers.py
         *("PAWL-H040", "PAWL-H041", "PAWL-H042"),  # test_containerd_checks.py
         "PAWL-E033",
@@ -810,12 +815,38 @@ def test_interrupted_upgrade_is_planned_first() -> None:
 
 def test_old_staged_version_does_not_indicate_an_interrupted_upgrade() -> None:
     """The member was stopped manually, and 3.5.32 is left over from the last patch upgrade."""
-    state = stopped_mid_upgrade("etcd", "etcd-3", ("3.5.32", "3.5.33"))
+    state = stopped_mid_upgrade("etcd", "etcd-3", ("3.5.32", "3.5.33"), by_pawl=False)
     assert found("", state, TARGET)["PAWL-E001"] is B
 
 
+@pytest.mark.parametrize("process", ["down", "starting"])
+@pytest.mark.parametrize(
+    ("component", "host", "versions", "failure", "interruption"),
+    [
+        ("etcd", "etcd-3", ("3.5.33", "3.6.14"), "PAWL-E001", "PAWL-E019"),
+        ("kube-apiserver", "cp-1", ("1.36.0", "1.37.0"), "PAWL-C001", "PAWL-C008"),
+    ],
+)
+def test_prepared_binaries_do_not_indicate_an_interrupted_upgrade(
+    component: str,
+    host: str,
+    versions: tuple[str, str],
+    failure: str,
+    interruption: str,
+    process: str,
+) -> None:
+    """An operator stopped the component after `pawl run --prepare`, or it is in a crash loop."""
+    state = stopped_mid_upgrade(component, host, versions, by_pawl=False)
+    codes = found("", edits.installed(state, host, component, state=process), TARGET)
+    assert (codes[failure], interruption in codes) == (B, False)
+    switched = edits.installed(
+        state, host, component, state="starting", selected_version=versions[1]
+    )
+    assert interruption in found("", switched, TARGET)
+
+
 def test_failed_member_is_a_fault_not_an_interrupted_upgrade() -> None:
-    s = stopped_mid_upgrade("etcd", "etcd-3", ("3.5.33", "3.6.14"))
+    s = stopped_mid_upgrade("etcd", "etcd-3", ("3.5.33", "3.6.14"), by_pawl=False)
     state = edits.installed(s, "etcd-3", "etcd", state="failed")
     codes = found("", state, TARGET)
     assert codes["PAWL-E001"] is B

@@ -35,9 +35,15 @@ def images_of(spec: WorkloadSpec) -> Images:
 def as_add_on(kind: str, workload: WorkloadObject) -> AddOn:
     """Convert a Deployment, DaemonSet or StatefulSet to an `AddOn`, which describes its images and
     rollout status."""
+    status = workload.status
+    # Only a DaemonSet has these counts. They are stale until its controller has seen the change.
+    is_current = status.observed_generation >= workload.metadata.generation
+    desired = status.desired_scheduled if is_current else 0
     return AddOn(
         workload=f"{workload.metadata.namespace}/{kind}/{workload.metadata.name}",
         images=images_of(workload.spec),
         rolling=rollout_blocker(kind, workload) or "",
         externally_managed=ADDON_MANAGER_LABEL in (workload.metadata.labels or {}),
+        unready=max(0, desired - status.number_ready),
+        outdated=max(0, desired - status.updated_scheduled),
     )

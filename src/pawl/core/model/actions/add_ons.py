@@ -79,8 +79,11 @@ class SetAddOnImages(Action, frozen=True, kw_only=True, tag="set-add-on-images")
     images: Images
 
     def is_complete(self, state: ClusterState) -> bool | None:
+        """Return None during the rollout, which never ends if a skipped node is not Ready."""
         found = state.add_on(self.workload)
-        return found.images == self.images and not found.rolling if found else None
+        if found is None or (found.images == self.images and found.rolling):
+            return None
+        return found.images == self.images
 
     def after(self, state: ClusterState) -> ClusterState:
         return add_ons.with_add_on(state, AddOn(workload=self.workload, images=self.images))

@@ -52,13 +52,20 @@ class AddOn(Fact, frozen=True, kw_only=True):
     """An add-on that an upgrade changes, such as "kube-system/DaemonSet/kube-proxy".
 
     `rolling` is the reason why its rollout is incomplete, or "". `externally_managed` is true if
-    another tool manages the add-on, in which case kubeadm must not update it.
+    another tool manages the add-on, in which case kubeadm must not update it. For a DaemonSet,
+    `unready` counts its pods that are not Ready, and `outdated` counts those that are not updated.
     """
 
     workload: str
     images: Images = ()
     rolling: str = ""
     externally_managed: bool = False
+    unready: int = 0
+    outdated: int = 0
+
+    def is_rolled_out(self, dead_nodes: int) -> bool:
+        """Return whether the rollout is complete, except for one pod on each dead node."""
+        return not self.rolling or 0 < max(self.unready, self.outdated) <= dead_nodes
 
 
 class Webhook(Fact, frozen=True, kw_only=True):

@@ -177,6 +177,39 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
             )
 
 
+@check(N017="a node has the name of a host that does not run it")
+def impostors(facts: Facts) -> Iterator[Finding]:
+    """Report nodes that would direct a node's upgrade, reboot or replacement to another host.
+
+    pawl matches nodes to hosts by name, and any holder of a bootstrap token can register any name.
+    """
+    listed = {h.name: h for h in facts.config.hosts}
+    for node in facts.state.nodes:
+        host = facts.state.host(node.host or node.name)
+        if host is None:
+            continue
+        entry = listed.get(host.name)
+        is_trusted = "worker" in host.roles and bool(entry or not facts.config.workers.from_api)
+        kubelet = host.component("kubelet")
+        if not node.host and entry and entry.node_name != node.name:
+            reason = f"runs the node {entry.node_name} according to pawl.yaml"
+        elif is_trusted or not host.reachable:
+            continue
+        elif not (kubelet.version or kubelet.flags or kubelet.up):
+            reason = "has no kubelet"
+        elif host.roles == ("etcd",) and node.machine_id != host.machine_id:
+            reason = "has another machine ID"  # Its kubelet may only run etcd's static pod.
+        else:
+            continue
+        yield finding(
+            "N017",
+            f"node {node.name}",
+            f"matches the host {host.name}, but that host {reason}.",
+            "Find out which machine registered the node. Then delete the node, or correct the "
+            "host's `name`, `node` and `roles` in pawl.yaml.",
+        )
+
+
 @check(N010="a node is not a Linux machine")
 def unsupported_nodes(facts: Facts) -> Iterator[Finding]:
     """Report the Windows and virtual nodes that the plan does not upgrade.
