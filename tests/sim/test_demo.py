@@ -207,3 +207,10 @@ def test_simulated_cluster_is_reported_as_not_rehearsed(sandbox: Path) -> None:
     assert "The plan was not rehearsed. This cluster is simulated" in output
     assert versions(sandbox) == ({OLD}, {OLD})
     assert json.loads(pawl(sandbox, "rehearse", "-o", "json", code=3))["verdict"] == "not-rehearsed"
+
+
+def test_gitops_plan_adds_a_rehearsal_only_on_request(sandbox: Path) -> None:
+    (sandbox / "versions.auto.tfvars.json").write_text(json.dumps({"kubernetes": NEW}))
+    assert "rehearsed" not in pawl(sandbox, "gitops", "plan", ".")
+    comment = pawl(sandbox, "gitops", "plan", ".", "--rehearse", code=3)
+    assert "| Result | The plan was not rehearsed. This cluster is simulated" in comment

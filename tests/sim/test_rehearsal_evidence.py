@@ -6,6 +6,7 @@ The sandbox is replaced with one that records its input and returns a prepared r
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 from collections.abc import Callable
 from functools import partial
@@ -22,6 +23,7 @@ from pawl.app.rehearse import Sandbox, rehearse
 from pawl.app.report import report_on
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.app.run import run
+from pawl.cli.commands.rehearse import offer_rehearsal
 from pawl.core.decision.rehearsal_policy import control_plane_hops
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.errors import PawlError, Refused, Unreachable
@@ -47,7 +49,14 @@ from support.sim.rollback import crash_upgrade, follow_rollback_path, running_co
 
 UPGRADE = Goal(kubernetes="1.37.0", only=("control-plane",))
 REQUIRED = replace(clusters.FAST_POLICY, require_rehearsal=True)
-FILES = {"/etc/audit.yaml": b"kind: Policy", "/etc/plugin.yaml": b"user: {token: hunter2}"}
+FILES = {
+    "/etc/admission.yaml": b"plugins: [{name: ImagePolicyWebhook, path: plugin.yaml}]",
+    "/etc/plugin.yaml": b"""# The old token was hunter1.
+imagePolicy: {defaultAllow: false}
+clusters: [{name: a, cluster: {server: "https://a:hunter2@example.com"}}]
+users: [{name: a, user: {auth-provider: {config: {id-token: hunter3}}}}]""",
+    "/etc/scheduler.yaml": b"extenders: [{weight: 1, tlsConfig: {keyData: hunter4}}]",
+}
 
 
 class RecordingSandbox:
@@ -116,10 +125,19 @@ async def test_rehearsal_gets_the_flags_of_the_cluster_and_of_the_plan() -> None
     assert hop.first_api_server.flags == (*added, "--emulated-version=1.36")
     assert (hop.target.api_server.flags, hop.target.scheduler.flags) == (added, ("--v=2",))
     assert {c.version for c in hop.target.by_name().values()} == {"1.37.0"}
-    assert hop.target.api_server.files == {"/etc/audit.yaml": FILES["/etc/audit.yaml"]}
+    assert {path: json.loads(data) for path, data in hop.target.api_server.files.items()} == {
+        "/etc/admission.yaml": {
+            "plugins": [{"name": "ImagePolicyWebhook", "path": "/etc/plugin.yaml"}]
+        },
+        "/etc/plugin.yaml": {
+            "imagePolicy": {"defaultAllow": False},
+            "clusters": [{"name": "a"}],
+            "users": [{"name": "a"}],
+        },
+        "/etc/scheduler.yaml": {"extenders": [{"weight": 1}]},
+    }
     assert {
         "kubelets",
-        "/etc/plugin.yaml on cp-1, which contains a credential",
         "the kube-scheduler flags of cp-3, which differ from cp-1",
         "add-on upgrades",
     } <= set(result.not_rehearsed)
@@ -219,6 +237,76 @@ async def test_machine_without_a_sandbox_reports_that_nothing_was_rehearsed() ->
     cluster, fake = SimCluster(), RecordingSandbox(blocker="Use Linux.")
     result = await rehearse(configured(cluster), await planned(cluster), sandbox=fake.sandbox)
     assert (result.verdict, result.reason, fake.inputs) == (Verdict.NOT_REHEARSED, "Use Linux.", [])
+
+
+async def offer(
+    cluster: SimCluster, fake: RecordingSandbox, requested: bool | None, answer: bool | None
+) -> tuple[int, int]:
+    """Offer a rehearsal as `pawl upgrade` does. Return the exit code and the number of prompts."""
+    questions = []
+
+    async def prompt(question: str) -> bool:
+        questions.append(question)
+        return bool(answer)
+
+    code = await offer_rehearsal(
+        configured(cluster),
+        await planned(cluster),
+        requested=requested,
+        prompt=None if answer is None else prompt,
+        sandbox=fake.sandbox,
+    )
+    return code, len(questions)
+
+
+@pytest.mark.parametrize(
+    ("is_required", "requested", "answer", "blocker", "prompts", "rehearsals"),
+    [
+        pytest.param(False, None, True, None, 1, 1, id="accepted"),
+        pytest.param(False, None, False, None, 1, 0, id="declined"),
+        pytest.param(False, None, None, None, 0, 0, id="no-terminal"),
+        pytest.param(False, None, True, "Use Linux.", 0, 0, id="no-sandbox"),
+        pytest.param(False, True, False, None, 0, 1, id="option"),
+        pytest.param(False, False, True, None, 0, 0, id="negative-option"),
+        pytest.param(True, None, False, None, 0, 1, id="policy"),
+    ],
+)
+@virtual
+async def test_upgrade_offers_a_rehearsal_only_if_there_is_a_choice(
+    *,
+    is_required: bool,
+    requested: bool | None,
+    answer: bool | None,
+    blocker: str | None,
+    prompts: int,
+    rehearsals: int,
+) -> None:
+    cluster = SimCluster(policy=replace(REQUIRED, require_rehearsal=is_required))
+    fake = RecordingSandbox(blocker=blocker)
+    assert await offer(cluster, fake, requested, answer) == (0, prompts)
+    assert len(fake.inputs) == rehearsals
+
+
+@pytest.mark.parametrize(
+    ("is_required", "result", "code", "remedy"),
+    [
+        (False, FAILED_ROLLBACK, 2, "To upgrade anyway"),
+        (False, INCONCLUSIVE, 3, "To upgrade anyway"),
+        (True, FAILED_ROLLBACK, 2, ACCEPT_FAILURE),
+    ],
+)
+@virtual
+async def test_upgrade_stops_with_a_remedy_unless_the_rehearsal_passes(
+    capsys: pytest.CaptureFixture[str],
+    *,
+    is_required: bool,
+    result: Rehearsal,
+    code: int,
+    remedy: str,
+) -> None:
+    cluster = SimCluster(policy=replace(REQUIRED, require_rehearsal=is_required))
+    assert (await offer(cluster, RecordingSandbox(result), True, None))[0] == code
+    assert remedy in capsys.readouterr().out.splitlines()[-1]
 
 
 @virtual

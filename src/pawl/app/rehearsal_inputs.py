@@ -1,16 +1,20 @@
 """Collect the binaries, flags and configuration files that a rehearsal of a plan needs.
 
-Keys never leave the hosts. The flags and files come from the same reader that the preflight checks
-use, which reads only the configuration files in `host_config.documents.FILES`.
+The flags and files come from the same reader that the preflight checks use. It reads the
+configuration files in `host_config.documents.FILES`, but never key files, kubeconfigs or the
+encryption configuration.
 """
 
 from __future__ import annotations
 
-import re
+import posixpath
 from collections.abc import Mapping, Sequence
+from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
+from pawl.core.adapters.documents.values import documents
 from pawl.core.adapters.hosts.oracle import grouping_key, probe_input_for
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import Unreachable
@@ -26,11 +30,10 @@ from pawl.core.preflight.etcd import snapshot_tools
 from pawl.rehearsal.inputs import Component, ControlPlane, Hop, Inputs
 
 API_SERVER = "kube-apiserver"
-_CREDENTIAL = re.compile(
-    rb"""(?:^|["'\s{])(?:client-key-data|keyData|token|password)["']?\s*:|PRIVATE KEY-----"""
-)
-"""Matches a credential in a configuration file. A scheduler extender can have an inline key, and
-the configuration of an admission plugin can also be its kubeconfig."""
+_CREDENTIAL_FIELDS = ("user", "cluster", "tlsConfig", "urlPrefix")
+"""The fields of a configuration file that can contain a key, a token or a URL with a password. The
+configuration of an admission plugin can also be its kubeconfig (`users[].user` and
+`clusters[].cluster`), and a scheduler extender can have an inline key."""
 
 
 class InputCollector:
@@ -125,12 +128,10 @@ class InputCollector:
     async def _current(self, name: str, version: str, host: str) -> Component:
         use, contents = self._readings[host].use, self._readings[host].contents
         files = {
-            document.path: contents[document.path]
+            document.path: portable_file(document.path, contents[document.path])
             for document in use.documents
             if document.component == name and document.path in contents
         }
-        withheld = [path for path, data in files.items() if _CREDENTIAL.search(data)]
-        self.gaps += [f"{path} on {host}, which contains a credential" for path in withheld]
         self.gaps += [
             f"the variable {v.name} of {name}" for v in use.variables if v.component == name
         ]
@@ -138,7 +139,7 @@ class InputCollector:
             version=version,
             binary=(await self._fetch(name, version))[name],
             flags=tuple(flag.flag for flag in use.of(name)),
-            files={path: data for path, data in files.items() if path not in withheld},
+            files=files,
         )
 
     async def _fetch(self, name: str, version: str) -> dict[str, str]:
@@ -155,6 +156,26 @@ class InputCollector:
             if any(b.files[name] != checksums[name] for b in planned):
                 self.gaps.append(f"the hosts' build of {name} {version} (its checksum differs)")
         return {file.name: str(file.path) for file in artifact.files}
+
+
+def portable_file(path: str, data: bytes) -> bytes:
+    """Return a parsable configuration file as JSON, without its credentials and comments.
+
+    The paths of admission plugin files become absolute. The API server resolves a relative path
+    against the directory of the admission configuration (k8s.io/apiserver, admission/config.go).
+    """
+
+    def convert(value: Any, parent: str = "") -> Any:
+        if isinstance(value, list):
+            return [convert(item, parent) for item in value]
+        if not isinstance(value, dict):
+            return value
+        fields = {k: convert(item, k) for k, item in value.items() if k not in _CREDENTIAL_FIELDS}
+        if parent == "plugins" and fields.get("path"):
+            fields["path"] = posixpath.join(posixpath.dirname(path), str(fields["path"]))
+        return fields
+
+    return msgspec.json.encode(convert(next((value for _, value in documents(data)), {})))
 
 
 def _control_plane(api_server: Component, manager: Component, scheduler: Component) -> ControlPlane:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -12,6 +13,8 @@ from pawl.cli import exit_codes
 from pawl.cli.commands.plan import print_text
 from pawl.cli.options import OUTPUT, ConfigFile
 from pawl.cli.tabular import document
+from pawl.core.decision.rehearsal_policy import control_plane_hops, rehearsal_blocker
+from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.findings import Severity
 from pawl.core.model.plan import Plan
 from pawl.core.model.rehearsal import Rehearsal, Verdict
@@ -59,11 +62,55 @@ async def rehearse(
 
 
 async def rehearse_with_progress(
-    cluster: Cluster, plan: Plan | str, *, snapshot: Path | None = None, keep: bool = True
+    cluster: Cluster,
+    plan: Plan | str,
+    *,
+    snapshot: Path | None = None,
+    keep: bool = True,
+    sandbox: use_case.Sandbox = use_case.LOCAL_SANDBOX,
 ) -> Rehearsal:
     """Rehearse a plan, and show the progress on standard error."""
     with ProgressLines() as lines:
-        return await use_case.rehearse(cluster, plan, snapshot=snapshot, report=lines, keep=keep)
+        return await use_case.rehearse(
+            cluster, plan, snapshot=snapshot, report=lines, keep=keep, sandbox=sandbox
+        )
+
+
+async def offer_rehearsal(
+    cluster: Cluster,
+    plan: Plan,
+    *,
+    requested: bool | None,
+    prompt: Callable[[str], Awaitable[bool]] | None,
+    sandbox: use_case.Sandbox = use_case.LOCAL_SANDBOX,
+) -> int:
+    """Rehearse a plan and print the result, if an option, the policy or the operator requests it.
+
+    Args:
+        requested: The value of `--rehearse`, or None if the option was not given.
+        prompt: Returns the operator's answer to a question. None if there is no operator.
+
+    Returns:
+        The exit code of a rehearsal that did not pass, and otherwise 0.
+    """
+    if requested is False or not control_plane_hops(plan):
+        return exit_codes.DONE
+    policy = cluster.config.policy
+    if not (requested or policy.require_rehearsal):
+        is_available = not use_case.unavailable_reason(cluster.config, sandbox)
+        question = "Rehearse the upgrade on a copy of the cluster's data first?"
+        if not (prompt and is_available and await prompt(question)):
+            return exit_codes.DONE
+    result = await rehearse_with_progress(cluster, plan, sandbox=sandbox)
+    print_text(text(result))
+    print(flush=True)
+    if result.verdict is Verdict.PASSED:
+        return exit_codes.DONE
+    digest = plan.digest[:12]
+    blocker = rehearsal_blocker(plan, read_run_state(cluster.journal, APPROVALS), policy)
+    remedy = blocker or f"To upgrade anyway: pawl approve {digest} && pawl run {digest}"
+    print(f"Nothing was changed. {remedy}")
+    return exit_code(result)
 
 
 def exit_code(result: Rehearsal) -> int:

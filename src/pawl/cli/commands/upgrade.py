@@ -11,11 +11,10 @@ import anyio
 from cyclopts import Parameter
 
 from pawl.app import operator_commands, wiring
-from pawl.app.rehearse import unavailable_reason
 from pawl.app.report import report_on
 from pawl.cli import exit_codes
 from pawl.cli.commands import plan as plan_command
-from pawl.cli.commands import rehearse as rehearse_command
+from pawl.cli.commands.rehearse import offer_rehearsal
 from pawl.cli.commands.run import run_in_windows
 from pawl.cli.goal import parse_goal
 from pawl.cli.identity import current_operator
@@ -23,17 +22,14 @@ from pawl.cli.options import ConfigFile
 from pawl.cli.prompt import confirm, is_interactive
 from pawl.cli.screen import RunScreen
 from pawl.core.decision import approvals
-from pawl.core.decision.rehearsal_policy import control_plane_hops
 from pawl.core.engine.concurrent import with_background_task
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions import PointOfNoReturn
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import AnyEvent, Waiting
 from pawl.core.model.plan import Plan, Step
-from pawl.core.model.rehearsal import Verdict
 from pawl.core.model.run_state import ENDED, RunState, resume_command
 from pawl.core.report import markdown
-from pawl.core.report.rehearsal import text as rehearsal_text
 from pawl.output import terminal
 from pawl.output.markdown import print_markdown
 
@@ -101,8 +97,10 @@ async def upgrade(
     if not plan_command.print_plan(plan, "text"):
         return exit_codes.DONE
     print(flush=True)
-    if code := await _offer_rehearsal(config, plan, rehearse, may_prompt=not yes):
-        return code
+    async with wiring.open_session(config) as session:
+        prompt = confirm if is_interactive() and not yes else None
+        if code := await offer_rehearsal(session, plan, requested=rehearse, prompt=prompt):
+            return code
     if not (yes or await _confirm_plan(plan)):
         return exit_codes.FINDINGS
     await _approve(config, plan, *(approvals.approval_names(plan) if yes else ()))
@@ -130,29 +128,6 @@ def _require_finished(latest: RunState) -> None:
                 "`pawl rollback`, or end it with `pawl abort`."
             ]
         )
-
-
-async def _offer_rehearsal(
-    config: Path | None, plan: Plan, requested: bool | None, *, may_prompt: bool
-) -> int:
-    """Rehearse the plan if the option, the policy or the operator requests it. Return the exit code
-    of a rehearsal that did not pass, and otherwise 0."""
-    if requested is False or not control_plane_hops(plan):
-        return exit_codes.DONE
-    async with wiring.open_session(config) as session:
-        if not (requested or session.config.policy.require_rehearsal):
-            can_offer = may_prompt and is_interactive() and not unavailable_reason(session.config)
-            question = "Rehearse the upgrade on a copy of the cluster's data first?"
-            if not (can_offer and await confirm(question)):
-                return exit_codes.DONE
-        result = await rehearse_command.rehearse_with_progress(session, plan)
-    plan_command.print_text(rehearsal_text(result))
-    print(flush=True)
-    if result.verdict is Verdict.PASSED:
-        return exit_codes.DONE
-    digest = plan.digest[:12]
-    print(f"Nothing was changed. To continue regardless, start with: pawl approve {digest}")
-    return rehearse_command.exit_code(result)
 
 
 async def _confirm_plan(plan: Plan) -> bool:
