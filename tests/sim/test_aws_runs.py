@@ -374,6 +374,21 @@ async def test_machine_timeout_starts_when_its_launch_starts() -> None:
     assert {"worker-7", "worker-8", "worker-9"} <= {m.name for m in await machines.list()}
 
 
+@virtual
+async def test_removal_does_not_interfere_with_a_concurrent_launch() -> None:
+    cluster = AwsCluster()
+    process = cluster.session().process
+    groups = cluster.config.aws.groups
+    machines = AwsMachines(cluster.aws.of(process), groups, SimArrivals(process), 60.0)
+    image = MachineImage(versions={"kubernetes": "1.37.0"}, epoch=1)
+    async with anyio.create_task_group() as both:
+        both.start_soon(machines.add, "worker-9", "worker", "default", image)
+        both.start_soon(machines.remove, "worker-1")
+    assert (await settled_group(cluster, "web")).desired == 3
+    workers = {m.name for m in await machines.list() if "worker" in m.roles}
+    assert workers == {"worker-2", "worker-3", "worker-9"}
+
+
 @pytest.mark.parametrize(
     ("code", "message", "expected"),
     [

@@ -44,7 +44,7 @@ resource "aws_launch_template" "node" {
 resource "aws_autoscaling_group" "node" {
   name                = "${var.cluster}-${var.pool}"
   min_size            = var.machines
-  max_size            = var.machines + max(1, floor(var.machines / 10)) # room for policy.limits.max_surge
+  max_size            = var.machines + 1 # must leave room for policy.limits.max_surge
   desired_capacity    = var.machines
   vpc_zone_identifier = var.subnets
   health_check_type   = "EC2"

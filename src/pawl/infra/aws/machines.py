@@ -76,9 +76,9 @@ class AwsMachines:
         self._host_access = host_access
         self._timeout_seconds = timeout_seconds
         self._balancer = balancer
-        self._scale_up_locks: Mapping[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._resize_locks: Mapping[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         """One lock per Auto Scaling group. Adding one instance at a time lets pawl identify the new
-        instance."""
+        instance. A concurrent removal would change the desired capacity and the launch tags."""
 
     async def list(self) -> tuple[Machine, ...]:
         found: list[Machine] = []
@@ -92,7 +92,7 @@ class AwsMachines:
 
     async def add(self, name: str, role: str, pool: str, image: MachineImage) -> Machine:
         config = self._group_for(role, pool)
-        async with self._scale_up_locks[config.name]:
+        async with self._resize_locks[config.name]:
             deadline = anyio.current_time() + self._timeout_seconds
             group = await groups.describe(self._aws, config.name)
             if group.named(name) is None:
@@ -117,19 +117,22 @@ class AwsMachines:
 
     async def remove(self, name: str) -> None:
         for config in self._config:
-            group = await groups.describe(self._aws, config.name)
-            if (found := group.named(name)) is None:
-                continue
-            await self._suspend_processes(group)
-            await self._terminate(group, found)
-            deadline = anyio.current_time() + self._timeout_seconds
-            while (await groups.describe(self._aws, config.name)).named(name) is not None:
-                if anyio.current_time() >= deadline:
-                    raise Temporary(
-                        f"AWS has not started to terminate {name} ({found.id}).", POLL_SECONDS
-                    )
-                await anyio.sleep(POLL_SECONDS)
-            await self._reset_launch_tags(config.name)
+            async with self._resize_locks[config.name]:
+                await self._remove_from(await groups.describe(self._aws, config.name), name)
+
+    async def _remove_from(self, group: Group, name: str) -> None:
+        if (found := group.named(name)) is None:
+            return
+        await self._suspend_processes(group)
+        await self._terminate(group, found)
+        deadline = anyio.current_time() + self._timeout_seconds
+        while (await groups.describe(self._aws, group.name)).named(name) is not None:
+            if anyio.current_time() >= deadline:
+                raise Temporary(
+                    f"AWS has not started to terminate {name} ({found.id}).", POLL_SECONDS
+                )
+            await anyio.sleep(POLL_SECONDS)
+        await self._reset_launch_tags(group.name)
 
     async def pending_cleanup(
         self, versions: Mapping[str, str], *, run_ended: bool = True

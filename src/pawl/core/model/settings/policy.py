@@ -133,9 +133,10 @@ class LimitConfig(Section, frozen=True, kw_only=True):
     """Maximum number of nodes in a worker pool that are upgraded in place at the same time. A
     percentage refers to the size of the pool and is rounded down, to at least 1. See
     docs/how-to/concurrency.md."""
-    max_surge: NodeCount = "10%"
+    max_surge: NodeCount = 1
     """Maximum number of nodes in a worker pool that are replaced at the same time, each with one
-    additional machine. A percentage is rounded down, to at least 1."""
+    additional machine. A percentage is rounded down, to at least 1. Before you raise this limit,
+    make sure that your provider's quota allows that many additional machines."""
     pools: dict[str, PoolLimits] = field(default_factory=dict)
     max_quarantined: Annotated[int, Meta(ge=0)] = 0
     """Maximum number of nodes that may be left cordoned on the old version because they could not
