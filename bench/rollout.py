@@ -11,24 +11,29 @@ The simulator checks every PDB after every change to the cluster.
 from __future__ import annotations
 
 import argparse
+import sys
 import time
+from pathlib import Path
 from typing import NamedTuple
 
 import pawl.core.steps
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.engine.runner import Runner
 from pawl.core.model.durations import format_duration
-from pawl.core.model.events import StepDone, StepStarted
-from pawl.core.model.plan import Plan, Target
+from pawl.core.model.plan import Target
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.scheduling.predict import wall_seconds
 from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
+from pawl.simulator.kubernetes import kube
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.kubernetes.workloads import workload_facts
 from pawl.simulator.virtual import run_virtual
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
+from support.sim.rollouts import nodes_in_progress, zoned_cluster
 
 TARGET = Target(kubernetes="1.37.0", only=("nodes",))
 PODS_PER_NODE, REPLICAS = 2, 10
@@ -45,16 +50,7 @@ class Result(NamedTuple):
 
 def create_cluster(nodes: int, zones: int, limits: LimitConfig) -> SimCluster:
     """Return a cluster with Ready pods, whose control plane already runs the target version."""
-    policy = PolicyConfig(approvals=(), limits=limits)
-    cluster = SimCluster(workers=nodes, policy=policy, workloads=False, elections=None)
-    world = cluster.world
-    for host in world.hosts.values():
-        for component in host.units.keys() & CONTROL_PLANE:
-            host.install(component, TARGET.kubernetes)
-            host.units[component].version = TARGET.kubernetes
-    for index, node in enumerate(world.nodes.values()):
-        node.zone = f"zone-{index % zones}"
-    world.pods.deployments[:] = [
+    deployments = [
         Deployment(
             namespace=f"team-{number}",
             name=f"app-{number}",
@@ -66,25 +62,14 @@ def create_cluster(nodes: int, zones: int, limits: LimitConfig) -> SimCluster:
         )
         for number in range(nodes * PODS_PER_NODE // REPLICAS)
     ]
-    world.settle()
-    for pod in world.pods.pods.values():
-        pod.ready_at = 0.0
-    world.violations.clear()
+    policy = PolicyConfig(approvals=(), limits=limits)
+    cluster = zoned_cluster(nodes, [f"zone-{i}" for i in range(zones)], policy, deployments)
+    cluster.world.machines_provider = False
+    for host in cluster.world.hosts.values():
+        for component in host.units.keys() & CONTROL_PLANE:
+            host.install(component, TARGET.kubernetes)
+            host.units[component].version = TARGET.kubernetes
     return cluster
-
-
-def peak_concurrency(cluster: SimCluster, plan: Plan) -> tuple[int, int]:
-    """Return the highest numbers of nodes and of zones that were in progress at once."""
-    zone_of = {s.id: cluster.world.nodes[s.action.node].zone for s in plan.steps if s.action.node}
-    active: dict[str, str] = {}
-    nodes = zones = 0
-    for event in cluster.journal.entries:
-        if isinstance(event, StepStarted) and event.step in zone_of:
-            active[event.step] = zone_of[event.step]
-            nodes, zones = max(nodes, len(active)), max(zones, len(set(active.values())))
-        elif isinstance(event, StepDone):
-            active.pop(event.step, None)
-    return nodes, zones
 
 
 async def measure(nodes: int, zones: int, limits: LimitConfig) -> Result:
@@ -108,7 +93,8 @@ async def measure(nodes: int, zones: int, limits: LimitConfig) -> Result:
     result = await runner.run()
     if result.outcome != "done":
         raise SystemExit(result.why)
-    peaks = peak_concurrency(cluster, plan)
+    active = [names for _, names in nodes_in_progress(plan, cluster.journal.entries)]
+    peaks = max(map(len, active)), max(len({world.nodes[n].zone for n in a}) for a in active)
     return Result(result.at - started_at, wall_seconds(plan.steps), *peaks, len(world.violations))
 
 
@@ -117,6 +103,7 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=300)
     parser.add_argument("--zones", type=int, default=3)
     args = parser.parse_args()
+    kube.RESYNC_SECONDS = 30.0  # Resyncs only detect node failures, and cost much CPU time.
     print(f"{args.nodes} nodes in {args.zones} zones\n")
     print("| Limits | Duration | Predicted | Nodes at once | Zones at once | Violations |")
     print("| --- | --- | --- | --- | --- | --- |")

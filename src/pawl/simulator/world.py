@@ -224,7 +224,7 @@ class World:
 
     def settle(self) -> None:
         self.settled += 1
-        with self.instant():
+        with self.instant(), self.pods.indexed():
             self.etcd.settle()
             self.pods.settle()
             self._check()

@@ -147,7 +147,7 @@ class SimKube(SimPort):
                 known, is_disconnected = {}, True
                 continue
             is_disconnected = False
-            with world.instant():
+            with world.instant(), world.pods.indexed():
                 current = _watched_objects(world)
             for what, items in current.items():
                 before = known.get(what)

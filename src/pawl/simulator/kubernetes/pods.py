@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import heapq
 import itertools
-from collections import Counter
-from collections.abc import Callable
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -168,6 +169,19 @@ class SimPods:
     unread_in: dict[str, str] = field(default_factory=dict)
     webhook_denials: dict[str, int] = field(default_factory=dict)
     numbers: itertools.count[int] = field(default_factory=lambda: itertools.count(1))
+    _by_owner: dict[tuple[str, str], list[SimPod]] | None = None
+
+    @contextmanager
+    def indexed(self) -> Iterator[None]:
+        """Index the pods by owner for the duration of the `with` block, so that `pods_of` does not
+        search all pods. The index is temporary because tests modify `pods` directly."""
+        self._by_owner = defaultdict(list)
+        for pod in self.pods.values():
+            self._by_owner[pod.namespace, pod.owner].append(pod)
+        try:
+            yield
+        finally:
+            self._by_owner = None
 
     def register(self, host: SimHost, component: str) -> None:
         """Record the version of a kubelet or kube-proxy that has started."""
@@ -265,6 +279,8 @@ class SimPods:
 
     def pods_of(self, deployment: Deployment) -> list[SimPod]:
         owner, namespace = deployment.owner, deployment.namespace
+        if self._by_owner is not None:
+            return [p for p in self._by_owner[namespace, owner] if p.uid in self.pods]
         return [p for p in self.pods.values() if p.owner == owner and p.namespace == namespace]
 
     def _create_pods(self, deployment: Deployment, count: int) -> None:
@@ -297,6 +313,8 @@ class SimPods:
             owner=owner,
             ready_at=self.world.now + starts,
         )
+        if self._by_owner is not None:
+            self._by_owner[namespace, owner].append(self.pods[uid])
         if starts < float("inf"):
             self.world.later(starts, lambda: None)
         return self.pods[uid]
