@@ -40,14 +40,17 @@ def five_workers(policy: PolicyConfig = TWO_AT_A_TIME) -> tuple[SimCluster, Plan
     return cluster, build_plan(cluster, prepare_node_upgrade(cluster))
 
 
-def session_with_slow_drain(cluster: SimCluster, node: str, seconds: float = 2.0) -> SimSession:
-    """Return a session in which the drain of the given node lags behind the other drain."""
-    session = cluster.session()
+def session_with_late_drain(cluster: SimCluster) -> SimSession:
+    """Return a session in which the drain of worker-4 stalls until worker-3's kubelet stops."""
+    session, stopped = cluster.session(), anyio.Event()
     pods_on = session.kube.pods_on
+    cluster.world.on("after", "stop", "worker-3/kubelet", lambda _: stopped.set())
 
-    async def later(queried: str) -> tuple[Pod, ...]:
-        await anyio.sleep(seconds if queried == node else 0.0)
-        return await pods_on(queried)
+    async def later(node: str) -> tuple[Pod, ...]:
+        if node == "worker-4":
+            with anyio.fail_after(60.0):
+                await stopped.wait()
+        return await pods_on(node)
 
     session.kube.pods_on = later  # type: ignore[method-assign]
     return session
@@ -70,7 +73,7 @@ async def test_run_continues_when_a_pause_is_lifted_before_it_takes_full_effect(
         world.later(1.0, lambda: resume(cluster))
 
     cluster.world.on("after", "stop", "worker-3/kubelet", pause_and_resume)
-    result = await run_plan(cluster, plan, session=session_with_slow_drain(cluster, "worker-4"))
+    result = await run_plan(cluster, plan, session=session_with_late_drain(cluster))
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert start_count(cluster, "upgrade/worker-4") == 2, "the paused step was not restarted"
     assert versions(cluster)["kubelet"] == {"1.37.0"}
@@ -222,7 +225,7 @@ async def test_failed_eviction_does_not_cancel_concurrent_evictions() -> None:
 @virtual
 async def test_bug_in_one_step_does_not_interrupt_another() -> None:
     cluster, plan = five_workers()
-    session = session_with_slow_drain(cluster, "worker-4")
+    session = session_with_late_drain(cluster)
     pods_on = session.kube.pods_on
 
     async def mistaken(node: str) -> tuple[Pod, ...]:

@@ -260,7 +260,7 @@ class Runner:
                     if decision.outcome == "aborted":
                         return await ending.abort(view, state, decision.why)
                     return await ending.end(decision.outcome, decision.why)
-                case Start() if shortage := steps.capacity_blocker(decision.step, state):
+                case Start() if shortage := await steps.capacity_blocker(decision.step, state):
                     self._journal.waiting("", shortage)
                 case Start() if not steps.stop_reason() and steps.can_start(decision.step):
                     steps.begin(decision, view, state)

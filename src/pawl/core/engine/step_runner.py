@@ -138,9 +138,9 @@ class StepRunner:
         touches = step.action.affected_hosts
         return not touches or (not uploads and not busy.intersection(touches))
 
-    def capacity_blocker(self, step: Step, state: ClusterState) -> str | None:
+    async def capacity_blocker(self, step: Step, state: ClusterState) -> str | None:
         """Return why the cluster lacks the spare capacity to start the step now, or None."""
-        return self._drains.capacity_blocker(step, state)
+        return await self._drains.capacity_blocker(step, state)
 
     def begin(self, start: Start, view: RunState, state: ClusterState) -> None:
         """Journal the start of a step and execute it in a new task."""

@@ -23,7 +23,7 @@ from pawl.core.drain.inventory.facts import (
     Workloads,
 )
 from pawl.core.drain.inventory.owners import HASH
-from pawl.core.model.facts.markers import CORDON
+from pawl.core.model.facts.markers import CORDON, DETACHED
 from pawl.simulator.kubernetes.pods import TEMPLATE
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ def workload_facts(world: World) -> Workloads:
     for p in pods.pods.values():
         key = owners.get((p.namespace, p.owner), f"{p.namespace}/Pod/{p.name}")
         app = key.rpartition("/")[2]
-        labels = {"app": app} if p.released else {"app": app, HASH: TEMPLATE}
+        labels = {"app": app, DETACHED if p.released else HASH: TEMPLATE}
         found.append(
             Pod(
                 namespace=p.namespace,

@@ -327,6 +327,7 @@ class _Drain:
     # -- evicting ----------------------------------------------------------------------------
 
     async def _evict(self, due: list[Pod]) -> None:
+        self.ctx.drains.invariants.evicted.update(p.uid for p in due if not p.released)
         for pod, response in await evict(self.ctx, due):
             if response.ok:
                 for by_uid in (self.reasons, self.blocking_pdbs, self.retry_delays, self.next_try):

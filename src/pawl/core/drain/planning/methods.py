@@ -34,6 +34,7 @@ from pawl.core.drain.planning.find_obstacles import (
     start_order_obstacles,
 )
 from pawl.core.drain.planning.obstacles import Obstacle, Resolution
+from pawl.core.model.facts.markers import DETACHED
 from pawl.core.model.findings import Severity
 
 DEFAULT_ROLLING_SHARE = "25%"
@@ -200,7 +201,7 @@ def _detach_blocker(
     """Return why a workload's pods cannot be detached from their ReplicaSet by removing their
     template hash label, or None if they can."""
     label = ROLLOUT_HASH if controller.kind == "Rollout" else HASH
-    if any(label not in p.labels for p in moving):
+    if any(label not in p.labels and DETACHED not in p.labels for p in moving):
         return f"the pods have no {label} label"
     for s in constraints.services.get(controller.namespace, ()):
         by_hash = any(k == label for k, _ in s.selector)

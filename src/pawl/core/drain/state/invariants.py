@@ -70,6 +70,9 @@ class DrainInvariants:
         """Whether pawl has seen a shortage of cluster capacity and is waiting briefly to check that
         it persists."""
         self._surging: dict[OwnerKey, int] = {}
+        self.evicted: set[str] = set()
+        """The UIDs of the pods that pawl evicts without a surge. One drain may have to do that,
+        for example because of a quota, while another drain surges the same workload."""
         self._cordoned_at: dict[str, float] = {}
         """Cordoned node -> the time at which the cordon was first observed."""
         self._known_uids: set[str] = set()
@@ -124,6 +127,7 @@ class DrainInvariants:
             case Deleted(item=Pod() as gone):
                 self._known_uids.discard(gone.uid)
                 self._check_ready_count(gone)
+                self.evicted.discard(gone.uid)
             case _ if isinstance(pod := getattr(change, "item", None), Pod):
                 self._check_placement(pod)
                 self._check_ready_count(pod)
@@ -191,7 +195,11 @@ class DrainInvariants:
     def _check_ready_count(self, pod: Pod) -> None:
         key = (pod.namespace, pod.controller)
         floor = self._surging.get(key)
-        if floor is not None and self._ready_count(key) < floor:
+        if floor is None or self._ready_count(key) >= floor:
+            return
+        if pod.uid in self.evicted:
+            self._surging[key] = self._ready_count(key)
+        else:
             self._group.start_soon(self._confirm_pod_loss, key, floor)
 
     async def _confirm_pod_loss(self, key: OwnerKey, floor: int) -> None:

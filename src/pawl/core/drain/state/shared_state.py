@@ -23,6 +23,8 @@ from pawl.core.ports.kube import Kube
 from pawl.core.ports.shared_call import SharedCall
 from pawl.core.ports.temporary_changes import TemporaryChange
 
+WATCH_START_SECONDS = 1.0
+"""The maximum seconds that the control loop waits for the first watch event."""
 ChangeKey = tuple[str, str]
 """The type of a temporary change and its object: ("scale", "namespace/Kind/name")."""
 
@@ -93,7 +95,7 @@ class DrainState:
         """Start the watches, which stay open until the run ends."""
         await self.cache.begin(self._group)
 
-    def capacity_blocker(self, step: Step, state: ClusterState) -> str | None:
+    async def capacity_blocker(self, step: Step, state: ClusterState) -> str | None:
         """Return why a step cannot drain its node in addition to the nodes in progress, or None.
 
         The pods of all these nodes must fit on the other nodes of the same pool and zone, because
@@ -103,12 +105,14 @@ class DrainState:
         node = state.node(step.action.node)
         if not step.slot or node is None or node.unschedulable or step.action.REMOVES_MACHINE:
             return None
-        hosts = {h.name: h.node_pool for h in state.hosts}
-        pool = hosts.get(node.host)
-        peers = {n.name for n in state.nodes if n.zone == node.zone and hosts.get(n.host) == pool}
+        pool = state.pool_of(node)
+        peers = {n.name for n in state.nodes if n.zone == node.zone and state.pool_of(n) == pool}
         draining = (peers & self._busy_nodes()) - {node.name}
         if not draining:
             return None
+        # The nodes in progress may not have started the watches yet, or may be past their drain.
+        with anyio.move_on_after(WATCH_START_SECONDS):
+            await self.begin()
         if why := self.cache.incomplete_reason:
             return f"The next node waits, because the spare capacity is unknown: {why}."
         if self.invariants.capacity.shortage({node.name, *draining}, among=peers):
