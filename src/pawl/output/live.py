@@ -247,6 +247,9 @@ class LiveView(RunListener):
         self._last_drain = {s.action.node: s.id for s in plan.steps if s.action.node}
         """The ID of the last step that drains each node."""
         self._remaining = RemainingTime(plan, done)
+        self._seconds_left, self._estimated_at = 0.0, (-1, -1)
+        """The last estimate of the remaining time, and the second and the number of completed steps
+        that it is valid for. In a large plan, an estimate is too slow for every redraw."""
         self._started: dict[str, float] = {}
         """The start time of each active step."""
         self._why: dict[str, str] = {}
@@ -349,7 +352,9 @@ class LiveView(RunListener):
         done, total = len(self._steps.keys() & self._remaining.done), len(self._steps)
         finished = sum(step in self._remaining.done for step in self._last_drain.values())
         nodes = f", {finished}/{len(self._last_drain)} nodes" if self._last_drain else ""
-        left = format_duration(self._remaining.seconds(now))
+        if self._estimated_at != (int(now), done):
+            self._estimated_at, self._seconds_left = (int(now), done), self._remaining.seconds(now)
+        left = format_duration(self._seconds_left)
         footer = Table.grid(padding=(0, 1))
         footer.add_row(
             ProgressBar(total=total, completed=done, width=30, complete_style="cyan"),

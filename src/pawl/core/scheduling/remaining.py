@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import defaultdict
 
 from pawl.core.model.events import AnyEvent, StepDone, StepStarted
-from pawl.core.model.plan import Plan, Step
+from pawl.core.model.plan import Plan
 from pawl.core.scheduling.predict import schedule
 
 PRIOR_SECONDS = 120.0
@@ -30,7 +30,7 @@ kind."""
 
 class RemainingTime:
     """Estimates the remaining time of a run from its events. `done` holds the completed step
-    IDs."""
+    IDs. Another thread may request estimates while events arrive."""
 
     def __init__(self, plan: Plan, done: set[str]) -> None:
         self._steps = {s.id: s for s in plan.steps}
@@ -49,7 +49,7 @@ class RemainingTime:
 
     def seconds(self, now: float) -> float:
         """Return the estimated seconds until the run finishes, as of Unix time `now`."""
-        spent = {step: max(0.0, now - began) for step, began in self._began.items()}
+        spent = {step: max(0.0, now - began) for step, began in self._began.copy().items()}
         durations = self.predicted(now)
         pending = schedule(self._steps.values(), self.done, spent, durations)
         return max((end for _, end in pending.values()), default=0.0)
@@ -58,7 +58,7 @@ class RemainingTime:
         """Return the estimated duration in seconds of every step, adjusted for how long steps have
         actually taken up to the Unix time `now`."""
         known = dict(self._took)
-        for step_id, began in self._began.items():
+        for step_id, began in self._began.copy().items():
             if step_id in self._steps and now - began > self._steps[step_id].seconds:
                 known[step_id] = now - began
         actual: defaultdict[str, float] = defaultdict(float)
@@ -71,13 +71,12 @@ class RemainingTime:
         total_planned = sum(map(sum, planned.values()))
         run = (PRIOR_SECONDS + sum(actual.values())) / (PRIOR_SECONDS + total_planned)
 
-        def pace(step: Step) -> float:
-            if step.action.fixed_seconds is not None:
-                return 1.0
-            same_kind = planned[step.action.kind]
-            prior = RUN_PACE_WEIGHT * sum(same_kind) / len(same_kind) if same_kind else 0.0
-            if not prior:
-                return run
-            return (prior * run + actual[step.action.kind]) / (prior + sum(same_kind))
-
-        return {s.id: s.seconds * pace(s) for s in self._steps.values()}
+        pace: dict[str, float] = {}
+        for kind, same_kind in planned.items():
+            if prior := RUN_PACE_WEIGHT * sum(same_kind) / len(same_kind):
+                pace[kind] = (prior * run + actual[kind]) / (prior + sum(same_kind))
+        return {
+            s.id: s.seconds
+            * (pace.get(s.action.kind, run) if s.action.fixed_seconds is None else 1)
+            for s in self._steps.values()
+        }
