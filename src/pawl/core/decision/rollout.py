@@ -41,11 +41,11 @@ class RolloutProgress:
         for a retry or has failed for good.
         """
         current = {step.id for step in self.in_progress.values()}
-        if continuing := [s for s in ready if s.slot is None or s.id in current]:
+        if continuing := [s for s in ready if not s.slot or s.id in current]:
             return continuing
         busy = Counter(w for s in self.in_progress.values() if s.slot for w in s.slot.workloads)
         for step in ready:
-            if step.slot is None or self.completions_needed(step.slot) > len(self.completions):
+            if not step.slot or self.completions_needed(step.slot) > len(self.completions):
                 break
             if all(busy[workload] < limit for workload, limit in step.slot.workloads.items()):
                 return [step]

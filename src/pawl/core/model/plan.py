@@ -66,7 +66,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     phase: Phase
     action: AnyAction
     after: tuple[str, ...] = ()
-    slot: Slot | None = None
+    slot: Slot | msgspec.UnsetType = msgspec.UNSET
     why: str = ""
     risk: str = ""
     disruption: str = ""

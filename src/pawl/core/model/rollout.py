@@ -48,7 +48,7 @@ class PoolConcurrency(msgspec.Struct, frozen=True, kw_only=True):
         setting: The setting that determines the limit.
         value: The value of that setting, such as "10%" or "2".
         limit: The resulting maximum number of nodes in progress.
-        zones: The topology zones in rollout order. "" stands for the nodes without a zone label.
+        zones: The topology zones in rollout order, if any. "" is the nodes without a zone label.
     """
 
     pool: str

@@ -12,6 +12,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import cast
 
+from msgspec import UNSET
+
 from pawl.core.drain.planning.node_groups import NodeGroup
 from pawl.core.model.actions import AnyAction, StageBinaries
 from pawl.core.model.actions.action import AddMachine
@@ -151,7 +153,7 @@ class Draft:
                 phase=phase or cast("Phase", step_id.partition("/")[0]),
                 action=action,
                 after=self.frontier,
-                slot=self.slot,
+                slot=self.slot or UNSET,
                 why=why,
                 risk=risk,
                 disruption=disruption,

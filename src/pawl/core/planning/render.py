@@ -142,9 +142,9 @@ def concurrency(plan: Plan) -> list[str]:
         origin = f"{c.value} of {counted(c.size, 'node')}" if "%" in c.value else c.value
         nodes = f"up to {c.limit} nodes" if c.limit > 1 else "1 node"
         lines.append(f"{nodes} at a time in pool {c.pool} ({c.setting}: {origin})")
-        if len(c.zones) > 1:
-            zones = abbreviate([single_line(zone) or "no zone" for zone in c.zones], 5)
-            lines.append(f"one zone at a time in pool {c.pool}: {zones}")
+    if zones := dict.fromkeys(z for c in plan.concurrency if len(c.zones) > 1 for z in c.zones):
+        names = [single_line(zone) or "no zone" for zone in zones]
+        lines.append(f"one zone at a time: {abbreviate(names, 5)}")
     slots = [s.slot for s in plan.steps if s.slot]
     if slots:
         lines.append("ramps up (1, 2, 4, ...) within the spare capacity and PodDisruptionBudgets")

@@ -93,7 +93,7 @@ def _record_limit(draft: Draft, nodes: Sequence[Node], setting: LimitSetting) ->
     size = sum(draft.state.pool_of(n) == pool for n in draft.state.nodes)
     value = draft.config.policy.limits.for_pool(pool, setting)
     limit = resolve_node_count(value, size)
-    zones = tuple(dict.fromkeys(n.zone for n in nodes))
+    zones = tuple(dict.fromkeys(n.zone for n in nodes)) if any(n.zone for n in nodes) else ()
     concurrency = PoolConcurrency(
         pool=pool, size=size, setting=setting, value=str(value), limit=limit, zones=zones
     )

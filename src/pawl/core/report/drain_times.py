@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from pawl.core.model.durations import format_duration
 from pawl.core.model.events import AnyEvent, decode_evidence
 from pawl.core.model.plural import counted
 
@@ -40,7 +41,7 @@ def summarize_drains(drains: Iterable[DrainTimes]) -> str:
     return (
         f"{counted(len(rows), 'node', 'were')} drained of "
         f"{counted(sum(r.moved for r in rows), 'pod')} "
-        f"in {seconds:.0f} s. "
+        f"in {format_duration(seconds)} of total drain time. "
         f"At most {counted(max(r.peak for r in rows), 'pod', 'were')} starting at once "
         f"(limit: {rows[0].cap})."
     )

@@ -162,7 +162,9 @@ def _sample(tracks: Sequence[Track]) -> list[Track]:
         hosts = sorted((t for t in tracks if t.component == component), key=lambda t: t.host)
         if len(hosts) > MAX_SIMILAR_ROWS:
             hosts.sort(key=lambda t: t.changes[-1].at)
-        shown += hosts[:: math.ceil(len(hosts) / MAX_SIMILAR_ROWS)]
+            last = MAX_SIMILAR_ROWS - 1
+            hosts = [hosts[i * (len(hosts) - 1) // last] for i in range(MAX_SIMILAR_ROWS)]
+        shown += hosts
     return shown
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from statistics import median
 from typing import NamedTuple, TypeVar
@@ -13,12 +13,13 @@ from pawl.core.model.plural import abbreviate, counted
 from pawl.core.report import rehearsal
 from pawl.core.report.incidents import Incident
 from pawl.core.report.report import Report, StepRow
+from pawl.core.report.temporary_changes import TemporaryChangeRow
 
 T = TypeVar("T")
 Row = tuple[str, ...]
-MAX_SIMILAR_ROWS = 20
-"""If a table has more similar rows than this, it shows one summary row instead. The JSON report
-always contains every row."""
+MAX_ROWS, MAX_SIMILAR_ROWS = 100, 20
+"""A table with more than `MAX_ROWS` rows shows one summary row in place of more than
+`MAX_SIMILAR_ROWS` similar rows. The JSON report always contains every row."""
 SAMPLES_PER_PROBE = 5
 """Number of failed or slow requests to list for each probe. The JSON report contains more."""
 RESULT_LABELS = {True: "ok", False: "MISSED", None: "inconclusive"}
@@ -64,19 +65,25 @@ def _state(step: StepRow, report: Report) -> str:
     return step.state
 
 
-def group_similar(items: Iterable[T], key: Callable[[T], Hashable]) -> list[list[T]]:
-    """Return the items in their order, each in a list of its own, except that more than
-    `MAX_SIMILAR_ROWS` items with the same key share one list at the position of the first."""
+def group_similar(items: Sequence[T], key: Callable[[T], Hashable]) -> list[list[T]]:
+    """Return the items for each row of a table, in their order. Items with the same key are
+    similar, and their summary row takes the position of the first."""
     groups: dict[Hashable, list[tuple[int, T]]] = {}
     for position, item in enumerate(items):
         groups.setdefault(key(item), []).append((position, item))
     rows: dict[int, list[T]] = {}
     for group in groups.values():
-        if len(group) > MAX_SIMILAR_ROWS:
+        if len(items) > MAX_ROWS and len(group) > MAX_SIMILAR_ROWS:
             rows[group[0][0]] = [item for _, item in group]
         else:
             rows |= {position: [item] for position, item in group}
     return [rows[position] for position in sorted(rows)]
+
+
+def _change_key(change: TemporaryChangeRow) -> Hashable:
+    """Return the key that similar temporary changes share. An unreverted change is unique."""
+    component = change.target.partition("/")[2] if change.kind == "stop" else ""
+    return (change.kind, component, change.by) if change.by else change
 
 
 def _step_row(steps: Sequence[StepRow], report: Report) -> Row:
@@ -116,7 +123,7 @@ def tables(report: Report) -> list[Table]:
     }
     steps = group_similar(report.steps, lambda s: s.id if s.id in eventful else (s.kind, s.state))
     inventory = group_similar(report.inventory, lambda i: (i.kind, i.before, i.after))
-    changes = group_similar(report.temporary_changes, lambda x: (x.kind, x.by))
+    changes = group_similar(report.temporary_changes, _change_key)
     all_tables = [
         Table(
             "Indicators",

@@ -58,8 +58,10 @@ def drains(made: Plan) -> list[Step]:
 
 @pytest.mark.parametrize(("size", "limit"), [(3, 1), (19, 1), (20, 2), (59, 5)])
 @pytest.mark.parametrize("target", [IN_PLACE, REPLACE], ids=["in-place", "replace"])
-def test_default_limit_is_a_tenth_of_the_pool(size: int, limit: int, target: Target) -> None:
-    made = make_plan(workers(size), target=target)
+def test_ten_percent_is_rounded_down_to_at_least_one_node(
+    size: int, limit: int, target: Target
+) -> None:
+    made = make_plan(workers(size), LimitConfig(max_surge="10%"), target)
     assert [(c.size, c.limit) for c in made.concurrency] == [(size, limit)]
     assert {s.slot.limit if s.slot else 1 for s in drains(made)[1:]} == {limit}
 
@@ -73,7 +75,7 @@ def test_pool_limit_overrides_the_general_limit() -> None:
 def test_control_plane_nodes_ignore_the_limits() -> None:
     state = cluster(control_plane_nodes=True, kubernetes="1.37.0", kubelet="1.36.0")
     made = make_plan(state, LimitConfig(max_unavailable="100%"))
-    assert [s.slot for s in drains(made) if s.action.node.startswith("cp-")] == [None] * 3
+    assert [bool(s.slot) for s in drains(made) if s.action.node.startswith("cp-")] == [False] * 3
 
 
 def test_zone_of_an_interrupted_node_comes_first() -> None:
@@ -102,14 +104,19 @@ def test_plan_explains_its_concurrency() -> None:
     group = NodeGroup("shop/db", frozenset({"worker-4", "worker-7"}), 1)
     text = overview.text(make_plan(workers(30, ("b", "", "a")), groups=(group,)))
     assert "up to 3 nodes at a time in pool default (max_unavailable: 10% of 30 nodes)" in text
-    assert "one zone at a time in pool default: no zone, a, b" in text
+    assert "one zone at a time: no zone, a, b" in text
     assert "these workloads need: shop/db" in text
     assert "1 node at a time in pool default" in overview.text(make_plan(workers(3)))
 
 
+def test_replacement_needs_only_one_additional_machine_by_default() -> None:
+    assert [c.limit for c in make_plan(workers(30), target=REPLACE).concurrency] == [1]
+
+
 @pytest.mark.parametrize("target", [IN_PLACE, REPLACE], ids=["in-place", "replace"])
 def test_plan_text_does_not_grow_with_the_number_of_nodes(target: Target) -> None:
-    small, large = (make_plan(workers(n, "abc"), target=target) for n in (30, 120))
+    limits = LimitConfig(max_surge="10%")
+    small, large = (make_plan(workers(n, "abc"), limits, target) for n in (30, 120))
     for text in (overview.text, render.text):
         assert len(text(large).splitlines()) == len(text(small).splitlines())
 

@@ -42,7 +42,7 @@ def report_for(workers: int) -> Report:
 
 
 def test_report_does_not_grow_with_the_number_of_nodes() -> None:
-    small, large = report_for(40), report_for(120)
+    small, large = report_for(101), report_for(130)
     assert len(markdown.render(large).splitlines()) == len(markdown.render(small).splitlines())
     for element in ("<tr>", '<text class="l"'):
         assert html.render(large).count(element) == html.render(small).count(element) > 0
@@ -53,3 +53,9 @@ def test_summary_rows_keep_failed_steps_and_name_the_slowest() -> None:
     assert f"| {FAILED} | done after 1 failed attempt |" in text
     assert "| upgrade-node ×39 | done |" in text
     assert f"Slowest: {SLOW} (50 s)" in text
+
+
+def test_report_of_a_small_cluster_lists_every_step() -> None:
+    report = report_for(23)
+    text = markdown.render(report)
+    assert [s.id for s in report.steps if f"| {s.id} |" not in text] == []
