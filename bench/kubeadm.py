@@ -190,16 +190,22 @@ def operations(journal_events: Sequence[AnyEvent], report: Report) -> list[tuple
     return sorted(steps + effects)
 
 
-def soak_only_seconds(report: Report) -> float:
-    """Return the seconds during which soaks were the only running steps. Work that overlaps a soak
-    would still take time without that soak, so it is not subtracted from the duration."""
+def working_seconds(report: Report) -> float:
+    """Return the upgrade's duration, without the time in which soaks were the only running steps.
+
+    The report of the documented procedure also covers the measurements after its last command,
+    which do not count.
+    """
+    if not report.plan:
+        return sum(s.seconds or 0.0 for s in report.steps if s.kind == "command")
     spans = [(s.start, s.start + s.seconds, s.kind) for s in report.steps if s.start and s.seconds]
     times = sorted({at for start, end, _ in spans for at in (start, end)})
-    return sum(
+    soaking = sum(
         later - at
         for at, later in pairwise(times)
         if {kind for start, end, kind in spans if start <= at < end} == {"soak"}
     )
+    return report.end - report.start - soaking
 
 
 def metrics_of(path: Path, report: Report) -> dict[str, Any]:
@@ -243,7 +249,7 @@ def metrics_of(path: Path, report: Report) -> dict[str, Any]:
         "requests to `web` failed": probes["service web"].failed,
         "total duration (s)": round(report.end - report.start),
         "soak time (s)": round(soaks),
-        WORKING_TIME: round(report.end - report.start - soak_only_seconds(report)),
+        WORKING_TIME: round(working_seconds(report)),
         **{
             f"restarts on each control plane: {n}": max(counts)
             for n, counts in restart_counts.items()
@@ -309,7 +315,13 @@ def tables(results: list[dict[str, Any]]) -> str:
         }
         if medians.keys() >= {"prepared", "manual"}:
             ratio = medians["prepared"] / medians["manual"]
-            parts.append(f"\nAfter --prepare, excluding soaks, relative to manual: {ratio:.2f}x")
+            failed = sum(
+                f[name] for f in by_method["prepared"] for name in TARGETS if " failed" in name
+            )
+            parts.append(
+                f"\nAfter --prepare, excluding soaks, relative to manual: {ratio:.2f}x, with "
+                f"{failed} failed requests (target: 1.00x or less, and none)"
+            )
         for method, found in by_method.items():
             parts += [
                 f"\n{method}:\n\n{_slow_requests.table(f['slow requests'])}"

@@ -10,6 +10,7 @@ from pawl.core.adapters.hosts.api_workers import api_workers, identity_mismatch
 from pawl.core.adapters.kube.reader import hosts_of
 from pawl.core.drain.inventory.api_objects import NodePart
 from pawl.core.model.facts.cluster import ClusterState, Host, Installed, Node
+from pawl.core.model.findings import Severity
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import LayoutConfig
@@ -77,8 +78,9 @@ def test_alias_of_a_node_cannot_use_that_nodes_host() -> None:
 
 def impostors(state: ClusterState, settings: Config, node: Node) -> list[str]:
     state = replace(state, nodes=(*state.nodes, node))
-    findings = checks.run(checks.Facts(state=state, target=Target(), config=settings))
-    return [f.message for f in findings if f.code == "PAWL-N017"]
+    facts = checks.Facts(state=state, target=Target(kubernetes="1.37.0"), config=settings)
+    blockers = (f for f in checks.run(facts) if f.severity is Severity.BLOCKER)
+    return [f.message for f in blockers if f.code == "PAWL-N017"]
 
 
 @pytest.mark.parametrize("name", ["etcd-1", "cp-1"])

@@ -93,6 +93,15 @@ def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Pa
     assert "Nodes" in pawl(tmp_path, "plan", "--to", NEW)
 
 
+def test_prepare_changes_no_version_and_starts_no_run(sandbox: Path) -> None:
+    pawl(sandbox, "plan", "--to", NEW, "--out", "plan.json")
+    digest = json.loads((sandbox / "plan.json").read_text())["digest"]
+    pawl(sandbox, "approve", digest)
+    assert f"To upgrade, run `pawl run {digest[:12]}`." in pawl(sandbox, "run", "--prepare")
+    assert versions(sandbox) == ({OLD}, {OLD})
+    assert "no run yet" in pawl(sandbox, "runs")
+
+
 def test_crash_scenario_resumes_the_killed_run(tmp_path: Path) -> None:
     before, _, after = demo(tmp_path, "crash").partition("\nKilled\n")
     assert "$ pawl run" not in before

@@ -22,7 +22,7 @@ from pawl.core.model.facts.cluster import (
     Unread,
 )
 from pawl.core.model.plan import Target
-from pawl.core.model.version import Version
+from pawl.core.model.version import Version, has_reached
 from pawl.core.preflight.drift import is_about_host
 
 _ORDERLY = ("down", "starting", "stopping")
@@ -48,11 +48,10 @@ def _is_mid_restart(host: str, component: str, state: ClusterState) -> bool:
     """Return whether pawl has stopped the component, or the component is starting after a switch
     from an older version."""
     found = _live_component(host, component, state)
-    if found.state == "starting" and found.selected_version:
-        selected = Version.parse(found.selected_version)
-        if any(Version.parse(v) < selected for v in found.staged):
-            return True
-    return found.stopped_by_pawl and found.state in _ORDERLY
+    is_switched = any(has_reached(v, "", found.selected_version) is False for v in found.staged)
+    return (found.stopped_by_pawl and found.state in _ORDERLY) or (
+        is_switched and found.state == "starting"
+    )
 
 
 def _is_mid_upgrade(m: EtcdMember, state: ClusterState, target: str) -> bool:

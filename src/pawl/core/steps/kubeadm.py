@@ -49,7 +49,7 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
         ):
             static_pods[step.host] += step.installs(ctx.state)
     limit = anyio.Semaphore(PARALLEL_HOSTS)
-    unreachable: list[str] = []
+    skipped = {worker.host for worker in ctx.exclusion().unavailable} & images.keys()
 
     async def stage(host: str) -> None:
         async with limit:
@@ -59,15 +59,15 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
             except Unreachable:
                 if ctx.state.api_server(host) is not None:
                     raise
-                unreachable.append(host)  # If the worker returns, its kubelet pulls the images.
+                skipped.add(host)  # If the worker returns, its kubelet pulls the images.
             for place in static_pods[host]:
                 await staging.stage(ctx, place)
 
-    hosts = sorted({*images, *static_pods})
-    await gather(stage, hosts)
-    staged = counted(len(hosts) - len(unreachable), "host")
-    skipped = f" Skipped as unreachable: {abbreviate(sorted(unreachable))}." if unreachable else ""
-    return f"the images for Kubernetes {action.target} are on {staged}.{skipped}"
+    hosts = {*images, *static_pods}
+    await gather(stage, sorted(hosts - skipped))
+    staged = counted(len(hosts - skipped), "host")
+    note = f" Skipped as unavailable: {abbreviate(sorted(skipped))}." if skipped else ""
+    return f"the images for Kubernetes {action.target} are on {staged}.{note}"
 
 
 @performs(UpdateKubeadmConfig)

@@ -207,6 +207,7 @@ def impostors(facts: Facts) -> Iterator[Finding]:
             f"matches the host {host.name}, but that host {reason}.",
             "Find out which machine registered the node. Then delete the node, or correct the "
             "host's `name`, `node` and `roles` in pawl.yaml.",
+            warn=not facts.drains_nodes,
         )
 
 
