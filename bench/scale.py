@@ -7,7 +7,7 @@ run      The engine's CPU time per node in a simulated upgrade of 100 and 1,000 
 memory   The peak memory to plan an upgrade and its drains, for 1,000 nodes and 30,000 pods.
 ssh      The duration of `pawl status` with 20 and 200 hosts on one real sshd. This requires root.
 
-Each size is measured in a new process. The exit code is 1 if a target is missed.
+Each measurement runs in a new process. The exit code is 1 if a target is missed.
 """
 
 from __future__ import annotations
@@ -172,8 +172,8 @@ def measure_run(workers: int, args: argparse.Namespace) -> Result:
         return cluster.world.now - started
 
     duration = run_virtual(run())
-    for (owner, function), seconds in sampler.functions.most_common() if args.profile else ():
-        if seconds > 0.02 * sampler.seconds[owner]:
+    for (owner, function), seconds in sorted(sampler.functions.items(), key=lambda item: -item[1]):
+        if args.profile and seconds > 0.02 * sampler.seconds[owner]:
             print(f"{owner:9} {1000 * seconds / workers:7.1f} ms/node  {function}", file=sys.stderr)
     return {
         "engine_cpu_ms_per_node": 1000 * sampler.seconds["engine"] / workers,
@@ -260,26 +260,28 @@ def measure_memory(nodes: int, args: argparse.Namespace) -> Result:
         return asyncio.run(work(KubeClient(kubeconfig_of(Path(name), url), url, 300.0)))
 
 
-def _peak_mib(who: int = resource.RUSAGE_SELF) -> float:
-    return resource.getrusage(who).ru_maxrss / 1024
+def _peak_mib() -> float:
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
 
 
 # -- pawl status over SSH --------------------------------------------------------------------------
 
 
 def measure_ssh(count: int, args: argparse.Namespace) -> Result:
-    """Return the median duration and CPU time of `pawl status`, including the start of Python.
+    """Compare `pawl status` for `count` hosts with a tenth as many. The two sizes alternate, and
+    the results are medians that include the start of Python.
 
     Each host is a loopback address of one sshd, in a network namespace that has no other interface.
     The hosts run no components. The ports of etcd and the API server refuse connections.
     """
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     addresses = [f"127.0.{1 + i // 250}.{1 + i % 250}" for i in range(count)]
+    runs: dict[int, list[Result]] = {count // 10: [], count: []}
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         with sshd(directory, ("0.0.0.0",), more="MaxStartups 1000\n") as ssh:
             known = Path(ssh.known_hosts)
-            known.write_text("".join(known.read_text().replace("0.0.0.0", a) for a in addresses))
+            line = known.read_text()
             crt, key = map(str, certificate(directory))
             url = "https://127.0.0.1:6443"
             hosts = [
@@ -289,15 +291,23 @@ def measure_ssh(count: int, args: argparse.Namespace) -> Result:
             hosts[0]["roles"] = ["control-plane", "etcd"]
             config = {
                 "cluster": "bench",
-                "hosts": hosts,
                 "ssh": {"port": ssh.port, "key": ssh.key, "known_hosts": ssh.known_hosts},
                 "etcd": {"ca": crt, "cert": crt, "key": key},
                 "api": {"endpoint": url, "kubeconfig": str(kubeconfig_of(directory, url))},
             }
             (directory / "kubeconfig").chmod(0o600)
-            (directory / "pawl.yaml").write_text(yaml.safe_dump(config))
-            runs = [_time_status(directory, count) for _ in range(3)]
-    return {key: statistics.median(run[key] for run in runs) for key in runs[0]}
+            for size in [*runs] * REPEATS:
+                known.write_text("".join(line.replace("0.0.0.0", a) for a in addresses[:size]))
+                settings = yaml.safe_dump(config | {"hosts": hosts[:size]})
+                (directory / "pawl.yaml").write_text(settings)
+                runs[size].append(_time_status(directory, size))
+                print(f"{size} hosts: {runs[size][-1]}", file=sys.stderr, flush=True)
+    medians = {
+        f"{key}_{size}": statistics.median(run[key] for run in results)
+        for size, results in runs.items()
+        for key in results[0]
+    }
+    return {"ratio": medians[f"seconds_{count}"] / medians[f"seconds_{count // 10}"], **medians}
 
 
 def _time_status(directory: Path, count: int) -> Result:
@@ -311,7 +321,6 @@ def _time_status(directory: Path, count: int) -> Result:
     return {
         "seconds": seconds,
         "cpu_seconds": after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime,
-        "peak_mib": _peak_mib(resource.RUSAGE_CHILDREN),
     }
 
 
@@ -322,7 +331,7 @@ ROWS: dict[str, Row] = {
     "plan": (measure_plan, (250, 1000), 5.0),
     "run": (measure_run, (100, 1000), 2.0),
     "memory": (measure_memory, (1000,), 1024.0),
-    "ssh": (measure_ssh, (20, 200), 10.0),
+    "ssh": (measure_ssh, (200,), 10.0),
 }
 """The function, sizes and target of each row. The target applies to the first value of the result,
 or to its ratio if there are two sizes."""
