@@ -42,8 +42,7 @@ from pawl.core.adapters.kube import ApiKube, KubeClient, KubeReader
 from pawl.core.adapters.kube.workloads import ApiWorkloads
 from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.drain.planning.forecast import forecast_drains
-from pawl.core.drain.planning.planner import plan_pod_moves
-from pawl.core.drain.planning.scenario import Scenario
+from pawl.core.drain.planning.planner import DrainPlanner
 from pawl.core.drain.state.shared_state import DrainState
 from pawl.core.drain.state.watch_cache import WatchCache
 from pawl.core.engine.checksums import collect_checksums
@@ -245,15 +244,18 @@ def measure_memory(nodes: int, args: argparse.Namespace) -> Result:
             started = time.process_time()
             facts = await workloads.read()
             draining = tuple(n.name for n in facts.nodes[::10])
-            plan_pod_moves(facts, Scenario(old=draining, new=(), surge=1))
-            drain_planning = time.process_time() - started
+            drain_planner = DrainPlanner(facts, draining, pace=plan.pace, eviction_timeout=900.0)
+            analyzed = time.process_time()
+            move_plans = [drain_planner.plan(node) for node in draining]
+            per_drain = (time.process_time() - analyzed) / len(move_plans)
             group.cancel_scope.cancel()
         await client.aclose()
         return {
             "peak_mib": _peak_mib(),
             "peak_mib_after_planning": after_planning,
             "pods": min(len(facts.pods), len(drains.cache.pods)),
-            "drain_planning_cpu_seconds": drain_planning,
+            "shared_analysis_cpu_seconds": analyzed - started,
+            "cpu_seconds_per_drain_plan": per_drain,
         }
 
     with tempfile.TemporaryDirectory() as name, api_server(Path(name), nodes) as url:

@@ -6,6 +6,7 @@ from collections import Counter, defaultdict
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from pawl.core.drain.inventory.dependency_graph import Edge, Evidence
 from pawl.core.drain.inventory.facts import (
@@ -24,9 +25,9 @@ from pawl.core.drain.inventory.facts import (
     Workloads,
 )
 from pawl.core.drain.planning.move_plan import MovePlan
-from pawl.core.drain.planning.planner import plan_pod_moves
+from pawl.core.drain.planning.planner import DrainPlanner, plan_pod_moves
 from pawl.core.drain.planning.predicted_times import PULL_SECONDS
-from pawl.core.drain.planning.scenario import replace_all
+from pawl.core.drain.planning.scenario import Scenario, replace_all
 from pawl.core.drain.planning.schedule import MoveBatch, schedule
 from pawl.core.drain.planning.scheduler.placement import SchedulerSimulation, Unschedulable
 from pawl.core.drain.planning.workload_order import order_workloads
@@ -316,6 +317,20 @@ def assert_each_pod_starts_once(facts: Workloads, made: MovePlan) -> None:
     for m in made.moves:
         assert m.source in old
         assert m.target not in old
+
+
+@settings(max_examples=60, deadline=None)
+@given(clusters(), st.integers(1, 3))
+def test_concurrent_drains_get_the_same_plans_as_separate_drains(
+    facts: Workloads, count: int
+) -> None:
+    names = [n.name for n in facts.nodes[:count]]
+    cordoned = tuple(replace(n, unschedulable=n.name in names) for n in facts.nodes)
+    facts = replace(facts, nodes=cordoned)
+    planner = DrainPlanner(facts, [*names, "deleted"], pace=Pace(), eviction_timeout=900.0)
+    for name in names:
+        assert planner.plan(name) == plan_pod_moves(facts, Scenario(old=(name,), new=()))
+    assert not planner.plan("deleted").moves
 
 
 @settings(max_examples=80, deadline=None)

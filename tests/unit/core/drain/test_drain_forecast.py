@@ -38,6 +38,7 @@ from pawl.core.model.facts.workloads import DisruptionBudget, Workload
 from pawl.core.model.findings import Severity
 from pawl.core.model.plan import Target
 from pawl.core.model.planned_change import PlannedChange
+from pawl.core.model.settings.pace import Pace
 from pawl.core.planning.planner import plan
 from pawl.core.preflight import checks
 from pawl.core.preflight.plan_evidence import PlanEvidence
@@ -230,6 +231,14 @@ def test_pod_without_another_eligible_node_is_evicted_without_surge(others: str)
         given = replace(given, nodes=(open_one, *closed))
     (web,) = planner.plan_pod_moves(given, Scenario(old=("worker-1",), new=())).workloads
     assert web.method == "evict"
+
+
+def test_workload_surges_from_one_node_although_it_cannot_from_a_concurrent_one() -> None:
+    given = facts()
+    large = replace(given.pods[0], shape=PodShape(cpu=8000))
+    given = replace(given, pods=(large, *given.pods[1:]))
+    drains = planner.DrainPlanner(given, NODES[:2], pace=Pace(), eviction_timeout=900.0)
+    assert [drains.plan(node).workloads[0].method for node in NODES[:2]] == ["evict", "surge"]
 
 
 def test_long_grace_period_is_only_a_warning() -> None:

@@ -2,7 +2,7 @@
 replacement pod before the old pod is evicted).
 
 The workloads are read after the node is cordoned, and passed to the same planner that `pawl
-workloads` uses. Drains that begin together share that work.
+workloads` uses. Drains that begin together share the read, but each has its own plan.
 
 A surge removes a label from the pod, so pawl must know every object that selects by that label. If
 a resource list cannot be read, pods are therefore evicted in no particular order and without
@@ -21,8 +21,7 @@ from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.inventory.owners import HASH, top_level_owner
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.obstacles import Resolution
-from pawl.core.drain.planning.planner import plan_pod_moves
-from pawl.core.drain.planning.scenario import Scenario
+from pawl.core.drain.planning.planner import DrainPlanner
 from pawl.core.drain.planning.schedule import MoveBatch, dependency_levels
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import PawlError
@@ -109,18 +108,18 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
     If the workloads cannot be read, log the reason and evict all pods without ordering.
     """
     try:
-        facts, move_plan = await ctx.drains.planning.call(partial(_plan_drains, ctx), node)
+        facts, planner = await ctx.drains.planning.call(partial(_read_workloads, ctx), node)
     except PawlError as error:
         ctx.waiting(f"cannot determine the eviction order for {node}: {error}")
         return DrainOrder({})
-    if move_plan is None:
+    if planner is None:
         ctx.waiting(
             f"evicting the pods on {node} without ordering or surging: "
             f"{facts.gaps[0].source} could not be read ({facts.gaps[0].why})"
         )
         return DrainOrder({})
-    waves = zip(move_plan.waves, move_plan.jobs, strict=True)
-    jobs = [job for wave, wave_jobs in waves if node in wave.old for job in wave_jobs]
+    move_plan = planner.plan(node)
+    jobs = [job for wave in move_plan.jobs for job in wave]
     incomplete_namespaces = set(facts.unread_in.values())
     broken = _already_broken(move_plan, ctx.plan, ctx.unhealthy_before())
     return DrainOrder(
@@ -128,17 +127,17 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
     )
 
 
-async def _plan_drains(ctx: Context, nodes: Sequence[str]) -> tuple[Workloads, MovePlan | None]:
-    """Read the workloads, and plan the drain of each node as a separate wave. There is no plan if
-    a resource list could not be read."""
+async def _read_workloads(
+    ctx: Context, nodes: Sequence[str]
+) -> tuple[Workloads, DrainPlanner | None]:
+    """Return the workloads, and a planner for the drains of these nodes. There is no planner if a
+    resource list could not be read."""
     facts = await ctx.workloads()
     if facts.gaps:
         return facts, None
     ctx.drains.cap(facts)
-    existing = {n.name for n in facts.nodes}
-    scenario = Scenario(old=tuple(n for n in nodes if n in existing), new=(), surge=1)
     pace, timeout = ctx.plan.pace, ctx.timeouts.eviction
-    return facts, plan_pod_moves(facts, scenario, pace=pace, eviction_timeout=timeout)
+    return facts, DrainPlanner(facts, nodes, pace=pace, eviction_timeout=timeout)
 
 
 def _already_broken(move_plan: MovePlan, approved: Plan, at_preflight: Collection[str]) -> set[str]:

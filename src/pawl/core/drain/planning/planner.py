@@ -6,8 +6,11 @@ are replaced at a time, pods move in waves, and the dependency order applies wit
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
+from msgspec.structs import replace
+
+from pawl.core.drain.inventory.constraints import MoveConstraints
 from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.inventory.webhooks import DEADLOCK, DEADLOCK_REMEDY, blocks_own_backend
 from pawl.core.drain.planning.in_place import node_bound_obstacles
@@ -16,7 +19,12 @@ from pawl.core.drain.planning.move_plan import MovePlan
 from pawl.core.drain.planning.obstacles import DEGRADED_REMEDY, Obstacle, obstacle_sort_key
 from pawl.core.drain.planning.predicted_times import predict_move_times
 from pawl.core.drain.planning.scenario import Scenario
-from pawl.core.drain.planning.scheduler.place_pods import place_pods
+from pawl.core.drain.planning.scheduler.place_pods import (
+    place_pods,
+    revert_placements,
+    simulate_cluster,
+)
+from pawl.core.drain.planning.scheduler.placement import SchedulerSimulation
 from pawl.core.drain.planning.scope import MoveScope
 from pawl.core.drain.planning.timetable import Timetable
 from pawl.core.drain.planning.workload_summary import summarize_workload
@@ -39,9 +47,53 @@ def plan_pod_moves(
         pace: Concurrency limits. None selects the defaults.
         eviction_timeout: Seconds that a drain waits for one pod (policy.timeouts.eviction).
     """
-    pace = pace or Pace()
     scope = MoveScope(facts, scenario)
     constraints = scope.constraints(eviction_timeout)
+    sim = simulate_cluster(scope, constraints)
+    return _plan(scope, scope.positions, constraints, sim, pace or Pace())
+
+
+class DrainPlanner:
+    """Plans the drains of several cordoned nodes independently of each other, but analyzes the
+    cluster only once. The arguments are those of `plan_pod_moves`.
+
+    One plan for all the nodes would choose one method per workload. A workload would then be
+    evicted from every node if it could not surge from one of them.
+    """
+
+    def __init__(
+        self, facts: Workloads, nodes: Collection[str], *, pace: Pace, eviction_timeout: float
+    ) -> None:
+        old = tuple(n.name for n in facts.nodes if n.name in nodes)
+        self._scope = scope = MoveScope(facts, Scenario(old=old, new=(), surge=1))
+        self._constraints, self._pace = scope.constraints(eviction_timeout), pace
+        self._sim = simulate_cluster(scope, self._constraints)
+        self._unmoved = _plan(
+            scope.restricted_to(None), scope.positions, self._constraints, self._sim, pace
+        )
+
+    def plan(self, node: str) -> MovePlan:
+        """Return the plan for draining one of the nodes, without replacing it."""
+        scope, unmoved = self._scope.restricted_to(node), self._unmoved
+        plan = _plan(scope, list(scope.moving), self._constraints, self._sim, self._pace)
+        revert_placements(scope, {m.pod for m in plan.moves}, self._sim)
+        moved = {w.key: w for w in plan.workloads}
+        others = (o for o in unmoved.obstacles if o.workload and o.workload not in moved)
+        return replace(
+            plan,
+            workloads=tuple(moved.get(w.key, w) for w in unmoved.workloads),
+            obstacles=tuple(sorted((*plan.obstacles, *others), key=obstacle_sort_key)),
+        )
+
+
+def _plan(
+    scope: MoveScope,
+    workloads: Iterable[str],
+    constraints: MoveConstraints,
+    sim: SchedulerSimulation,
+    pace: Pace,
+) -> MovePlan:
+    """Return a plan that lists the given workloads, which must include all that move."""
 
     def choose(key: str, no_place: str = "") -> MethodChoice:
         moving = scope.moving[key]
@@ -51,8 +103,8 @@ def plan_pod_moves(
             scope.controllers[key], moving, all_pods, constraints, no_place, single_wave=together
         )
 
-    decisions = {key: choose(key) for key in scope.positions}
-    placements = place_pods(scope, decisions, constraints)
+    decisions = {key: choose(key) for key in workloads}
+    placements = place_pods(scope, decisions, sim)
     for key, why in placements.cannot_surge.items():
         decisions[key] = choose(key, f"A surge pod cannot be scheduled: {why}")
     times = {}
@@ -64,12 +116,15 @@ def plan_pod_moves(
     timetable = Timetable(scope, decisions, placements.nodes, times, pace)
     timetable.plan()
     obstacles = [o for d in decisions.values() for o in d.obstacles]
-    if scenario.in_place:
+    if scope.scenario.in_place:
         obstacles += node_bound_obstacles(scope, decisions, constraints)
     else:
         obstacles += placements.obstacles
     obstacles += _webhook_deadlocks(scope, decisions)
-    obstacles += [*_degraded(scope), *_unknown_dependencies(scope.graph.annotation_errors)]
+    obstacles += [
+        *_degraded(scope, decisions),
+        *_unknown_dependencies(scope.graph.annotation_errors),
+    ]
     return MovePlan(
         workloads=tuple(
             summarize_workload(scope, d, constraints, times[k]) for k, d in decisions.items()
@@ -111,12 +166,13 @@ def _webhook_deadlocks(
             )
 
 
-def _degraded(scope: MoveScope) -> Iterable[Obstacle]:
+def _degraded(scope: MoveScope, workloads: Iterable[str]) -> Iterable[Obstacle]:
     """Yield a warning for each workload that has pods that are not Ready.
 
     The pods of a Job need not be Ready, so a Job counts only if none of its pods can run.
     """
-    for key, pods in scope.all_pods.items():
+    for key in workloads:
+        pods = scope.all_pods[key]
         unready = [p for p in pods if not p.ready and not p.terminating]
         kind = scope.controllers[key].kind
         if not unready or kind == "Pod" or (kind == "Job" and not all(p.waiting for p in pods)):

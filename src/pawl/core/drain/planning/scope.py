@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable
+from copy import copy
 from typing import Protocol, TypeVar
 
 from pawl.core.drain.inventory import dependency_graph, pdb_analysis
@@ -78,6 +79,18 @@ class MoveScope:
             and not n.unschedulable
         ]
         """The nodes that are schedulable from the start and are not drained."""
+
+    def restricted_to(self, node: str | None) -> MoveScope:
+        """Return a copy in which only the pods on `node` move. The other nodes to drain stay
+        cordoned. `node` must be alone in its wave; if it is in no wave, no pod moves."""
+        part = copy(self)
+        old = tuple(self.wave_of.keys() & {node})
+        part.scenario, part.wave_of = Scenario(old=old, new=()), dict.fromkeys(old, 0)
+        part.waves = [self.waves[self.wave_of[name]] for name in old]
+        part.moving = defaultdict(list)
+        for key in (key for wave in part.waves for key in wave):
+            part.moving[key] = [p for p in self.moving[key] if p.node == node]
+        return part
 
     def constraints(self, eviction_timeout: float) -> MoveConstraints:
         """Return the cluster objects that constrain pod moves.

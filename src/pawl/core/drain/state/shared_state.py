@@ -11,7 +11,7 @@ from anyio.abc import TaskGroup
 
 from pawl.core.drain.inventory.collector import STATIC
 from pawl.core.drain.inventory.facts import Workloads
-from pawl.core.drain.planning.move_plan import MovePlan
+from pawl.core.drain.planning.planner import DrainPlanner
 from pawl.core.drain.planning.throttle import Throttle
 from pawl.core.drain.state.invariants import DrainInvariants
 from pawl.core.drain.state.watch_cache import WatchCache
@@ -63,8 +63,8 @@ class DrainState:
             recovery_seconds=recovery_seconds,
         )
         self.throttle = Throttle(self.pace.min_starts)
-        self.planning: SharedCall[tuple[Workloads, MovePlan | None]] = SharedCall()
-        """Reads the workloads and plans pod moves, which takes seconds in a large cluster."""
+        self.planning: SharedCall[tuple[Workloads, DrainPlanner | None]] = SharedCall()
+        """Reads and analyzes the workloads, which takes seconds in a large cluster."""
         self.in_use: Counter[str] = Counter()
         """Maps each workload or PDB that pawl has temporarily changed to the number of drains that
         need the change."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
 from msgspec import structs
@@ -30,10 +30,10 @@ class Placements:
 
 
 def place_pods(
-    scope: MoveScope, decisions: Mapping[str, MethodChoice], constraints: MoveConstraints
+    scope: MoveScope, decisions: Mapping[str, MethodChoice], sim: SchedulerSimulation
 ) -> Placements:
     """Simulate the placement of each replacement pod, and report the workloads that do not fit."""
-    scenario, sim, placements = scope.scenario, _simulation(scope, constraints), Placements()
+    scenario, placements = scope.scenario, Placements()
     unschedulable: dict[str, tuple[str, int]] = {}
     for (a, b), wave in zip(scenario.waves(), scope.waves, strict=True):
         for n in scenario.new[a:b]:
@@ -60,14 +60,26 @@ def place_pods(
                     continue
                 if surge_problem:
                     placements.cannot_surge[key] = surge_problem
-        for name in scenario.old[a:b]:
-            sim.remove_node(name)
+        if b < len(scenario.old):
+            for name in scenario.old[a:b]:
+                sim.remove_node(name)
     sim.check()
     placements.obstacles = [
         _unschedulable_obstacle(key, why, count, serving=any(p.ready for p in scope.moving[key]))
         for key, (why, count) in unschedulable.items()
     ]
     return placements
+
+
+def revert_placements(scope: MoveScope, placed: Collection[str], sim: SchedulerSimulation) -> None:
+    """Undo `place_pods` for a scope with a single wave. `placed` has the keys of the moved pods."""
+    for pod in (p for pods in scope.moving.values() for p in pods if p.key in placed):
+        sim.remove(_replacement_key(pod))
+        sim.count(pod.key, pod, pod.node)
+
+
+def _replacement_key(pod: Pod) -> str:
+    return f"{pod.key}'"
 
 
 def _place(sim: SchedulerSimulation, pod: Pod, surge: bool) -> tuple[str, str]:
@@ -80,7 +92,7 @@ def _place(sim: SchedulerSimulation, pod: Pod, surge: bool) -> tuple[str, str]:
     Raises:
         Unschedulable: No node fits even after the old pod is removed. The old pod is then restored.
     """
-    replacement, surge_problem = f"{pod.key}'", ""
+    replacement, surge_problem = _replacement_key(pod), ""
     if surge:
         try:
             node = sim.place(replacement, pod)
@@ -109,7 +121,7 @@ def _unschedulable_obstacle(key: str, why: str, count: int, *, serving: bool) ->
     )
 
 
-def _simulation(scope: MoveScope, constraints: MoveConstraints) -> SchedulerSimulation:
+def simulate_cluster(scope: MoveScope, constraints: MoveConstraints) -> SchedulerSimulation:
     """Return a scheduler simulation of the current cluster, with the old nodes cordoned.
 
     A new node that does not exist yet is given its DaemonSet pods and the static pods of the node
