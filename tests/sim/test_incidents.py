@@ -168,7 +168,7 @@ async def test_report_of_a_kubeadm_upgrade_ends_with_the_remaining_tasks() -> No
     plan = plan_with_drain_forecast(cluster, FULL_UPGRADE)
     await run_plan(cluster, plan)
     tasks = markdown.render(report_of(cluster, plan)).rpartition("\n## ")[2]
-    assert tasks.startswith("What you still have to do")
+    assert tasks.startswith("Follow-up tasks")
     assert "package repository on each host at v1.37" in tasks
     assert "etcd snapshot" in tasks
 

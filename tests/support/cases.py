@@ -14,7 +14,7 @@ from support.paths import CASES
 
 ANSWER, AFTER = ".answer", ".after"
 
-_KEYS = ("run", "exit", "expect", "says", "says not", "open")
+_KEYS = ("run", "exit", "expect", "contains", "excludes", "open")
 _LINE = re.compile(rf"^# ({'|'.join(_KEYS)}): (.+?)\s*$", re.MULTILINE)
 
 

@@ -26,7 +26,7 @@ def render(state: ClusterState, limits: LimitConfig, seconds: float) -> list[Ren
     cluster, such as etcd or the nodes, that has data."""
     title = Text.assemble(
         (state.cluster, "bold"),
-        f" read in {seconds:.1f} s, ",
+        f": status collected in {seconds:.1f} s, ",
         "complete" if state.complete else ("incomplete", "bold red"),
     )
     parts: list[RenderableType] = [title]

@@ -4,7 +4,7 @@
 # expect: 13 warning addon-api-removed VolumeSnapshot nightly
 # expect: 17 warning addon-api-removed Policy default
 # expect: 21 warning addon-api-removed IngressRoute web
-# says: use cert-manager.io/v1
+# contains: use cert-manager.io/v1
 ---
 apiVersion: cert-manager.io/v1alpha2
 kind: Certificate

@@ -1,8 +1,8 @@
 # One value makes the two versions differ: no sample of the fields would hit it.
 # run: lint --kube-version 1.37 --fix CASE
 # exit: 2
-# says: v2beta1 takes it for spec.behavior
-# says: system:authenticated
+# contains: v2beta1 takes it for spec.behavior
+# contains: system:authenticated
 # expect: 13 blocker api-removed HorizontalPodAutoscaler web
 # expect: 20 blocker api-removed ClusterRoleBinding all
 # expect: 26 blocker api-removed PodDisruptionBudget none

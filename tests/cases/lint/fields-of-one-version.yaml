@@ -1,9 +1,9 @@
 # An API server drops the keys that a version does not have.
 # run: lint --kube-version 1.37 --fix CASE
 # exit: 2
-# says: subjects[].apiVersion was removed
-# says: spec.selector is empty
-# says: spec.behavior is ignored in autoscaling/v2beta1
+# contains: subjects[].apiVersion was removed
+# contains: spec.selector is empty
+# contains: spec.behavior is ignored in autoscaling/v2beta1
 # expect: 11 blocker api-removed ClusterRoleBinding ver
 # expect: 17 blocker api-removed PodDisruptionBudget typo
 # expect: 22 blocker api-removed HorizontalPodAutoscaler early

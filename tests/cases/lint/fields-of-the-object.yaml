@@ -1,5 +1,5 @@
 # Only what the object has, or lacks, is told.
-# says not: containerResource
+# excludes: containerResource
 # exit: 2
 # expect: 16 blocker api-removed Deployment web
 # expect: 27 blocker api-removed Deployment web2

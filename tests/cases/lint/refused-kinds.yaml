@@ -1,5 +1,5 @@
 # No API server can take these: a group without a dot holds no custom resources.
-# says not: custom resource
+# excludes: custom resource
 # exit: 2
 # expect: 14 blocker api-unknown Ingress a
 # expect: 18 blocker api-unknown Ingress b

@@ -1,6 +1,6 @@
 # Each resource counts by itself, and a star stands for what is served. The last four miss nothing.
 # exit: 1
-# says: silently stops calling it for these resources
+# contains: silently stops calling it for these resources
 # expect: 18 warning webhook-rule-removed ValidatingWebhookConfiguration beside
 # expect: 26 warning webhook-rule-removed ValidatingWebhookConfiguration in-one
 # expect: 34 warning webhook-rule-removed ValidatingWebhookConfiguration any-version

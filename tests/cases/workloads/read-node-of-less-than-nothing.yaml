@@ -3,7 +3,7 @@
 # expect: not read Node worker-2
 # expect: not read CSINode worker-1
 # expect: method web surge-restart
-# says: '-1' is a negative amount of memory
+# contains: '-1' is a negative amount of memory
 apiVersion: v1
 kind: Node
 metadata: {name: worker-1, labels: {kubernetes.io/hostname: worker-1}}

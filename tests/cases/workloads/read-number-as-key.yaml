@@ -2,7 +2,7 @@
 # keys count that a template takes (argocd-dex-server reads nothing of the address of redis).
 # exit: 0
 # expect: method dex surge
-# says not: ConfigMap params
+# excludes: ConfigMap params
 ---
 apiVersion: v1
 kind: ConfigMap

@@ -2,7 +2,7 @@
 # exit: 3
 # expect: not read Deployment shop/gpu
 # expect: method web surge
-# says: '${CPU}' is not a Kubernetes quantity
+# contains: '${CPU}' is not a Kubernetes quantity
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: gpu, namespace: shop}

@@ -17,8 +17,8 @@ KUBECTL = ("kubectl", "--kubeconfig=/etc/kubernetes/admin.conf")
 PROBES = {"etcd_writes_per_second": 15, "service_per_second": 1}
 """Prober rates that are reduced to save CPU. The API request rate is unchanged."""
 TEMPLATE_CHANGES = {
-    "1.34": r"creationTimestamp: null|ports:|- containerPort: \d+|name: probe-port|protocol: TCP"
-    r"|port: (\d+|probe-port)"
+    "1.34": r"creationTimestamp: null|ports:|name: probe-port|protocol: TCP"
+    r"|(- containerPort|port): (6443|10257|10259|probe-port)"
 }
 """The manifest lines that a kubeadm release writes differently from its predecessor. pawl keeps the
 existing manifests, so `kubeadm upgrade diff` reports these lines."""

@@ -92,9 +92,9 @@ def test_command_output_matches_expectations(
     assert sorted(w for w, must in read(document, name) if must or w in expected) == expected
     assert case.lines("exit") in ([], [str(code)])
     words = "\n".join(strings(document))
-    for text in case.lines("says"):
+    for text in case.lines("contains"):
         assert text in words
-    for text in case.lines("says not"):
+    for text in case.lines("excludes"):
         assert text not in words
     assert content(workdir if case.path.is_dir() else workdir / name) == content(case.after())
 

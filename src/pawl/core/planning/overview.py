@@ -59,7 +59,9 @@ def _key_facts(plan: Plan) -> list[tuple[str, str]]:
     if nodes := {s.action.node for s in plan.steps} - {""}:
         facts.append(("Drains", f"{counted(len(nodes), 'node')}, respecting PodDisruptionBudgets"))
     if plan.notes:
-        facts.append(("Release notes", f"{counted(len(plan.notes), 'urgent note')} checked"))
+        relevant = sum(note.verdict != "does not apply" for note in plan.notes)
+        checked = f"{counted(len(plan.notes), 'urgent note')} checked"
+        facts.append(("Release notes", f"{checked}; {relevant or 'none'} relevant to this cluster"))
     return facts
 
 

@@ -64,6 +64,6 @@ def render(report: Report, *, summary: bool = False) -> str:
             lines += [f"## {t.title}", "", *table(t)]
         lines += ["## Notes", "", *(f"- {markdown(n)}" for n in notes(report)), ""]
     if report.follow_ups:
-        lines += ["## What you still have to do", ""]
+        lines += ["## Follow-up tasks", ""]
         lines += [*(f"- [ ] {_with_commands(task)}" for task in report.follow_ups), ""]
     return "\n".join(lines)
