@@ -78,7 +78,7 @@ def test_tables_show_whether_the_observation_is_complete() -> None:
         console.print(Group(*status_tables.render(state, LimitConfig(), 0.5)))
         return console.file.getvalue()  # type: ignore[attr-defined,no-any-return]
 
-    assert "read in 0.5 s, complete" in text(GOOD)
+    assert "status collected in 0.5 s, complete" in text(GOOD)
     unread = (Unread(source="nodes", why="[red]odd[/] text"),)
     shown = text(msgspec.structs.replace(GOOD, unread=unread))
     assert "incomplete" in shown
