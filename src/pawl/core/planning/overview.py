@@ -60,7 +60,9 @@ def _key_facts(plan: Plan) -> list[tuple[str, str]]:
         facts.append(("Drains", f"{counted(len(nodes), 'node')}, respecting PodDisruptionBudgets"))
     facts += (("" if i else "Concurrency", line) for i, line in enumerate(render.concurrency(plan)))
     if plan.notes:
-        facts.append(("Release notes", f"{counted(len(plan.notes), 'urgent note')} checked"))
+        relevant = sum(note.verdict != "does not apply" for note in plan.notes)
+        checked = f"{counted(len(plan.notes), 'urgent note')} checked"
+        facts.append(("Release notes", f"{checked}; {relevant or 'none'} relevant to this cluster"))
     return facts
 
 
