@@ -7,11 +7,13 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.core.model.events import StepStarted, Waiting
+from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.ports.kube import Pod
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
+from pawl.simulator.world import World
 from support.sim.clusters import FAST_POLICY, prepare_node_replacement, prepare_node_upgrade
 from support.sim.harness import (
     RUN,
@@ -96,6 +98,20 @@ async def test_concurrency_stays_within_the_spare_capacity(cpu: int, peak: int) 
     assert max(map(len, await complete(cluster, plan_for(cluster)))) == peak
     waits = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
     assert any("spare capacity" in why for why in waits) == (peak < 4)
+
+
+@virtual
+async def test_concurrent_drains_move_one_replica_at_a_time_if_workloads_are_unreadable() -> None:
+    policy = replace(FAST_POLICY, limits=LimitConfig(max_unavailable=2))
+    cluster = zoned_cluster(4, "a", policy, [Deployment(namespace="shop", name="web", replicas=4)])
+    plan, pods = plan_for(cluster), cluster.world.pods
+
+    def make_unreadable(_: World) -> None:
+        pods.unread = (Unread(source="Service list", why="timed out"),)
+
+    cluster.world.on("after", "stop", "worker-2/kubelet", make_unreadable)
+    assert max(map(len, await complete(cluster, plan))) == 2
+    assert pods.lowest["web"] == 3
 
 
 @pytest.mark.parametrize("strategy", ["in-place", "replace"])

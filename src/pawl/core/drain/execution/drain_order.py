@@ -70,10 +70,10 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
 
 class DrainOrder:
     """The order in which the workloads on one node are drained, and the method for moving each
-    one."""
+    one. `default_limit` is the number of pods of an unknown workload that may move at once."""
 
-    def __init__(self, workloads: dict[str, WorkloadDrain]) -> None:
-        self._workloads = workloads
+    def __init__(self, workloads: dict[str, WorkloadDrain], default_limit: int = LAST_TIER) -> None:
+        self._workloads, self._default_limit = workloads, default_limit
 
     def of(self, pod: Pod) -> WorkloadDrain:
         """Return the drain settings of the pod's workload.
@@ -83,7 +83,7 @@ class DrainOrder:
         key = workload_of(pod)
         method: Method = "wait" if pod.owner.startswith("Job/") else "evict"
         return self._workloads.get(key) or WorkloadDrain(
-            workload=key, tier=LAST_TIER, method=method, max_concurrent=LAST_TIER
+            workload=key, tier=LAST_TIER, method=method, max_concurrent=self._default_limit
         )
 
     def runs_to_completion(self, pod: Pod) -> bool:
@@ -107,17 +107,19 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
 
     If the workloads cannot be read, log the reason and evict all pods without ordering.
     """
+    # Without a limit, concurrent drains could evict every replica of a workload that has no PDB.
+    unordered = DrainOrder({}, default_limit=1 if ctx.step.slot else LAST_TIER)
     try:
         facts, planner = await ctx.drains.planning.call(partial(_read_workloads, ctx), node)
     except PawlError as error:
         ctx.waiting(f"cannot determine the eviction order for {node}: {error}")
-        return DrainOrder({})
+        return unordered
     if planner is None:
         ctx.waiting(
             f"evicting the pods on {node} without ordering or surging: "
             f"{facts.gaps[0].source} could not be read ({facts.gaps[0].why})"
         )
-        return DrainOrder({})
+        return unordered
     move_plan = planner.plan(node)
     jobs = [job for wave in move_plan.jobs for job in wave]
     incomplete_namespaces = set(facts.unread_in.values())
