@@ -293,6 +293,7 @@ def measure_ssh(count: int, args: argparse.Namespace) -> Result:
             hosts[0]["roles"] = ["control-plane", "etcd"]
             config = {
                 "cluster": "bench",
+                "policy": {"timeouts": {"read": 120}},  # All hosts share this machine's CPUs.
                 "ssh": {"port": ssh.port, "key": ssh.key, "known_hosts": ssh.known_hosts},
                 "etcd": {"ca": crt, "cert": crt, "key": key},
                 "api": {"endpoint": url, "kubeconfig": str(kubeconfig_of(directory, url))},
