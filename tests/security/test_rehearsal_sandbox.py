@@ -108,7 +108,8 @@ def inputs_with(snapshot: Path, etcdutl: str) -> Inputs:
 
 
 PAWL = """
-import asyncio, sys, msgspec
+import asyncio, signal, sys, msgspec
+signal.signal(signal.SIGINT, signal.default_int_handler)  # A background job ignores it.
 from pawl.core.model.errors import Refused
 from pawl.rehearsal import inputs, launcher
 given = msgspec.json.decode(sys.stdin.buffer.readline(), type=inputs.Inputs)
@@ -134,24 +135,13 @@ def test_snapshot_is_not_opened_if_the_sandbox_cannot_be_created(tmp_path: Path)
     assert "sudo" in output
 
 
-@pytest.mark.parametrize(
-    ("damage", "expected"),
-    [
-        (lambda data: data[:-100], "truncated or corrupt"),
-        (lambda data: data[:-32], "truncated or corrupt"),
-        (lambda data: data[:99] + b"x" + data[100:], "truncated or corrupt"),
-        (lambda data: b"", "not an etcd snapshot"),
-        (lambda data: b"\x1f\x8b" + data, "not an etcd snapshot"),
-        (lambda data: data, "etcd cannot restore the snapshot"),
-    ],
-)
-def test_damaged_snapshot_gets_a_clear_error(
-    damage: Callable[[bytes], bytes], expected: str, tmp_path: Path
-) -> None:
+@pytest.mark.parametrize("size", [0, 4000, 4096, None], ids=["empty", "cut", "no hash", "invalid"])
+def test_damaged_snapshot_gets_a_clear_error(size: int | None, tmp_path: Path) -> None:
     snapshot = write_snapshot(tmp_path / "snapshot.db")
-    snapshot.write_bytes(damage(snapshot.read_bytes()))
-    with pytest.raises(PawlError, match=expected):
-        asyncio.run(rehearse(inputs_with(snapshot, "/bin/false")))
+    snapshot.write_bytes(snapshot.read_bytes()[:size])
+    etcdutl = binaries("etcd", ETCD, tmp_path) / "etcdutl"
+    with pytest.raises(PawlError, match="truncated or corrupt"):
+        asyncio.run(rehearse(inputs_with(snapshot, str(etcdutl))))
 
 
 def is_running(pid: int) -> bool:

@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.core.model.findings import Severity
-from pawl.core.model.rehearsal import Rehearsal, Verdict
+from pawl.core.model.rehearsal import Rehearsal, StageResult, Verdict
 from pawl.rehearsal.inputs import Hop, Inputs
 from pawl.rehearsal.launcher import rehearse
 from pawl.rehearsal.messages import StageProgress
@@ -35,6 +35,14 @@ pytestmark = needs_sandbox
 STATEFUL_SETS = ("StatefulSet shop/db0", "StatefulSet shop/db1")
 Prepare = Callable[..., Inputs]
 SHOP = Source(version="1.33.4", extra=extensions())
+ALPHA_TRIAL = Source(
+    version="1.31.4",
+    api_server_flags=(
+        "--feature-gates=DynamicResourceAllocation=true",
+        "--runtime-config=resource.k8s.io/v1alpha3=true",
+    ),
+    extra=(("/apis/resource.k8s.io/v1alpha3/deviceclasses", named("gpu", spec={})),),
+)
 
 
 @contextmanager
@@ -64,13 +72,17 @@ def prepare(tmp_path_factory: pytest.TempPathFactory) -> Prepare:
 
 def run(inputs: Inputs) -> Rehearsal:
     """Rehearse, and print the result, which pytest shows if the test fails."""
-    events: list[StageProgress] = []
-    result = asyncio.run(rehearse(inputs, events.append))
-    for stage in result.stages:
-        print(stage.name, stage.status, stage.seconds)
-        print(*(f"  {each.sentence()}\n" for each in stage.findings), sep="", end="")
+    reported: list[StageResult] = []
+
+    def show(event: StageProgress) -> None:
+        if stage := event.result:
+            reported.append(stage)
+            print(stage.name, stage.status, stage.seconds)
+            print(*(f"  {each.sentence()}\n" for each in stage.findings), sep="", end="")
+
+    result = asyncio.run(rehearse(inputs, show))
     print(result.reason, result.not_rehearsed)
-    assert tuple(event.result for event in events if event.result) == result.stages
+    assert tuple(reported) == result.stages
     return result
 
 
@@ -119,7 +131,7 @@ def test_failed_control_stage_is_not_rehearsed(prepare: Prepare) -> None:
 
     assert (result.verdict, result.findings) == (Verdict.NOT_REHEARSED, ())
     assert "kube-scheduler exited" in result.reason
-    assert "--no-such-flag" in result.reason
+    assert "unknown flag: --no-such-flag" in result.reason
     assert "private-value" not in result.reason
     assert [stage.status for stage in result.stages] == ["completed", "failed", *["skipped"] * 4]
 
@@ -152,21 +164,14 @@ def test_1_33_calls_a_catch_all_webhook_during_startup(prepare: Prepare) -> None
 @pytest.mark.full
 def test_1_34_cannot_read_an_object_stored_by_an_alpha_api(prepare: Prepare) -> None:
     """Covers #132000: the API server is ready, but the scheduler never starts working."""
-    source = Source(
-        version="1.31.4",
-        api_server_flags=(
-            "--feature-gates=DynamicResourceAllocation=true",
-            "--runtime-config=resource.k8s.io/v1alpha3=true",
-        ),
-        extra=(("/apis/resource.k8s.io/v1alpha3/deviceclasses", named("gpu", spec={})),),
-    )
-    result = run(prepare(source, "1.33.4", "1.34.3"))
+    result = run(prepare(ALPHA_TRIAL, "1.33.4", "1.34.3"))
 
     assert problems(result) == [
         ("target", "R001", "kube-scheduler"),
         ("target", "R002", "resource deviceclasses.resource.k8s.io"),
     ]
-    assert "objects: gpu." in message(result, "R002")
+    assert "DeviceClass" in message(result, "R001")
+    assert "objects: gpu)" in message(result, "R002")
     assert [stage.status for stage in result.stages[-3:]] == ["failed", "skipped", "completed"]
 
 
@@ -193,20 +198,33 @@ def test_1_37_only_changes_defaults_and_can_be_rolled_back(prepare: Prepare) -> 
     assert "new ClusterRoles" in message(result, "R011", "RBAC")
 
 
+def upgrade_that_cannot_be_rolled_back(prepare: Prepare) -> Inputs:
+    """Return a hop whose target stores DeviceClasses as v1beta1, which 1.31 does not know."""
+    inputs = prepare(ALPHA_TRIAL, "1.31.4", "1.32.3")
+    old = ALPHA_TRIAL.api_server_flags
+    target = control_plane("1.32.3", (*old, "--runtime-config=resource.k8s.io/v1beta1=true"))
+    hop = Hop(first_api_server=target.api_server, target=target)
+    return replace(inputs, current=control_plane("1.31.4", old), hops=(hop,))
+
+
 @pytest.mark.full
 def test_rollback_fails_if_the_target_stores_what_the_old_version_cannot_read(
     prepare: Prepare,
 ) -> None:
-    """The target stores DeviceClasses as v1beta1 or newer, which 1.31 does not know."""
-    gate = "--feature-gates=DynamicResourceAllocation=true"
-    old = (gate, "--runtime-config=api/alpha=true")
-    device_class = ("/apis/resource.k8s.io/v1alpha3/deviceclasses", named("gpu", spec={}))
-    source = Source(version="1.31.4", api_server_flags=old, extra=(device_class,))
-    inputs = prepare(source, "1.31.4", "1.32.3")
-    target = control_plane("1.32.3", (*old, "--runtime-config=api/beta=true"))
-    hop = Hop(first_api_server=target.api_server, target=target)
-    result = run(replace(inputs, current=control_plane("1.31.4", old), hops=(hop,)))
+    result = run(upgrade_that_cannot_be_rolled_back(prepare))
 
     assert result.failed_rollbacks == {"1.32.3"}
     assert ("rollback", "R008", "rollback from 1.32.3") in problems(result)
     assert [stage.status for stage in result.stages] == [*["completed"] * 5, "failed"]
+
+
+@pytest.mark.full
+def test_rollback_is_kept_if_it_fails_only_after_the_point_of_no_return(prepare: Prepare) -> None:
+    """The old API server takes the place of an emulating one, which cannot serve alpha APIs."""
+    inputs = upgrade_that_cannot_be_rolled_back(prepare)
+    hop = replace(inputs.hops[0], first_api_server=inputs.current.api_server)
+    result = run(replace(inputs, hops=(hop,)))
+
+    assert (result.verdict, result.failed_rollbacks) == (Verdict.PASSED, set())
+    assert ("rollback", "R002", "resource deviceclasses.resource.k8s.io") in problems(result)
+    assert "but works before it" in message(result, "R008")

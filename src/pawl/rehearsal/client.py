@@ -7,11 +7,12 @@ it uses the standard library's client, with one connection per thread.
 from __future__ import annotations
 
 import http.client
+import math
 import ssl
 import threading
-import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any, NamedTuple, TypeVar
 from urllib.parse import quote
 
@@ -19,12 +20,15 @@ import msgspec
 
 from pawl.rehearsal.credentials import API_PORT, path_of
 from pawl.rehearsal.objects import CANARY_NAMESPACE, Json, Key, Observation, Resource
+from pawl.rehearsal.waiting import polls
 
 T = TypeVar("T")
 R = TypeVar("R")
 TIMEOUT_SECONDS = 90.0
 """This exceeds the API server's default request timeout of 60 s."""
-RETRY_DELAYS = (0.2, 1.0, 3.0)
+RETRY_SECONDS = {429: 15.0, 500: 1.0, 503: 5.0, 504: 5.0}
+"""How long a request is retried, by status. The API server returns 429 while a cache is filling."""
+MIN_ATTEMPTS = 3
 PAGE_SIZE = 500
 _NOT_OBSERVED = ("events", "leases", "leasecandidates", "secrets")
 
@@ -39,10 +43,6 @@ class Response(NamedTuple):
     @property
     def is_success(self) -> bool:
         return 200 <= self.status < 300
-
-    @property
-    def is_transient(self) -> bool:
-        return self.status in (0, 429) or self.status >= 500
 
 
 class Client:
@@ -82,13 +82,14 @@ class Client:
         return Response(response.status, decoded, response.headers.get_all("Warning") or [])
 
     def send(self, method: str, path: str, body: Json | None = None) -> Response:
-        """Send a request, and retry it after a transient error while the server is running."""
-        response = self.send_once(method, path, body)
-        for delay in RETRY_DELAYS:
-            if not response.is_transient:
-                break
-            time.sleep(delay if response.status else 0)
+        """Send a request, and retry it after an error that may be transient."""
+        for attempt, elapsed in enumerate(polls(math.inf), 1):
             response = self.send_once(method, path, body)
+            if not response.status:  # The connection may belong to a previous server.
+                response = self.send_once(method, path, body)
+            limit = RETRY_SECONDS.get(response.status)
+            if limit is None or (elapsed > limit and attempt >= MIN_ATTEMPTS):
+                break
         return response
 
     def map(self, function: Callable[[T], R], items: Iterable[T]) -> list[R]:
@@ -101,7 +102,7 @@ def list_objects(api: Client, url: str) -> tuple[int, list[Json]]:
     items: list[Json] = []
     token = ""
     while True:
-        response = api.send("GET", f"{url}?limit={PAGE_SIZE}&timeout=30s&continue={quote(token)}")
+        response = api.send("GET", f"{url}?limit={PAGE_SIZE}&continue={quote(token)}")
         if not response.is_success:
             return response.status, []
         for item in response.body.get("items") or ():
@@ -112,17 +113,28 @@ def list_objects(api: Client, url: str) -> tuple[int, list[Json]]:
 
 
 def observe(api: Client) -> Observation:
-    """Read every object that the API server serves, except events, Leases and the canary."""
+    """Read every object that the API server serves, except events and Leases, and except the
+    objects in the canary's namespace and in namespaces that are being deleted."""
     result = Observation(resources=_discover(api))
-    lists = api.map(lambda each: list_objects(api, each.url()), result.resources.values())
-    for name, (status, items) in zip(result.resources, lists, strict=True):
+    urls = [resource.url() for resource in result.resources.values()]
+    lists = dict(zip(result.resources, api.map(partial(list_objects, api), urls), strict=True))
+    namespaces = (each["metadata"] for each in lists.get("namespaces", (0, []))[1])
+    ignored = {CANARY_NAMESPACE, *(m["name"] for m in namespaces if "deletionTimestamp" in m)}
+    for name, (status, items) in lists.items():
         if status != 200:
             result.unlistable[name] = status
         for item in items:
             key = Key(name, item["metadata"].get("namespace", ""), item["metadata"]["name"])
-            if key.namespace != CANARY_NAMESPACE:
+            if key.namespace not in ignored:
                 result.objects[key] = item
     return result
+
+
+def find_unreadable(api: Client, state: Observation) -> list[Key]:
+    """Return the stored objects of unlistable resources that also cannot be read one at a time."""
+    keys = [key for resource in state.unlistable for key in state.stored_objects(resource)]
+    statuses = api.map(lambda key: api.send_once("GET", state.url(key)).status, keys)
+    return [key for key, status in zip(keys, statuses, strict=True) if status not in (200, 404)]
 
 
 def _discover(api: Client) -> dict[str, Resource]:

@@ -22,28 +22,33 @@ from pawl.rehearsal.objects import (
     Outcome,
     controller_of,
     field,
-    is_ready,
-    storage_prefixes,
+    is_generated,
 )
 
 CODES = {
-    "R001": "a component exits or does not start working",
-    "R002": "stored objects cannot be listed",
-    "R003": "a workload is restarted",
-    "R004": "the pods of a workload are rejected",
-    "R005": "an object can no longer be updated or created",
-    "R006": "the API server calls a webhook during startup",
-    "R007": "a permission is lost",
-    "R008": "the rollback does not work",
-    "R009": "objects are deleted or no longer served",
-    "R010": "a controller does not finish its work",
-    "R011": "the new version changes objects",
-    "R012": "the API server returns a new warning",
+    "R001": "Fix the other findings of this stage first. Then search the release notes for the "
+    "error and the component's flags, and rehearse the latest patch release.",
+    "R002": "Before the upgrade, rewrite the objects in a current API version or delete them. If "
+    "no API serves them, delete their keys with etcdctl.",
+    "R003": "Rehearse the latest patch release, or plan for the restart of this workload.",
+    "R004": "Fix the named fields, or check the admission plugins and policies for these pods.",
+    "R005": "Fix the named fields, or check the admission plugins and policies for this object.",
+    "R006": "The API server may not start while the webhook is unavailable. Exclude these "
+    "resources from the webhook's rules, or exclude the user system:apiserver with "
+    "`matchConditions`.",
+    "R007": "If a client needs this access, grant it with a role and binding of your own.",
+    "R008": "Fix the other findings of this stage, or be prepared to restore an etcd snapshot.",
+    "R009": "If you need these objects, migrate them to a supported API or back them up.",
+    "R010": "Check the release notes, and rehearse the latest patch release.",
+    "R011": "No action is needed, unless a GitOps tool reports these changes as drift.",
+    "R012": "To read the warning, run `kubectl apply --dry-run=server` after the upgrade.",
 }
+"""The remedy for each finding code. docs/reference/findings.md describes the codes."""
+_SEVERITIES = dict.fromkeys(("R001", "R002", "R003", "R004", "R008"), Severity.BLOCKER)
+_SEVERITIES |= dict.fromkeys(("R011", "R012"), Severity.INFO)
 PERSISTENT_REJECTIONS = 3
 """A controller retries a rejected write, so fewer rejections than this indicate a race."""
-_RBAC = "rbac.authorization.k8s.io"
-_BOOTSTRAP_GROUPS = (_RBAC, "flowcontrol.apiserver.k8s.io")
+_RBAC, _FLOW_CONTROL = "rbac.authorization.k8s.io", "flowcontrol.apiserver.k8s.io"
 """The API groups whose default objects the API server updates in every minor version."""
 _VOLATILE = {
     *("jobs.batch", "certificatesigningrequests.certificates.k8s.io"),
@@ -51,7 +56,16 @@ _VOLATILE = {
 }
 """The resources that change with time, or only as a result of changes to other objects."""
 _IGNORED_FIELDS = {"status", "metadata.resourceVersion", "metadata.generation", "spec.taints"}
-_TRY_ANOTHER = "Check the release notes, and rehearse the latest patch release."
+_Problem = tuple[str, str, str]
+"""The code, subject and message of a finding."""
+
+
+def new_finding(code: str, subject: str, message: str, *, warn: bool = False) -> Finding:
+    """Return a finding with the remedy and severity of its code, or a warning if `warn` is set."""
+    severity = Severity.WARNING if warn else _SEVERITIES.get(code, Severity.WARNING)
+    return Finding(
+        code=f"PAWL-{code}", severity=severity, subject=subject, message=message, remedy=CODES[code]
+    )
 
 
 class Comparison(msgspec.Struct, frozen=True, kw_only=True):
@@ -81,7 +95,16 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
             *self._missing_objects(),
             *self._stuck_controllers(),
         ]
-        return found if self.is_rollback else [*found, *self._changes(), *self._new_warnings()]
+        found += () if self.is_rollback else (*self._changes(), *self._new_warnings())
+        return [
+            new_finding(
+                code,
+                subject,
+                f"{problem} after {self.stage}",
+                warn=self.is_rollback and code == "R003",
+            )
+            for code, subject, problem in found
+        ]
 
     def unlistable(self) -> list[str]:
         """Return the resources that cannot be listed, unless the control stage has that problem."""
@@ -94,12 +117,12 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
         unready pod can delay the rollout.
         """
         restarted: dict[str, list[Key]] = {}
-        # Pods on these nodes are evicted after a time, whichever version runs.
-        evicting = {key.name for key, node in self.before.of("nodes").items() if _evicts(node)}
         for key, pod in self.before.of("pods").items():
             is_active = field(pod, "status", "phase") not in ("Succeeded", "Failed")
             is_job = controller_of(pod).get("kind") == "Job"
-            if not is_active or is_job or pod["spec"].get("nodeName") in evicting:
+            # A pod without a node runs nothing, and is garbage collected if its node was deleted.
+            has_node = Key("nodes", "", pod["spec"].get("nodeName")) in self.before.objects
+            if not is_active or is_job or not has_node:
                 continue
             uid, new_uid = _live_uid(pod), _live_uid(self.after.objects.get(key))
             if uid and uid != new_uid and "pods" not in self.after.unlistable:
@@ -119,42 +142,20 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
             return self._workload_of(parent)
         return f"{owner['kind']} {parent.path}"
 
-    def _finding(
-        self, code: str, severity: Severity, subject: str, problem: str, remedy: str
-    ) -> Finding:
-        message = f"{problem} after {self.stage}"
-        return Finding(
-            code=f"PAWL-{code}", severity=severity, subject=subject, message=message, remedy=remedy
-        )
-
-    def _unlistable(self) -> Iterator[Finding]:
+    def _unlistable(self) -> Iterator[_Problem]:
         for resource in self.unlistable():
-            names = sorted(
-                key.removeprefix(prefix)
-                for prefix in storage_prefixes(resource)
-                for key in self.after.stored
-                if key.startswith(prefix)
+            keys = [key for key in self.after.unreadable if key.resource == resource]
+            names = abbreviate(
+                [key.path for key in keys or self.after.stored_objects(resource)], 10
             )
-            yield self._finding(
-                "R002",
-                Severity.BLOCKER,
-                f"resource {resource}",
-                f"cannot be listed (HTTP status {self.after.unlistable[resource]})",
-                f"etcd stores these objects: {abbreviate(names, 10) or 'none'}. Before the "
-                "upgrade, rewrite them in a current API version or delete them.",
-            )
+            cause = f"HTTP status {self.after.unlistable[resource]}; objects: {names or 'none'}"
+            yield "R002", f"resource {resource}", f"cannot be listed ({cause})"
 
-    def _restarts(self) -> Iterator[Finding]:
+    def _restarts(self) -> Iterator[_Problem]:
         for workload, pods in self.restarted().items():
             users = sorted({self.after.deleted_by.get(pod, "a controller") for pod in pods})
             cause = f"{' and '.join(users)} deletes {counted(len(pods), 'pod')}"
-            yield self._finding(
-                "R003",
-                Severity.WARNING if self.is_rollback else Severity.BLOCKER,
-                workload,
-                f"is restarted ({cause if pods else 'its revision changes'})",
-                "Rehearse the latest patch release, or plan for the restart of this workload.",
-            )
+            yield "R003", workload, f"is restarted ({cause if pods else 'its revision changes'})"
 
     def _new_outcomes(self) -> Iterator[tuple[str, str, Outcome, tuple[Outcome, Outcome]]]:
         """Yield the action, subject, outcome and earlier outcomes of each repeated probe."""
@@ -162,42 +163,26 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
             if (control := self.control.probes.get(probe)) is not None:
                 yield *probe, outcome, (control, self.before.probes.get(probe, control))
 
-    def _rejections(self) -> Iterator[Finding]:
+    def _rejections(self) -> Iterator[_Problem]:
         for action, subject, outcome, earlier in self._new_outcomes():
             if not outcome.status or any(
                 old.status == outcome.status and outcome.fields <= old.fields for old in earlier
             ):
                 continue
-            fields = ", ".join(sorted(outcome.fields))
-            reason = f"(HTTP status {outcome.status}{f', {fields}' if fields else ''})"
-            remedy = (
-                "Fix the fields before the upgrade."
-                if fields
-                else "Check the admission plugins and policies that apply to it."
-            )
+            reason = ", ".join((f"HTTP status {outcome.status}", *sorted(outcome.fields)))
             if action == "pod":
-                problem = f"can no longer create pods {reason}"
-                yield self._finding("R004", Severity.BLOCKER, subject, problem, remedy)
+                yield "R004", subject, f"can no longer create pods ({reason})"
             else:
-                problem = f"can no longer be {action}d {reason}"
-                yield self._finding("R005", Severity.WARNING, subject, problem, remedy)
+                yield "R005", subject, f"can no longer be {action}d ({reason})"
 
-    def _startup_webhooks(self) -> Iterator[Finding]:
+    def _startup_webhooks(self) -> Iterator[_Problem]:
         calls = self.after.startup_calls - self.control.webhook_calls - self.before.startup_calls
         for webhook, group in itertools.groupby(sorted(calls), key=lambda call: call[0]):
             resources = ", ".join(resource for _, resource in group)
-            yield self._finding(
-                "R006",
-                Severity.WARNING,
-                webhook,
-                f"has `failurePolicy: Fail` and is called for {resources} while the API server "
-                "is starting",
-                "The API server may not start while the webhook is unavailable. Exclude these "
-                "resources from the webhook's rules, or exclude the user system:apiserver with "
-                "`matchConditions`.",
-            )
+            problem = f"has `failurePolicy: Fail` and is called for {resources}"
+            yield "R006", webhook, f"{problem} while the API server is starting"
 
-    def _lost_permissions(self) -> Iterator[Finding]:
+    def _lost_permissions(self) -> Iterator[_Problem]:
         for key, old in self.before.objects.items():
             new = self.after.objects.get(key)
             if not key.resource.endswith(_RBAC) or new is None or new == old:
@@ -206,39 +191,27 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
             lost = sorted(each for each in _grants(old) if not _is_covered(each, granted))
             control = _grants(self.control.objects.get(key, {}))
             if names := [" ".join(filter(None, each)) for each in lost if each in control]:
-                yield self._finding(
-                    "R007",
-                    Severity.WARNING,
-                    self.before.subject(key),
-                    f"no longer includes {abbreviate(names, 5)}",
-                    "If a client needs this access, grant it with a role and binding of your own.",
-                )
+                yield "R007", self.before.subject(key), f"no longer includes {abbreviate(names, 5)}"
 
-    def _missing_objects(self) -> Iterator[Finding]:
-        missing: dict[tuple[str, bool], list[str]] = defaultdict(list)
+    def _missing_objects(self) -> Iterator[_Problem]:
+        missing: dict[str, list[Key]] = defaultdict(list)
         for key, old in self.before.objects.items():
-            if key in self.after.objects or key not in self.control.objects:
+            if key in self.after.objects or key not in self.control.objects or not _live_uid(old):
                 continue
-            is_dependent = (
-                old["metadata"].get("ownerReferences") and key.resource in self.after.resources
+            is_owned = old["metadata"].get("ownerReferences") or key.resource.endswith(
+                _FLOW_CONTROL
             )
-            if is_dependent or key.resource in ("pods", *_VOLATILE, *self.after.unlistable):
-                continue
-            keys = {prefix + key.path for prefix in storage_prefixes(key.resource)}
-            missing[key.resource, bool(keys & self.after.stored)].append(key.path)
-        for (resource, is_stored), names in sorted(missing.items()):
-            if is_stored or not resource.endswith(_BOOTSTRAP_GROUPS[1]):
-                state = "still stored but no longer served" if is_stored else "deleted"
-                yield self._finding(
-                    "R009",
-                    Severity.WARNING,
-                    f"resource {resource}",
-                    f"has {counted(len(names), 'object')} ({abbreviate(names, 10)}) that "
-                    f"{'is' if len(names) == 1 else 'are'} {state}",
-                    "If you need these objects, migrate them to a supported API or back them up.",
-                )
+            is_expected = is_owned and key.resource in self.after.resources
+            if not is_expected and key.resource not in ("pods", *_VOLATILE, *self.after.unlistable):
+                missing[key.resource].append(key)
+        for resource, keys in sorted(missing.items()):
+            is_stored = not set(keys).isdisjoint(self.after.stored_objects(resource))
+            names = f"{counted(len(keys), 'object')} ({abbreviate([k.path for k in keys], 10)})"
+            state = "still stored but no longer served" if is_stored else "deleted"
+            verb = "is" if len(keys) == 1 else "are"
+            yield "R009", f"resource {resource}", f"has {names} that {verb} {state}"
 
-    def _stuck_controllers(self) -> Iterator[Finding]:
+    def _stuck_controllers(self) -> Iterator[_Problem]:
         known = self.control.rejected_writes.keys() | self.before.rejected_writes.keys()
         problems = {
             write: f"is repeatedly denied when it tries to {write.verb} {write.resource}"
@@ -248,10 +221,9 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
         for write in self.after.unsettled - self.before.unsettled:
             problems[write] = f"continues to {write.verb} {write.resource} for minutes"
         for write, problem in sorted(problems.items()):
-            subject = f"controller {write.user}"
-            yield self._finding("R010", Severity.WARNING, subject, problem, _TRY_ANOTHER)
+            yield "R010", f"controller {write.user}", problem
 
-    def _changes(self) -> Iterator[Finding]:
+    def _changes(self) -> Iterator[_Problem]:
         changed: dict[str, list[str]] = defaultdict(list)
         paths: dict[str, set[str]] = defaultdict(set)
         bootstrap: Counter[str] = Counter()
@@ -260,42 +232,29 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
             # Two API versions of a resource have different fields.
             same_api = self.before.resources.get(key.resource) == self.after.resources[key.resource]
             fields = set(changed_fields(old, new)) if old and same_api else set()
-            if key.resource.endswith(_BOOTSTRAP_GROUPS):
+            if key.resource.endswith((_RBAC, _FLOW_CONTROL)):
                 if fields or old is None:
                     kind = self.after.resources[key.resource].kind
                     bootstrap[f"{'changed' if old else 'new'} {kind}"] += 1
-            elif fields and not _is_derived(key, new):
+            elif fields and not is_generated(new) and key.resource not in _VOLATILE:
                 changed[key.resource].append(key.path)
                 paths[key.resource] |= fields
         for resource, names in sorted(changed.items()):
-            yield self._finding(
-                "R011",
-                Severity.INFO,
-                f"resource {resource}",
-                f"has changes to {abbreviate(sorted(paths[resource]), 5)} in "
-                f"{counted(len(names), 'object')} ({abbreviate(names)})",
-                "No action is needed, unless a GitOps tool reports these fields as drift.",
-            )
+            objects = f"{counted(len(names), 'object')} ({abbreviate(names)})"
+            problem = f"has changes to {abbreviate(sorted(paths[resource]), 5)} in {objects}"
+            yield "R011", f"resource {resource}", problem
         if bootstrap:
             counts = ", ".join(counted(count, noun) for noun, count in sorted(bootstrap.items()))
-            subject = "default RBAC and flow control configuration"
-            yield self._finding(
-                "R011", Severity.INFO, subject, f"has {counts}", "No action is needed."
-            )
+            yield "R011", "default RBAC and flow control configuration", f"has {counts}"
 
-    def _new_warnings(self) -> Iterator[Finding]:
+    def _new_warnings(self) -> Iterator[_Problem]:
         warned: dict[tuple[str, str], set[str]] = defaultdict(set)
         for _, subject, outcome, (control, before) in self._new_outcomes():
             for path in outcome.warnings - control.warnings - before.warnings:
                 warned[subject.partition(" ")[0], path].add(subject.partition(" ")[2])
         for (kind, path), names in sorted(warned.items()):
-            yield self._finding(
-                "R012",
-                Severity.INFO,
-                f"{kind} {abbreviate(sorted(names))}",
-                f"causes a new API warning{f' about {path}' if path else ''}",
-                "To read the warning, run `kubectl apply --dry-run=server` after the upgrade.",
-            )
+            problem = f"causes a new API warning{f' about {path}' if path else ''}"
+            yield "R012", f"{kind} {abbreviate(sorted(names))}", problem
 
 
 def changed_fields(old: Any, new: Any, path: str = "") -> Iterator[str]:
@@ -313,14 +272,8 @@ def changed_fields(old: Any, new: Any, path: str = "") -> Iterator[str]:
         yield path
 
 
-def _live_uid(pod: Json | None) -> str | None:
-    return None if field(pod, "metadata", "deletionTimestamp") else field(pod, "metadata", "uid")
-
-
-def _evicts(node: Json) -> bool:
-    taints = field(node, "spec", "taints") or ()
-    is_temporary = any(each["effect"] == "NoExecute" and each.get("timeAdded") for each in taints)
-    return is_temporary or not is_ready(node)
+def _live_uid(item: Json | None) -> str | None:
+    return None if field(item, "metadata", "deletionTimestamp") else field(item, "metadata", "uid")
 
 
 def _has_new_revision(resource: str, old: Json, new: Json) -> bool:
@@ -338,11 +291,6 @@ def _has_new_revision(resource: str, old: Json, new: Json) -> bool:
         return False
     replicas = field(new, "spec", "replicas") or 0
     return replicas > unaffected and field(old, *path) not in (None, field(new, *path))
-
-
-def _is_derived(key: Key, value: Json) -> bool:
-    is_generated = controller_of(value).get("apiVersion") in ("v1", "apps/v1", "batch/v1")
-    return is_generated or key.resource in _VOLATILE
 
 
 def _grants(value: Json) -> set[tuple[str, ...]]:

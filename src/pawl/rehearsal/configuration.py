@@ -37,6 +37,7 @@ _ALWAYS_SET = {
         "--service-account-key-file": path_of("ca.key"),
         "--service-account-signing-key-file": path_of("ca.key"),
         "--audit-log-path": "-",
+        "--etcd-compaction-interval": "0",  # `Store.revert` reads an earlier revision.
     },
     CONTROLLER_MANAGER: {
         **_SERVING,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
@@ -23,7 +22,8 @@ from pawl.rehearsal.objects import (
     Write,
     field,
 )
-from pawl.rehearsal.processes import POLL_SECONDS, ComponentFailure, Processes
+from pawl.rehearsal.processes import ComponentFailure, Processes
+from pawl.rehearsal.waiting import polls
 
 QUIET_SECONDS = 4.0
 """The time without a write after which the controllers are considered to have finished."""
@@ -35,7 +35,7 @@ class AuditLog:
     """Summarizes the writes of the control plane components, from one API server's audit log."""
 
     def __init__(self) -> None:
-        self.last_writes: dict[Write, float] = {}
+        self.accepted: Counter[Write] = Counter()
         self.deleted_by: dict[Key, str] = {}
         self.rejected: Counter[Write] = Counter()
 
@@ -55,7 +55,7 @@ class AuditLog:
             if status in (400, 403, 422):
                 self.rejected[write] += 1
             elif status < 300 and target.get("subresource") not in ("status", "token"):
-                self.last_writes[write] = time.monotonic()
+                self.accepted[write] += 1
                 if write.verb == "delete":
                     key = Key(resource, target.get("namespace", ""), target.get("name", ""))
                     self.deleted_by.setdefault(key, user)
@@ -120,16 +120,23 @@ class SandboxControlPlane:
         """Check that the pods of a new Deployment and a new StatefulSet are created, scheduled and
         garbage collected, or raise `ComponentFailure`.
 
-        Controllers that never start working leave the API server ready and write nothing.
+        Controllers that never start working leave the API server ready and write nothing. Each
+        controller handles the new workloads, including a DaemonSet, after the existing ones.
         """
         self._canaries += 1
         name = f"canary-{self._canaries}"
         base = f"/apis/apps/v1/namespaces/{CANARY_NAMESPACE}"
-        urls = [f"{base}/deployments", f"{base}/statefulsets"]
+        urls = [f"{base}/{each}" for each in ("deployments", "statefulsets", "daemonsets")]
 
         def pods() -> list[Json] | None:
             url = f"/api/v1/namespaces/{CANARY_NAMESPACE}/pods?labelSelector=canary%3D{name}"
             return self.api.send_once("GET", url).body.get("items")
+
+        def are_created() -> bool:
+            daemon_set = self.api.send_once("GET", f"{urls[-1]}/{name}").body
+            return len(pods() or ()) == 2 and bool(
+                field(daemon_set, "status", "observedGeneration")
+            )
 
         def is_scheduled(pod: Json) -> bool:
             # If the cluster has no free node, marking the pod as unschedulable is correct.
@@ -143,7 +150,7 @@ class SandboxControlPlane:
                 problem = f"rejected a test workload with HTTP status {response.status}"
                 raise ComponentFailure(API_SERVER, problem)
         wait_for = self._processes.wait_for
-        wait_for(CONTROLLER_MANAGER, "create test pods", lambda: len(pods() or ()) == len(urls))
+        wait_for(CONTROLLER_MANAGER, "create test pods", are_created)
         wait_for(SCHEDULER, "schedule test pods", lambda: all(map(is_scheduled, pods() or ())))
         self._has_bound_canary = all(pod["spec"].get("nodeName") for pod in pods() or ())
         for url in urls:
@@ -156,15 +163,17 @@ class SandboxControlPlane:
         Returns:
             The writes that were still continuing at the timeout, if there was one.
         """
-        started = time.monotonic()
-        while True:
+        counts: dict[Write, int] = {}
+        last_seen: dict[Write, float] = {}
+        for now in polls(SETTLE_TIMEOUT_SECONDS):
             self._processes.check()
-            now, writes = time.monotonic(), self.audit.last_writes.copy()
-            recent = {write for write, at in writes.items() if now - at < QUIET_SECONDS}
+            previous, counts = counts, dict(self.audit.accepted)
+            last_seen |= {write: now for write, _ in counts.items() - previous.items()}
+            recent = {write for write, at in last_seen.items() if now - at < QUIET_SECONDS}
             recent -= set(ignored)
-            if now - started > (SETTLE_TIMEOUT_SECONDS if recent else QUIET_SECONDS):
-                return frozenset(recent)
-            time.sleep(POLL_SECONDS)
+            if now > QUIET_SECONDS and not recent:
+                break
+        return frozenset(recent)
 
 
 def _canary(name: str, resource: str) -> Json:
@@ -173,6 +182,7 @@ def _canary(name: str, resource: str) -> Json:
         "containers": [{"name": "canary", "image": "registry.invalid/canary:1"}],
         "tolerations": [{"operator": "Exists"}],
         "terminationGracePeriodSeconds": 0,
+        "nodeSelector": {CANARY_NAMESPACE: "no-node"} if resource == "daemonsets" else {},
     }
     template = {"metadata": {"labels": labels}, "spec": pod}
     spec = {"selector": {"matchLabels": labels}, "template": template}

@@ -42,7 +42,7 @@ async def rehearse(
     """Rehearse an upgrade in a sandbox. Canceling the call removes the sandbox.
 
     Returns:
-        The result, without `binaries`, `plan` and `at`, which the caller adds.
+        The result, without `snapshot_sha256`, `binaries`, `plan` and `at`, which the caller adds.
 
     Raises:
         Refused: The sandbox could not be created or verified. The snapshot was not opened.

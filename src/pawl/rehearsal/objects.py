@@ -56,15 +56,6 @@ class Resource(msgspec.Struct, frozen=True, kw_only=True):
         return "/".join((root, self.api_version, *parts))
 
 
-def storage_prefixes(resource: str) -> tuple[str, str]:
-    """Return the possible starts of a resource's etcd keys, after the API server's own prefix.
-
-    The keys of custom resources start with their group, and those of built-in resources do not.
-    """
-    plural, _, group = resource.partition(".")
-    return f"{group}/{plural}/", f"{_STORAGE_PREFIXES.get(resource, plural)}/"
-
-
 class Probe(NamedTuple):
     """Identifies a dry-run request across stages.
 
@@ -106,6 +97,7 @@ class Observation(msgspec.Struct, kw_only=True):
     Attributes:
         unlistable: The HTTP status for each resource that could not be listed.
         stored: The keys in etcd, without the API server's prefix.
+        unreadable: The objects that make their resource unlistable.
         webhook_calls: The API server's own calls to webhooks with `failurePolicy: Fail`, as
             (webhook, resource). `startup_calls` has those that it made before it was ready.
         deleted_by: The user that deleted each object.
@@ -117,6 +109,7 @@ class Observation(msgspec.Struct, kw_only=True):
     objects: dict[Key, Json] = {}
     unlistable: dict[str, int] = {}
     stored: frozenset[str] = frozenset()
+    unreadable: list[Key] = []
     probes: dict[Probe, Outcome] = {}
     webhook_calls: frozenset[tuple[str, str]] = frozenset()
     startup_calls: frozenset[tuple[str, str]] = frozenset()
@@ -127,6 +120,15 @@ class Observation(msgspec.Struct, kw_only=True):
     def of(self, resource: str) -> dict[Key, Json]:
         """Return the objects of one resource."""
         return {key: value for key, value in self.objects.items() if key.resource == resource}
+
+    def stored_objects(self, resource: str) -> list[Key]:
+        """Return the objects of one resource that are in etcd, even if no API serves them."""
+        plural, _, group = resource.partition(".")
+        # The keys of custom resources start with their group, and those of built-in ones do not.
+        for prefix in (f"{group}/{plural}/", f"{_STORAGE_PREFIXES.get(resource, plural)}/"):
+            if paths := [key.removeprefix(prefix) for key in self.stored if key.startswith(prefix)]:
+                return [Key(resource, *path.rpartition("/")[::2]) for path in sorted(paths)]
+        return []
 
     def subject(self, key: Key) -> str:
         """Return the name of an object for findings, such as "Deployment shop/web"."""
@@ -148,6 +150,11 @@ def controller_of(value: Json) -> Json:
     """Return the owner reference of the object's controller, or {} if it has none."""
     owners = value["metadata"].get("ownerReferences") or ()
     return next((owner for owner in owners if owner.get("controller")), {})
+
+
+def is_generated(value: Json) -> bool:
+    """Return whether a built-in controller creates the object from another one."""
+    return controller_of(value).get("apiVersion") in ("v1", "apps/v1", "batch/v1")
 
 
 def is_ready(value: Json) -> bool:

@@ -6,16 +6,13 @@ These changes are made once, while no controller runs and admission webhooks are
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
-from pawl.core.model.plural import abbreviate
 from pawl.rehearsal.client import Client, list_objects, observe
 from pawl.rehearsal.credentials import path_of
-from pawl.rehearsal.objects import CANARY_NAMESPACE, Json, Key, Observation, field
+from pawl.rehearsal.objects import CANARY_NAMESPACE, Json, Key, Observation, field, is_ready
 from pawl.rehearsal.stand_ins import Webhooks
 
 WEBHOOK_PLUGINS = ("MutatingAdmissionWebhook", "ValidatingAdmissionWebhook")
@@ -24,23 +21,18 @@ _DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 _ADMISSION_GROUP = "admissionregistration.k8s.io"
 
 
-class Prepared(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of the preparation.
+def prepare(
+    api: Client, webhooks: Webhooks, omit: Callable[[str, list[str]], None]
+) -> tuple[Observation, frozenset[str]]:
+    """Remove aggregated APIs, redirect webhooks to the stand-in, and set up the canary.
 
-    Attributes:
-        snapshot: The objects before any controller has run.
-        converted: The custom resources that need a conversion webhook. The stand-in does not
-            convert their fields, so they are neither validated nor written back.
-        omitted: Descriptions of the parts of the cluster that are not rehearsed.
+    Args:
+        omit: Receives a description and the names of each part that is not rehearsed.
+
+    Returns:
+        The objects before any controller has run, and the custom resources that need a conversion
+        webhook. The stand-in does not convert fields, so these must not be validated or rewritten.
     """
-
-    snapshot: Observation
-    converted: frozenset[str]
-    omitted: list[str]
-
-
-def prepare(api: Client, webhooks: Webhooks) -> Prepared:
-    """Remove aggregated APIs, redirect webhooks to the stand-in, and set up the canary."""
     bundle = base64.b64encode(Path(path_of("ca.crt")).read_bytes()).decode()
     aggregated, converted, rejected = [], [], []
     for service in list_objects(api, _API_SERVICES)[1]:
@@ -64,21 +56,16 @@ def prepare(api: Client, webhooks: Webhooks) -> Prepared:
     account = {"metadata": {"name": "default"}}
     api.send("POST", f"/api/v1/namespaces/{CANARY_NAMESPACE}/serviceaccounts", account)
 
-    omitted = {
-        "the aggregated APIs {}": aggregated,
-        "validation of the custom resources that need a conversion webhook ({})": converted,
-        "objects that pawl could not adapt to the sandbox ({})": rejected,
-    }
-    return Prepared(
-        snapshot=snapshot,
-        converted=frozenset(converted),
-        omitted=[text.format(abbreviate(names, 10)) for text, names in omitted.items() if names],
-    )
+    omit("the removed APIServices", aggregated)
+    omit("validation of the custom resources that need a conversion webhook", converted)
+    omit("objects that pawl could not adapt to the sandbox", rejected)
+    return snapshot, frozenset(converted)
 
 
 def patches(snapshot: Observation, webhooks: Webhooks, bundle: str) -> Iterator[tuple[Key, Json]]:
     """Yield the merge patches for the restored objects. `bundle` is the stand-in's CA in base64."""
     uids = {value["metadata"]["uid"] for value in snapshot.objects.values()}
+    evicting = {key.name for key, node in snapshot.of("nodes").items() if _evicts_pods(node)}
     for key, value in snapshot.objects.items():
         plural, _, group = key.resource.partition(".")
         if group == _ADMISSION_GROUP and plural.endswith("webhookconfigurations"):
@@ -93,10 +80,20 @@ def patches(snapshot: Observation, webhooks: Webhooks, bundle: str) -> Iterator[
             yield key, _exempt_canary(field(value, "spec", "matchResources", "namespaceSelector"))
         elif key.resource == "cronjobs.batch":
             yield key, {"spec": {"suspend": True}}  # Its Jobs would depend on the time of day.
+        elif key.resource == "pods" and value["spec"].get("nodeName") in evicting:
+            # The first matching toleration determines when a pod is evicted.
+            tolerations = value["spec"].get("tolerations") or ()
+            forever = {"operator": "Exists", "effect": "NoExecute"}
+            yield key, {"spec": {"tolerations": [forever, *tolerations]}}
         # The garbage collector would delete the dependents of removed objects, such as Secrets.
         owners = value["metadata"].get("ownerReferences") or []
         if (remaining := [owner for owner in owners if owner["uid"] in uids]) != owners:
             yield key, {"metadata": {"ownerReferences": remaining}}
+
+
+def _evicts_pods(node: Json) -> bool:
+    taints = field(node, "spec", "taints") or ()
+    return not is_ready(node) or any(taint["effect"] == "NoExecute" for taint in taints)
 
 
 def _exempt_canary(selector: Any) -> Json:

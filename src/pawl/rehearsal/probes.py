@@ -5,7 +5,16 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator
 
-from pawl.rehearsal.objects import Json, Observation, Outcome, Probe, Resource, controller_of, field
+from pawl.rehearsal.objects import (
+    Json,
+    Observation,
+    Outcome,
+    Probe,
+    Resource,
+    controller_of,
+    field,
+    is_generated,
+)
 
 _DRY_RUN = "?dryRun=All"
 _PODS = Resource(api_version="v1", plural="pods", kind="Pod")
@@ -18,7 +27,8 @@ _POD_TEMPLATES = {
     "replicationcontrollers": ("spec", "template"),
     "cronjobs.batch": ("spec", "jobTemplate", "spec", "template"),
 }
-_BUILT_IN_OWNERS = ("v1", "apps/v1", "batch/v1")
+_BOOTSTRAP_LABELS = {"kubernetes.io/bootstrapping", "kube-aggregator.kubernetes.io/automanaged"}
+"""The labels of the default objects that the API server itself creates and updates."""
 _FIELD_PATH = re.compile(r'(?:\d+ \S+ ")?((?:spec|metadata)(?:\.\w+|\[\d+\])+)')
 _SUBSCRIPT = re.compile(r"\[[^\]]*\]")
 
@@ -28,35 +38,39 @@ def requests(
 ) -> Iterator[tuple[Probe, str, str, Json]]:
     """Yield each probe with its method, path and body, except for the `excluded` resources.
 
-    Every object is updated. It is also created again, because the API server tolerates existing
-    invalid values on update, and validates a new object before it checks for a name conflict. Of
-    the objects that a built-in controller generates, one per owner is updated.
+    Each object is updated, except the API server's own defaults. It is also created again, because
+    the API server tolerates existing invalid values on update, and validates a new object before it
+    checks for a name conflict. Of the objects that a built-in controller generates, one per owner
+    is updated.
     """
     seen = set()
     for key, value in state.objects.items():
         metadata, owner = value["metadata"], controller_of(value)
-        if key.resource in excluded or metadata.get("deletionTimestamp"):
+        is_default = not _BOOTSTRAP_LABELS.isdisjoint(metadata.get("labels") or ())
+        if key.resource in excluded or is_default or metadata.get("deletionTimestamp"):
             continue
         resource, subject = state.resources[key.resource], state.subject(key)
-        is_generated = owner.get("apiVersion") in _BUILT_IN_OWNERS
-        if is_generated or (owner and key.resource == "pods"):
+        if is_generated(value) or (owner and key.resource == "pods"):
             subject = f"{resource.kind} of {owner['kind']} {key._replace(name=owner['name']).path}"
         if subject in seen:
             continue
         seen.add(subject)
         yield Probe("update", subject), "PATCH", state.url(key) + _DRY_RUN, _UPDATE
         # The API server generates a Job's selector, and rejects a new Job that already has one.
-        if not is_generated and key.resource != "jobs.batch":
+        if not is_generated(value) and key.resource != "jobs.batch":
             url = resource.url(key.namespace) + _DRY_RUN
             yield Probe("create", subject), "POST", url, _as_new(value, resource)
         path = _POD_TEMPLATES.get(key.resource)
-        if path and not is_generated and (template := field(value, *path)):
+        if path and not is_generated(value) and (template := field(value, *path)):
             url = _PODS.url(key.namespace) + _DRY_RUN
             yield Probe("pod", subject), "POST", url, _pod_of(value, template)
 
 
-def outcome(status: int, body: Json, warnings: Iterable[str]) -> Outcome:
-    """Reduce the response to a probe to its status and field paths."""
+def outcome(status: int, body: Json, warnings: Iterable[str]) -> Outcome | None:
+    """Reduce the response to a probe to its status and field paths. Return None if the API server
+    was too busy to process the request."""
+    if status in (0, 429, 503, 504):
+        return None
     paths = (match[1] if (match := _FIELD_PATH.match(text)) else "" for text in warnings)
     warned = frozenset(_SUBSCRIPT.sub("[]", path) for path in paths)
     # 409 follows successful validation, and 404 means that the object has just been deleted.

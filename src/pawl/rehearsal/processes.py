@@ -1,30 +1,40 @@
-"""Runs etcd and the control plane components inside the sandbox, and detects when they exit."""
+"""Runs etcd and the control plane components inside the sandbox, and explains their failures."""
 
 from __future__ import annotations
 
+import itertools
 import re
 import signal
 import subprocess
 import threading
 import time
-from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
 
 from pawl.rehearsal.isolation import DIRECTORY
+from pawl.rehearsal.waiting import cpu_share, polls
 
-POLL_SECONDS = 0.2
 FIRST_TIMEOUT_SECONDS = 300.0
-"""The timeout for an event that has not yet been timed on this machine."""
-BASE_TIMEOUT_SECONDS, TIMEOUT_FACTOR = 60.0, 5
-"""Later waits for the same event allow the base time plus this multiple of the first duration, so
-that a slow machine or a large cluster does not cause a finding."""
-_ERROR_LINE = re.compile(r'[EF]\d{4} |[Ee]rror|panic|\{.*"err":')
-_SOURCE_LOCATION = re.compile(r"\b[a-z_0-9]+\.go:\d+")
-_WORD = re.compile(r"[A-Za-z][\w-]{3,}")
+"""The timeout for an event that has not yet been timed on this cluster's data."""
+BASE_TIMEOUT_SECONDS, TIMEOUT_FACTOR = 60.0, 3
+"""Later waits for the same event allow the base time plus this multiple of the first duration."""
+OWN_TIMEOUT_SECONDS, OVERLOADED_SHARE = 10.0, 0.25
+"""Components exit if parts of their startup take too long. The shortest such limit is the 10 s that
+kube-controller-manager waits for the API server. A later exit proves nothing if the machine
+provides less than this share of a CPU."""
+_PANIC_STATUS = 2
+_ENVIRONMENT = {"HOME": str(DIRECTORY), "TMPDIR": str(DIRECTORY), "GOGC": "200"}
+_ERROR_LINE = re.compile(rb'[EF]\d{4} [^\]]*\] |(?=[Ee]rror|panic|\{.*"err":)')
+_WORD = re.compile(r"\w[\w-]*")
+_MAX_ERROR_LENGTH, _MIN_PHRASE_LENGTH = 700, 6
 
 
 class Inconclusive(Exception):
     """The sandbox cannot rehearse this cluster. The message gives the reason and the remedy."""
+
+
+class Overloaded(Inconclusive):
+    """A component exited, possibly because the machine is too busy."""
 
 
 class ComponentFailure(Exception):
@@ -35,15 +45,39 @@ class ComponentFailure(Exception):
         super().__init__(f"{component} {problem}")
 
 
+class _Process(subprocess.Popen[bytes]):
+    """A component, and the last error in its log."""
+
+    def __init__(self, name: str, binary: str, flags: Sequence[str], stdout: int) -> None:
+        super().__init__(
+            [name, *flags],
+            executable=binary,
+            stdin=subprocess.DEVNULL,
+            stdout=stdout,
+            stderr=subprocess.PIPE,
+            env=_ENVIRONMENT,
+        )
+        self.started = time.monotonic()
+        self._binary, self._flags, self._error = binary, flags, b""
+        self._reader = start_thread(self._read_log)
+
+    def _read_log(self) -> None:
+        for line in self.stderr or ():
+            self._error = last_error(self._error, line)
+
+    def explain(self, problem: str) -> str:
+        """Return the problem, followed by the last error if the component has logged one."""
+        self._reader.join(timeout=0 if self.poll() is None else 30)
+        error = redact(self._error, self._flags, Path(self._binary).read_bytes())
+        return f"{problem}; its last error was `{error}`" if error else problem
+
+
 class Processes:
     """The running components, by name."""
 
     def __init__(self) -> None:
-        self._running: dict[str, subprocess.Popen[bytes]] = {}
-        self._readers: dict[str, threading.Thread] = {}
-        self._logs: dict[str, deque[bytes]] = {}
-        self._settings: dict[str, dict[str, str]] = {}
-        self._first_durations: dict[str, float] = {}
+        self._running: dict[str, _Process] = {}
+        self._timeouts: dict[tuple[str, str], float] = {}
 
     def start(
         self,
@@ -53,25 +87,15 @@ class Processes:
         read_output: Callable[[Iterable[bytes]], None] | None = None,
     ) -> None:
         """Start a component. `read_output` receives its standard output in another thread."""
+        stdout = subprocess.PIPE if read_output else subprocess.DEVNULL
         try:
-            process = self._running[name] = subprocess.Popen(
-                [name, *flags],
-                executable=binary,
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.PIPE if read_output else subprocess.DEVNULL,
-                stderr=subprocess.PIPE,
-                env={"HOME": str(DIRECTORY), "TMPDIR": str(DIRECTORY)},
-            )
+            process = self._running[name] = _Process(name, binary, flags, stdout)
         except OSError as error:
             raise Inconclusive(
                 f"Cannot run {name} on this machine: {error.strerror}. Check that the binary is "
                 "built for this CPU, and that all users may execute it."
             ) from error
-        log = self._logs[name] = deque(maxlen=2000)
-        self._settings[name] = setting_names(flags)
-        assert process.stderr
-        self._readers[name] = start_thread(log.extend, process.stderr)
-        if read_output and process.stdout:
+        if read_output:
             start_thread(read_output, process.stdout)
 
     def stop(self, *names: str) -> None:
@@ -81,38 +105,38 @@ class Processes:
                 process.kill()
                 process.wait()
 
-    def check(self) -> None:
-        """Raise `ComponentFailure` if a component has exited, or `Inconclusive` if the sandbox
-        rather than the component is at fault."""
-        for name, process in self._running.items():
+    def check(self, *names: str) -> None:
+        """Raise `ComponentFailure` if one of the components (by default, any) has exited, or
+        `Inconclusive` if the machine rather than the component may be at fault."""
+        for name in names or self._running:
+            process = self._running[name]
             if (status := process.poll()) is None:
                 continue
+            is_late = time.monotonic() - process.started > OWN_TIMEOUT_SECONDS
+            problem = process.explain(f"exited with status {status}")
             if status == -signal.SIGKILL or name == "etcd":
                 raise Inconclusive(
-                    f"{name} exited in the sandbox with status {status}. Check that this machine "
-                    "has enough free memory, and run the rehearsal again."
+                    f"{name} {problem}. Check that this machine has enough free memory, and run "
+                    "the rehearsal again."
                 )
-            self._readers[name].join(timeout=5)
-            hint = describe_log(self._logs[name].copy(), self._settings[name])
-            raise ComponentFailure(name, f"exited with status {status}{hint}")
+            if is_late and status != _PANIC_STATUS and cpu_share() < OVERLOADED_SHARE:
+                raise Overloaded(
+                    f"{name} {problem}. This machine is overloaded, which may be the cause. Run "
+                    "the rehearsal again when a CPU is free."
+                )
+            raise ComponentFailure(name, problem)
 
     def wait_for(self, component: str, event: str, has_happened: Callable[[], object]) -> None:
         """Wait for an event, such as "become ready". Raise `ComponentFailure` if `component` does
         not cause it in time, or if any component exits."""
-        started, first = time.monotonic(), self._first_durations.get(component + event)
-        timeout = FIRST_TIMEOUT_SECONDS
-        if first is not None:
-            timeout = BASE_TIMEOUT_SECONDS + TIMEOUT_FACTOR * first
-        slept = 0.0
-        while not has_happened():
+        started, key = time.monotonic(), (component, event)
+        for elapsed in polls(self._timeouts.get(key, FIRST_TIMEOUT_SECONDS)):
+            if has_happened():
+                self._timeouts.setdefault(key, BASE_TIMEOUT_SECONDS + TIMEOUT_FACTOR * elapsed)
+                return
             self.check()
-            # Slow polls indicate that the machine has become busy, so they extend the timeout.
-            elapsed = time.monotonic() - started
-            if slept > timeout or elapsed > TIMEOUT_FACTOR * timeout:
-                raise ComponentFailure(component, f"did not {event} within {elapsed:.0f} s")
-            time.sleep(POLL_SECONDS)
-            slept += POLL_SECONDS
-        self._first_durations.setdefault(component + event, time.monotonic() - started)
+        problem = f"did not {event} within {time.monotonic() - started:.0f} s"
+        raise ComponentFailure(component, self._running[component].explain(problem))
 
 
 def start_thread(function: Callable[..., object], *arguments: object) -> threading.Thread:
@@ -122,29 +146,34 @@ def start_thread(function: Callable[..., object], *arguments: object) -> threadi
     return thread
 
 
-def setting_names(flags: Iterable[str]) -> dict[str, str]:
-    """Map each word that names a flag, feature gate or admission plugin to its display form."""
-    names = {}
-    for flag in flags:
-        name, _, value = flag.partition("=")
-        names[name.lstrip("-")] = name
-        if name == "--feature-gates" or name.endswith("-admission-plugins"):
-            names |= {word: word for word in re.findall(r"\b[A-Z]\w+", value)}
-    return names
+def last_error(previous: bytes, line: bytes) -> bytes:
+    """Return the last error in a log after one more line. A panic includes its first function."""
+    if match := _ERROR_LINE.match(line):
+        return line[match.end() :]
+    is_new_panic = previous.startswith(b"panic") and previous.endswith(b"\n")
+    if is_new_panic and line.startswith(b"k8s.io/kubernetes/"):
+        return previous.strip() + b" in " + line.rpartition(b"(")[0]
+    return previous
 
 
-def describe_log(lines: Iterable[bytes], settings: dict[str, str]) -> str:
-    """Describe the last error in a component's log, as a suffix for a message.
+def redact(error: bytes, flags: Iterable[str], binary: bytes) -> str:
+    """Return an error message with "..." in place of all text that may come from the cluster.
 
-    A log can quote any object. The result therefore contains only a position in the component's
-    source code and words from `settings`.
+    An error can quote any object. A word is kept only if the component's binary contains it next to
+    the preceding or following word, or if it names one of the flags, feature gates, APIs or
+    admission plugins in `flags`.
     """
-    decoded = (line.decode(errors="replace") for line in lines)
-    errors = [line for line in decoded if _ERROR_LINE.match(line)]
-    if not errors:
-        return ""
-    words = dict.fromkeys(settings[word] for word in _WORD.findall(errors[-1]) if word in settings)
-    details = [f"mentions {', '.join(words)}"] if words else []
-    if location := _SOURCE_LOCATION.search(errors[-1][:80]):
-        details.append(f"was logged by {location[0]}")
-    return f"; its last error {' and '.join(details)}" if details else ""
+    text = error.decode(errors="replace")[:_MAX_ERROR_LENGTH].replace("\\", "").strip()
+    settings = set()
+    for name, _, value in (flag.lstrip("-").partition("=") for flag in flags):
+        is_list = name in ("feature-gates", "runtime-config") or name.endswith("-admission-plugins")
+        settings |= {name, *_WORD.findall(value if is_list else "")}
+    public = set()
+    for first, second in itertools.pairwise(_WORD.finditer(text)):
+        phrase = text[first.start() : second.end()].encode()
+        is_text = first[0][0].isalpha() and second[0][0].isalpha()
+        if is_text and len(phrase) >= _MIN_PHRASE_LENGTH and phrase in binary:
+            public |= {first.start(), second.start()}
+    text = _WORD.sub(lambda m: m[0] if m.start() in public or m[0] in settings else "\0", text)
+    text = re.sub(r"\0(?:\W*\0)?", "...", text)
+    return " ".join(re.sub(r"[^ -_a-~]", " ", text).split())

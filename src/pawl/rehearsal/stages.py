@@ -6,6 +6,7 @@ the sandbox itself, so that a later difference is caused by the upgrade.
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Callable, Iterator, Mapping
 
@@ -13,18 +14,24 @@ import msgspec
 from msgspec.structs import replace
 
 from pawl.core.model.facts import flags
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Severity
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.rehearsal import Rehearsal, StageName, StageResult, Verdict
 from pawl.rehearsal import probes
-from pawl.rehearsal.client import observe
-from pawl.rehearsal.comparison import Comparison
+from pawl.rehearsal.client import find_unreadable, observe
+from pawl.rehearsal.comparison import Comparison, new_finding
 from pawl.rehearsal.control_plane import SandboxControlPlane
 from pawl.rehearsal.inputs import ControlPlane, Inputs
 from pawl.rehearsal.messages import StageProgress
 from pawl.rehearsal.objects import API_SERVER, CONTROLLER_MANAGER, SCHEDULER, Observation
 from pawl.rehearsal.preparation import WEBHOOK_PLUGINS, prepare
-from pawl.rehearsal.processes import ComponentFailure, Inconclusive, Processes, start_thread
+from pawl.rehearsal.processes import (
+    ComponentFailure,
+    Inconclusive,
+    Overloaded,
+    Processes,
+    start_thread,
+)
 from pawl.rehearsal.stand_ins import Kubelets, Webhooks
 from pawl.rehearsal.store import Store
 
@@ -95,6 +102,7 @@ class StageRunner:
         self._startup_calls: frozenset[tuple[str, str]] = frozenset()
         self._omitted: list[str] = []
         self._revision = 0
+        self._emulation: tuple[Stage, int, Observation] | None = None
 
     def run(self) -> Rehearsal:
         """Run all stages and return the result. After a failed upgrade stage, only the rollback of
@@ -135,6 +143,11 @@ class StageRunner:
         )
 
     def _run_stage(self, stage: Stage, result: StageResult) -> StageResult:
+        if stage.name == "rollback":
+            return self._roll_back(stage, result)
+        first = self._stages[len(self._results) - 1]
+        if stage.name == "target" and first.components.api_server != stage.components.api_server:
+            self._emulation = first, self._store.revision(), self._latest
         if stage.name in _DESCRIPTIONS:
             return self._run_and_compare(stage, result)
         try:
@@ -145,62 +158,42 @@ class StageRunner:
         except ComponentFailure as failure:
             raise Inconclusive(
                 f"Kubernetes {stage.version} does not work in the sandbox before the upgrade: "
-                f"{failure}. Check that the snapshot belongs to this cluster and version, and that "
-                "this machine is not overloaded."
+                f"{failure}. Check that the snapshot belongs to this cluster and version."
             ) from failure
         return result
 
     def _prepare(self, stage: Stage) -> None:
         self._progress("restoring the snapshot")
         self._store.restore(self._binaries[self._inputs.etcdutl])
-        self._revision = self._store.start(self._binaries[self._inputs.etcd])
+        self._store.start(self._binaries[self._inputs.etcd])
+        self._revision = self._store.revision()
         self._progress("removing Secrets")
         self._omit("resources that are encrypted at rest", self._store.remove_secrets())
-        self._progress("replacing webhooks")
         self._webhooks.serve()
-        self._plane.start(API_SERVER, stage.components.api_server, WEBHOOK_PLUGINS)
-        self._plane.wait_until_ready()
-        prepared = prepare(self._plane.api, self._webhooks)
+        self._start(stage)
+        self._progress("replacing webhooks")
+        snapshot, self._converted = prepare(self._plane.api, self._webhooks, self._omit)
         self._processes.check()
-        self._converted = prepared.converted
-        self._omitted += prepared.omitted
-        start_thread(Kubelets(prepared.snapshot).run, self._plane.api)
+        start_thread(Kubelets(snapshot).run, self._plane.api)
 
     def _run_control(self, stage: Stage) -> None:
-        self._start_api_server(stage)
-        self._start_controllers(stage)
-        self._progress("waiting for the controllers")
-        unsettled = self._plane.settle(ignored=())
-        self._control = self._latest = replace(self._observe(stage), unsettled=unsettled)
-        self._processes.check()
+        self._emulation, self._control = None, Observation()
+        self._start(stage)
+        self._control = self._latest = self._settle_and_observe(stage)
         self._omit("resources that already cannot be listed", sorted(self._control.unlistable))
 
     def _run_and_compare(self, stage: Stage, result: StageResult) -> StageResult:
-        description = _DESCRIPTIONS[stage.name].format(stage.version)
-        failure: ComponentFailure | None = None
+        description, findings = _DESCRIPTIONS[stage.name].format(stage.version), []
         try:
             if stage.name == "write-back":
                 self._write_back()
             else:
-                self._start_api_server(stage)
-                self._start_controllers(stage)
-            self._progress("waiting for the controllers")
-            unsettled = self._plane.settle(ignored=self._control.unsettled)
-            observed = self._observe(stage)
-            self._processes.check()
-            after = replace(observed, unsettled=unsettled)
-        except ComponentFailure as error:
-            failure = error
-            # Unreadable objects often explain the failure. Nothing else that an unready API server
-            # returns is reliable.
-            if error.component == API_SERVER:
-                listed = observe(self._plane.api).unlistable
-                unlistable = {resource: status for resource, status in listed.items() if status}
-                after = replace(self._latest, unlistable=unlistable, stored=self._store.keys())
-            else:
-                after = self._observe(stage)
-
-        findings = [_failure_finding(failure, description)] if failure else []
+                self._start(stage)
+            after = self._settle_and_observe(stage)
+        except ComponentFailure as failure:
+            problem = f"fails after {description}: it {failure.problem}"
+            findings.append(new_finding("R001", failure.component, problem))
+            after = self._observe_failure(stage, failure)
         comparison = Comparison(
             control=self._control,
             before=self._latest,
@@ -209,32 +202,63 @@ class StageRunner:
             is_rollback=stage.name == "rollback",
         )
         self._latest = after
-        findings += comparison.findings()
-        has_failed = bool(failure or comparison.unlistable())
-        if has_failed and stage.name == "rollback":
-            findings.append(_rollback_finding(stage))
         return replace(
             result,
-            status="failed" if has_failed else "completed",
-            findings=tuple(findings),
+            status="failed" if findings or comparison.unlistable() else "completed",
+            findings=(*findings, *comparison.findings()),
             restarted=tuple(comparison.restarted()),
         )
 
-    def _start_api_server(self, stage: Stage) -> None:
+    def _roll_back(self, stage: Stage, result: StageResult) -> StageResult:
+        """Roll back from the finalized target. A plan with emulation offers a rollback only before
+        that, so if this stricter test fails, the plan's own rollback determines the status."""
+        result = self._run_and_compare(stage, result)
+        if result.status == "completed":
+            return result
+        problem = f"does not restore a working {stage.version} control plane"
+        if works := self._can_roll_back_from_emulation(stage, result):
+            problem += " after the point of no return, but works before it"
+        findings = (*result.findings, new_finding("R008", f"rollback from {stage.hop}", problem))
+        if works:
+            findings = tuple(replace(each, severity=Severity.WARNING) for each in findings)
+        return replace(result, status="completed" if works else "failed", findings=findings)
+
+    def _can_roll_back_from_emulation(self, stage: Stage, result: StageResult) -> bool:
+        if self._emulation is None:
+            return False
+        self._progress("returning to the emulated version")
+        emulated, revision, self._latest = self._emulation
+        self._plane.stop()
+        self._store.revert(revision)
+        try:
+            self._start(emulated)
+        except ComponentFailure:
+            return False
+        self._write_back()
+        return self._run_and_compare(stage, result).status == "completed"
+
+    def _start(self, stage: Stage) -> None:
+        """Replace the running components with those of the stage, and check that they work."""
+        try:
+            self._start_once(stage)
+        except Overloaded:
+            self._start_once(stage)
+
+    def _start_once(self, stage: Stage) -> None:
         self._progress("starting the API server")
         self._plane.stop()
         # Without this, each controller would wait for the Lease of its predecessor to expire.
-        self._store.delete("leases/kube-system/")
+        self._store.delete("leases/")
         self._webhooks.calls.clear()
-        self._plane.start(API_SERVER, stage.components.api_server)
+        disabled_plugins = WEBHOOK_PLUGINS if stage.name == "prepare" else ()
+        self._plane.start(API_SERVER, stage.components.api_server, disabled_plugins)
         self._plane.wait_until_ready()
         self._startup_calls = frozenset(self._webhooks.calls.copy())
-
-    def _start_controllers(self, stage: Stage) -> None:
-        self._progress("testing the controllers")
-        self._plane.start(CONTROLLER_MANAGER, stage.components.controller_manager)
-        self._plane.start(SCHEDULER, stage.components.scheduler)
-        self._plane.run_canary()
+        if stage.name != "prepare":
+            self._progress("testing the controllers")
+            self._plane.start(CONTROLLER_MANAGER, stage.components.controller_manager)
+            self._plane.start(SCHEDULER, stage.components.scheduler)
+            self._plane.run_canary()
 
     def _write_back(self) -> None:
         """Store every object in the target version's format, as normal use eventually does."""
@@ -246,18 +270,47 @@ class StageRunner:
         rejected = [state.subject(key) for key, status in pairs if status not in (200, 404)]
         self._omit("the rollback of objects that could not be rewritten", rejected)
 
-    def _observe(self, stage: Stage) -> Observation:
+    def _settle_and_observe(self, stage: Stage) -> Observation:
+        self._progress("waiting for the controllers")
+        unsettled = self._plane.settle(ignored=self._control.unsettled)
+        state = self._observe(stage)
+        self._processes.check()
+        return replace(state, unsettled=unsettled)
+
+    def _observe_failure(self, stage: Stage, failure: ComponentFailure) -> Observation:
+        """Read the state after a component has failed. Unreadable objects often explain it."""
+        if failure.component != API_SERVER:
+            with contextlib.suppress(ComponentFailure):
+                state = self._observe(stage)
+                self._processes.check(API_SERVER)
+                return state
+        # Nothing else that a failing API server returns is reliable.
+        state = self._read()
+        return replace(
+            self._latest,
+            unlistable={name: status for name, status in state.unlistable.items() if status},
+            stored=state.stored,
+            unreadable=state.unreadable,
+        )
+
+    def _read(self) -> Observation:
         self._progress("reading all objects")
-        api, audit = self._plane.api, self._plane.audit
-        state = observe(api)
+        state = observe(self._plane.api)
         state.stored = self._store.keys()
+        state.unreadable = find_unreadable(self._plane.api, state)
+        return state
+
+    def _observe(self, stage: Stage) -> Observation:
+        api, audit, state = self._plane.api, self._plane.audit, self._read()
         if stage.name == "write-back":
             state.probes = self._latest.probes
         else:
             self._progress("validating objects")
             requests = list(probes.requests(state, self._converted))
             outcomes = api.map(lambda each: probes.outcome(*api.send(*each[1:])), requests)
-            state.probes = {each[0]: out for each, out in zip(requests, outcomes, strict=True)}
+            pairs = [(each[0], out) for each, out in zip(requests, outcomes, strict=True)]
+            state.probes = {probe: outcome for probe, outcome in pairs if outcome}
+            self._omit("validation that timed out", [p.subject for p, out in pairs if not out])
         state.startup_calls = self._startup_calls
         state.webhook_calls = frozenset(self._webhooks.calls.copy())
         state.deleted_by, state.rejected_writes = audit.deleted_by.copy(), dict(audit.rejected)
@@ -279,23 +332,3 @@ class StageRunner:
                 result=result,
             )
         )
-
-
-def _failure_finding(failure: ComponentFailure, description: str) -> Finding:
-    return finding(
-        "R001",
-        failure.component,
-        f"fails after {description}: it {failure.problem}",
-        "Fix the other findings of this stage first. Then check the component's flags against the "
-        "release notes, and rehearse the latest patch release.",
-    )
-
-
-def _rollback_finding(stage: Stage) -> Finding:
-    return finding(
-        "R008",
-        f"rollback from {stage.hop}",
-        f"does not restore a working {stage.version} control plane",
-        "Fix the other findings of the rollback stage, or be prepared to restore an etcd snapshot "
-        "instead of rolling back.",
-    )

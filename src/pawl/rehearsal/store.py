@@ -1,12 +1,10 @@
-"""Validates the snapshot, restores it into the sandbox's etcd, and removes the Secrets."""
+"""Restores the snapshot into the sandbox's etcd, and removes the Secrets."""
 
 from __future__ import annotations
 
 import base64
-import hashlib
 import subprocess
 from collections.abc import Iterator
-from pathlib import Path
 from typing import BinaryIO
 
 from pawl.core.model.errors import PawlError
@@ -18,43 +16,19 @@ from pawl.rehearsal.processes import Inconclusive, Processes
 
 SNAPSHOT = DIRECTORY / "snapshot.db"
 _DATA = f"--data-dir={DIRECTORY}/etcd"
-_BBOLT_MAGIC = bytes.fromhex("edda0ced")
-"""The magic number at offset 16 of an etcd database (go.etcd.io/bbolt, little endian)."""
 _ENCRYPTED = b"k8s:enc:"
 """The start of every value that is encrypted at rest (k8s.io/apiserver, storage/value)."""
 _REQUIRED = {"namespaces", "minions", "pods", "serviceaccounts"}
 _REQUIRED |= {"deployments", "replicasets", "statefulsets", "daemonsets", "controllerrevisions"}
 """The key prefixes without which a rehearsal would be meaningless."""
-_NEW_SNAPSHOT = "Take a new snapshot with `etcdctl snapshot save`."
 
 
-def receive_snapshot(source: BinaryIO, size: int, target: Path = SNAPSHOT) -> str:
-    """Copy a snapshot of `size` bytes to `target`, and return its SHA-256 checksum.
-
-    Raises:
-        PawlError: The data is not a complete etcd snapshot. etcd ends each snapshot with the
-            SHA-256 checksum of the preceding data.
-    """
-    digest, header = hashlib.sha256(), b""
-    remaining = size - digest.digest_size
-    with target.open("wb") as file:
-        while remaining > 0 and (chunk := source.read(min(remaining, 1 << 20))):
-            header = header or chunk[:20]
-            digest.update(chunk)
-            file.write(chunk)
-            remaining -= len(chunk)
-        file.write(checksum := source.read(min(size, digest.digest_size)))
-    if header[16:] != _BBOLT_MAGIC:
-        raise PawlError(
-            "The file is not an etcd snapshot. If it is compressed or encrypted, unpack it first."
-        )
-    if checksum != digest.digest():
-        raise PawlError(
-            "The snapshot is truncated or corrupt: it does not end with the checksum of its "
-            f"content. A copy of etcd's data directory has no such checksum. {_NEW_SNAPSHOT}"
-        )
-    digest.update(checksum)
-    return digest.hexdigest()
+def receive_snapshot(source: BinaryIO) -> None:
+    """Store the snapshot that follows a line with its size in bytes."""
+    remaining = int(source.readline())
+    with SNAPSHOT.open("wb") as file:
+        while remaining and (chunk := source.read(min(remaining, 1 << 20))):
+            remaining -= file.write(chunk)
 
 
 class Store:
@@ -66,7 +40,7 @@ class Store:
         self._client = Client(ETCD_PORT)
 
     def restore(self, etcdutl: str) -> None:
-        """Create etcd's data directory from the snapshot, or raise `PawlError`."""
+        """Verify the snapshot's checksum and create etcd's data directory, or raise `PawlError`."""
         status = subprocess.run(
             [etcdutl, "snapshot", "restore", str(SNAPSHOT), _DATA],
             stdin=subprocess.DEVNULL,
@@ -77,12 +51,13 @@ class Store:
         SNAPSHOT.unlink()
         if status:
             raise PawlError(
-                f"etcd cannot restore the snapshot (exit status {status}). The snapshot is corrupt "
-                f"or comes from a newer etcd version, or memory is short. {_NEW_SNAPSHOT}"
+                f"etcd cannot restore the snapshot (exit status {status}). The file is truncated "
+                "or corrupt, comes from a newer etcd version, or does not fit in memory. Take a "
+                "new snapshot with `etcdctl snapshot save`."
             )
 
-    def start(self, etcd: str) -> int:
-        """Start etcd, and return its revision."""
+    def start(self, etcd: str) -> None:
+        """Start etcd."""
         flags = (
             *(_DATA, "--unsafe-no-fsync", "--heartbeat-interval=10", "--election-timeout=100"),
             *(f"--quota-backend-bytes={64 << 30}", f"--max-request-bytes={32 << 20}"),
@@ -91,7 +66,16 @@ class Store:
         self._processes.wait_for(
             "etcd", "become ready", lambda: self._client.send_once("GET", "/health").status
         )
+
+    def revision(self) -> int:
+        """Return etcd's current revision."""
         return int(self._call("kv/range", {"key": _encode(b"\0")})["header"]["revision"])
+
+    def revert(self, revision: int) -> None:
+        """Return all keys to their values at an earlier revision. No API server may be running."""
+        self.delete("")
+        for _, entry in self._scan(limit=PAGE_SIZE, revision=revision):
+            self._call("kv/put", {"key": entry["key"], "value": entry.get("value", "")})
 
     def remove_secrets(self) -> list[str]:
         """Delete all Secrets without reading them, and all other encrypted objects.
@@ -105,13 +89,13 @@ class Store:
         for prefix in ("secrets/", "events/", "masterleases/"):
             self.delete(prefix)
         encrypted, found = set(), set()
-        for key, value in self._scan(keys_only=False):
+        for key, entry in self._scan(limit=PAGE_SIZE):
             group, _, rest = key.partition("/")
             resource = f"{rest.partition('/')[0]}.{group}" if "." in group else group
             found.add(resource)
-            if value.startswith(_ENCRYPTED):
+            if base64.b64decode(entry.get("value", "")[:16]).startswith(_ENCRYPTED):
                 encrypted.add(resource)
-                self._call("kv/deleterange", {"key": _encode(self._prefix + key.encode())})
+                self._call("kv/deleterange", {"key": entry["key"]})
         if "namespaces" not in found:
             raise Inconclusive(
                 "The snapshot contains no Kubernetes namespaces under the API server's "
@@ -123,28 +107,26 @@ class Store:
                 "production keys. Test this upgrade on a staging cluster instead."
             )
         # Deleted values stay in etcd's history and in its file until both are rewritten.
-        revision = self._call("kv/range", {"key": _encode(b"\0")})["header"]["revision"]
-        self._client.send("POST", "/v3/kv/compaction", {"revision": revision, "physical": True})
+        compaction = {"revision": self.revision(), "physical": True}
+        self._client.send("POST", "/v3/kv/compaction", compaction)
         self._call("maintenance/defragment", {})
         return sorted(encrypted)
 
     def delete(self, prefix: str) -> None:
-        """Delete the keys that start with `prefix`, which must end with a slash."""
+        """Delete the keys that start with `prefix`, which is empty or ends with a slash."""
         self._call("kv/deleterange", _range(self._prefix + prefix.encode()))
 
     def keys(self) -> frozenset[str]:
         """Return all keys."""
         return frozenset(key for key, _ in self._scan(keys_only=True))
 
-    def _scan(self, *, keys_only: bool) -> Iterator[tuple[str, bytes]]:
-        limit = 0 if keys_only else PAGE_SIZE
-        request = _range(self._prefix) | {"keys_only": keys_only, "limit": limit}
+    def _scan(self, **options: int) -> Iterator[tuple[str, Json]]:
+        request = _range(self._prefix) | options
         while True:
             page = self._call("kv/range", request)
             for entry in page.get("kvs", ()):
                 key = base64.b64decode(entry["key"])
-                start = base64.b64decode(entry.get("value", "")[:16])
-                yield key.removeprefix(self._prefix).decode(errors="replace"), start
+                yield key.removeprefix(self._prefix).decode(errors="replace"), entry
                 request["key"] = _encode(key + b"\0")
             if not page.get("more"):
                 return
@@ -155,8 +137,8 @@ class Store:
             self._processes.check()
             raise Inconclusive(
                 f"The restored etcd rejected the request {method} with HTTP status "
-                f"{response.status}. A rehearsal cannot use a snapshot that has etcd's user "
-                "authentication enabled. Test this upgrade on a staging cluster instead."
+                f"{response.status}. If the cluster uses etcd's user authentication, it cannot be "
+                "rehearsed. Otherwise, run the rehearsal again on a machine with less load."
             )
         return response.body
 

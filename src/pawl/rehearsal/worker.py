@@ -60,10 +60,9 @@ def _rehearse() -> Finished:
         raise PawlError(f"The binary {missing[0]} does not exist. Run `pawl artifact fetch`.")
     binaries = enter_sandbox(paths)
     _send(Isolated())
-    checksum = receive_snapshot(source, int(source.readline()))
+    receive_snapshot(source)
     start_thread(_exit_with_pawl)
-    result = StageRunner(inputs, binaries, _send).run()
-    return Finished(msgspec.structs.replace(result, snapshot_sha256=checksum))
+    return Finished(StageRunner(inputs, binaries, _send).run())
 
 
 def _exit_with_pawl() -> None:

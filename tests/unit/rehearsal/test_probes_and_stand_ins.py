@@ -65,6 +65,23 @@ def test_outcome_keeps_field_paths_but_no_messages() -> None:
     assert probes.outcome(409, {}, []) == Outcome()
 
 
+def test_probe_that_times_out_is_not_a_rejection() -> None:
+    assert [probes.outcome(status, {}, []) for status in (429, 504, 500)] == [
+        None,
+        None,
+        Outcome(500),
+    ]
+
+
+def test_pod_on_an_unready_node_is_protected_from_eviction() -> None:
+    ((key, patch),) = patches(state((NODES, make("node")), (PODS, make("a"))), Webhooks(), "")
+    assert key.name == "a"
+    assert patch == {"spec": {"tolerations": [{"operator": "Exists", "effect": "NoExecute"}]}}
+    assert not list(
+        patches(state((NODES, make("node", status=READY)), (PODS, make("a"))), Webhooks(), "")
+    )
+
+
 def test_owner_that_is_not_in_the_sandbox_is_removed() -> None:
     pods = state((PODS, make("a", "removed")), (PODS, make("b", "a")))
     assert [(key.name, patch) for key, patch in patches(pods, Webhooks(), "")] == [

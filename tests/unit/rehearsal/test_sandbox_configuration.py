@@ -11,7 +11,6 @@ from pawl.core.model.facts.flags import value_of
 from pawl.rehearsal.configuration import Configuration, configure
 from pawl.rehearsal.inputs import Component
 from pawl.rehearsal.launcher import platform_blocker
-from pawl.rehearsal.processes import describe_log, setting_names
 from support.source_cluster import FILES, FLAGS
 
 
@@ -97,14 +96,6 @@ authorizers: [{webhook: {connectionInfo: {type: InClusterConfig}}}]"""
         "type": "KubeConfigFile",
         "kubeConfigFile": "/rehearsal/webhook.conf",
     }
-
-
-def test_log_description_contains_setting_names_but_no_values() -> None:
-    settings = setting_names(["--feature-gates=OldGate=true", "--v=2"])
-    log = [b'E0101 10:00:00.0 7 run.go:72] "failed" err="gate OldGate: private-value"', b"I0101 x"]
-    assert describe_log(log, settings) == (
-        "; its last error mentions OldGate and was logged by run.go:72"
-    )
 
 
 def test_other_operating_systems_are_told_to_use_linux() -> None:

@@ -39,8 +39,10 @@ def entry(resource: str, name: str, owner: str = "", uid: str = "1", **fields: A
     return Key(resource, namespace, name), {"metadata": metadata, **fields}
 
 
-def pod(owner: str, uid: str = "1", phase: str = "Running", **metadata: Any) -> Entry:
-    spec, status = {"nodeName": "node"}, {"phase": phase}
+def pod(
+    owner: str, uid: str = "1", phase: str = "Running", node: str = "node", **metadata: Any
+) -> Entry:
+    spec, status = {"nodeName": node}, {"phase": phase}
     return entry("pods", "p", owner, uid, spec=spec, status=status, metadata=metadata)
 
 
@@ -50,7 +52,9 @@ def stateful_set(revision: str, **strategy: Any) -> Entry:
 
 
 def state(*entries: Entry, **fields: Any) -> Observation:
-    return Observation(resources=RESOURCES, objects=dict(entries), **fields)
+    return Observation(
+        resources=RESOURCES, objects=dict((entry("nodes", "node"), *entries)), **fields
+    )
 
 
 def compare(before: Observation, after: Observation) -> Comparison:
@@ -84,12 +88,12 @@ def test_restart_names_the_deployment_and_the_deleting_controller() -> None:
         [pod("Job/backup")],
         [pod("StatefulSet/db", phase="Failed")],
         [pod("StatefulSet/db", deletionTimestamp="t")],
-        [pod("StatefulSet/db"), entry("nodes", "node")],
+        [pod("StatefulSet/db", node="deleted")],
     ],
-    ids=["job", "finished", "already terminating", "unready node"],
+    ids=["job", "finished", "already terminating", "deleted node"],
 )
 def test_pod_that_would_disappear_anyway_is_not_a_restart(before: list[Entry]) -> None:
-    assert reported(state(*before), state(*before[1:])) == []
+    assert reported(state(*before), state()) == []
 
 
 @pytest.mark.parametrize(
@@ -112,8 +116,14 @@ def test_unlistable_objects_are_named_from_etcd_and_not_reported_as_deleted() ->
     before = state(pod("StatefulSet/db"), entry("configmaps", "a"))
     after = state(unlistable={"pods": 429, "configmaps": 500}, stored={"configmaps/shop/a"})
     assert reported(before, after) == [("R002", "resource configmaps"), ("R002", "resource pods")]
-    assert "shop/a" in compare(before, after).findings()[0].remedy
+    assert "shop/a" in compare(before, after).findings()[0].message
     assert reported(after, after) == []
+
+
+def test_only_the_unreadable_objects_of_a_resource_are_named() -> None:
+    stored, broken = {"configmaps/shop/a", "configmaps/shop/b"}, Key("configmaps", "shop", "b")
+    after = state(unlistable={"configmaps": 500}, stored=stored, unreadable=[broken])
+    assert "objects: shop/b)" in compare(state(), after).findings()[0].message
 
 
 @pytest.mark.parametrize(
