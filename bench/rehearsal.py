@@ -1,4 +1,4 @@
-"""Measure the duration and the peak memory of a rehearsal, for 200 and 5,000 pods.
+"""Measure the duration, the CPU time and the peak memory of a rehearsal, for 200 and 5,000 pods.
 
 Each source cluster is a real control plane with simulated kubelets. Memory is the resident memory
 of all processes in the sandbox, plus the growth of the machine's shared memory, which includes the
@@ -18,7 +18,9 @@ import tempfile
 import time
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
+from pawl.core.report.rehearsal import summary
 from pawl.rehearsal.inputs import Inputs
 from pawl.rehearsal.launcher import rehearse
 
@@ -37,20 +39,44 @@ def mebibytes(file: str, field: str) -> float:
     return 0.0
 
 
-async def measure(inputs: Inputs, pods: int) -> None:
+def cpu_seconds(pid: int) -> float:
+    """Return the CPU time of a process, or 0 if it has exited."""
+    with suppress(OSError):
+        user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[11:13]
+        return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+    return 0.0
+
+
+async def resource_usage(task: asyncio.Future[Any]) -> str:
+    """Wait for a task, and describe the resources that this process's descendants used."""
     shared, peak, started = mebibytes("/proc/meminfo", "Shmem"), 0.0, time.monotonic()
-    rehearsal = asyncio.create_task(rehearse(inputs))
-    while not rehearsal.done():
-        resident = sum(mebibytes(f"/proc/{p}/status", "VmRSS") for p in descendants(os.getpid()))
+    cpu: dict[int, float] = {}
+    while not task.done():
+        pids = descendants(os.getpid())
+        cpu |= {pid: max(cpu_seconds(pid), cpu.get(pid, 0)) for pid in pids}
+        resident = sum(mebibytes(f"/proc/{pid}/status", "VmRSS") for pid in pids)
         peak = max(peak, resident + mebibytes("/proc/meminfo", "Shmem") - shared)
-        await asyncio.wait([rehearsal], timeout=SAMPLE_SECONDS)
-    result, size = rehearsal.result(), Path(inputs.snapshot).stat().st_size  # noqa: ASYNC240
-    print(
-        f"{time.strftime('%F')}: {pods} pods, snapshot {size >> 20} MiB, "
-        f"load {os.getloadavg()[0]:.1f}: {result.verdict} in {time.monotonic() - started:.0f} s, "
-        f"peak memory {peak:.0f} MiB {result.reason}"
+        await asyncio.wait([task], timeout=SAMPLE_SECONDS)
+    return (
+        f"{time.monotonic() - started:.0f} s, CPU time {sum(cpu.values()):.0f} s, "
+        f"peak memory {peak:.0f} MiB, load {os.getloadavg()[1]:.1f}"
     )
+
+
+async def measure(inputs: Inputs, pods: int) -> None:
+    rehearsal = asyncio.create_task(rehearse(inputs))
+    usage = await resource_usage(rehearsal)
+    result, size = rehearsal.result(), Path(inputs.snapshot).stat().st_size  # noqa: ASYNC240
+    print(f"{time.strftime('%F')}: {pods} pods, snapshot {size >> 20} MiB: {usage}")
+    print(f"  {summary(result)}")
     print("  " + ", ".join(f"{stage.name} {stage.seconds:.0f} s" for stage in result.stages))
+
+
+def source_with(pods: int, version: str) -> Source:
+    """Return a source cluster with about the given number of pods, on at least 10 nodes."""
+    nodes, replicas = max(10, pods // 50), 5 if pods < 1000 else 10
+    apps = (pods - nodes) // replicas
+    return Source(version=version, nodes=nodes, apps=apps, replicas=replicas, extra=extensions())
 
 
 def main() -> None:
@@ -60,14 +86,7 @@ def main() -> None:
     parser.add_argument("--to", dest="target", default="1.34.3")
     args = parser.parse_args()
     for pods in args.pods:
-        nodes, replicas = max(10, pods // 50), 5 if pods < 1000 else 10
-        source = Source(
-            version=args.current,
-            nodes=nodes,
-            apps=(pods - nodes) // replicas,
-            replicas=replicas,
-            extra=extensions(),
-        )
+        source = source_with(pods, args.current)
         with tempfile.TemporaryDirectory() as directory:
             snapshot = save_snapshot(source, Path(directory, "snapshot.db"))
             asyncio.run(measure(inputs_for(snapshot, args.current, args.target), source.pods))

@@ -212,7 +212,7 @@ def extensions() -> tuple[Creation, ...]:
     rule = {"apiGroups": ["apps"], "apiVersions": ["v1"], "resources": ["deployments"]}
     policy = {
         "matchConstraints": {"resourceRules": [rule | {"operations": ["CREATE"]}]},
-        "validations": [{"expression": "object.metadata.name.startsWith('web')"}],
+        "validations": [{"expression": "!object.metadata.name.startsWith('canary')"}],
     }
     binding = {"policyName": "names", "validationActions": ["Deny"]}
     admission = "/apis/admissionregistration.k8s.io/v1/validatingadmission"

@@ -7,7 +7,6 @@ it uses the standard library's client, with one connection per thread.
 from __future__ import annotations
 
 import http.client
-import math
 import ssl
 import threading
 from collections.abc import Callable, Iterable
@@ -83,7 +82,7 @@ class Client:
 
     def send(self, method: str, path: str, body: Json | None = None) -> Response:
         """Send a request, and retry it after an error that may be transient."""
-        for attempt, elapsed in enumerate(polls(math.inf), 1):
+        for attempt, elapsed in enumerate(polls(), 1):
             response = self.send_once(method, path, body)
             if not response.status:  # The connection may belong to a previous server.
                 response = self.send_once(method, path, body)

@@ -16,8 +16,11 @@ from pawl.rehearsal.waiting import cpu_share, polls
 
 FIRST_TIMEOUT_SECONDS = 300.0
 """The timeout for an event that has not yet been timed on this cluster's data."""
-BASE_TIMEOUT_SECONDS, TIMEOUT_FACTOR = 60.0, 3
+BASE_TIMEOUT_SECONDS, TIMEOUT_FACTOR = 10.0, 3
 """Later waits for the same event allow the base time plus this multiple of the first duration."""
+GRACE_SECONDS = 50.0
+"""The real time that every wait allows after its timeout, for delays that do not depend on load.
+The garbage collector waits 30 s for unreadable resources, and informers back off for 30 s."""
 OWN_TIMEOUT_SECONDS, OVERLOADED_SHARE = 10.0, 0.25
 """Components exit if parts of their startup take too long. The shortest such limit is the 10 s that
 kube-controller-manager waits for the API server. A later exit proves nothing if the machine
@@ -129,12 +132,17 @@ class Processes:
     def wait_for(self, component: str, event: str, has_happened: Callable[[], object]) -> None:
         """Wait for an event, such as "become ready". Raise `ComponentFailure` if `component` does
         not cause it in time, or if any component exits."""
-        started, key = time.monotonic(), (component, event)
-        for elapsed in polls(self._timeouts.get(key, FIRST_TIMEOUT_SECONDS)):
+        started = timed_out = time.monotonic()
+        for elapsed in polls():
             if has_happened():
-                self._timeouts.setdefault(key, BASE_TIMEOUT_SECONDS + TIMEOUT_FACTOR * elapsed)
+                timeout = BASE_TIMEOUT_SECONDS + TIMEOUT_FACTOR * elapsed
+                self._timeouts.setdefault((component, event), timeout)
                 return
             self.check()
+            if elapsed < self._timeouts.get((component, event), FIRST_TIMEOUT_SECONDS):
+                timed_out = time.monotonic()
+            elif time.monotonic() - timed_out > GRACE_SECONDS:
+                break
         problem = f"did not {event} within {time.monotonic() - started:.0f} s"
         raise ComponentFailure(component, self._running[component].explain(problem))
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Iterator
 
@@ -20,7 +21,7 @@ def cpu_share() -> float:
     return min(1.0, (time.process_time() - used) / elapsed)
 
 
-def polls(timeout: float) -> Iterator[float]:
+def polls(timeout: float = math.inf) -> Iterator[float]:
     """Yield the elapsed seconds at short intervals, from 0 until `timeout` has passed.
 
     A second in which this process can get only a quarter of a CPU counts as a quarter of a second.
