@@ -157,8 +157,8 @@ async def test_result_is_bound_to_the_plan_the_snapshot_and_the_binaries() -> No
     }
     assert not any("checksum" in gap for gap in result.not_rehearsed)
     assert [(line.text, line.transient) for line in lines[-2:]] == [
-        ("[1/1] control 1.36.0: starting", True),
-        ("[1/1] control 1.36.0: completed (0 s)", False),
+        ("[1/1] Run 1.36.0 as a baseline: starting", True),
+        ("[1/1] Run 1.36.0 as a baseline: completed (0 s)", False),
     ]
 
 

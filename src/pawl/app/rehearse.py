@@ -30,6 +30,7 @@ from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback, ignore_progress
 from pawl.core.ports.journal import Journal
 from pawl.core.preflight import versions
+from pawl.core.report.rehearsal import STAGE_TITLES, stage_outcome
 from pawl.rehearsal import launcher
 from pawl.rehearsal.inputs import Inputs
 from pawl.rehearsal.messages import StageProgress
@@ -130,8 +131,9 @@ def _stage_line(stage: StageProgress) -> ArtifactProgress:
     """Return a transient line for a stage's current activity, or a permanent one for its result."""
     status = stage.activity
     if result := stage.result:
-        status = f"{result.status} ({format_duration(result.seconds)})"
-    line = f"[{stage.number}/{stage.total}] {stage.name} {stage.version}: {status}"
+        status = f"{stage_outcome(result)} ({format_duration(result.seconds)})"
+    title = STAGE_TITLES[stage.name].format(stage.version)
+    line = f"[{stage.number}/{stage.total}] {title}: {status}"
     return ArtifactProgress(text=line, transient=stage.result is None)
 
 

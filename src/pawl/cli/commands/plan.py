@@ -83,7 +83,9 @@ def _style(line: str) -> str:
         return "yellow"
     if bare.startswith("Digest"):
         return "dim"
-    if line.startswith(("Plan ", "  PHASE ")) or (line[:1].strip() and not line.endswith(".")):
+    if line.startswith(("Plan ", "  PHASE ", "  STAGE ")) or (
+        line[:1].strip() and not line.endswith(".")
+    ):
         return "bold"
     return "green" if bare.startswith("rollback ") else ""
 
