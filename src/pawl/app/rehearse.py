@@ -87,7 +87,7 @@ async def rehearse(
         ArtifactError: A binary is not available for this machine.
     """
     if isinstance(plan, str):
-        plan = load_plan(cluster.journal, plan or _newest_plan(cluster.journal))
+        plan = select_plan(cluster.journal, plan)
     require_same_cluster(plan, cluster.config.cluster)
     hops = _hops(plan)
     if reason := unavailable_reason(cluster.config, sandbox):
@@ -145,9 +145,10 @@ def _gaps(plan: Plan, snapshot: Path | None) -> Iterator[str]:
         yield f"changes to the cluster since {snapshot.name} was saved"
 
 
-def _newest_plan(journal: Journal) -> str:
-    if digests := journal.plans():
-        return digests[0]
+def select_plan(journal: Journal, reference: str) -> Plan:
+    """Return the plan with the given digest or file name, or the newest plan for ""."""
+    if reference := reference or next(iter(journal.plans()), ""):
+        return load_plan(journal, reference)
     raise PawlError("there is no plan to rehearse; create one with `pawl plan --to VERSION`")
 
 

@@ -53,17 +53,19 @@ async def rehearse(
         An existing etcd snapshot of this cluster. By default, pawl takes a temporary snapshot.
     """
     async with wiring.open_session(config) as session:
-        result = await rehearse_with_progress(session, plan, snapshot=snapshot)
-    if output == "text":
-        print_text(text(result))
-    else:
-        print(document(result, output), end="")
+        selected = use_case.select_plan(session.journal, plan)
+        result = await rehearse_with_progress(session, selected, snapshot=snapshot)
+        if output == "text":
+            print_text(text(result))
+            print(_next_step(session, selected, result))
+        else:
+            print(document(result, output), end="")
     return exit_code(result)
 
 
 async def rehearse_with_progress(
     cluster: Cluster,
-    plan: Plan | str,
+    plan: Plan,
     *,
     snapshot: Path | None = None,
     keep: bool = True,
@@ -95,8 +97,7 @@ async def offer_rehearsal(
     """
     if requested is False or not control_plane_hops(plan):
         return exit_codes.DONE
-    policy = cluster.config.policy
-    if not (requested or policy.require_rehearsal):
+    if not (requested or cluster.config.policy.require_rehearsal):
         is_available = not use_case.unavailable_reason(cluster.config, sandbox)
         question = "Rehearse the upgrade on a copy of the cluster's data first?"
         if not (prompt and is_available and await prompt(question)):
@@ -106,11 +107,19 @@ async def offer_rehearsal(
     print(flush=True)
     if result.verdict is Verdict.PASSED:
         return exit_codes.DONE
-    digest = plan.digest[:12]
-    blocker = rehearsal_blocker(plan, read_run_state(cluster.journal, APPROVALS), policy)
-    remedy = blocker or f"To upgrade anyway: pawl approve {digest} && pawl run {digest}"
-    print(f"Nothing was changed. {remedy}")
+    print(f"Nothing was changed. {_next_step(cluster, plan, result)}")
     return exit_code(result)
+
+
+def _next_step(cluster: Cluster, plan: Plan, result: Rehearsal) -> str:
+    """Return the sentence that names the command with which the operator can continue."""
+    digest, view = plan.digest[:12], read_run_state(cluster.journal, APPROVALS)
+    if not control_plane_hops(plan):
+        return "To upgrade the cluster, create a plan with: pawl plan --to VERSION"
+    if blocker := rehearsal_blocker(plan, view, cluster.config.policy):
+        return blocker
+    action = "To upgrade" if result.verdict is Verdict.PASSED else "To upgrade anyway"
+    return f"{action}: pawl approve {digest} && pawl run {digest}"
 
 
 def exit_code(result: Rehearsal) -> int:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from pawl.core.model.dates import iso_date
-from pawl.core.model.durations import format_duration
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.plural import counted
 from pawl.core.model.rehearsal import Rehearsal, StageName, StageResult, Verdict
@@ -16,7 +15,7 @@ from pawl.core.planning import render
 MAX_FINDINGS = 40
 """Maximum number of merged findings in a table. GitHub limits comments to 65,536 characters."""
 STAGE_TITLES: dict[StageName, str] = {
-    "prepare": "Restore the snapshot",
+    "prepare": "Prepare the sandbox",
     "control": "Run {} as a baseline",
     "api-server": "Upgrade the API server to {}",
     "target": "Upgrade the control plane to {}",
@@ -61,13 +60,9 @@ def rows(rehearsal: Rehearsal) -> list[tuple[str, str]]:
 
 def text(rehearsal: Rehearsal) -> str:
     """Return the stages, findings, coverage and verdict of a rehearsal as plain text."""
-    stages = [
-        (STAGE_TITLES[s.name].format(s.version), format_duration(s.seconds), stage_outcome(s))
-        for s in rehearsal.stages
-    ]
-    head = ("STAGE", "TIME", "RESULT")
+    stages = [(STAGE_TITLES[s.name].format(s.version), stage_outcome(s)) for s in rehearsal.stages]
     sections = [
-        render.aligned([head, *stages], indent="  ") if stages else [],
+        render.aligned([("STAGE", "RESULT"), *stages], indent="  ") if stages else [],
         [f"  {line}" for line in render.findings(rehearsal.findings)],
         render.aligned(_coverage(rehearsal, is_brief=True), indent="  "),
         [summary(rehearsal)],
@@ -92,10 +87,7 @@ def _coverage(rehearsal: Rehearsal, *, is_brief: bool) -> list[tuple[str, str]]:
     )
     flags = _flags_by_component(rehearsal.replaced_flags)
     if flags and is_brief:
-        flags = (
-            f"{len(rehearsal.replaced_flags)}, mainly for keys and addresses (listed in the JSON "
-            "output and in the report)"
-        )
+        flags = f"{len(rehearsal.replaced_flags)}, mainly keys and addresses (see the report)"
     facts = {
         "Rollback": rollback,
         "Snapshot": f"etcd revision {revision}, rehearsed on {day}" if revision else "",
