@@ -67,6 +67,8 @@ def test_files_are_private_and_the_signing_key_is_a_placeholder(tmp_path: Path) 
             "",
         ),
         ("open /root/x: permission denied", ""),
+        ("[authorizers[2].connectionInfo: stat /etc/x: no such file or directory]", ""),
+        ("[jwt[0].url is bad, jwt[1].ca: stat /x: no such file or directory]", "jwt[0].url is bad"),
         ("unknown flag: --x", "unknown flag: --x"),
     ],
 )

@@ -29,11 +29,14 @@ _SECURE_PORT = re.compile(
 _KLOG = re.compile(r'E\d{4} .*\berr="((?:[^"\\]|\\.)*)"')
 _ZAP = re.compile(r'\{.*"msg":"failed to verify flags","error":"((?:[^"\\]|\\.)*)"')
 
+_ERROR_TEXT = r"(?:[^,\[\]]|\[\d+\])*"
+"""Matches text within one error of an aggregate such as "[a, b]". It can contain a field path with
+an index, such as `authorizers[2].connectionInfo`."""
 _ENVIRONMENT_ERROR = re.compile(
     r"(?:invalid configuration: )?kubelet is configured to not run on a host using cgroup v1"
     r"(?:\. cgroup v1 support is unsupported and will be removed in a future release)?"
-    r"|(?<![^,\[\]])[^,\[\]]*\b(?:no such file or directory|could not find file|permission denied)"
-    r"[^,\[\]]*"
+    rf"|(?<![^,\[\]])(?<!\d\]){_ERROR_TEXT}"
+    rf"\b(?:no such file or directory|could not find file|permission denied){_ERROR_TEXT}"
 )
 
 
