@@ -9,13 +9,14 @@ from msgspec.structs import replace
 
 from pawl.app.plan import Goal, plan
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
-from pawl.core.model.events import Aborted, Rollback, decode_evidence
+from pawl.core.model.events import Rollback, decode_evidence
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.config import Config
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.dry_run import simulate_run
 from pawl.simulator.virtual import run_virtual
+from support.sim.faults import request_abort
 from support.sim.harness import (
     RUN,
     Crash,
@@ -207,7 +208,7 @@ async def test_rollback_after_a_crash_restores_the_node(
     upgrade = await crash_upgrade(cluster, target, step, effect)
     first = next(i for i, s in enumerate(upgrade.steps) if s.id.startswith(step))
     if effect == "stop":  # Nothing has changed yet, so there is nothing to roll back.
-        cluster.journal.append(Aborted(at=0.0, run=RUN, by="test"))
+        request_abort(cluster)
         assert (await run_plan(cluster, upgrade)).outcome == "aborted"
     else:
         await roll_back(cluster, upgrade, upgrade.steps[first - 1].id)

@@ -42,6 +42,10 @@ MIRROR = f'[{CRI}.registry.mirrors."docker.io"]\nendpoint = ["https://mirror.exa
 LOGIN = f'[{CRI}.registry.configs."r.example".auth]\nusername = "me"\npassword = "{PASSWORD}"\n'
 CERTS = f'[{CRI}.registry]\nconfig_path = "/etc/containerd/hosts.d"\n'
 RUNC_V1 = f'[{CRI}.containerd.runtimes.runc]\nruntime_type = "io.containerd.runc.v1"\n'
+SYSTEMD = (
+    f'[{CRI}.containerd.runtimes.runc]\nruntime_type = "io.containerd.runc.v2"\n'
+    f"[{CRI}.containerd.runtimes.runc.options]\nSystemdCgroup = true\n"
+)
 TLS = f'[{CRI}.registry.configs."r.example".tls]\nca_file = "/etc/r.crt"\n'
 
 
@@ -160,9 +164,9 @@ def node(server: SshConfig, new_binaries: Path) -> Iterator[Node]:
         "",
         f"version = 2\n{CERTS}",
         f"version = 2\n{MIRROR}{LOGIN}",
-        '[plugins.cri.registry.mirrors."docker.io"]\nendpoint = ["https://mirror.example"]\n',
+        f"version = 2\n{SYSTEMD}",
     ],
-    ids=["empty", "hosts.toml", "mirrors and passwords", "version 1"],
+    ids=["empty", "hosts.toml", "mirrors and passwords", "cgroup driver"],
 )
 def test_configuration_that_works_in_both_versions_is_accepted(node: Node, config: str) -> None:
     assert node.errors(config) == ""
@@ -185,8 +189,11 @@ def test_default_configuration_of_the_old_version_is_accepted(node: Node) -> Non
             f"version = 2\n{RUNC_V1}",
             "removed io.containerd.runc.v1",
         ),
+        # containerd 2.1 starts with a version 1 file, but does not convert its CRI settings.
+        (MIRROR.replace(CRI, "plugins.cri"), "ignore registry.mirrors.docker.io.endpoint"),
+        (SYSTEMD.replace(CRI, "plugins.cri"), "runc.options.SystemdCgroup"),
     ],
-    ids=["syntax", "plugin name", "lost TLS setting", "conflict", "removed runtime"],
+    ids=["syntax", "plugin name", "TLS", "conflict", "removed runtime", "v1 mirror", "v1 cgroups"],
 )
 def test_configuration_that_would_break_is_rejected(node: Node, config: str, expected: str) -> None:
     errors = node.errors(config)

@@ -76,18 +76,21 @@ async def configuration_errors(
     """
     if replaces_files and (directory := (await hosts.query(host, _command("writable"))).strip()):
         return (f"{single_line(directory)} is read-only, so pawl cannot replace the binaries.",)
+    # In early 2.0 releases, only `migrate` converts the CRI settings (containerd issue 11600). It
+    # prints the result too, and writes no file.
+    verb = "migrate" if version.startswith("2.0.") else "dump"
     staged, installed = [
-        await hosts.connections.query(host, _command("dump", file), timeout=SCRIPT_SECONDS)
-        for file in (binary, "")
+        await hosts.connections.query(host, _command("dump", *words), timeout=SCRIPT_SECONDS)
+        for words in ((binary, verb), ())
     ]
     if staged.code != 0:
-        return (f"`containerd config dump` failed: {staged.error_line}.",)
+        return (f"`containerd config {verb}` failed: {staged.error_line}.",)
     try:
         return tuple(
             compare_dumps(installed.out if installed.code == 0 else "", staged.out, version)
         )
     except (tomllib.TOMLDecodeError, RecursionError):
-        return ("`containerd config dump` did not print valid TOML.",)
+        return (f"`containerd config {verb}` did not print valid TOML.",)
 
 
 def compare_dumps(installed: str, staged: str, version: str) -> Iterator[str]:
@@ -100,9 +103,13 @@ def compare_dumps(installed: str, staged: str, version: str) -> Iterator[str]:
     if lost := [
         single_line(".".join(path))
         for path, value in old.items()
-        if path[0] == "registry" and value not in (new.get(path), DEFAULT_CONFIG_PATH)
+        if path[0] == "registry" or path[-1] == "SystemdCgroup"
+        if value not in (new.get(path), DEFAULT_CONFIG_PATH)
     ]:
-        yield f"It would ignore {', '.join(lost)}. Move these settings to hosts.toml files."
+        yield (
+            f"It would ignore {', '.join(lost)}. Use the syntax of `version = 2` in config.toml, "
+            "and move any remaining registry settings to hosts.toml files."
+        )
     if ("registry", "config_path") in new and any(p[:2] == ("registry", "mirrors") for p in new):
         yield (
             "Its CRI plugin would not load with both registry.mirrors and registry.config_path "

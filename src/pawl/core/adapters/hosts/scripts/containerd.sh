@@ -1,5 +1,5 @@
 # Operations on the containerd that containerd.service starts. Only `stop-containers` changes the host.
-# usage: sh -c SCRIPT sh path | writable | dump [BINARY] | cri | stop-containers GRACE_SECONDS
+# usage: sh -c SCRIPT sh path | writable | dump [BINARY [SUBCOMMAND]] | cri | stop-containers GRACE_SECONDS
 set -fu
 LC_ALL=C
 export LC_ALL
@@ -18,7 +18,7 @@ for word in ${words%% ;*}; do
 done
 PATH=${binary%/*}:$PATH
 
-dump() { timeout 60 "${1:-$binary}" --config "$config" config dump </dev/null; }
+dump() { timeout 60 "${1:-$binary}" --config "$config" config "${2:-dump}" </dev/null; }
 connect() {
 	address=$(dump 2>/dev/null | sed -n '/^\[grpc\]/,/^$/s/^ *address = .\(\/.*\).$/\1/p')
 	export CONTAINERD_ADDRESS="${address:-/run/containerd/containerd.sock}" CONTAINERD_NAMESPACE=k8s.io
@@ -30,7 +30,7 @@ running_containers() { running | grep -Fx -e "$containers"; }
 case $1 in
 path) echo "$binary" ;;
 writable) [ -w "${binary%/*}" ] || echo "${binary%/*}" ;; # prints the directory if it is read-only
-dump) dump "${2-}" ;;
+dump) dump "${2-}" "${3-}" ;;
 cri) # containerd keeps running if its CRI plugin fails to load, and only logs a warning
 	connect
 	deadline=$(($(date +%s) + 60))
