@@ -29,6 +29,7 @@ UPGRADE = Target(kubernetes="1.37.0", hooks=("os-update",), reboot="always")
 DRAIN = ["before_drain", "cordon", "after_drain"]
 RETURN = ["before_uncordon", "uncordon", "after_uncordon"]
 EVERYTHING = [*DRAIN, "os-update", "reboot", "kubelet", *RETURN]
+PENDING = "These hooks are still pending for worker-1: before_uncordon, after_uncordon."
 
 
 @pytest.mark.parametrize(("kubeadm", "two_step"), [(False, True), (True, True), (True, False)])
@@ -117,7 +118,26 @@ async def test_abort_uncordons_the_node_and_reports_the_skipped_hooks() -> None:
     request_abort(cluster)
     result = await run_plan(cluster, plan)
     assert (result.outcome, cordoned(cluster)) == ("aborted", [])
-    assert "The remaining hooks for worker-1 did not run" in result.why
+    assert PENDING in result.why
+    assert result.why.endswith("Run them manually.")
+
+
+@pytest.mark.parametrize(("max_quarantined", "outcome"), [(0, "paused"), (1, "done")])
+@virtual
+async def test_failed_drain_reports_the_hooks_that_did_not_run(
+    max_quarantined: int, outcome: str
+) -> None:
+    cluster = cluster_with(*HOOKS, workers=3)
+    policy = cluster.config.policy
+    policy = replace(policy, limits=replace(policy.limits, max_quarantined=max_quarantined))
+    cluster.config = replace(cluster.config, policy=policy)
+    plan = build_plan(cluster, prepare_node_upgrade(cluster))
+    stuck = next(pod for pod in cluster.world.pods.pods.values() if pod.node == "worker-1")
+    cluster.world.pods.frozen.add(stuck.name)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == outcome
+    assert PENDING in result.why
+    assert ("Run them manually." in result.why) == (outcome == "done")
 
 
 @virtual

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from pawl.core.decision import dead_workers
+from pawl.core.decision.pending_hooks import pending_hook_notes
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.engine.executor import StepExecutor
 from pawl.core.engine.monitors import Monitors
@@ -54,9 +55,11 @@ class RunFinalizer:
                 ctx.evidence(paths.EVIDENCE, ctx.rollback_advice())
         if outcome != "aborted":
             why = _with_notes(why, *await self._resume_provider(run_ended=outcome == "done"))
+        view, has_ended = self._record.view(), outcome in run_state.ENDED
+        why = _with_notes(why, *pending_hook_notes(self._plan, view, has_ended=has_ended))
         self._watchers.finish()
         digest = self._plan.digest
-        if outcome in run_state.ENDED and digest in dict(self._record.view().approvals):
+        if has_ended and digest in dict(view.approvals):
             self._record.append(expired_approvals(digest, self._record.stamp()["at"]))
         ended = RunEnded(outcome=outcome, why=why, **self._record.stamp())
         self._record.append(ended)

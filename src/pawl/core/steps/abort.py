@@ -42,7 +42,6 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
             first.
     """
     completed_hosts: set[str] = set()
-    completed_steps: set[str] = set()
     first_error: StepFailed | None = None
     state = await ctx.observe_all()
     for step_id in view.interrupted:
@@ -51,7 +50,6 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
             try:
                 notes.append(await _complete_step(ctx, step))
                 completed_hosts.add(step.action.host)
-                completed_steps.add(step.id)
             except StepFailed as error:
                 first_error = first_error or error
     state = await _observe_completely(ctx)
@@ -61,7 +59,6 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
             notes.append(f"Node {node.name} is schedulable again.")
         if await nodes.remove_upgrade_taint(ctx, node):
             notes.append(f"Removed pawl's taint from node {node.name}.")
-    notes += _skipped_hooks(plan, view, completed_steps)
     notes += await resume_provider(ctx)
     notes += await surge.reattach_pods(ctx)
     notes += await temporary_changes.revert_changes(ctx, include_in_use=True)
@@ -74,18 +71,6 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
     if first_error is not None:
         raise first_error
     return " ".join(notes) or "There were no temporary changes to revert."
-
-
-def _skipped_hooks(plan: Plan, view: RunState, completed_steps: set[str]) -> list[str]:
-    """Return a note for each unfinished node step that has hooks, whose changes pawl cannot
-    revert."""
-    return [
-        f"The remaining hooks for {step.action.place} did not run. Revert the changes of its "
-        "earlier hooks manually."
-        for step in plan.steps
-        if step.action.maintenance.hooks and view.step(step.id).attempts
-        if not (view.step(step.id).done or step.id in completed_steps)
-    ]
 
 
 async def resume_provider(ctx: Context, *, run_ended: bool = True) -> list[str]:

@@ -26,8 +26,7 @@ async def run(ctx: Context, action: HookedAction, when: HookPoint) -> None:
     for hook in ctx.plan.hooks:
         if hook.when != when or hook.name not in action.maintenance.hooks:
             continue
-        milestone = f"hook {hook.name}"
-        if ctx.has_reached(milestone):
+        if ctx.has_reached(hook.milestone):
             continue
         if hook not in ctx.tools.config.hooks:
             raise StepFailed(
@@ -39,7 +38,7 @@ async def run(ctx: Context, action: HookedAction, when: HookPoint) -> None:
             ctx.pause(why, by="pawl")
             raise Interrupted(why)
         if when != "before_drain":
-            ctx.reach(milestone)
+            ctx.reach(hook.milestone)
 
 
 async def _run_with_retries(ctx: Context, action: HookedAction, hook: HookConfig) -> str | None:

@@ -39,3 +39,8 @@ class HookConfig(Section, frozen=True, kw_only=True):
     on_demand: bool = False
     """Whether the hook runs only if you request it with `--hook NAME`, and then once per node. Use
     this for operating system updates."""
+
+    @property
+    def milestone(self) -> str:
+        """Return the name under which a step records that this hook has succeeded."""
+        return f"hook {self.name}"
