@@ -101,7 +101,6 @@ def test_one_drain_upgrades_kubernetes_and_containerd_and_reboots(
     assert measured.etcd is not None
     assert measured.watch is not None
     assert (measured.etcd.lost, measured.watch.missed) == (0, 0)
-    assert failed_requests(measured, cluster.balancer_outages()) == []
 
     # Only the registry settings lead to this image, which no worker has pulled.
     assert cluster.ssh("worker-1", "cat", CONFIG) == config
@@ -115,6 +114,8 @@ def test_one_drain_upgrades_kubernetes_and_containerd_and_reboots(
         node: (OLD, old_containerd)
     }
     assert_runs_pods(cluster, node)
+    # This is last, because a machine that is short of CPU fails it for other reasons.
+    assert failed_requests(measured) == []
     lab.down()
 
 

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from pawl.app.plan import Goal, plan
 from pawl.app.run import run
+from pawl.core.engine.effects import Effect
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Target
 from pawl.core.report.incidents import incidents
@@ -165,6 +166,30 @@ async def test_slow_reboot_pauses_the_run_and_is_not_repeated() -> None:
     resume(cluster)
     assert (await run_plan(cluster, planned)).outcome == "done"
     assert history(cluster, "worker-1") == ["cordon", "reboot", "uncordon"]
+
+
+@pytest.mark.parametrize(("pool", "host"), [("default", "worker-10"), ("control-plane", "cp-2")])
+@virtual
+async def test_resumed_run_waits_for_a_reboot_beyond_the_recovery_timeout(
+    pool: str, host: str
+) -> None:
+    cluster = cluster_with(kubeadm=True, workers=10, workloads=False)
+    planned = build_plan(cluster, replace(REBOOT, pool=pool))
+
+    class CrashDuringSlowReboot(EffectRecorder):
+        async def before(self, effect: Effect) -> None:
+            cluster.world.reboot_seconds = 800.0 if effect.target == host else 10.0
+
+        async def after(self, effect: Effect) -> None:
+            if (effect.name, effect.target) == ("reboot", host):
+                raise Crash
+
+    with pytest.raises(Crash):
+        await run_plan(cluster, planned, hook=CrashDuringSlowReboot(), holder="killed")
+    cluster.world.reboot_seconds = 10.0
+    result = await run_plan(cluster, planned)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+    assert history(cluster, host) == ["cordon", "reboot", "uncordon"]
 
 
 @virtual

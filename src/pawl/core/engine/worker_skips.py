@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pawl.core.decision import dead_workers
 from pawl.core.engine.run_scope import RunScope
+from pawl.core.model.actions.maintenance import BOOT_ID
 from pawl.core.model.events import Paused, Quarantined
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.run_state import RunState
@@ -36,6 +37,9 @@ class WorkerSkips:
         for worker in dead_workers.lost_workers(plan, view, state, config):
             step = dead_workers.due_step(plan, view, worker)
             if step is None or worker.node in recovering:
+                continue
+            is_rebooting = BOOT_ID in view.step(step.id).milestones and worker.node in down
+            if is_rebooting and now - self._down_since[worker.node] < config.policy.timeouts.reboot:
                 continue
             if dead_workers.is_canary(plan, view, worker):
                 # The pause comes first, so that a crash between the two events cannot lose it.

@@ -78,6 +78,8 @@ def finalize_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: V
         for c in _controllers(host, state)
         if (current := version_of(c.component, c, state)) is None or current < target
     ]
+    work = maintenance.for_node(draft, node)
+    when = "in a second restart after its maintenance" if work.components else "in a single restart"
     draft.add(
         f"control-plane/{target}/finalize/{host}",
         UpgradeControlPlaneNode(
@@ -87,7 +89,7 @@ def finalize_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: V
             target=str(target),
             restarts=restarts,
             kubeadm=kubeadm_subcommand(draft, node, target),
-            maintenance=maintenance.for_node(draft, node),
+            maintenance=work,
             changes=(
                 FinalizeApiServer(host=host, target=str(target)),
                 *(
@@ -110,7 +112,7 @@ def finalize_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: V
                 ),
             ),
         ),
-        why="Drains the node and, in a single restart, upgrades the kubelet and the controllers"
+        why=f"Drains the node and, {when}, upgrades the kubelet and the controllers"
         f"{f', upgrades etcd to {etcd}' if member else ''} and ends the API server's emulation, so "
         f"it serves {target.minor_line}.",
         disruption=disruption(draft, host, restarts),

@@ -17,6 +17,7 @@ from pawl.core.drain.execution.node_markers import NODES
 from pawl.core.engine.context import HOSTS_ONLY, Context, Interrupted, WaitTimeout
 from pawl.core.model.actions import NodeAction
 from pawl.core.model.actions.container_runtime import UpgradeContainerd, containerd_change
+from pawl.core.model.actions.maintenance import BOOT_ID
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.settings.layout import CONTAINERD
@@ -31,8 +32,8 @@ from pawl.core.steps import (
 from pawl.core.steps.daemonsets import wait_for_daemonsets
 from pawl.core.steps.reachability import wait_for_host
 
-RESTARTING, STOPPED, BOOT_ID = "restarting", "components stopped", "boot ID"
-"""The milestones of a restart. The value of `BOOT_ID` is the boot ID before the reboot."""
+RESTARTING, STOPPED = "restarting", "components stopped"
+"""The milestones of a restart, in addition to `BOOT_ID`."""
 REBOOT_POLL_SECONDS = 2.0
 
 
@@ -119,8 +120,8 @@ async def _require_restartable(ctx: Context, action: NodeAction, host: Host) -> 
 async def _reboot(ctx: Context, action: NodeAction, boot_id: str) -> None:
     """Reboot the host, and wait until it is reachable with a boot ID other than `boot_id`."""
     name, is_requested = action.on(ctx.state), False
-    has_stopped_components = ctx.has_reached(STOPPED) and bool(action.maintenance.components)
-    running = () if has_stopped_components else action.maintenance.components
+    found, components = await wait_for_host(ctx, name), action.maintenance.components
+    running = tuple(c for c in components if found.component(c).state not in ("down", "failed"))
 
     async def request() -> None:
         async with ctx.effect("reboot", name) as epoch:
@@ -136,7 +137,7 @@ async def _reboot(ctx: Context, action: NodeAction, boot_id: str) -> None:
         nonlocal is_requested
         host = (await ctx.observe(name, parts=HOSTS_ONLY)).host(name)
         if host is None or not host.reachable:
-            if not has_stopped_components:
+            if running == components:  # Otherwise pawl has to start the stopped components.
                 ctx.safe_point()
             return f"{name} is rebooting."
         if host.boot_id != boot_id:

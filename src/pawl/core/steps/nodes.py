@@ -31,6 +31,7 @@ from pawl.core.model.actions import (
     UntaintNodes,
     UpgradeNode,
 )
+from pawl.core.model.actions.maintenance import BOOT_ID
 from pawl.core.model.binaries import checksums_for
 from pawl.core.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import markers
@@ -127,7 +128,7 @@ async def maintain_node(action: MaintainNode, ctx: Context) -> str:
         except NodeQuarantined as quarantine:
             return quarantine.note(action.node)
     await return_to_service(ctx, action)
-    reboot = " after a reboot" if ctx.has_reached(host_restart.BOOT_ID) else ""
+    reboot = " after a reboot" if ctx.has_reached(BOOT_ID) else ""
     moved = counted(ctx.pods_moved(), "pod", "were")
     return f"{action.node or action.host} is back in service{reboot}; {moved} moved for it."
 

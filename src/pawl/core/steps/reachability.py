@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
+from pawl.core.model.actions.maintenance import BOOT_ID
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.ports.observer import StatePart
 
@@ -30,7 +31,8 @@ async def wait_for_host(
     Args:
         parts: The other parts of the cluster state to read. By default there are none, because
             restarting a stopped member may restore quorum and must not wait for other hosts.
-        seconds: The timeout. Defaults to `policy.recovery_timeout`, which allows for a reboot.
+        seconds: The timeout. Defaults to `policy.recovery_timeout`, which allows for a reboot. A
+            step that reboots the host waits for at least `policy.timeouts.reboot`.
     """
     began = ctx.now()
 
@@ -41,6 +43,8 @@ async def wait_for_host(
         return reason
 
     timeout = ctx.policy.recovery_timeout if seconds is None else seconds
+    if ctx.has_reached(BOOT_ID):
+        timeout = max(timeout, ctx.timeouts.reboot)
     try:
         state = await ctx.until(blocker, host, seconds=timeout, every=1.0, parts=parts)
     except WaitTimeout as error:

@@ -12,6 +12,8 @@ from pawl.core.model.settings.hooks import RebootPolicy
 RESTART_SECONDS = 60.0
 """The estimated seconds for restarting a host's control plane components, or for one reboot. This
 is an assumption. Later plans use the durations of earlier runs."""
+BOOT_ID = "boot ID"
+"""The milestone of a step that has begun to reboot its host. Its value is the previous boot ID."""
 
 
 class Maintenance(
