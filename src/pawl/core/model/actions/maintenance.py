@@ -10,7 +10,7 @@ from pawl.core.model.names import Name, OptionalVersion
 from pawl.core.model.settings.hooks import RebootPolicy
 
 RESTART_SECONDS = 60.0
-"""The estimated seconds for restarting a host's control plane components, or for one reboot. This
+"""The estimated seconds for restarting containerd and a host's control plane, or for a reboot. This
 is an assumption. Later plans use the durations of earlier runs."""
 BOOT_ID = "boot ID"
 """The milestone of a step that has begun to reboot its host. Its value is the previous boot ID."""
@@ -43,7 +43,9 @@ class Maintenance(
     @property
     def seconds(self) -> float:
         """Return the estimated duration in seconds. The duration of hooks is unknown."""
-        return RESTART_SECONDS * ((self.reboot != "never") + bool(self.components))
+        return RESTART_SECONDS * (
+            (self.reboot != "never") + bool(self.components or self.containerd)
+        )
 
     def during(self, state: ClusterState, host: str) -> ClusterState:
         """Predict the cluster state while the control plane components on `host` are down."""
