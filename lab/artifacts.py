@@ -17,8 +17,12 @@ LAB_ARTIFACTS = ArtifactsConfig(
     sources=(*_PREBUILT, "lab.sources.gobuild:SingleBuild"), max_cache_gb=12.0
 )
 """Labs fall back to unofficial builds, and use many releases."""
-FETCH = ("artifact", "fetch", *(f"--source={source}" for source in LAB_ARTIFACTS.sources))
-"""The `pawl` arguments that fetch binaries from the lab's sources."""
+FETCH = (
+    *("artifact", "fetch", f"--max-cache-gb={LAB_ARTIFACTS.max_cache_gb}"),
+    *(f"--source={source}" for source in LAB_ARTIFACTS.sources),
+)
+"""The `pawl` arguments that fetch binaries from the lab's sources. With the default size limit,
+each fetch would evict builds that other labs need."""
 
 
 def lab_store(*, keep_go_cache: bool = False) -> ArtifactStore:

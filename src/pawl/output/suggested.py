@@ -17,8 +17,8 @@ COMMANDS_BY_OPTION = {
     "--config": (
         "abort", "approve", "artifact fetch", "changelog", "config check",
         "etcd restore", "etcd snapshot", "etcd verify",
-        "inventory", "pause", "plan", "probe start", "probe status", "probe stop", "report",
-        "rehearse", "resume", "rollback", "run", "runs", "scan", "status",
+        "inventory", "maintain", "pause", "plan", "probe start", "probe status", "probe stop",
+        "rehearse", "report", "resume", "rollback", "run", "runs", "scan", "status",
         "support-bundle", "terraform check", "upgrade", "verify",
         "verify checks", "verify pack", "versions", "waive", "watch", "watch-upgrade", "workloads",
     ),

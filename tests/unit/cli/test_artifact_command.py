@@ -76,6 +76,23 @@ def test_fetch_tries_the_given_directory_first(pawl: Pawl, tmp_path: Path) -> No
     assert f"kubelet 1.37.0: served by local ({tmp_path}/mine)" in result.stderr
 
 
+@pytest.mark.parametrize(
+    ("limit", "kept"), [("1", ["kube-proxy", "kubelet"]), ("1e-9", ["kubelet"])]
+)
+def test_fetch_evicts_only_above_the_given_cache_limit(
+    pawl: Pawl, tmp_path: Path, limit: str, kept: list[str]
+) -> None:
+    write_binaries(tmp_path / "mine", ["kube-proxy", "kubelet"], "1.37.0")
+    write_checksum_files(tmp_path / "mine")
+    pawl("fetch", "kube-proxy", "1.37.0", "--from", str(tmp_path / "mine"))
+    for entry in (tmp_path / "cache").rglob("*"):
+        os.utime(entry, (0, 0))
+
+    pawl("fetch", "kubelet", "1.37.0", "--from", str(tmp_path / "mine"), "--max-cache-gb", limit)
+
+    assert sorted(row["component"] for row in json.loads(pawl("list", "-o", "json").stdout)) == kept
+
+
 def test_kubeadm_cluster_fetches_packages(pawl: Pawl, tmp_path: Path) -> None:
     arch = Platform.here().arch
     publish_packages(tmp_path / "repo", "1.37.0", "1.1", arch)

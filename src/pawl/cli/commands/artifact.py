@@ -11,7 +11,7 @@ from typing import Annotated, Any, Literal
 
 import anyio
 import msgspec
-from cyclopts import App, Parameter
+from cyclopts import App, Parameter, validators
 
 from pawl.cli.options import ConfigFile, Format, Output
 from pawl.cli.tabular import cell, document, print_table
@@ -53,6 +53,13 @@ def fetch(
         Literal["amd64", "arm64"] | None,
         Parameter(help="The CPU architecture of the hosts. Defaults to that of this machine."),
     ] = None,
+    max_cache_gb: Annotated[
+        float | None,
+        Parameter(
+            help="The cache's size limit. Defaults to `artifacts.max_cache_gb`.",
+            validator=validators.Number(gt=0),
+        ),
+    ] = None,
     config: ConfigFile = None,
     output: Output = "table",
 ) -> None:
@@ -73,8 +80,10 @@ def fetch(
     if not versions:
         raise ArtifactError(f"specify a release of {component}, for example 1.37.0")
     cluster = _load_optional_config(config)
+    configured = cluster.artifacts if cluster else ArtifactsConfig()
     settings = msgspec.structs.replace(
-        cluster.artifacts if cluster else ArtifactsConfig(),
+        configured,
+        max_cache_gb=max_cache_gb or configured.max_cache_gb,
         local=str(from_) if from_ else "",
         sources=(("local", *source) if from_ else source),
     )
