@@ -1114,6 +1114,7 @@ _cyclopts_pawl() {
                     '*--source[Use only these sources\: cache, download or module\:Class.]:source' \
                     '*--into[Also copy the binaries to this directory.]:into:_files' \
                     "*--arch[The CPU architecture of the hosts. Defaults to that of this machine.]:arch:(amd64 arm64)" \
+                    '*--max-cache-gb[The cache'\''s size limit. Defaults to artifacts.max_cache_gb.]:max-cache-gb' \
                     '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
                     '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
                     "*--output[The output format.]:output:(table json yaml)" \
