@@ -7,6 +7,7 @@ import http.client
 import http.server
 import ssl
 import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import msgspec
@@ -36,6 +37,7 @@ class Kubelets:
 
     def run(self, api: Client) -> None:
         """Handle pods forever, and reconnect whenever the API server restarts."""
+        pool = ThreadPoolExecutor(16)  # One thread would fall behind the controllers.
         while True:
             time.sleep(0.5)
             with (
@@ -47,7 +49,7 @@ class Kubelets:
                     event = msgspec.json.decode(line)
                     is_change = event.get("type") in ("ADDED", "MODIFIED")
                     if is_change and (request := self.request_for(event["object"])):
-                        api.send(*request)
+                        pool.submit(api.send, *request)
 
     def request_for(self, pod: Json) -> tuple[str, str, Json] | None:
         """Return the method, path and body of the kubelet's request for a pod, if it needs one."""
