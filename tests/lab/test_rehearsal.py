@@ -149,7 +149,6 @@ def test_upgrade_restarts_exactly_the_workloads_that_the_rehearsal_predicted(
 
         done = pawl.ended("rehearse", "-o", "json")
         output = done.stdout + done.stderr
-        print(output)
         assert done.returncode == 2, output
         rehearsal = msgspec.json.decode(done.stdout, type=Rehearsal)
         assert (rehearsal.verdict, rehearsal.plan) == (Verdict.FAILED, digest), output
@@ -163,7 +162,8 @@ def test_upgrade_restarts_exactly_the_workloads_that_the_rehearsal_predicted(
 
         pawl("approve", digest, ok=(2,))
         approvals = ("failed-rehearsal", "plan", "control-plane-finalize")
-        print(pawl("approve", digest, *approvals, "--reason", "Redis may restart"))
+        shown = pawl("approve", digest, *approvals, "--reason", "Redis may restart")
+        assert f"StatefulSet {NAMESPACE}/redis" in shown
         pawl.run()
 
         def restarted() -> set[str]:

@@ -406,6 +406,10 @@ async def test_pull_request_comment_shows_the_rehearsal(tmp_path: Path) -> None:
     )
     assert "| Not rehearsed | kubelets |" in passed
     assert "Do not merge" not in passed
+    assert "rollback worked" not in passed + failed, "neither result has a completed rollback"
+    stages = (replace(FAILED_ROLLBACK.stages[0], status="completed", findings=()),)
+    rolled_back = replace(proposal, rehearsal=replace(PASSED, stages=stages))
+    assert "rollback worked" in render_comment(rolled_back)
     assert "Do not merge" in failed
     assert "<b>" not in failed.replace("\\<", "")
     [before], [after] = (

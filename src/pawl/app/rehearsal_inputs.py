@@ -1,8 +1,8 @@
 """Collect the binaries, flags and configuration files that a rehearsal of a plan needs.
 
-The flags and files come from the same reader that the preflight checks use. It reads the
-configuration files in `host_config.documents.FILES`, but never key files, kubeconfigs or the
-encryption configuration.
+The flags and files come from the same reader that the preflight checks use. It copies the
+configuration files in `host_config.documents.FILES`, but never key files or the encryption
+configuration.
 """
 
 from __future__ import annotations

@@ -78,7 +78,7 @@ def _coverage(rehearsal: Rehearsal, *, is_brief: bool) -> list[tuple[str, str]]:
     if failed := ", ".join(sorted(rehearsal.failed_rollbacks)):
         rollback = f"The rollback from {failed} failed, so pawl no longer offers it."
     elif {s.status for s in rehearsal.stages if s.name == "rollback"} == {"completed"}:
-        rollback = "The previous version worked with the data that the new version wrote."
+        rollback = "The plan's rollback worked."
     revision, day = rehearsal.snapshot_revision, iso_date(rehearsal.at)
     binaries = (
         f"{row.component} {row.version} ({row.files[row.component][:12]})"
