@@ -42,8 +42,8 @@ def maintain(
 
     For example:
 
-        pawl maintain --reboot if-required                  # only hosts with a pending reboot
-        pawl maintain --hook os-update --reboot if-required # update, then reboot if necessary
+        pawl maintain --reboot if-required  # only hosts with a pending reboot
+        pawl maintain --hook os-update --reboot if-required
         pawl maintain --containerd 2.1.9 --pool default
         pawl maintain --renew-certificates --defragment-etcd
     """
