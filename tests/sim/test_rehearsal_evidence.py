@@ -411,6 +411,7 @@ async def test_pull_request_comment_shows_the_rehearsal(tmp_path: Path) -> None:
     rolled_back = replace(proposal, rehearsal=replace(PASSED, stages=stages))
     assert "rollback worked" in render_comment(rolled_back)
     assert "Do not merge" in failed
+    assert "cannot be read. Delete it." in failed
     assert "<b>" not in failed.replace("\\<", "")
     [before], [after] = (
         [line for line in comment.splitlines() if "control-plane/1.37.0/soak" in line]

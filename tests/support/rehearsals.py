@@ -28,7 +28,7 @@ FAILED_ROLLBACK = replace(
             version="1.36.0",
             hop="1.37.0",
             status="failed",
-            findings=(finding("R002", "Widget shop/<b>x</b>", "cannot be read.", "Delete it."),),
+            findings=(finding("R002", "Widget shop/<b>x</b>", "cannot be read", "Delete it."),),
         ),
     ),
 )

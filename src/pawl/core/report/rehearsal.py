@@ -50,7 +50,7 @@ def _with_counts(findings: Iterable[Finding]) -> str:
 def rows(rehearsal: Rehearsal) -> list[tuple[str, str]]:
     """Return the verdict, the findings and the coverage of a rehearsal as (label, text) rows."""
     findings = merge_similar(
-        (f"{f.severity} {f.code} {f.subject}", f"{f.message} {f.remedy}")
+        (f"{f.severity} {f.code} {f.subject}", f"{f.message.rstrip('.')}. {f.remedy}")
         for f in rehearsal.findings
     )
     if omitted := findings[MAX_FINDINGS:]:
