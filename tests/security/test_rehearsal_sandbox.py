@@ -133,6 +133,9 @@ def test_snapshot_is_not_opened_if_the_sandbox_cannot_be_created(tmp_path: Path)
     output = run_python(IMPORTS, without_namespaces, PAWL, stdin=inputs)
     assert "Cannot create the rehearsal sandbox" in output
     assert "sudo" in output
+    check = "from pawl.rehearsal.launcher import sandbox_blocker; print(sandbox_blocker())"
+    assert "Cannot create the rehearsal sandbox" in run_python(IMPORTS, without_namespaces, check)
+    assert run_python(check).strip() == "None"
 
 
 @pytest.mark.parametrize("size", [0, 4000, 4096, None], ids=["empty", "cut", "no hash", "invalid"])

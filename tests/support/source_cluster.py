@@ -209,10 +209,10 @@ def extensions() -> tuple[Creation, ...]:
     api |= {"groupPriorityMinimum": 100, "versionPriority": 100}
     job = {"template": {"spec": {"restartPolicy": "Never", "containers": [_CONTAINER]}}}
     cron = {"schedule": "* * * * *", "jobTemplate": {"spec": job}}
-    rule = {"apiGroups": ["apps"], "apiVersions": ["v1"], "resources": ["deployments"]}
+    rule = {"apiGroups": ["*"], "apiVersions": ["v1"], "resources": ["deployments", "namespaces"]}
     policy = {
         "matchConstraints": {"resourceRules": [rule | {"operations": ["CREATE"]}]},
-        "validations": [{"expression": "!object.metadata.name.startsWith('canary')"}],
+        "validations": [{"expression": "!object.metadata.name.matches('^(canary|pawl)')"}],
     }
     binding = {"policyName": "names", "validationActions": ["Deny"]}
     admission = "/apis/admissionregistration.k8s.io/v1/validatingadmission"

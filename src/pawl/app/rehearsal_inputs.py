@@ -92,6 +92,7 @@ class InputCollector:
             etcdutl=etcd[snapshot_tools(etcd_version)[0]],
             current=_control_plane(*current),
             hops=tuple(upgrades),
+            machine_ids=frozenset(node.machine_id for node in self._state.nodes if node.machine_id),
         )
 
     def _select_host(self, name: str) -> tuple[str, str]:

@@ -53,7 +53,7 @@ class Sandbox(msgspec.Struct, frozen=True, kw_only=True):
     rehearse: Callable[[Inputs, Callable[[StageProgress], None]], Awaitable[Rehearsal]]
 
 
-LOCAL_SANDBOX = Sandbox(blocker=launcher.platform_blocker, rehearse=launcher.rehearse)
+LOCAL_SANDBOX = Sandbox(blocker=launcher.sandbox_blocker, rehearse=launcher.rehearse)
 
 
 def unavailable_reason(config: Config, sandbox: Sandbox = LOCAL_SANDBOX) -> str | None:
@@ -81,8 +81,8 @@ async def rehearse(
         sandbox: Runs the stages.
 
     Raises:
-        Refused: The plan does not upgrade the control plane or is outdated, the snapshot is
-            corrupt, or the sandbox cannot be isolated.
+        Refused: The plan does not upgrade the control plane or is outdated, or the snapshot is
+            corrupt.
         Unreachable: The cluster's flags or a snapshot could not be read.
         ArtifactError: A binary is not available for this machine.
     """

@@ -130,6 +130,8 @@ def configure(
             continue
         if flag_name[2:] in FILES and value:
             result.omitted.add(f"the file in {name} {flag_name}, which pawl could not read")
+        if flag_name == "--cloud-provider" and value not in ("", "external"):
+            result.omitted.add(f"the in-tree cloud provider of {name}")
         result.flags.append(_adapt_flag(flag, name))
 
     result.flags += [f"{flag_name}={value}" for flag_name, value in fixed.items()]

@@ -62,6 +62,8 @@ class Inputs(msgspec.Struct, frozen=True, kw_only=True):
         etcdutl: The `etcdutl` binary of that release (`etcdctl` for etcd 3.4).
         current: The control plane that the cluster runs now.
         hops: The upgrades in order. There must be at least one.
+        machine_ids: The `status.nodeInfo.machineID` of the cluster's nodes. A snapshot that has
+            none of them belongs to another cluster. If this is empty, any snapshot is accepted.
     """
 
     snapshot: str
@@ -69,3 +71,4 @@ class Inputs(msgspec.Struct, frozen=True, kw_only=True):
     etcdutl: str
     current: ControlPlane
     hops: tuple[Hop, ...]
+    machine_ids: frozenset[str] = frozenset()

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import os
 import platform
+import subprocess
 import sys
 from collections.abc import Callable
 
@@ -22,6 +23,7 @@ from pawl.rehearsal.inputs import Inputs
 from pawl.rehearsal.messages import Failed, Finished, Isolated, Message, StageProgress
 
 MAX_MESSAGE_BYTES = 256 << 20
+_WORKER = (sys.executable, "-P", "-m", "pawl.rehearsal.worker")
 _INHERITED_VARIABLES = ("LD_LIBRARY_PATH", "PYTHONPYCACHEPREFIX")
 """The environment variables that the Python interpreter may need. The worker gets no others."""
 
@@ -34,6 +36,27 @@ def platform_blocker(system: str = sys.platform, machine: str = platform.machine
         f"A rehearsal needs Linux on amd64 or arm64, and this machine runs {system} on {machine}. "
         "Run `pawl rehearse` on a Linux machine or in a Linux VM that is not part of the cluster."
     )
+
+
+def sandbox_blocker() -> str | None:
+    """Return why this machine cannot create an isolated sandbox, or None after it has created and
+    verified an empty one. Call this before taking a snapshot."""
+    if reason := platform_blocker():
+        return reason
+    worker = subprocess.run(
+        (*_WORKER, "--check"), input=b"", capture_output=True, env=_environment(), check=False
+    )
+    match msgspec.json.decode(worker.stdout, type=Message) if worker.stdout else None:
+        case Isolated():
+            return None
+        case Failed(reason):
+            return reason
+    return f"The rehearsal sandbox exited with status {worker.returncode} during its self-test."
+
+
+def _environment() -> dict[str, str]:
+    inherited = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
+    return inherited | {"PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))}
 
 
 async def rehearse(
@@ -50,14 +73,12 @@ async def rehearse(
     """
     if reason := platform_blocker():
         raise Refused([reason])
-    environment = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
-    environment["PYTHONPATH"] = os.pathsep.join(map(os.path.abspath, sys.path))
     worker = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-m", "pawl.rehearsal.worker"),
+        *_WORKER,
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
-        env=environment,
+        env=_environment(),
         start_new_session=True,
         limit=MAX_MESSAGE_BYTES,
     )

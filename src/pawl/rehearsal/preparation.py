@@ -13,8 +13,11 @@ from typing import Any
 from pawl.rehearsal.client import Client, list_objects, observe
 from pawl.rehearsal.credentials import path_of
 from pawl.rehearsal.objects import CANARY_NAMESPACE, Json, Key, Observation, field, is_ready
+from pawl.rehearsal.processes import Inconclusive
 from pawl.rehearsal.stand_ins import Webhooks
+from pawl.rehearsal.waiting import polls
 
+POLICY_RELOAD_SECONDS = 15.0
 WEBHOOK_PLUGINS = ("MutatingAdmissionWebhook", "ValidatingAdmissionWebhook")
 _API_SERVICES = "/apis/apiregistration.k8s.io/v1/apiservices"
 _DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
@@ -51,15 +54,35 @@ def prepare(
         if not api.send("PATCH", snapshot.url(key), patch).is_success:
             rejected.append(snapshot.subject(key))
     labels = {"pod-security.kubernetes.io/enforce": "privileged"}
-    namespace = {"metadata": {"name": CANARY_NAMESPACE, "labels": labels}}
-    api.send("POST", "/api/v1/namespaces", namespace)
-    account = {"metadata": {"name": "default"}}
-    api.send("POST", f"/api/v1/namespaces/{CANARY_NAMESPACE}/serviceaccounts", account)
+    _create(api, "/api/v1/namespaces", {"name": CANARY_NAMESPACE, "labels": labels})
+    _create(api, f"/api/v1/namespaces/{CANARY_NAMESPACE}/serviceaccounts", {"name": "default"})
 
     omit("the removed APIServices", aggregated)
     omit("validation of the custom resources that need a conversion webhook", converted)
     omit("objects that pawl could not adapt to the sandbox", rejected)
     return snapshot, frozenset(converted)
+
+
+def require_same_cluster(snapshot: Observation, machine_ids: frozenset[str]) -> None:
+    """Raise `Inconclusive` if the snapshot has none of the cluster's nodes."""
+    stored = (field(n, "status", "nodeInfo", "machineID") for n in snapshot.of("nodes").values())
+    if machine_ids and machine_ids.isdisjoint(stored):
+        raise Inconclusive(
+            "The snapshot contains none of this cluster's nodes, so it belongs to another cluster "
+            "or is too old. Run `pawl rehearse` without --snapshot to take a new one."
+        )
+
+
+def _create(api: Client, url: str, metadata: Json) -> None:
+    """Create an object for the canary. The API server applies the patched policy bindings with a
+    delay, so it may reject the first attempts."""
+    for _ in polls(POLICY_RELOAD_SECONDS):
+        if (status := api.send("POST", url, {"metadata": metadata}).status) in (201, 409):
+            return
+    raise Inconclusive(
+        f"The API server rejected the namespace {CANARY_NAMESPACE}, which pawl needs for its test "
+        f"workloads (HTTP status {status}). Exempt it from the cluster's admission rules."
+    )
 
 
 def patches(snapshot: Observation, webhooks: Webhooks, bundle: str) -> Iterator[tuple[Key, Json]]:

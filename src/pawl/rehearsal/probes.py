@@ -25,6 +25,7 @@ _POD_TEMPLATES = {
     "daemonsets.apps": ("spec", "template"),
     "replicasets.apps": ("spec", "template"),
     "replicationcontrollers": ("spec", "template"),
+    "jobs.batch": ("spec", "template"),
     "cronjobs.batch": ("spec", "jobTemplate", "spec", "template"),
 }
 _BOOTSTRAP_LABELS = {"kubernetes.io/bootstrapping", "kube-aggregator.kubernetes.io/automanaged"}
@@ -59,8 +60,11 @@ def requests(
         # The API server generates a Job's selector, and rejects a new Job that already has one.
         if not is_generated(value) and key.resource != "jobs.batch":
             url = resource.url(key.namespace) + _DRY_RUN
-            yield Probe("create", subject), "POST", url, _as_new(value, resource)
-        path = _POD_TEMPLATES.get(key.resource)
+            probe = Probe("create", subject)
+            if owner and key.resource == "pods":  # Its operator must recreate it after a drain.
+                probe = Probe("pod", subject.removeprefix("Pod of "))
+            yield probe, "POST", url, _as_new(value, resource)
+        path = None if _is_finished_job(value) else _POD_TEMPLATES.get(key.resource)
         if path and not is_generated(value) and (template := field(value, *path)):
             url = _PODS.url(key.namespace) + _DRY_RUN
             yield Probe("pod", subject), "POST", url, _pod_of(value, template)
@@ -74,11 +78,22 @@ def outcome(status: int, body: Json, warnings: Iterable[str]) -> Outcome | None:
     paths = (match[1] if (match := _FIELD_PATH.match(text)) else "" for text in warnings)
     warned = frozenset(_SUBSCRIPT.sub("[]", path) for path in paths)
     # 409 follows successful validation, and 404 means that the object has just been deleted.
-    if 200 <= status < 300 or status in (404, 409):
+    # ResourceQuota is the last admission plugin, and the probe pod is one more than the cluster
+    # needs (k8s.io/apiserver, admission/plugin/resourcequota). Only its message identifies it.
+    is_over_quota = status == 403 and "exceeded quota: " in str(body.get("message"))
+    if 200 <= status < 300 or status in (404, 409) or is_over_quota:
         return Outcome(warnings=warned)
     causes = field(body, "details", "causes") or ()
     fields = frozenset(_SUBSCRIPT.sub("[]", each["field"]) for each in causes if each.get("field"))
     return Outcome(status, fields, warned)
+
+
+def _is_finished_job(value: Json) -> bool:
+    conditions = field(value, "status", "conditions")
+    return isinstance(conditions, list) and any(
+        field(each, "type") in ("Complete", "Failed") and field(each, "status") == "True"
+        for each in conditions
+    )
 
 
 def _as_new(value: Json, resource: Resource) -> Json:

@@ -24,7 +24,7 @@ from pawl.rehearsal.control_plane import SandboxControlPlane
 from pawl.rehearsal.inputs import ControlPlane, Inputs
 from pawl.rehearsal.messages import StageProgress
 from pawl.rehearsal.objects import API_SERVER, CONTROLLER_MANAGER, SCHEDULER, Observation
-from pawl.rehearsal.preparation import WEBHOOK_PLUGINS, prepare
+from pawl.rehearsal.preparation import WEBHOOK_PLUGINS, prepare, require_same_cluster
 from pawl.rehearsal.processes import (
     ComponentFailure,
     Inconclusive,
@@ -77,6 +77,10 @@ def plan_stages(inputs: Inputs) -> Iterator[Stage]:
         yield Stage("write-back", hop.target, version)
         yield Stage("rollback", source, version)
         source = hop.target
+
+
+def _has_worked(result: StageResult) -> bool:
+    return result.status == "completed" and not any(f.is_blocking for f in result.findings)
 
 
 class StageRunner:
@@ -174,6 +178,7 @@ class StageRunner:
         self._progress("replacing webhooks")
         snapshot, self._converted = prepare(self._plane.api, self._webhooks, self._omit)
         self._processes.check()
+        require_same_cluster(snapshot, self._inputs.machine_ids)
         start_thread(Kubelets(snapshot).run, self._plane.api)
 
     def _run_control(self, stage: Stage) -> None:
@@ -181,6 +186,9 @@ class StageRunner:
         self._start(stage)
         self._control = self._latest = self._settle_and_observe(stage)
         self._omit("resources that already cannot be listed", sorted(self._control.unlistable))
+        outcomes = self._control.probes.items()
+        rejected = [p.subject for p, outcome in outcomes if p.action == "pod" and outcome.status]
+        self._omit("the admission of pods that the sandbox already rejects", sorted(rejected))
 
     def _run_and_compare(self, stage: Stage, result: StageResult) -> StageResult:
         description, findings = _DESCRIPTIONS[stage.name].format(stage.version), []
@@ -212,20 +220,27 @@ class StageRunner:
     def _roll_back(self, stage: Stage, result: StageResult) -> StageResult:
         """Roll back from the finalized target. A plan with emulation offers a rollback only before
         that, so if this stricter test fails, the plan's own rollback determines the status."""
-        result = self._run_and_compare(stage, result)
-        if result.status == "completed":
-            return result
+        strict = self._run_and_compare(stage, result)
+        if _has_worked(strict):
+            return strict
+        subject = f"rollback from {stage.hop}"
         problem = f"does not restore a working {stage.version} control plane"
-        if works := self._can_roll_back_from_emulation(stage, result):
-            problem += " after the point of no return, but works before it"
-        findings = (*result.findings, new_finding("R008", f"rollback from {stage.hop}", problem))
-        if works:
-            findings = tuple(replace(each, severity=Severity.WARNING) for each in findings)
-        return replace(result, status="completed" if works else "failed", findings=findings)
+        planned = self._roll_back_from_emulation(stage, result)
+        if planned is None or not _has_worked(planned):
+            findings = (*strict.findings, *(planned.findings if planned else ()))
+            findings = (*dict.fromkeys(findings), new_finding("R008", subject, problem))
+            return replace(strict, status="failed", findings=findings)
+        problem += " after the point of no return, but works before it"
+        warnings = (
+            replace(each, severity=Severity.WARNING) if each.is_blocking else each
+            for each in (*strict.findings, new_finding("R008", subject, problem))
+        )
+        return replace(planned, findings=tuple(dict.fromkeys((*planned.findings, *warnings))))
 
-    def _can_roll_back_from_emulation(self, stage: Stage, result: StageResult) -> bool:
+    def _roll_back_from_emulation(self, stage: Stage, result: StageResult) -> StageResult | None:
+        """Return the result of the plan's own rollback, or None if it has no such rollback."""
         if self._emulation is None:
-            return False
+            return None
         self._progress("returning to the emulated version")
         emulated, revision, self._latest = self._emulation
         self._plane.stop()
@@ -233,9 +248,9 @@ class StageRunner:
         try:
             self._start(emulated)
         except ComponentFailure:
-            return False
+            return None
         self._write_back()
-        return self._run_and_compare(stage, result).status == "completed"
+        return self._run_and_compare(stage, result)
 
     def _start(self, stage: Stage) -> None:
         """Replace the running components with those of the stage, and check that they work."""

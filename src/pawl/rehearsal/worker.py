@@ -101,6 +101,9 @@ def _fail(error: BaseException | None) -> NoReturn:
 if __name__ == "__main__":
     threading.excepthook = lambda arguments: _fail(arguments.exc_value)
     try:
+        if sys.argv[1:] == ["--check"]:
+            enter_sandbox(())
+            _exit(Isolated())
         _exit(_rehearse())
     except Exception as error:
         _fail(error)

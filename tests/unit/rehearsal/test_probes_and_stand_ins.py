@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from pawl.rehearsal import probes
 from pawl.rehearsal.objects import Json, Key, Observation, Outcome, Resource
-from pawl.rehearsal.preparation import patches
+from pawl.rehearsal.preparation import patches, require_same_cluster
+from pawl.rehearsal.processes import Inconclusive
 from pawl.rehearsal.stand_ins import Kubelets, Webhooks
 
 PODS = Resource(api_version="v1", plural="pods", kind="Pod")
@@ -54,6 +57,34 @@ def test_statefulset_pod_gets_the_volumes_of_its_claim_templates() -> None:
     spec = {"template": {"spec": {}}, "volumeClaimTemplates": [{"metadata": {"name": "data"}}]}
     (volume,) = bodies(sets, make("db", spec=spec))["pod"]["spec"]["volumes"]
     assert volume["name"] == "data"
+
+
+def test_pod_of_an_operator_is_probed_like_the_pod_of_a_workload() -> None:
+    pod = make("pg-1", "pg")
+    pod["metadata"]["ownerReferences"][0] |= {"apiVersion": "example.com/v1", "kind": "Cluster"}
+    found = [probe for probe, *_ in probes.requests(state((PODS, pod)), ())]
+    assert found == [("update", "Pod of Cluster shop/pg"), ("pod", "Cluster shop/pg")]
+
+
+def test_pod_of_a_job_is_probed_until_the_job_finishes() -> None:
+    jobs = Resource(api_version="batch/v1", plural="jobs", kind="Job")
+    job = make("import", spec={"template": {"spec": {}}})
+    assert "pod" in bodies(jobs, job)
+    finished = {"conditions": [{"type": "Complete", "status": "True"}]}
+    assert "pod" not in bodies(jobs, job | {"status": finished})
+
+
+def test_full_quota_does_not_hide_another_rejection() -> None:
+    over_quota = {"message": 'pods "a" is forbidden: exceeded quota: shop, requested: pods=1'}
+    assert probes.outcome(403, over_quota, []) == Outcome()
+    assert probes.outcome(403, {"message": "violates PodSecurity"}, []) == Outcome(403)
+
+
+def test_snapshot_of_another_cluster_is_not_rehearsed() -> None:
+    snapshot = state((NODES, make("node", status={"nodeInfo": {"machineID": "a"}})))
+    require_same_cluster(snapshot, frozenset({"a", "b"}))
+    with pytest.raises(Inconclusive, match="none of this cluster's nodes"):
+        require_same_cluster(snapshot, frozenset({"b"}))
 
 
 def test_outcome_keeps_field_paths_but_no_messages() -> None:

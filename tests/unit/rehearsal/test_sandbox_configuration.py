@@ -101,3 +101,10 @@ authorizers: [{webhook: {connectionInfo: {type: InClusterConfig}}}]"""
 def test_other_operating_systems_are_told_to_use_linux() -> None:
     assert "Linux VM" in (platform_blocker("darwin", "arm64") or "")
     assert platform_blocker("linux", "aarch64") is None
+
+
+def test_replaced_cloud_provider_is_listed_as_not_rehearsed() -> None:
+    assert configured("--cloud-provider=external").omitted == set()
+    assert configured("--cloud-provider=gce").omitted == {
+        "the in-tree cloud provider of kube-apiserver"
+    }

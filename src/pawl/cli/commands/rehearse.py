@@ -98,7 +98,7 @@ async def offer_rehearsal(
     if requested is False or not control_plane_hops(plan):
         return exit_codes.DONE
     if not (requested or cluster.config.policy.require_rehearsal):
-        is_available = not use_case.unavailable_reason(cluster.config, sandbox)
+        is_available = prompt and not use_case.unavailable_reason(cluster.config, sandbox)
         question = "Rehearse the upgrade on a copy of the cluster's data first?"
         if not (prompt and is_available and await prompt(question)):
             return exit_codes.DONE
