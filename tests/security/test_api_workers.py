@@ -62,7 +62,7 @@ def test_node_cannot_take_the_place_of_a_listed_or_control_plane_host(hostile: N
     assert workers(hostile) == []
 
 
-@pytest.mark.parametrize("pool", ["control-plane", "../x", "-x", ""])
+@pytest.mark.parametrize("pool", ["control-plane", "etcd", "../x", "-x", ""])
 def test_label_cannot_select_a_reserved_or_invalid_pool(pool: str) -> None:
     assert workers(node("a", pool=pool))[0].pool == "default"
 

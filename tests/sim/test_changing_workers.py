@@ -13,11 +13,15 @@ from pawl.app.operator_commands import approve
 from pawl.app.plan import Goal, plan
 from pawl.app.rollback import find_rollback, run_rollback
 from pawl.app.run import run
+from pawl.core.decision import dead_workers
 from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.actions import AddNode
 from pawl.core.model.errors import Refused
+from pawl.core.model.facts import edits
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target
+from pawl.core.model.run_state import RunState, StepState
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import LayoutConfig
@@ -28,7 +32,7 @@ from pawl.simulator.dry_run import simulate_run
 from pawl.simulator.virtual import run_virtual
 from pawl.simulator.world import World
 from support.sim.add_ons import CILIUM, with_add_ons
-from support.sim.clusters import FAST_POLICY, prepare_node_upgrade
+from support.sim.clusters import FAST_POLICY, prepare_node_replacement, prepare_node_upgrade
 from support.sim.harness import (
     RUN,
     Crash,
@@ -171,6 +175,66 @@ async def test_second_worker_that_fails_during_its_upgrade_stops_the_run() -> No
     assert result.outcome == "failed"
     assert "worker-10, worker-11 became unavailable after this run changed them" in result.why
     assert len(outdated(cluster)) == 19
+
+
+def one_at_a_time(workers: int) -> SimCluster:
+    """Return a cluster that changes its workers in order and may skip one of them."""
+    cluster = new_cluster(workers=workers)
+    limits = LimitConfig(max_unavailable=1, max_surge=1, max_quarantined=1)
+    cluster.config = replace(cluster.config, policy=replace(FAST_POLICY, limits=limits))
+    return cluster
+
+
+@pytest.mark.parametrize("is_repaired", [True, False])
+@virtual
+async def test_worker_that_fails_after_its_upgrade_fails_the_verification(
+    is_repaired: bool,
+) -> None:
+    cluster = one_at_a_time(workers=4)
+    upgrade = build_plan(cluster, prepare_node_upgrade(cluster))
+    cluster.world.on("after", "stop", "worker-4/kube-proxy", power_off("worker-2"))
+    result = await run_plan(cluster, upgrade)
+    assert (result.outcome, outdated(cluster)) == ("failed", set()), result.why
+    assert "Node worker-2 is unreachable over SSH after this run changed it" in result.why
+    if is_repaired:
+        cluster.world.boot("worker-2")
+    else:
+        del cluster.world.nodes["worker-2"]
+    await asyncio.sleep(60.0)
+    resume(cluster)
+    result = await run_plan(cluster, upgrade)
+    assert result.outcome == "done", result.why
+
+
+@virtual
+async def test_unavailable_replacement_nodes_count_as_changed() -> None:
+    cluster = new_cluster(workers=20, skips=0)
+    upgrade = build_plan(cluster, prepare_node_replacement(cluster))
+    added = {s.id: s.action for s in upgrade.steps if isinstance(s.action, AddNode)}
+    state, steps = cluster.state(), {}
+    for step, action in list(added.items())[:2]:
+        state = edits.remove_machine(action.with_machine(state, ready=False), action.replaces)
+        state = replace(state, nodes=tuple(n for n in state.nodes if n.name != action.replaces))
+        steps[step] = StepState(id=step, attempts=1, done=True)
+    excluded = dead_workers.exclusion(upgrade, RunState(steps=steps), state, cluster.config.policy)
+    assert "became unavailable after this run changed them" in excluded.refusal
+
+
+@pytest.mark.parametrize("during", [(2, 3), (3, 4)], ids=["during", "after"])
+@virtual
+async def test_second_worker_that_is_deleted_after_a_change_pauses_the_run(
+    during: tuple[int, int],
+) -> None:
+    cluster = one_at_a_time(workers=6)
+    upgrade = build_plan(cluster, prepare_node_upgrade(cluster))
+    for name, trigger in zip(("worker-2", "worker-3"), during, strict=True):
+        cluster.world.on("after", "stop", f"worker-{trigger}/kubelet", delete(name))
+    result = await run_plan(cluster, upgrade)
+    assert (result.outcome, "worker-6" in outdated(cluster)) == ("paused", True), result.why
+    assert "worker-2, worker-3 were deleted after this run changed them" in result.why
+    resume(cluster)
+    result = await run_plan(cluster, upgrade)
+    assert (result.outcome, outdated(cluster)) == ("done", set()), result.why
 
 
 @pytest.mark.parametrize("reachable", [True, False])

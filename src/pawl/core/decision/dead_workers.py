@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 
-from pawl.core.model.actions import Soak
+from pawl.core.model.actions import AddNode, Soak
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
@@ -23,35 +23,67 @@ def exclusion(plan: Plan, view: RunState, state: ClusterState, policy: PolicyCon
     at_planning = plan.source.cordoned
     if not has_outage(state) and state.node_index.counts("name").keys() <= at_planning.keys():
         return Exclusion()
-    planned, busy, changed = set(at_planning), set[str](), set[str]()
+    planned, managed, busy = set(at_planning), set[str](), set[str]()
     for step in plan.steps:
         action, history = step.action, view.step(step.id)
         planned.add(action.place)
+        if action.REMOVES_MACHINE or isinstance(action, AddNode):
+            managed.update(action.affected_hosts)
         if history.running:
             busy.update(_canaries(step) if action.NON_DISRUPTIVE else action.affected_hosts)
-        if history.attempts:
-            changed.add(action.node)
-    limits = policy.limits
+    # A machine whose Node was deleted matters only if the plan creates or removes that machine.
+    planned = {name for name in planned if name in managed or state.node(name)}
+    limits, changed = policy.limits, changed_nodes(plan, view)
     return exclude(state, plan.target, limits, planned=planned, busy=busy, changed=changed)
+
+
+def changed_nodes(plan: Plan, view: RunState) -> set[str]:
+    """Return the names of the nodes that the run has started to change or create."""
+    actions = (s.action for s in plan.steps if view.step(s.id).attempts)
+    return {a.machine if isinstance(a, AddNode) else a.node for a in actions} - {""}
+
+
+def deleted_workers(plan: Plan, state: ClusterState, config: Config) -> set[str]:
+    """Return the worker nodes that were deleted after planning, except those that the plan
+    removes."""
+    deleted = plan.source.cordoned.keys() - state.node_index.counts("name").keys()
+    if not deleted or any(u.source == "nodes" for u in state.unread):
+        return set()
+    deleted -= {
+        s.action.place
+        for s in plan.steps
+        if s.action.REMOVES_MACHINE or s.action.ON_CONTROL_PLANE or s.action.leaves_balancer(state)
+    }
+    return deleted - {n for h in config.hosts if h.roles != ("worker",) for n in (h.name, h.node)}
 
 
 def lost_workers(plan: Plan, view: RunState, state: ClusterState, config: Config) -> list[Worker]:
     """Return the deleted and unavailable workers that the run may skip and has not skipped yet."""
     lost = list(exclusion(plan, view, state, config.policy).unavailable)
-    deleted = plan.source.cordoned.keys() - state.node_index.counts("name").keys()
-    if deleted and all(u.source != "nodes" for u in state.unread):
-        deleted -= {
-            s.action.place
-            for s in plan.steps
-            if s.action.REMOVES_MACHINE
-            or s.action.ON_CONTROL_PLANE
-            or s.action.leaves_balancer(state)
-        }
-        deleted -= {n for h in config.hosts if h.roles != ("worker",) for n in (h.name, h.node)}
+    if deleted := deleted_workers(plan, state, config):
         hosts = {h.node_name: h.name for h in config.hosts}
         problem = "was deleted from the cluster"
         lost[:0] = [Worker(node=n, host=hosts.get(n, n), problem=problem) for n in sorted(deleted)]
     return [w for w in lost if w.host not in view.skipped_hosts]
+
+
+def verification_blocker(
+    plan: Plan, view: RunState, state: ClusterState, policy: PolicyConfig
+) -> str | None:
+    """Return an error message if a worker that the run changed and did not skip is unavailable.
+
+    Such a worker does not block the other nodes, but the run has not succeeded.
+    """
+    changed = changed_nodes(plan, view) - view.quarantined.keys()
+    unavailable = exclusion(plan, view, state, policy).unavailable
+    down = [w for w in unavailable if w.node in changed and state.node(w.node)]
+    if not down:
+        return None
+    problems = " ".join(f"Node {w.node} {w.problem} after this run changed it." for w in down)
+    return (
+        f"{problems} The change may be the cause. Repair the node or run `kubectl delete node "
+        f"{shlex.join(w.node for w in down)}`, then run `pawl resume`."
+    )
 
 
 def needs(step: Step, worker: Worker) -> bool:

@@ -22,6 +22,7 @@ from pawl.core.model.errors import ArtifactError, Unreachable
 from pawl.core.model.facts import markers, stacked
 from pawl.core.model.facts.cluster import ClusterState, FileChecksums, Host
 from pawl.core.model.plan import Plan
+from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifacts, ProgressCallback, ignore_progress
 from pawl.core.ports.hosts import Runtime
@@ -218,7 +219,11 @@ def _current_releases(
     components = {(p.host, p.component) for p in places} | _pods_stopped_with_kubelets(plan, state)
     retired = {s.action.host for s in plan.steps if isinstance(s.action, RetireControlPlane)}
     components |= {
-        (h.name, i.component) for h in state.hosts if h.name in retired for i in h.installed
+        (h.name, i.component)
+        for h in state.hosts
+        if h.name in retired
+        for i in h.installed
+        if i.component != CONTAINERD  # Retiring a machine never restarts its container runtime.
     }
     upgraded_members = {
         s.action.host for s in plan.steps if isinstance(s.action, UpgradeEtcdMember)

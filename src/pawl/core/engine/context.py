@@ -180,6 +180,11 @@ class Context:
         """Return the workers in the latest observation whose state must not block the run."""
         return dead_workers.exclusion(self.plan, self._record.view(), self.state, self.policy)
 
+    def unavailable_worker_blocker(self) -> str | None:
+        """Return an error message if a worker that the run changed is now unavailable."""
+        view = self._record.view()
+        return dead_workers.verification_blocker(self.plan, view, self.state, self.policy)
+
     def quarantine(self, node: str, why: str) -> bool:
         """Quarantine a node: leave it cordoned and exclude it from the upgrade. Returns False if
         the configured maximum of quarantined nodes is reached."""

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
+
 from pawl.core.decision import dead_workers
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.model.actions.maintenance import BOOT_ID
-from pawl.core.model.events import Paused, Quarantined
+from pawl.core.model.events import Evidence, Paused, Quarantined
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.run_state import RunState
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.run_state import DELETED_NODES, RunState
 from pawl.core.preflight.excluded_workers import workers_of
 
 
@@ -20,7 +23,10 @@ class WorkerSkips:
         self._down_since: dict[str, float] = {}
 
     def record(self, view: RunState, state: ClusterState) -> bool:
-        """Skip one worker whose next step is due, and return whether there was such a worker."""
+        """Skip one worker whose next step is due, or pause the run if too many were deleted.
+        Return whether an event was recorded."""
+        if self._pause_for_deletions(view, state):
+            return True
         plan, journal, config = self._run.plan, self._run.record, self._run.tools.config
         now = self._run.tools.clock.now()
         down = (
@@ -55,3 +61,24 @@ class WorkerSkips:
             )
             return True
         return False
+
+    def _pause_for_deletions(self, view: RunState, state: ClusterState) -> bool:
+        """Pause the run if too many workers were deleted after it changed them, and return whether
+        it paused. A cloud controller deletes the Node object of a machine that has failed."""
+        plan, journal, config = self._run.plan, self._run.record, self._run.tools.config
+        limit = max(1, config.policy.limits.max_quarantined)
+        deleted = dead_workers.deleted_workers(plan, state, config) - {*view.deleted_nodes}
+        if len(deleted) <= limit:
+            return False
+        suspects = sorted(deleted & dead_workers.changed_nodes(plan, view))
+        if len(suspects) <= limit:
+            return False
+        why = (
+            f"Nodes {abbreviate(suspects)} were deleted after this run changed them, so the change "
+            "may have broken them. If the deletions were intended, for example by an autoscaler, "
+            "run `pawl resume`. Otherwise, run `pawl abort`."
+        )
+        # The pause comes first, so that a crash between the two events cannot lose it.
+        journal.append(Paused(why=why, by="pawl", **journal.stamp()))
+        journal.append(Evidence(name=DELETED_NODES, data=json.dumps(suspects), **journal.stamp()))
+        return True

@@ -53,6 +53,8 @@ USED_UP = "approval-used-up"
 contains the plan's digest."""
 LEFT_OUT = "outdated-nodes"
 """The name of the journal entry that lists the outdated nodes that the plan did not include."""
+DELETED_NODES = "deleted-nodes"
+"""The name of the journal entry that lists the deleted nodes for which the run has paused."""
 STALLED_ROLLOUT = "stalled-kube-proxy-rollout"
 """The name of the journal entry that lists the NotReady nodes that stall the kube-proxy rollout."""
 UNHEALTHY = "unhealthy-workloads"
@@ -191,6 +193,8 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     """The nodes that the run continues without, with the reason."""
     skipped_hosts: dict[str, str] = {}
     """The node name of each quarantined worker that was deleted or unavailable, by host name."""
+    deleted_nodes: tuple[str, ...] = ()
+    """The deleted nodes for which the run has already paused."""
     metric_checks: MetricCheckState | None = None
     """The state of the run's metric checks, or None if they are not running."""
 
@@ -443,6 +447,9 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
         case Evidence(name=name) if name == UNHEALTHY:
             found = decode_evidence([event], UNHEALTHY, tuple[str, ...])
             return replace(view, unhealthy_before=found[0] if found else ())
+        case Evidence(name=name) if name == DELETED_NODES:
+            found = decode_evidence([event], DELETED_NODES, tuple[str, ...])
+            return replace(view, deleted_nodes=sum(found, view.deleted_nodes))
         case Evidence(name=Milestone.EVIDENCE):
             for reached in decode_evidence([event], Milestone.EVIDENCE, Milestone):
                 old = view.step(reached.step)

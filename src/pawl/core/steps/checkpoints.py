@@ -428,6 +428,8 @@ async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | No
             f"these steps are incomplete: {', '.join(incomplete)}. Check them, then run `pawl "
             "resume`."
         )
+    if unavailable := ctx.unavailable_worker_blocker():
+        return unavailable
     if shrunken := shrinkage_blocker(ctx.plan, ctx.state):
         return shrunken
     marked = [

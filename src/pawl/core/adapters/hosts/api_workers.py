@@ -13,12 +13,13 @@ from collections.abc import Sequence
 
 from pawl.core.adapters.hosts import scripts
 from pawl.core.drain.inventory.api_objects import NodePart
-from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL
+from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ETCD_POOL
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import ApiWorker, HostConfig
 
 IDENTITY_SCRIPT = scripts.load("node_identity")
 _NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,252}", re.ASCII)
+_RESERVED_POOLS = (CONTROL_PLANE_POOL, ETCD_POOL)
 
 
 def api_workers(
@@ -49,7 +50,7 @@ def api_workers(
                 name=name,
                 address=node.address,
                 roles=("worker",),
-                pool=pool if _NAME.fullmatch(pool) and pool != CONTROL_PLANE_POOL else "default",
+                pool=pool if _NAME.fullmatch(pool) and pool not in _RESERVED_POOLS else "default",
                 machine_id=node.status.node_info.machine_id,
                 is_ambiguous=claims[identity(node)] > 1,
                 identity_files=files,

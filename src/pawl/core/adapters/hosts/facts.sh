@@ -19,6 +19,11 @@ first_line() { # KEY FILE DEFAULT
 	emit "$1" "$line"
 }
 
+is_replacing_containerd() { # pawl has stopped the kubelet, and containerd is down
+	[ -n "$kubelet_stopped" ] && [ ! -S /run/crio/crio.sock ] &&
+		[ "$(systemctl is-active -- containerd.service 2>/dev/null </dev/null)" != active ]
+}
+
 # The clock must come first: pawl compares it with the arrival time of the first byte.
 emit clock "$(date +%s.%N)"
 for tool in base64 find flock grep sed sha256sum stat timeout; do
@@ -116,8 +121,8 @@ if [ -n "$pods" ]; then
 	elif [ -z "$tasks" ] || [ "$tasks" != "$known" ]; then
 		# Only the kubelet sets these labels, so they reliably identify the pods in kube-system.
 		set -- ps -a -o json --label io.kubernetes.pod.namespace=kube-system
-		# crictl prints the error, and the output stays incomplete. But if pawl has stopped the kubelet, it may be replacing the runtime.
-		containers=$(crictl "$@" 2>/dev/null) || [ -n "$kubelet_stopped" ] || containers=$(crictl "$@") || exit 0
+		# crictl prints the error, and the output stays incomplete, unless pawl is replacing containerd.
+		containers=$(crictl "$@" 2>/dev/null) || is_replacing_containerd || containers=$(crictl "$@") || exit 0
 		emit containers "$(printf '%s' "$containers" | base64 | tr -d '\n')"
 		in_use=$(printf '%s' "$containers" | grep -o '"imageRef": *"[^"]*"' | sort -u | cksum)
 		emit in-use "$in_use"

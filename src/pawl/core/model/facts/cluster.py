@@ -22,6 +22,7 @@ from pawl.core.model.version import release_prefix
 
 CONTROL_PLANE_POOL = "control-plane"
 """The role of a control plane host, which is also the name of its node pool."""
+ETCD_POOL = "etcd"
 INSPECTION_FAILED = "accepted the SSH connection, but the inspection script failed"
 NOT_ROOT = "cannot become root"
 """Phrases in a read error (`Unread.why`) that show that the host's SSH server responded, although
@@ -347,7 +348,7 @@ class Host(Fact, frozen=True, kw_only=True):
     def maintenance_pool(self) -> str:
         """Return the pool by which hooks and maintenance select the host. Dedicated etcd hosts form
         the pool "etcd"."""
-        return "etcd" if self.roles == ("etcd",) else self.node_pool
+        return ETCD_POOL if self.roles == ("etcd",) else self.node_pool
 
     def component(self, component: str) -> Installed:
         """Return the installation details of a component on this host, or an empty `Installed` if
