@@ -195,7 +195,7 @@ def test_1_37_only_changes_defaults_and_can_be_rolled_back(prepare: Prepare) -> 
 
     assert (result.verdict, problems(result)) == (Verdict.PASSED, [])
     assert "rollingUpdate.maxUnavailable" in message(result, "R011", "statefulsets.apps")
-    assert "new ClusterRoles" in message(result, "R011", "RBAC")
+    assert any("4 new ClusterRoles" in finding.sentence() for finding in result.findings)
 
 
 def upgrade_that_cannot_be_rolled_back(prepare: Prepare) -> Inputs:
