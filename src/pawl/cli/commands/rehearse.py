@@ -98,9 +98,10 @@ async def offer_rehearsal(
     if requested is False or not control_plane_hops(plan):
         return exit_codes.DONE
     if not (requested or cluster.config.policy.require_rehearsal):
-        is_available = prompt and not use_case.unavailable_reason(cluster.config, sandbox)
+        if prompt is None or use_case.unavailable_reason(cluster.config, sandbox):
+            return exit_codes.DONE
         question = "Rehearse the upgrade on a copy of the cluster's data first?"
-        if not (prompt and is_available and await prompt(question)):
+        if not await prompt(question):
             return exit_codes.DONE
     result = await rehearse_with_progress(cluster, plan, sandbox=sandbox)
     print_text(text(result))

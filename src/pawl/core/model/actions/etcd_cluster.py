@@ -37,7 +37,7 @@ class MoveEtcdLeader(Action, frozen=True, kw_only=True, tag="move-etcd-leader"):
 
 
 class DefragmentEtcd(Action, frozen=True, kw_only=True, tag="defragment-etcd"):
-    """Defragment the etcd member on `host`, which serves no requests meanwhile
+    """Defragment the etcd member on `host`. The member serves no requests during defragmentation
     (https://etcd.io/docs/v3.6/op-guide/maintenance/#defragmentation).
 
     An API server that uses only this member leaves the load balancer first.
