@@ -66,3 +66,12 @@ def test_packages_are_derived_from_file_names() -> None:
     (found,) = packages_from_file_names(files, {files[0]: CHECKSUM})
     assert (found.name, found.version, found.architecture) == ("kubelet", "1.37.0-1.1", "amd64")
     assert found.sha256 == CHECKSUM
+
+
+@pytest.mark.parametrize(
+    ("version", "matches"),
+    [("1.6.20~ds1-1+deb12u3", True), ("1.6.20+dfsg-2", True), ("1.6.20~rc.1-1", False)],
+)
+def test_repacked_release_matches_but_a_prerelease_does_not(version: str, matches: bool) -> None:
+    packages = packages_from_file_names([f"containerd_{version}_amd64.deb"], {})
+    assert (newest(packages, Version.parse("1.6.20")) is not None) is matches

@@ -18,6 +18,9 @@ _SHA256 = re.compile(r"[0-9a-fA-F]{64}")
 _PATH = re.compile(r"(?:[A-Za-z0-9][A-Za-z0-9._+~:-]*/)*[A-Za-z0-9][A-Za-z0-9._+~:-]*\.deb")
 """Matches a relative path in the repository. No path segment may begin with a dot."""
 _VERSION = re.compile(r"[A-Za-z0-9.+~:-]{1,80}")
+_REPACKED = re.compile(r"[~+](?:ds|dfsg)[0-9.]*$")
+"""Matches the suffix of a release whose source Debian has repacked, as in "1.6.20~ds1"
+(https://wiki.debian.org/DebianMentorsFaq)."""
 _FILE = re.compile(r"([a-z0-9][a-z0-9.+-]*)_([A-Za-z0-9.+~-]{1,80})_([a-z0-9]+)\.deb")
 
 
@@ -81,7 +84,9 @@ def packages_from_file_names(files: Iterable[str], checksums: dict[str, str]) ->
 
 def newest(packages: Iterable[Package], release: Version) -> Package | None:
     """Return the newest package revision of a release, or None if no package matches."""
-    matching = [p for p in packages if p.version.rpartition("-")[0] == str(release)]
+    matching = [
+        p for p in packages if _REPACKED.sub("", p.version.rpartition("-")[0]) == str(release)
+    ]
     return max(
         matching, key=lambda p: _revision_sort_key(p.version.rpartition("-")[2]), default=None
     )
