@@ -160,7 +160,10 @@ printf '%s\n' "$shown" |
 			[ "$id" = containerd.service ] || return 0
 			case $exe in
 			*/containerd) [ "$full" = yes ] || return 0 ;; # the running binary is on disk, and pawl knows its version
-			*) exe=$(readlink -f -- "$(systemctl show -p ExecStart -- "$id" | sed -n 's/^[^{]*{ path=\([^ ]*\) .*/\1/p')") ;;
+			*)
+				[ -n "$exe" ] || [ ! -S /run/crio/crio.sock ] || return 0 # this host uses CRI-O
+				exe=$(readlink -f -- "$(systemctl show -p ExecStart -- "$id" | sed -n 's/^[^{]*{ path=\([^ ]*\) .*/\1/p')")
+				;;
 			esac
 			[ "${exe##*/}" != containerd ] || emit program containerd "$exe" "$(timeout 10 "$exe" --version 2>/dev/null </dev/null | head -n 1)"
 		}
