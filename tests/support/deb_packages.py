@@ -87,7 +87,7 @@ def index(place: Path) -> None:
             f"Package: {name}\nVersion: {version}\nArchitecture: {arch}\n"
             f"Filename: ./{path.relative_to(place)}\nSize: {path.stat().st_size}\n"
             f"SHA256: {hashlib.sha256(path.read_bytes()).hexdigest()}\n"
-            "Description: a stand-in\n which has a second line\n"
+            "Description: a placeholder\n which has a second line\n"
         )
     text = "\n".join(rows).encode()
     (place / "Packages").write_bytes(text)

@@ -27,8 +27,8 @@ from pawl.rehearsal.control_plane import SandboxControlPlane
 from pawl.rehearsal.inputs import Component, ControlPlane, Hop, Inputs
 from pawl.rehearsal.objects import API_SERVER, CONTROLLER_MANAGER, SCHEDULER, Json, is_ready
 from pawl.rehearsal.processes import Processes, start_thread
-from pawl.rehearsal.stand_ins import Kubelets
 from pawl.rehearsal.store import Store
+from pawl.rehearsal.stubs import Kubelets
 from pawl.rehearsal.worker import enter_sandbox
 
 ETCD = "3.5.33"

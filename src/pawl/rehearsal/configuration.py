@@ -209,7 +209,7 @@ def _adapt_file(
                         webhook["connectionInfo"] = {"type": "KubeConfigFile", "kubeConfigFile": ""}
             case _:
                 return data
-        return msgspec.json.encode(_with_webhook_stand_in(document))
+        return msgspec.json.encode(_with_webhook_stub(document))
     except (AttributeError, KeyError, TypeError):
         return data
 
@@ -221,13 +221,13 @@ def _parse(data: bytes) -> Json:
         return {}
 
 
-def _with_webhook_stand_in(value: Any) -> Any:
-    """Point every `kubeConfigFile` field in a document at the webhook stand-in."""
+def _with_webhook_stub(value: Any) -> Any:
+    """Point every `kubeConfigFile` field in a document at the webhook stub."""
     if isinstance(value, list):
-        return [_with_webhook_stand_in(item) for item in value]
+        return [_with_webhook_stub(item) for item in value]
     if not isinstance(value, dict):
         return value
-    adapted = {key: _with_webhook_stand_in(item) for key, item in value.items()}
+    adapted = {key: _with_webhook_stub(item) for key, item in value.items()}
     return adapted | (
         {"kubeConfigFile": path_of("webhook.conf")} if "kubeConfigFile" in value else {}
     )

@@ -14,7 +14,7 @@ from pawl.rehearsal.client import Client, list_objects, observe
 from pawl.rehearsal.credentials import path_of
 from pawl.rehearsal.objects import CANARY_NAMESPACE, Json, Key, Observation, field, is_ready
 from pawl.rehearsal.processes import Inconclusive
-from pawl.rehearsal.stand_ins import Webhooks
+from pawl.rehearsal.stubs import Webhooks
 from pawl.rehearsal.waiting import polls
 
 POLICY_RELOAD_SECONDS = 15.0
@@ -27,14 +27,14 @@ _ADMISSION_GROUP = "admissionregistration.k8s.io"
 def prepare(
     api: Client, webhooks: Webhooks, omit: Callable[[str, list[str]], None]
 ) -> tuple[Observation, frozenset[str]]:
-    """Remove aggregated APIs, redirect webhooks to the stand-in, and set up the canary.
+    """Remove aggregated APIs, redirect webhooks to the stub, and set up the canary.
 
     Args:
         omit: Receives a description and the names of each part that is not rehearsed.
 
     Returns:
         The objects before any controller has run, and the custom resources that need a conversion
-        webhook. The stand-in does not convert fields, so these must not be validated or rewritten.
+        webhook. The stub does not convert fields, so these must not be validated or rewritten.
     """
     bundle = base64.b64encode(Path(path_of("ca.crt")).read_bytes()).decode()
     aggregated, converted, rejected = [], [], []
@@ -86,7 +86,7 @@ def _create(api: Client, url: str, metadata: Json) -> None:
 
 
 def patches(snapshot: Observation, webhooks: Webhooks, bundle: str) -> Iterator[tuple[Key, Json]]:
-    """Yield the merge patches for the restored objects. `bundle` is the stand-in's CA in base64."""
+    """Yield the merge patches for the restored objects. `bundle` is the stub's CA in base64."""
     uids = {value["metadata"]["uid"] for value in snapshot.objects.values()}
     evicting = {key.name for key, node in snapshot.of("nodes").items() if _evicts_pods(node)}
     for key, value in snapshot.objects.items():

@@ -32,8 +32,8 @@ from pawl.rehearsal.processes import (
     Processes,
     start_thread,
 )
-from pawl.rehearsal.stand_ins import Kubelets, Webhooks
 from pawl.rehearsal.store import Store
+from pawl.rehearsal.stubs import Kubelets, Webhooks
 
 NEVER_REHEARSED = (
     "kubelets, containers and volumes",

@@ -87,7 +87,7 @@ def test_admission_plugin_without_its_file_is_disabled_and_listed() -> None:
     assert "EventRateLimit" in result.omitted.pop()
 
 
-def test_authorization_webhook_uses_the_stand_in() -> None:
+def test_authorization_webhook_uses_the_stub() -> None:
     content = b"""kind: AuthorizationConfiguration
 authorizers: [{webhook: {connectionInfo: {type: InClusterConfig}}}]"""
     result = configured("--authorization-config=/a", files={"/a": content})

@@ -62,11 +62,11 @@ def as_planned(state: ClusterState, source: Source | None) -> ClusterState:
 
 
 def with_lost_workers(state: ClusterState, stored: Plan) -> ClusterState:
-    """Return the cluster state with a stand-in for each worker that the stored plan changes and
-    that has since been deleted or become unavailable.
+    """Return the cluster state with a placeholder for each worker that the stored plan changes
+    and that has since been deleted or become unavailable.
 
-    A stand-in is a copy of a live worker from the same pool. Stand-ins enlarge their pool, and so
-    its concurrency limit. There are none if more than about one worker in ten is missing.
+    A placeholder is a copy of a live worker from the same pool. Placeholders enlarge their pool,
+    and so its concurrency limit. There are none if more than about one worker in ten is missing.
     """
     versions = {s.action.node: s.action.source for s in reversed(stored.steps) if s.action.node}
     lost = sorted(name for name in versions if state.node(name) is None)

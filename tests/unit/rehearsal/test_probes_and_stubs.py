@@ -10,7 +10,7 @@ from pawl.rehearsal import probes
 from pawl.rehearsal.objects import Json, Key, Observation, Outcome, Resource
 from pawl.rehearsal.preparation import patches, require_same_cluster
 from pawl.rehearsal.processes import Inconclusive
-from pawl.rehearsal.stand_ins import Kubelets, Webhooks
+from pawl.rehearsal.stubs import Kubelets, Webhooks
 
 PODS = Resource(api_version="v1", plural="pods", kind="Pod")
 NODES = Resource(api_version="v1", plural="nodes", kind="Node")
