@@ -15,7 +15,7 @@ from lab.cluster import Lab
 from pawl.app.factories.store import open_journal
 from pawl.core.adapters.config import load_config
 from pawl.core.model.events import AnyEvent, EffectDone, RunStarted
-from pawl.core.model.run_state import fold
+from pawl.core.model.replay import fold
 from pawl.core.ports.journal import Journal
 from pawl.core.verify.prober import process
 from support.failed_requests import failed_requests

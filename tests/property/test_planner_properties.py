@@ -32,7 +32,7 @@ from pawl.core.model.events import (
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target, decode, encode
-from pawl.core.model.run_state import fold
+from pawl.core.model.replay import fold
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
 from pawl.core.model.version import Version

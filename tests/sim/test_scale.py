@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from pawl.core.decision.completion import Completion
 from pawl.core.decision.decide import Start, decide
 from pawl.core.drain.inventory.facts import Workloads
-from pawl.core.model import run_state
+from pawl.core.model import replay, run_state
 from pawl.core.model.events import AnyEvent, Quarantined, RunStarted, StepDone, StepStarted
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState, Unread
@@ -120,7 +120,7 @@ async def test_a_shared_completion_gives_the_same_decisions_as_a_new_one(
         if step.action.node == "worker-3" and seed == 0:
             events.insert(1, Quarantined(at=now, run="r", step=step.id, node="worker-3", why="."))
         for event in events:
-            view = run_state.apply(view, event)
+            view = replay.apply(view, event)
             state = step.action.after(state) if isinstance(event, StepDone) else state
             for seen in (state, disturbed(state, plan, rng), state):
                 fresh = Completion(plan)

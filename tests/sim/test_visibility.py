@@ -23,7 +23,7 @@ from pawl.core.model.errors import StepFailed
 from pawl.core.model.events import EffectIntended, Evidence, Waiting
 from pawl.core.model.events import StepFailed as StepFailedEvent
 from pawl.core.model.plan import Target
-from pawl.core.model.run_state import fold
+from pawl.core.model.replay import fold
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.output.live import PlainLines
 from pawl.output.logs import log_to_file

@@ -15,7 +15,7 @@ from pawl.app.cluster import Cluster
 from pawl.app.progress import Progress, RunResult
 from pawl.core.decision.activity import current_activity
 from pawl.core.engine.concurrent import with_background_task
-from pawl.core.model import run_state
+from pawl.core.model import replay, run_state
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import Busy, PawlError
 from pawl.core.model.events import AnyEvent, Evidence
@@ -47,7 +47,7 @@ class _Monitor(Progress):
         self._progress.on_start(plan, done)
 
     def event(self, event: AnyEvent) -> None:
-        self._view = run_state.apply(self._view, event)
+        self._view = replay.apply(self._view, event)
         self.enter("reading the cluster state", event.at)
         if _log.isEnabledFor(logging.INFO):
             _log.info("%s", _describe(event))

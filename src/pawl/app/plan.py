@@ -35,7 +35,7 @@ from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import ArtifactError, PawlError, Refused, StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import KEEP, Plan, SkippedCheck, Target
-from pawl.core.model.run_state import fold
+from pawl.core.model.replay import fold
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.hooks import RebootPolicy
 from pawl.core.model.version import Minor, minor_of

@@ -15,7 +15,7 @@ from pawl.core.decision.cluster_status import accept_command
 from pawl.core.engine.run_journal import APPROVALS
 from pawl.core.model.errors import PawlError
 from pawl.core.model.events import Approved, Evidence, RunStarted, decode_evidence
-from pawl.core.model.run_state import fold
+from pawl.core.model.replay import fold
 from pawl.core.ports.journal import Journal
 from pawl.core.report.indicators import is_data_integrity_failure
 from pawl.core.report.measured import measure

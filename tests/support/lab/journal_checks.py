@@ -11,7 +11,7 @@ from pathlib import Path
 import yaml
 
 from pawl.core.adapters.store import SqliteJournal
-from pawl.core.model.run_state import fold
+from pawl.core.model.replay import fold
 from support.step_order import failures, out_of_order
 
 CONFIGS: set[Path] = set()

@@ -36,7 +36,7 @@ from pawl.core.adapters.clock import SystemClock
 from pawl.core.adapters.config.fleet import load_fleet, load_merged_fleet
 from pawl.core.adapters.store import FileLock
 from pawl.core.engine.identity import holder_identity
-from pawl.core.model import run_state
+from pawl.core.model import replay
 from pawl.core.model.errors import ConfigError, Refused
 from pawl.core.model.events import Evidence, Resumed
 from pawl.core.model.run_state import RunState
@@ -765,7 +765,7 @@ def test_workers_resume_runs_that_need_no_operator_action(
     plan = Site(tmp_path, "dev-1").plan
     state = RunState(run="a", plan=plan.digest, outcome=outcome)
     assert scheduling.should_resume(plan, state, 0.0, Schedule()) == resumes
-    resumed = run_state.apply(state, Resumed(at=1.0, run="a", by="ana"))
+    resumed = replay.apply(state, Resumed(at=1.0, run="a", by="ana"))
     assert scheduling.should_resume(plan, resumed, 0.0, Schedule()), (
         "an explicit resume command overrides the outcome"
     )

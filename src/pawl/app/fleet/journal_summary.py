@@ -11,7 +11,7 @@ from collections import defaultdict
 from pawl.app.operator_commands import plan_author_from
 from pawl.core.decision import approvals
 from pawl.core.engine.run_journal import APPROVALS
-from pawl.core.model import run_state
+from pawl.core.model import replay
 from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.events import Evidence
 from pawl.core.model.plan import Plan
@@ -57,7 +57,7 @@ class JournalSummary:
         journal = self._journal
         approval_events, self._cursors[0] = journal.since(self._cursors[0], APPROVALS)
         for event in approval_events:
-            self.plan_approvals = run_state.apply(self.plan_approvals, event)
+            self.plan_approvals = replay.apply(self.plan_approvals, event)
             if authorship := plan_author_from(event):
                 self.authors[authorship.digest].add(authorship.by)
             if isinstance(event, Evidence) and event.name == NOTIFIED_EVIDENCE:
@@ -67,13 +67,13 @@ class JournalSummary:
         if run != self.view.run:
             self.view, self._cursors[1] = RunState(), 0
         if run and not self._cursors[1]:
-            self.view = run_state.fold(journal.first_and_last(run, TAIL_EVENTS))
+            self.view = replay.fold(journal.first_and_last(run, TAIL_EVENTS))
             if self.view.outcome in ENDED:
                 return
             self.view = RunState()
         events, self._cursors[1] = journal.since(self._cursors[1], run) if run else ((), 0)
         for event in events:
-            self.view = run_state.apply(self.view, event)
+            self.view = replay.apply(self.view, event)
 
     def pending_plan(self, since: float = 0.0) -> tuple[Plan, RunState] | None:
         """Return the plan that is running or will run next, with its run state, or None.
@@ -84,7 +84,7 @@ class JournalSummary:
         """
         view = self.view
         if view.run and view.outcome not in ENDED:
-            return self.plan(view.plan), run_state.with_approvals(view, self.plan_approvals)
+            return self.plan(view.plan), replay.with_approvals(view, self.plan_approvals)
         newer = approvals.plans_since_last_run(self._plan_digests, {view.plan})
         approved = approvals.newest_approved(newer, self.plan_approvals)
         for digest in dict.fromkeys(filter(None, (approved, *newer[:1]))):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pawl.core.engine.fence import Fence
-from pawl.core.model import run_state
+from pawl.core.model import replay, run_state
 from pawl.core.model.events import (
     AnyEvent,
     EffectDone,
@@ -93,7 +93,7 @@ class RunJournal:
         for event in events:
             if started and isinstance(event, Evidence) and event.name == run_state.USED_UP:
                 continue  # another process ended the run: stop at the fence, do not await approval
-            self._view = run_state.apply(self._view, event)
+            self._view = replay.apply(self._view, event)
         return self._view
 
     def intended(self, run: str, effect: str, target: str) -> bool:
@@ -119,4 +119,4 @@ def expired_approvals(digest: str, at: float) -> Evidence:
 
 def read_run_state(journal: Journal, run: str) -> RunState:
     """Return the state of a run from the journal, including the approvals of its plan."""
-    return run_state.fold((*journal.events(APPROVALS), *journal.events(run)))
+    return replay.fold((*journal.events(APPROVALS), *journal.events(run)))

@@ -40,7 +40,7 @@ from pawl.core.engine.run_scope import RunScope
 from pawl.core.engine.state_cache import StateCache
 from pawl.core.engine.step_runner import RECOVERY_STEP, StepRunner
 from pawl.core.engine.worker_skips import WorkerSkips
-from pawl.core.model import run_state
+from pawl.core.model import replay, run_state
 from pawl.core.model.errors import JournalLost, PawlError, Refused
 from pawl.core.model.events import RunEnded, RunStarted, StepDone, Waiting
 from pawl.core.model.facts.cluster import ClusterState
@@ -237,7 +237,7 @@ class Runner:
                 # A step has ended since the last observation started.
                 state = await self._cluster.refresh(state)
                 continue
-            view = run_state.mark_interrupted(self._journal.view(), self._active.steps)
+            view = replay.mark_interrupted(self._journal.view(), self._active.steps)
             view = self._record_completed_steps(view, state)
             if not self._active.steps:
                 if self._active.failed:  # A failure takes precedence over a stop request.
@@ -304,7 +304,5 @@ class Runner:
             note = "Skipped." if view.skips(step.action) else "Already done."
             self._journal.append(StepDone(step=step.id, note=note, **self._journal.stamp()))
         return (
-            run_state.mark_interrupted(self._journal.view(), self._active.steps)
-            if completed
-            else view
+            replay.mark_interrupted(self._journal.view(), self._active.steps) if completed else view
         )

@@ -41,7 +41,8 @@ from pawl.core.model.events import Evidence, Paused, StepDone, StepStarted
 from pawl.core.model.events import StepFailed as StepFailedEvent
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Step
-from pawl.core.model.run_state import RunState, mark_interrupted
+from pawl.core.model.replay import mark_interrupted
+from pawl.core.model.run_state import RunState
 from pawl.core.preflight import invariants
 from pawl.core.scheduling import scheduling
 from pawl.core.scheduling.predict import MAX_CONCURRENT_UPLOADS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from pawl.core.engine.context import Context
-from pawl.core.model import backup, run_state
+from pawl.core.model import backup, replay, run_state
 from pawl.core.model.actions import BackupEtcd
 from pawl.core.model.backup import Backup, BackupRecord
 from pawl.core.model.binaries import HostComponent
@@ -121,7 +121,7 @@ async def _prune(ctx: Context, directory: Path) -> None:
     open_runs = {
         run
         for run in {k.run for k in existing}
-        if run_state.fold(journal.events(run)).outcome not in run_state.ENDED
+        if replay.fold(journal.events(run)).outcome not in run_state.ENDED
     }
     for old in backup.expired_backups(existing, ctx.tools.config.backup.keep, open_runs):
         await ctx.tools.etcd.discard(Path(old.backup.path), old.backup.sha256)

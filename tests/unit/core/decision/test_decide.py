@@ -24,7 +24,7 @@ from pawl.core.model.events import (
 )
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.plan import Target
-from pawl.core.model.run_state import fold
+from pawl.core.model.replay import fold
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.planning.planner import plan
 from support.cluster_states import TAKEN_AT, cluster, config

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from pawl.core.engine.run_journal import RunJournal, RunListener
-from pawl.core.model import run_state
+from pawl.core.model import replay
 from pawl.core.model.events import AnyEvent, RunEnded, RunStarted, StepDone, StepFailed, Waiting
 from pawl.simulator.journal import MemoryJournal
 
@@ -66,7 +66,5 @@ def test_events_from_a_superseded_process_are_ignored() -> None:
         RunEnded(at=9.0, run="r", epoch=1, outcome="failed", why="It took too long."),
     ]
     done = RunEnded(at=8.0, run="r", epoch=2, outcome="done", why="")
-    assert run_state.fold([first, second, *late]) == run_state.fold([first, second])
-    assert run_state.fold([first, done, *late]).outcome == "done", (
-        "run lists read only these events"
-    )
+    assert replay.fold([first, second, *late]) == replay.fold([first, second])
+    assert replay.fold([first, done, *late]).outcome == "done", "run lists read only these events"

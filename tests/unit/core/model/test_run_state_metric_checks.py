@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pawl.core.model.events import HealthChecksEvaluated, HealthChecksStarted, Paused, Resumed
-from pawl.core.model.run_state import GATES, fold
+from pawl.core.model.replay import fold
+from pawl.core.model.run_state import GATES
 
 AT = {"at": 1.0, "run": "r", "epoch": 1}
 

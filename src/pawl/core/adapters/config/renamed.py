@@ -10,7 +10,7 @@ import re
 from contextlib import closing, suppress
 from pathlib import Path
 
-from pawl.core.model import run_state
+from pawl.core.model import replay, run_state
 from pawl.core.model.errors import ConfigError, JournalLost
 from pawl.core.model.settings.config import Config
 
@@ -73,5 +73,5 @@ def _latest_run(journal: Path) -> tuple[str, bool]:
         if journal.exists():
             with closing(SqliteJournal(journal)) as opened:
                 if run := next(iter(opened.runs()), ""):
-                    return run, run_state.fold(opened.events(run)).outcome in run_state.ENDED
+                    return run, replay.fold(opened.events(run)).outcome in run_state.ENDED
     return "", True
