@@ -99,10 +99,11 @@ async def test_failing_or_unreachable_host_does_not_stop_the_others() -> None:
     class FullDisk(EffectRecorder):
         async def before(self, effect: object) -> None:
             if "worker-2/" in str(effect):
-                raise StepFailed("no space left on device.")
+                raise StepFailed("no space left on device. Fix it, then run `pawl resume`.")
 
     ended = (await prepare(session, hook=FullDisk())).ended
     assert ended is not None
     assert ended.outcome == "failed"
-    assert "no space left on device. Skipped as unreachable or missing: worker-1." in ended.why
+    assert "no space left on device. Fix it, then run `pawl run --prepare`." in ended.why
+    assert "Skipped as unreachable or missing: worker-1." in ended.why
     assert "1.37.0" in cluster.world.hosts["worker-3"].staged["kubelet"]

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
 import anyio
+from anyio.abc import TaskGroup
 
 import pawl.core.steps
 from pawl.app import own_plans, packs
@@ -70,6 +71,49 @@ async def execute_plan(
         abort_upgrade_run(cluster, plan.origin.run, by="pawl")
     if run_packs:
         await packs.require_pre_run_checks(cluster, run, progress.on_message)
+
+    async def execute(runner: Runner, group: TaskGroup) -> RunEnded:
+        progress.on_start(plan, frozenset(read_run_state(cluster.journal, run).done))
+        recorder = packs.OutcomeRecorder(cluster, run)
+        for pack_runner in cluster.pack_runners if run_packs else ():
+            group.start_soon(pack_runner.repeat, recorder.record, cluster.clock.sleep)
+        return await runner.run()
+
+    result = await with_runner(
+        cluster,
+        plan,
+        run,
+        execute,
+        progress=progress,
+        stop_listener=stop_listener,
+        hook=hook,
+        wait=wait,
+    )
+    if result.ended is not None and result.ended.outcome in ENDED:
+        own_plans.forget(cluster, plan)
+    if run_packs and result.done:
+        checks = await packs.run_checks(cluster, run, "after", progress.on_message)
+        return RunResult(run=run, ended=result.ended, aborted=result.aborted, checks=checks)
+    return result
+
+
+async def with_runner(
+    cluster: Cluster,
+    plan: Plan,
+    run: str,
+    operation: Callable[[Runner, TaskGroup], Awaitable[RunEnded]],
+    *,
+    progress: Progress,
+    stop_listener: StopListener,
+    hook: EffectHook | None,
+    wait: bool = True,
+) -> RunResult:
+    """Call `operation` with a runner for the plan, and report its result to `progress`.
+
+    `operation` also receives a task group, whose tasks are canceled when it returns. If the stop
+    listener cancels the operation, the result has no final event. See `execute_plan` for the other
+    arguments.
+    """
     stop = StopRequest()
     runner = Runner(
         executor=pawl.core.steps,
@@ -86,14 +130,10 @@ async def execute_plan(
     )
     ended: RunEnded | None = None
     result: RunResult | None = None
-    progress.on_start(plan, frozenset(read_run_state(cluster.journal, run).done))
     try:
         async with anyio.create_task_group() as group:
             group.start_soon(stop_listener, stop, group.cancel_scope)
-            recorder = packs.OutcomeRecorder(cluster, run)
-            for pack_runner in cluster.pack_runners if run_packs else ():
-                group.start_soon(pack_runner.repeat, recorder.record, cluster.clock.sleep)
-            ended = await runner.run()
+            ended = await operation(runner, group)
             group.cancel_scope.cancel()
         aborted = bool(read_run_state(cluster.journal, run).aborted)
         result = RunResult(run=run, ended=ended, aborted=aborted)
@@ -101,11 +141,6 @@ async def execute_plan(
         raise first_exception(errors) from None
     finally:
         progress.on_end(result)
-    if ended is not None and ended.outcome in ENDED:
-        own_plans.forget(cluster, plan)
-    if run_packs and result.done:
-        checks = await packs.run_checks(cluster, run, "after", progress.on_message)
-        return RunResult(run=run, ended=ended, aborted=aborted, checks=checks)
     return result
 
 

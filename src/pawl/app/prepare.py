@@ -2,24 +2,23 @@
 
 from __future__ import annotations
 
-import anyio
+from anyio.abc import TaskGroup
 from msgspec.structs import replace
 
 import pawl.core.steps
 from pawl.app.cluster import Cluster
-from pawl.app.execution import StopListener, no_stop_listener
+from pawl.app.execution import StopListener, no_stop_listener, with_runner
 from pawl.app.monitoring import monitored
 from pawl.app.plan_verification import verified_plan
 from pawl.app.progress import SILENT, Progress, RunResult
 from pawl.app.selection import require_same_cluster, select_run
 from pawl.core.decision import approvals
-from pawl.core.engine.concurrent import first_exception
 from pawl.core.engine.effects import EffectHook
-from pawl.core.engine.identity import holder_identity, known_dead
 from pawl.core.engine.preparation import staging_steps
 from pawl.core.engine.run_journal import read_run_state
-from pawl.core.engine.runner import Runner, StopRequest
+from pawl.core.engine.runner import Runner
 from pawl.core.model.errors import Refused
+from pawl.core.model.events import RunEnded
 from pawl.core.ports.journal import PREPARATION
 
 
@@ -46,31 +45,20 @@ async def prepare(
         raise Refused([unapproved])
 
     async def execute(progress: Progress) -> RunResult:
-        plan, stop = await verified_plan(cluster, stored, progress), StopRequest()
-        runner = Runner(
-            executor=pawl.core.steps,
-            tools=cluster,
-            plan=plan,
-            run=PREPARATION,
-            holder=holder_identity(),
-            known_dead=known_dead,
-            lock=cluster.lock,
+        plan = await verified_plan(cluster, stored, progress)
+
+        async def stage(runner: Runner, _: TaskGroup) -> RunEnded:
+            progress.on_start(replace(plan, steps=staging_steps(plan)), frozenset())
+            return await runner.prepare(pawl.core.steps.stage_ahead)
+
+        return await with_runner(
+            cluster,
+            plan,
+            PREPARATION,
+            stage,
+            progress=progress,
+            stop_listener=stop_listener,
             hook=hook,
-            listener=progress,
-            stop=stop,
         )
-        ended, result = None, None
-        progress.on_start(replace(plan, steps=staging_steps(plan)), frozenset())
-        try:
-            async with anyio.create_task_group() as group:
-                group.start_soon(stop_listener, stop, group.cancel_scope)
-                ended = await runner.prepare(pawl.core.steps.stage_ahead)
-                group.cancel_scope.cancel()
-            result = RunResult(run=PREPARATION, ended=ended)
-        except BaseExceptionGroup as errors:
-            raise first_exception(errors) from None
-        finally:
-            progress.on_end(result)
-        return result
 
     return await monitored(cluster, PREPARATION, progress, execute)

@@ -52,10 +52,10 @@ async def prepare(run: RunScope, steps: StepRunner, stage: Stage) -> tuple[str, 
                 try:
                     note = await steps.with_retries(step, state, stage)
                 except (StepFailed, Unreachable, ArtifactError) as error:
-                    journal.append(
-                        events.StepFailed(step=step.id, why=str(error), **journal.stamp())
-                    )
-                    failures.append(f"{step.id}: {error}")
+                    # These errors are written for a run, but there is no run to resume yet.
+                    why = str(error).replace("`pawl resume`", "`pawl run --prepare`")
+                    journal.append(events.StepFailed(step=step.id, why=why, **journal.stamp()))
+                    failures.append(f"{step.id}: {why}")
                     return
                 journal.append(events.StepDone(step=step.id, note=note, **journal.stamp()))
 
