@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -98,3 +99,17 @@ def test_allowance_stays_within_bounds(cap: int, steps: list[tuple[str, int]]) -
         elif verb == "cut":
             throttle.slow_down("x", at)
         assert 1 <= throttle.allowed <= cap
+
+
+@pytest.mark.parametrize(("startup", "allowed"), [(20.0, 8), (50.0, 4)])
+def test_waiting_for_later_moves_of_the_workload_is_not_a_slow_start(
+    startup: float, allowed: int
+) -> None:
+    """The pods start 15 s apart, and the workload is Ready again when its last pod is."""
+    throttle = Throttle(8)
+    for key, since in (("1", 0.0), ("2", 15.0), ("3", 30.0)):
+        throttle.begin(key, start(since=since, expected=20.0))
+    throttle.begin("4", start("other", since=45.0))
+    for key in "123":
+        throttle.finish(key, 30.0 + startup)
+    assert throttle.allowed == allowed

@@ -13,6 +13,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
+from msgspec.structs import replace
+
 from pawl.core.drain.inventory.facts import FrozenStruct
 from pawl.core.model.plural import counted
 
@@ -31,7 +33,8 @@ class PodStart(FrozenStruct, frozen=True, kw_only=True):
     """A replacement pod that is starting.
 
     Attributes:
-        since: The time at which the move began.
+        since: The time at which the latest move of this workload began. A move finishes only when
+            the whole workload is Ready again, so it also waits for the pods of later moves.
         expected: The predicted seconds until the pod is Ready, or 0 if unknown.
         needs: The slots that the pod occupies, for dependencies and registries.
     """
@@ -96,7 +99,12 @@ class Throttle:
 
         Repeating the call for the same pod, as happens after a crash, has no effect.
         """
-        self.starting.setdefault(key, start)
+        if key in self.starting:
+            return
+        for other_key, other in self.starting.items():
+            if other.workload == start.workload:
+                self.starting[other_key] = replace(other, since=start.since)
+        self.starting[key] = start
         self.peak = max(self.peak, len(self.starting))
 
     def finish(self, key: str, now: float) -> PodStart | None:
