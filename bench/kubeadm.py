@@ -64,6 +64,8 @@ FROM, TO, ETCD = "1.36.0", "1.37.0", "3.7.0"
 CREATED = re.compile(r"ContainerMetadata{Name:([\w-]+),[^}]*} returns container id")
 DOWNTIME_THRESHOLD_SECONDS = 1.0
 """Seconds without a response after which the API counts as down. The probe interval is 0.1 s."""
+PLAN_ATTEMPTS = 5
+"""The pods of a new lab may still be starting, which fails the preflight checks."""
 WORKING_TIME = "duration excluding soaks (s)"
 TARGETS = {
     "acknowledged writes lost": "0",
@@ -106,7 +108,14 @@ def create_approved_plan(path: Path) -> list[str]:
         "--strategy",
         "nodes=in-place",
     )
-    run_visibly(*PAWL, "plan", *config, *target, "--out", str(file))
+    for attempts_left in reversed(range(PLAN_ATTEMPTS)):
+        try:
+            run_visibly(*PAWL, "plan", *config, *target, "--out", str(file))
+            break
+        except subprocess.CalledProcessError:
+            if not attempts_left:
+                raise
+            time.sleep(10)
     plan = json.loads(file.read_text())
     names = dict.fromkeys(s["approval"] for s in plan["steps"] if s.get("approval"))
     run_visibly(*PAWL, "approve", plan["digest"], "plan", *names, *config)
