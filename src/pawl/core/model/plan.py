@@ -273,7 +273,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     def is_rollback(self) -> bool:
         """Return whether this is a rollback plan. Metric checks and other verification checks never
         block a rollback."""
-        return any(s.id.startswith("rollback/") for s in self.steps)
+        return bool(self.steps) and self.steps[0].id.startswith("rollback/")
 
     def with_digest(self) -> Plan:
         """Return the plan with its digest filled in.
