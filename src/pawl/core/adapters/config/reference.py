@@ -173,14 +173,14 @@ def _value(hint: Any) -> str:
         return NODE_COUNT_FORMAT
     if structure.is_optional(hint):
         hint = next(a for a in get_args(hint) if a is not type(None))
-    item = structure.item_of(hint)
+    bare = get_args(hint)[0] if hasattr(hint, "__metadata__") else hint
+    item = structure.item_of(bare)
     if item is not None:
         return f"list of {_value(item)}".replace("section", "sections")
     if structure.section_of(hint):
         return "section"
     if structure.named_of(hint):
         return "sections by name"
-    bare = get_args(hint)[0] if hasattr(hint, "__metadata__") else hint
     if choices := structure.choices_of(bare):
         return " or ".join(f"`{c}`" for c in choices)
     if structure.is_duration(hint):
