@@ -35,7 +35,7 @@ from lab.labs import LAB_COMMAND
 from pawl import open_session, status
 from pawl.app.rollback import RollbackSelection, find_rollback
 from pawl.core.model.actions import UpgradeAddOns
-from pawl.core.model.actions.action import Swap
+from pawl.core.model.actions.action import ComponentAction
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, decode
@@ -102,7 +102,7 @@ def version_changing_steps(plan: Plan) -> dict[str, str]:
     counts: Counter[str] = Counter()
     names = {}
     for step in plan.steps:
-        if isinstance(step.action, Swap | UpgradeAddOns):
+        if isinstance(step.action, ComponentAction | UpgradeAddOns):
             kind = f"{step.action.__struct_config__.tag} {step.id.split('/')[1]}"
             counts[kind] += 1
             names[step.id] = f"{kind}, {counts[kind]}"

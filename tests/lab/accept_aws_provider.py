@@ -1,7 +1,7 @@
 """Manual acceptance test of the deploy/aws module with the real AWS provider (see
 docs/how-to/aws.md).
 
-moto stands in for AWS, and each moto instance is backed by a lab machine that runs etcd. Terraform
+moto emulates AWS, and each moto instance is backed by a lab machine that runs etcd. Terraform
 must be able to download the provider from its registry, or from a mirror configured in
 TF_CLI_CONFIG_FILE.
 """

@@ -59,13 +59,13 @@ def _orphaned_labs() -> list[str]:
 
 
 @pytest.fixture(scope="session")
-def raised() -> dict[str, Lab]:
+def created_labs() -> dict[str, Lab]:
     """Return the labs that this session created, by name suffix."""
     return {}
 
 
 @pytest.fixture(autouse=True)
-def runs_keep_to_their_plans() -> Iterator[None]:
+def check_journals_after_test() -> Iterator[None]:
     """After each test, kill any remaining runs and check the journals for unexpected events.
 
     A run left by a failed test would hold the lab's Lease and block the next test. The journal
@@ -77,18 +77,20 @@ def runs_keep_to_their_plans() -> Iterator[None]:
 
 
 @pytest.fixture(scope="module", autouse=True)
-def labs_of_this_module(request: pytest.FixtureRequest, raised: dict[str, Lab]) -> Iterator[None]:
+def delete_unused_labs(
+    request: pytest.FixtureRequest, created_labs: dict[str, Lab]
+) -> Iterator[None]:
     """After a test module finishes, destroy the labs that no later test uses."""
     yield
     items = request.session.items
     last = max(i for i, item in enumerate(items) if item.path == request.path)
     later = {name for item in items[last + 1 :] for name in getattr(item, "fixturenames", ())}
-    for word in [w for w in raised if SHARED.get(w) not in later]:
-        raised.pop(word).down()
+    for suffix in [w for w in created_labs if SHARED.get(w) not in later]:
+        created_labs.pop(suffix).down()
 
 
 @pytest.fixture(scope="session")
-def lab_maker(raised: dict[str, Lab]) -> Iterator[LabMaker]:
+def lab_maker(created_labs: dict[str, Lab]) -> Iterator[LabMaker]:
     """Yield a factory for labs. For example, `lab_maker("roll", workers=2)` returns a running lab.
 
     Keyword arguments are LabSpec fields, the `kubernetes` and `etcd` versions, and `to` and
@@ -106,7 +108,7 @@ def lab_maker(raised: dict[str, Lab]) -> Iterator[LabMaker]:
     existing = os.environ.get("PAWL_TEST_LAB", "")
 
     def make(
-        word: str,
+        suffix: str,
         *,
         kubernetes: str = "1.36",
         etcd: str = "",
@@ -117,7 +119,7 @@ def lab_maker(raised: dict[str, Lab]) -> Iterator[LabMaker]:
     ) -> Lab:
         if existing:
             return open_lab(existing)
-        lab = raised[word] = open_lab(f"t{os.getpid()}-{word}")
+        lab = created_labs[suffix] = open_lab(f"t{os.getpid()}-{suffix}")
         if start:
             if fields.get("layout", "pawl") == "pawl":
                 lab.up(lab_spec(lab.name, kubernetes, etcd or "3.5", **fields))
@@ -130,7 +132,7 @@ def lab_maker(raised: dict[str, Lab]) -> Iterator[LabMaker]:
         yield make
     finally:
         kill_all_runs()  # after an interrupt during the setup of a fixture
-        for lab in raised.values():
+        for lab in created_labs.values():
             lab.down()
 
 

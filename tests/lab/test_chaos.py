@@ -84,16 +84,16 @@ def test_packet_loss_is_applied_and_reverted(small_lab: Lab) -> None:
 
 
 def test_api_latency_is_applied_and_reverted(small_lab: Lab) -> None:
-    def took() -> float:
+    def request_duration() -> float:
         began = time.monotonic()
         api(small_lab, "GET", "/api/v1/nodes")
         return time.monotonic() - began
 
-    slow, description = during(small_lab, took, chaos="api-latency", milliseconds=300.0)
+    slow, description = during(small_lab, request_duration, chaos="api-latency", milliseconds=300.0)
     assert isinstance(slow, float)
     assert slow > 0.3
     assert "delay to the API" in description
-    assert min(took() for _ in range(3)) < slow
+    assert min(request_duration() for _ in range(3)) < slow
 
 
 def ready_redis(lab: Lab) -> set[str]:

@@ -80,7 +80,7 @@ def timeout_policy(**seconds: int) -> dict[str, Any]:
 
 def test_api_server_that_never_becomes_ready_is_rolled_back(cluster: Cluster) -> None:
     parts = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
-    pawl = cluster.counterfeited(
+    pawl = cluster.operator_with_fake_artifact(
         BROKEN, *parts, when_run="exec sleep infinity", policy=timeout_policy(apiserver_ready=50)
     )
     pawl.plan("--to", BROKEN, "--only", "control-plane")
@@ -253,7 +253,7 @@ def test_drain_blocked_by_a_pdb_times_out_and_uncordons_the_node(
     web = spread_out(api)
     no_surge = {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}, "type": "RollingUpdate"}
     api("PATCH", workloads.api_path(web), {**web, "spec": {**web["spec"], "strategy": no_surge}})
-    pawl = cluster.counterfeited(
+    pawl = cluster.operator_with_fake_artifact(
         UNUSED, "kubelet", "kube-proxy", when_run="exit 1", policy=timeout_policy(eviction=40)
     )
     pawl.plan("--to", UNUSED, "--only", "nodes")
@@ -283,7 +283,7 @@ def test_drain_blocked_by_a_pdb_times_out_and_uncordons_the_node(
 
 
 def test_node_that_never_becomes_ready_is_rolled_back(cluster: Cluster) -> None:
-    pawl = cluster.counterfeited(
+    pawl = cluster.operator_with_fake_artifact(
         *(BROKEN + "1", "kubelet", "kube-proxy"),
         when_run="exec sleep infinity",
         policy=timeout_policy(node_ready=60),

@@ -185,7 +185,7 @@ def test_unhealthy_new_binary_is_rolled_back(
     """The artifact is a fake binary that reports the right version and accepts all flags."""
     cluster = etcd_cluster
     deadline = {"timeouts": {"member_healthy": seconds}}
-    pawl = cluster.counterfeited(release, "etcd", when_run=when_run, policy=deadline)
+    pawl = cluster.operator_with_fake_artifact(release, "etcd", when_run=when_run, policy=deadline)
     pawl.plan("--only", "etcd", "--etcd", release)
     host = upgrade_order(pawl)[0]
     may_fail(f"/upgrade/{host}")

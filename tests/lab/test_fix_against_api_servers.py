@@ -114,14 +114,14 @@ class Server:
 
     def __init__(self, client: httpx2.Client) -> None:
         self._client, self._numbers = client, count()
-        self._resources = functools.cache(lambda version: self._got(f"/apis/{version}"))
+        self._resources = functools.cache(lambda version: self._get_json(f"/apis/{version}"))
 
-    def _got(self, path: str) -> Any:
+    def _get_json(self, path: str) -> Any:
         return self._client.get(path).raise_for_status().json()
 
     @functools.cached_property
     def _types(self) -> dict[str, Object]:
-        return dict(self._got("/openapi/v2")["definitions"])
+        return dict(self._get_json("/openapi/v2")["definitions"])
 
     def _place(self, api: Api) -> str:
         resources = self._resources(api.api_version)["resources"]
@@ -145,19 +145,19 @@ class Server:
             status = response.json()["status"].items()  # Rules are returned in any order.
             return {k: sorted(map(str, v)) if isinstance(v, list) else v for k, v in status}
         place = f"{self._place(read)}/{full['metadata']['name']}"
-        kept = json.loads(NOW.sub("", json.dumps(self._got(place))))
+        kept = json.loads(NOW.sub("", json.dumps(self._get_json(place))))
         self._client.delete(place).raise_for_status()
         kept["metadata"] = {name: kept["metadata"].get(name) for name in ("labels", "annotations")}
         return {name: value for name, value in kept.items() if name != "status"}
 
-    def varied(self, body: Object, api: Api) -> Iterator[Object]:
+    def variants(self, body: Object, api: Api) -> Iterator[Object]:
         """Yield the object with one field of this version changed, for each field."""
         name = {"group": api.group, "version": api.version, "kind": api.kind}
         for schema in self._types.values():
             if name in schema.get("x-kubernetes-group-version-kind", ()):
-                yield from self._varied(body, schema, deeper=2)
+                yield from self._variants(body, schema, deeper=2)
 
-    def _varied(self, value: Any, schema: Object, deeper: int) -> Iterator[Any]:
+    def _variants(self, value: Any, schema: Object, deeper: int) -> Iterator[Any]:
         """Yield variants of the value, going `deeper` levels below the fields that it already
         has."""
         schema = self._types.get(schema.get("$ref", "").rpartition("/")[2], schema)
@@ -172,14 +172,14 @@ class Server:
             yield from VALUES.get(schema.get("type", "object"), ())
         if isinstance(value, list):
             for i, item in enumerate(value):
-                for other in self._varied(item, schema["items"], deeper):
+                for other in self._variants(item, schema["items"], deeper):
                     yield [*value[:i], other, *value[i + 1 :]]
         for name, inner in schema.get("properties", {}).items():
             if name in NOT_VARIED and "$ref" in inner:
                 continue
             if name in value:
                 yield {k: v for k, v in value.items() if k != name}
-            for other in self._varied(value.get(name), inner, deeper):
+            for other in self._variants(value.get(name), inner, deeper):
                 yield {**value, name: other}
 
 
@@ -190,7 +190,7 @@ def fixed(body: Object, old: Api, new: Api) -> bool:
 
 def objects(server: Server, old: Api, new: Api) -> list[Object]:
     first = OBJECTS.get(old.name, OBJECTS[old.kind])
-    every = [first, *server.varied(first, old), *server.varied(first, new)]
+    every = [first, *server.variants(first, old), *server.variants(first, new)]
     bodies = ({k: v for k, v in b.items() if k not in ("apiVersion", "kind")} for b in every)
     return list({repr(body): body for body in bodies}.values())
 

@@ -11,7 +11,7 @@ import pytest
 
 from lab.artifacts import LAB_ARTIFACTS
 from pawl.core.adapters.artifacts.factory import artifact_store
-from pawl.core.adapters.hosts.oracle import CachedOracle
+from pawl.core.adapters.hosts.flag_validator import BinaryFlagValidator
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.version import Version
 from pawl.core.model.yaml_node import Node
@@ -76,8 +76,8 @@ def rejections(
     version: str = VERSION,
     directory: Path | None = None,
 ) -> tuple[FlagRejection, ...] | None:
-    oracle = CachedOracle(artifact_store(LAB_ARTIFACTS).resolver, HOSTS, directory)
-    return asyncio.run(oracle.validate(snapshots, component, version))
+    flag_validator = BinaryFlagValidator(artifact_store(LAB_ARTIFACTS).resolver, HOSTS, directory)
+    return asyncio.run(flag_validator.validate(snapshots, component, version))
 
 
 def test_valid_api_server_flags_are_accepted() -> None:

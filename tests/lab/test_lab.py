@@ -177,7 +177,7 @@ def test_interrupted_up_is_repaired_and_down_leaves_nothing(lab_maker: LabMaker)
             raise NotReady(str(refused)) from refused
         return True
 
-    wait("the lab to be raised", is_up)
+    wait("the lab to start", is_up)
     wait_until_serving(lab)
 
     # Kill all supervisors at once, which leaves the machines running as orphans.

@@ -37,9 +37,9 @@ TAIL = 20
 PACK = """\
 pack: shop
 checks:
-  - {name: may begin, when: [before], run: [test, "!", -e, refuse]}
-  - {name: holds, when: [during], run: ["true"], every: 1}
-  - {name: is liked, when: [after], run: ["true"]}
+  - {name: precondition, when: [before], run: [test, "!", -e, refuse]}
+  - {name: invariant, when: [during], run: ["true"], every: 1}
+  - {name: postcondition, when: [after], run: ["true"]}
 """
 
 pytestmark = pytest.mark.alone
@@ -70,7 +70,7 @@ def lab(lab_maker: Callable[..., Lab]) -> Lab:
             ),
             60,
         )
-        wait("all of it to be measured", lambda: not prober.unscraped_targets(), 30)
+        wait("Prometheus to scrape all targets", lambda: not prober.unscraped_targets(), 30)
     finally:
         prober.close()
     return cluster
@@ -171,7 +171,7 @@ def settings(lab: Lab) -> Callable[..., Pawl]:
     return change
 
 
-def swapped(worker: str) -> Callable[[Event], bool]:
+def upgraded(worker: str) -> Callable[[Event], bool]:
     step = f"/upgrade/{worker}"
     return lambda e: e["event"] == "step-done" and str(e["step"]).endswith(step)
 
@@ -196,7 +196,7 @@ def test_fault_on_a_new_node_triggers_a_rollback(
     pawl = settings("roll-back-nodes", 45, 120)
     pawl.plan("--to", NEW, "--only", "nodes")
     run = PawlRun(pawl, "--no-probe")
-    run.until(swapped("worker-1"))
+    run.until(upgraded("worker-1"))
     fault(lab, "worker-1", 0.3)
     try:
         assert run.finish(240) == 1, run.diagnostics()
@@ -207,7 +207,7 @@ def test_fault_on_a_new_node_triggers_a_rollback(
     why = str(pauses[0]["why"])
     assert why.startswith("A metric check failed: http 5xx of pawl-lab/DaemonSet/edge"), why
     assert "A rollback is available" in why
-    assert not [e for e in run.seen if swapped("worker-2")(e)], "the run continued"
+    assert not [e for e in run.seen if upgraded("worker-2")(e)], "the run continued"
     assert kubelets(pawl) == dict.fromkeys(WORKERS, OLD), run.diagnostics()
     page, data = report(pawl, str(pauses[0]["run"]), tmp_path)
     failed = [r for r in data["metric_checks"]["results"] if r["verdict"] == "fail"]
@@ -230,12 +230,12 @@ def test_healthy_run_with_packs_completes_without_alerts(
 
     refused = PawlRun(pawl, "--no-probe")
     assert refused.finish() == 2
-    assert "may begin: failed" in refused.why()
+    assert "precondition: failed" in refused.why()
     assert not refused.done()
     (packs / "refuse").unlink()
 
     run = PawlRun(pawl, hold=["before cordon worker-2"])
-    run_id = str(run.until(swapped("worker-1"))["run"])
+    run_id = str(run.until(upgraded("worker-1"))["run"])
     assert silences(lab, run_id, "active") == {"worker-1"}, run.diagnostics()
     run.until_held()
 
@@ -253,9 +253,9 @@ def test_healthy_run_with_packs_completes_without_alerts(
     assert not [e for e in run.seen if e["event"] == "metric-checks-evaluated" and e["failed"]]
     _, data = report(pawl, run_id, lab.dir.path / "report")
     assert {(o["check"], o["phase"], o["verdict"]) for o in data["packs"]} == {
-        ("may begin", "before", "pass"),
-        ("holds", "during", "pass"),
-        ("is liked", "after", "pass"),
+        ("precondition", "before", "pass"),
+        ("invariant", "during", "pass"),
+        ("postcondition", "after", "pass"),
     }
     wait("the silences to end", lambda: not silences(lab, run_id, "active"), TAIL + 20)
     assert silences(lab, run_id, "expired") == set(WORKERS)

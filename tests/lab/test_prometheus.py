@@ -513,7 +513,7 @@ def test_only_configured_alerts_of_the_active_host_are_silenced(alertmanager: st
     working: dict[str, frozenset[str]] = {"w-1": frozenset({"w-1", "198.18.0.101"})}
     warnings: list[str] = []
 
-    async def turns() -> tuple[int, int]:
+    async def update_silences() -> tuple[int, int]:
         http = Http("Alertmanager", alertmanager, MetricsConfig(url=alertmanager, timeout=60.0))
         silences = AlertmanagerSilences(http)
         silencing = SilenceSetup(silences=silences, alerts=("KubeletDown", "TargetDown"))
@@ -531,7 +531,7 @@ def test_only_configured_alerts_of_the_active_host_are_silenced(alertmanager: st
         await http.aclose()
         return held, sum(s.ends - time.time() <= 301 for s in left)
 
-    held, shortened = asyncio.run(turns())
+    held, shortened = asyncio.run(update_silences())
     assert (held, shortened, warnings) == (2, 2, [])
     eventually(lambda: state_of(alertmanager, "KubeletDown", node="w-1") == "suppressed")
     eventually(

@@ -33,7 +33,7 @@ STEP = 5
 GATES = {g.name: g for g in CATALOG}
 
 
-class Roll:
+class RecordedUpgrade:
     """A recording: `series` are (name, labels, {second: value}), from 0 to `length`."""
 
     def __init__(self, name: str) -> None:
@@ -54,11 +54,11 @@ class Roll:
             for name, labels, points in self.series
             for at, value in points.items()
         ]
-        (directory / "roll.txt").write_text("\n".join([*lines, "# EOF\n"]))
+        (directory / "recording.txt").write_text("\n".join([*lines, "# EOF\n"]))
         subprocess.run(
             [
                 *(binary("promtool"), "tsdb", "create-blocks-from", "--quiet", "openmetrics"),
-                *(str(directory / "roll.txt"), str(directory / "data")),
+                *(str(directory / "recording.txt"), str(directory / "data")),
             ],
             check=True,
             stdout=subprocess.DEVNULL,
@@ -76,11 +76,15 @@ def _expand(points: Sequence[tuple[int, float | None]]) -> dict[int, float]:
     return collected
 
 
-def evaluate(roll: Roll, gate: str, naive: str, directory: Path) -> tuple[MetricResult, float]:
+def evaluate(
+    recording: RecordedUpgrade, gate: str, naive: str, directory: Path
+) -> tuple[MetricResult, float]:
     """Return the result of the check, and the maximum of a naive expression for comparison."""
-    with roll.served(directory) as (url, end):
-        since = end - roll.length
-        scope = ComparisonScope(new=roll.new, old=frozenset(), since=since, begun=since, now=end)
+    with recording.served(directory) as (url, end):
+        since = end - recording.length
+        scope = ComparisonScope(
+            new=recording.new, old=frozenset(), since=since, begun=since, now=end
+        )
         config = MetricsConfig(url=url, step=STEP, rate_window=60)
         collected = query_prometheus(
             url, lambda m: MetricsCollector(m, config, [GATES[gate]]).collect(scope)
@@ -101,7 +105,9 @@ SLI = (
 
 
 def test_readyz_failures_of_a_draining_api_server_are_not_errors(tmp_path: Path) -> None:
-    result, naive = evaluate(Roll("api-servers-swapped"), "api-errors", ALL_REQUESTS, tmp_path)
+    result, naive = evaluate(
+        RecordedUpgrade("api-servers-upgraded"), "api-errors", ALL_REQUESTS, tmp_path
+    )
     assert naive > 4 * GATES["api-errors"].limit
     assert result.verdict == "pass", result.why
     assert result.why.startswith("the worst value of ")
@@ -109,25 +115,25 @@ def test_readyz_failures_of_a_draining_api_server_are_not_errors(tmp_path: Path)
 
 
 def test_real_request_errors_fail_the_check_in_the_same_recording(tmp_path: Path) -> None:
-    roll = Roll("api-servers-swapped")
-    name, labels, points = roll.series[0]
+    recording = RecordedUpgrade("api-servers-upgraded")
+    name, labels, points = recording.series[0]
     errors = {at: float(at) for at in points}  # One error per second, out of about 25 requests.
-    roll.series.append((name, {**labels, "code": "503"}, errors))
-    result, _ = evaluate(roll, "api-errors", ALL_REQUESTS, tmp_path)
+    recording.series.append((name, {**labels, "code": "503"}, errors))
+    result, _ = evaluate(recording, "api-errors", ALL_REQUESTS, tmp_path)
     assert result.verdict == "fail", result.why
 
 
 def test_pod_start_that_the_kubelet_recorded_late_is_not_slow(tmp_path: Path) -> None:
-    result, naive = evaluate(Roll("pod-noted-late"), "pod-start", SLI, tmp_path)
+    result, naive = evaluate(RecordedUpgrade("pod-observed-late"), "pod-start", SLI, tmp_path)
     assert naive == pytest.approx(119.4)
     assert result.verdict == "pass", result.why
 
 
 def test_pod_start_that_is_slow_in_both_metrics_fails(tmp_path: Path) -> None:
-    roll = Roll("pod-noted-late")
-    for name, labels, points in roll.series:
+    recording = RecordedUpgrade("pod-observed-late")
+    for name, labels, points in recording.series:
         if "_sli_" not in name and labels.get("le", "+Inf") in ("120", "+Inf"):
             points |= {at: value + 1 for at, value in points.items() if at >= 75}
-    result, _ = evaluate(roll, "pod-start", SLI, tmp_path)
+    result, _ = evaluate(recording, "pod-start", SLI, tmp_path)
     assert result.verdict == "fail", result.why
     assert "on worker-3" in result.why

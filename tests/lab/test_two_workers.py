@@ -83,7 +83,7 @@ def test_both_upgrades_complete_although_one_worker_is_killed(
     journals = [open_journal(load_config(p.config, offline=True)) for p in two.pawls]
     left = journals[0]
 
-    def swapped() -> bool:
+    def upgraded() -> bool:
         return any(isinstance(e, EffectDone) and e.effect == "switch" for e in events(left))
 
     def done() -> bool:
@@ -93,7 +93,7 @@ def test_both_upgrades_complete_although_one_worker_is_killed(
     with one.works(clusters[0].lab.name) as first:
         eventually("the first worker begins", lambda: bool(events(left)))
         with two.works() as second:
-            eventually("a member is swapped", swapped, COMMAND_TIMEOUT_SECONDS)
+            eventually("a member is upgraded", upgraded, COMMAND_TIMEOUT_SECONDS)
             first.kill()
             eventually("both upgrades are done", done, COMMAND_TIMEOUT_SECONDS)
             eventually("its prober has ended", lambda: not one.measures(one.pawls[0]))

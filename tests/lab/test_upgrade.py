@@ -41,7 +41,7 @@ def at(instant: tuple[str, str, str], event: Event) -> bool:
     )
 
 
-def at_any(instants: list[tuple[str, str, str]], event: Event) -> bool:
+def matches_any(instants: list[tuple[str, str, str]], event: Event) -> bool:
     return any(at(instant, event) for instant in instants)
 
 
@@ -67,7 +67,7 @@ def test_upgrade_completes_after_a_kill_in_every_phase(cluster: Lab, tmp_path: P
         # A disk stall can move the leader before pawl does, which skips that kill point.
         now = left[: 2 if left[0] == MAY_BE_DONE else 1]
         run = PawlRun(pawl, "--no-probe")
-        met = run.kill_at(partial(at_any, now))
+        met = run.kill_at(partial(matches_any, now))
         events += run.seen
         if met is None:
             break

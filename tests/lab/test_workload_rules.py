@@ -133,11 +133,11 @@ async def facts(cluster: Cluster) -> Workloads:
 
 
 async def running(cluster: Cluster, app: str, count: int) -> list[Any]:
-    async def all_of_them() -> list[Any]:
+    async def running_pods() -> list[Any]:
         found = await cluster.pods(app)
         return found if sum(p.status.phase == "Running" for p in found) == count else []
 
-    return list(await cluster.until(f"{count} pods of {app} run", all_of_them))
+    return list(await cluster.until(f"{count} pods of {app} run", running_pods))
 
 
 async def test_allowed_disruptions_match_the_prediction(cluster: Cluster) -> None:
@@ -180,12 +180,12 @@ async def test_released_pod_serves_until_its_replacement_is_ready(cluster: Clust
     now = await kube.replica_status("default", target.owner)
     assert (now.desired, now.ready) in ((1, 0), (1, 1))
 
-    async def let_go() -> Pod | None:
+    async def released_pod() -> Pod | None:
         """Return the pod once the ReplicaSet controller has removed its owner reference."""
         (found,) = await kube.released()
         return found if not found.owner else None
 
-    released = await cluster.until("the ReplicaSet lets go of the pod", let_go)
+    released = await cluster.until("the ReplicaSet releases the pod", released_pod)
     assert (released.uid, released.owner, released.released) == (target.uid, "", target.owner)
     assert workload_of(released) == workload_of(target) == "default/Deployment/s"
     both = await running(cluster, "s", 2)
@@ -262,7 +262,7 @@ def spread(app: str, more: str = "") -> str:
     )
 
 
-def apart(app: str, key: str) -> str:
+def anti_affinity(app: str, key: str) -> str:
     return (
         "affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: "
         f"[{{labelSelector: {{matchLabels: {{app: {app}}}}}, topologyKey: {key}}}]}}}},"
@@ -272,8 +272,8 @@ def apart(app: str, key: str) -> str:
 PLACED = (
     ("p0", 6, spread("p0")),
     ("p1", 6, spread("p1", "nodeTaintsPolicy: Honor, ")),
-    ("p2", 3, apart("p2", "kubernetes.io/hostname")),
-    ("p3", 3, apart("p3", "topology.kubernetes.io/zone")),
+    ("p2", 3, anti_affinity("p2", "kubernetes.io/hostname")),
+    ("p3", 3, anti_affinity("p3", "topology.kubernetes.io/zone")),
     ("p4", 2, "nodeSelector: {kubernetes.io/hostname: old-1},"),
     ("p5", 2, ""),
 )

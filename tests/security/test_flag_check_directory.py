@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.core.adapters.hosts.oracle import probe_input_for, stage_probe_input
+from pawl.core.adapters.hosts.flag_validator import probe_input_for, stage_probe_input
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.preflight.host_config.documents import FILES
 from pawl.core.preflight.host_config.facts import FlagUse, HostUse

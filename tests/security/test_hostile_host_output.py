@@ -24,7 +24,7 @@ KEYS = (
     *("clock", "machine-id", "boot-id", "kernel", "cgroup", "epoch", "disk", "certificate"),
     *("etcd-data", "staged", "flags", "current", "unit", "end", "file", "process", "variable"),
     *("hostname", "runtime", "selinux", "unread", "got", "member", "hits", "missing"),
-    *("address", "program", "pod", "haproxy"),
+    *("address", "binary", "pod", "haproxy"),
 )
 
 

@@ -68,7 +68,7 @@ def test_script_ignores_processes_named_like_components(name: str, tmp_path: Pat
     )
     assert MARKER not in result.stdout
     records = {line.partition("\t")[0] for line in result.stdout.splitlines()}
-    assert not records & {"program", "process", "variable", "haproxy", "mover"}
+    assert not records & {"binary", "process", "variable", "haproxy", "vip-service"}
 
 
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: path.name)

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from pawl.core.adapters import confine
-from pawl.core.adapters.hosts.oracle import CachedOracle
+from pawl.core.adapters.hosts.flag_validator import BinaryFlagValidator
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.version import Version
 from pawl.core.ports.inuse import HostConfigSnapshot
@@ -93,9 +93,9 @@ class StubStore:
 
 def validate_flags(flags: Sequence[str], blocker: str) -> object:
     uses = tuple(FlagUse(component="kubelet", flag=f, path="/x", line=1) for f in flags)
-    oracle = CachedOracle(StubStore(), [], sandbox_blocker=lambda: blocker)  # type: ignore[arg-type]
+    flag_validator = BinaryFlagValidator(StubStore(), [], sandbox_blocker=lambda: blocker)  # type: ignore[arg-type]
     snapshots = [HostConfigSnapshot(use=HostUse(host="w", flags=uses))]
-    return asyncio.run(oracle.validate(snapshots, "kubelet", "1.37.0"))
+    return asyncio.run(flag_validator.validate(snapshots, "kubelet", "1.37.0"))
 
 
 def test_validation_does_not_run_without_a_sandbox() -> None:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.election import LEASE_SECONDS
 from pawl.core.engine.run_journal import read_run_state
-from pawl.core.model.actions.action import Swap
+from pawl.core.model.actions.action import ComponentAction
 from pawl.core.model.errors import Fenced, StepFailed
 from pawl.core.model.events import Waiting
 from pawl.core.model.plan import Target
@@ -267,17 +267,19 @@ def test_run_that_fails_between_stop_and_start_restarts_the_component(
             balancer = LoadBalancerConfig(kind="health", detection_time=10.0)
             cluster.config = replace(cluster.config, load_balancer=balancer)
         plan = build_plan(cluster, target)
-        swap = next(s.action for s in plan.steps if isinstance(s.action, Swap))
-        unit_name = f"{swap.host}/{swap.component}"
+        action = next(s.action for s in plan.steps if isinstance(s.action, ComponentAction))
+        unit_name = f"{action.host}/{action.component}"
 
         def fail_switch(world: World) -> None:
             raise StepFailed("the staged binary differs from the approved one.")
 
-        cluster.world.on("before", "switch", f"{unit_name} to {swap.target}", fail_switch)
+        cluster.world.on("before", "switch", f"{unit_name} to {action.target}", fail_switch)
         result = await run_plan(cluster, plan)
         assert result.outcome == "failed"
         assert kind == "health" or not cluster.world.violations
-        assert f"{swap.component} on {swap.host} was left out of service by this run" in result.why
+        assert (
+            f"{action.component} on {action.host} was left out of service by this run" in result.why
+        )
         assert is_in_service(cluster)
 
     scenario()

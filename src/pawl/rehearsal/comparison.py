@@ -69,7 +69,7 @@ def new_finding(code: str, subject: str, message: str, *, warn: bool = False) ->
 
 
 class Comparison(msgspec.Struct, frozen=True, kw_only=True):
-    """The observations that one stage is judged by.
+    """The observations that are used to evaluate one stage.
 
     Attributes:
         control: The hop's control stage. Problems that it already has are not reported.

@@ -47,7 +47,7 @@ class CompatibleCluster:
         self._world = world
 
     @property
-    def oracle(self) -> CompatibleCluster:
+    def flag_validator(self) -> CompatibleCluster:
         return self
 
     async def validate(

@@ -25,7 +25,7 @@ from pawl.core.decision.cluster_status import KINDS, NEEDS_OPERATOR, ClusterStat
 from pawl.core.decision.rehearsal_policy import rehearsal_blocker
 from pawl.core.decision.run_notifications import alert_for
 from pawl.core.model.actions import PointOfNoReturn
-from pawl.core.model.actions.action import Swap
+from pawl.core.model.actions.action import ComponentAction
 from pawl.core.model.durations import format_duration
 from pawl.core.model.findings import Finding
 from pawl.core.model.page import SHARED_TEMPLATES
@@ -356,7 +356,11 @@ def _impacts(plan: Plan) -> list[tuple[list[str], str, int]]:
     components: dict[str, list[str]] = {}
     for step in plan.steps:
         if step.disruption not in ("", "none"):
-            name = step.action.component if isinstance(step.action, Swap) else step.action.kind
+            name = (
+                step.action.component
+                if isinstance(step.action, ComponentAction)
+                else step.action.kind
+            )
             components.setdefault(step.disruption, []).append(name)
     rows = [(sorted(set(c)), text, len(c)) for text, c in components.items()]
     return sorted(rows, key=lambda row: row[1].startswith("none"))

@@ -110,13 +110,15 @@ class Cluster:
         path = directory / "pawl.yaml"
         path.write_text(yaml.safe_dump(merged(data, merged(usual, over))))
         path.chmod(0o600)
-        return Pawl(path, apart=state is not None, **(environment or {}))
+        return Pawl(path, isolated=state is not None, **(environment or {}))
 
     def elsewhere(self) -> Pawl:
         """Return a pawl instance that behaves as if it ran on another workstation."""
         return self.operator(state=self._directory / f"elsewhere-{self._made}")
 
-    def counterfeited(self, release: str, *components: str, when_run: str, **over: Any) -> Pawl:
+    def operator_with_fake_artifact(
+        self, release: str, *components: str, when_run: str, **over: Any
+    ) -> Pawl:
         """Return a pawl instance whose artifacts for `release` are fakes that only run `when_run`.
 
         `over` is merged into the instance's pawl.yaml.

@@ -72,11 +72,11 @@ def _stop_probers() -> None:
 class Pawl:
     """Runs pawl commands with a fixed `--config` option."""
 
-    def __init__(self, config: Path, *, apart: bool = False, **environment: str) -> None:
-        """With `apart`, run every command in a separate process so that nothing stays open
+    def __init__(self, config: Path, *, isolated: bool = False, **environment: str) -> None:
+        """With `isolated`, run every command in a separate process so that nothing stays open
         afterward."""
         self.config = config
-        self._here = () if apart or environment else IN_PROCESS_COMMANDS
+        self._here = () if isolated or environment else IN_PROCESS_COMMANDS
         journal_checks.CONFIGS.add(config)
         self.environment = {**os.environ, "PYTHONUNBUFFERED": "1", **environment}
         self.minors = (OLD_MINOR, NEWEST[1].rpartition(".")[0])
@@ -109,15 +109,15 @@ class Pawl:
         )
 
     def retry_until(
-        self, well: Callable[[subprocess.CompletedProcess[str]], bool], *words: str
+        self, is_expected: Callable[[subprocess.CompletedProcess[str]], bool], *words: str
     ) -> subprocess.CompletedProcess[str]:
-        """Repeat a command until its result satisfies `well`, and return that result.
+        """Repeat a command until its result satisfies `is_expected`, and return that result.
 
         A command can fail temporarily because of a leader election, a probe timeout or pods that
         are starting.
         """
         end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
-        while not well(done := self.ended(*words)):
+        while not is_expected(done := self.ended(*words)):
             assert time.monotonic() < end, _describe_failure(words, done)
             time.sleep(1)
         return done
@@ -166,7 +166,7 @@ class Pawl:
         that require manual review."""
         out = self.config.parent / f"plan-{time.monotonic_ns()}.json"
 
-        def well(done: subprocess.CompletedProcess[str]) -> bool:
+        def is_expected(done: subprocess.CompletedProcess[str]) -> bool:
             notes = re.findall(r"PAWL-K001 release note (\S+)", done.stdout + done.stderr)
             if notes:
                 acks = [word for note in notes for word in ("--ack", note)]
@@ -174,7 +174,7 @@ class Pawl:
                 self("changelog", *self.minors, *acks, *ack_options, ok=(0, 2, 3))
             return done.returncode not in RETRYABLE_PLAN_EXIT_CODES
 
-        result = self.retry_until(well, "plan", *words, "--out", str(out))
+        result = self.retry_until(is_expected, "plan", *words, "--out", str(out))
         assert result.returncode == 0, _describe_failure(words, result)
         plan = json.loads(out.read_text())
         self.digest, self.steps = str(plan["digest"]), plan["steps"]

@@ -423,16 +423,18 @@ def test_discovers_a_virtual_ip_on_control_plane_nodes() -> None:
     assert "moves between control plane nodes (currently on cp-3)" in notes[0]
 
 
-@pytest.mark.parametrize("mover", ["keepalived.service", "/etc/kubernetes/manifests/kube-vip.yml"])
-def test_discovers_a_virtual_ip_that_pawl_can_move(mover: str) -> None:
+@pytest.mark.parametrize(
+    "vip_service", ["keepalived.service", "/etc/kubernetes/manifests/kube-vip.yml"]
+)
+def test_discovers_a_virtual_ip_that_pawl_can_move(vip_service: str) -> None:
     survey = cluster(STACKED)
-    hosts = {a: replace(h, mover=mover) for a, h in survey.hosts.items()}
+    hosts = {a: replace(h, vip_service=vip_service) for a, h in survey.hosts.items()}
     hosts["10.0.0.13"] = replace(hosts["10.0.0.13"], addresses=("10.0.0.13", "10.0.0.10"))
     data, notes = written(replace(survey, hosts=hosts))
     assert data["load_balancer"] == {
         "kind": "virtual-ip",
         "address": "10.0.0.10",
-        "vip_service": mover,
+        "vip_service": vip_service,
     }
     assert "currently on cp-3" in notes[0]
     ingress = HAPROXY.replace("6443", "443")
@@ -444,7 +446,7 @@ def test_discovers_a_virtual_ip_that_pawl_can_move(mover: str) -> None:
     as_pod = cluster(STACKED, hosts=hosts, endpoint="https://10.0.0.10:8443")
     for each in (as_unit, as_pod):  # the local HAProxy routes clients to any API server
         data, notes = written(each)
-        own = {"kind": "health", "address": "10.0.0.10", "vip_service": mover}
+        own = {"kind": "health", "address": "10.0.0.10", "vip_service": vip_service}
         assert data["load_balancer"] == own | (TCP_CHECK if each is as_unit else {})
         assert "/readyz" in notes[1]
         assert ("load_balancer.detection_time" in notes[1]) is (each is as_pod)
@@ -492,7 +494,7 @@ def test_api_backend_is_found_among_backends_with_the_same_hosts() -> None:
     data, notes = written(cluster(STACKED, {"10.0.0.10": lb}))
     assert data["load_balancer"] == {"host": "lb", "backend": "api"}
     assert notes == ()
-    lb = replace(lb, mover="keepalived.service")
+    lb = replace(lb, vip_service="keepalived.service")
     _, notes = written(cluster(STACKED, {"10.0.0.10": lb}))
     assert "keepalived.service may move 10.0.0.10 to another host" in notes[0]
 

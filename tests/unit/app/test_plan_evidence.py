@@ -99,10 +99,10 @@ class ScriptedSession:
         return self.kubeadm or ""
 
     @property
-    def oracle(self) -> ScriptedSession:
+    def flag_validator(self) -> ScriptedSession:
         return self
 
-    runtime = oracle
+    runtime = flag_validator
 
     @property
     def workloads(self) -> FakeWorkloadReader:

@@ -149,10 +149,10 @@ def test_staged_binary_that_rejects_a_flag_blocks_the_plan() -> None:
     staged = {"cp-1": {"1.37.0": {"kube-apiserver": "0" * 64}}, "cp-2": {"1.37.0": {}}}
     for host, ready in staged.items():
         state = edits.installed(state, host, "kube-apiserver", staged=ready)
-    oracle = FakeFlagValidator()
+    flag_validator = FakeFlagValidator()
     with pytest.raises(Refused, match="unknown flag: --gone"):
-        make_plan(parse_goal(to="1.37.0"), state, runtime=oracle)
-    assert oracle.requests == [("cp-1", "kube-apiserver", "1.37.0")]
+        make_plan(parse_goal(to="1.37.0"), state, runtime=flag_validator)
+    assert flag_validator.requests == [("cp-1", "kube-apiserver", "1.37.0")]
 
 
 def test_only_unread_sources_make_exit_code_3() -> None:

@@ -67,7 +67,7 @@ class PreflightCluster(ClusterPorts, ScannableCluster, InventoryCluster, Protoco
     configuration data to the access that an upgrade itself needs."""
 
     @property
-    def oracle(self) -> FlagValidator: ...
+    def flag_validator(self) -> FlagValidator: ...
 
     async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
         """Read the component flags and configuration files in use on all hosts."""
@@ -279,7 +279,7 @@ class PreflightCollector:
             if any(component in r.use.components for r in readings)
         ]
         return await validate_flags_locally(
-            self.session.oracle, readings, binaries, target.kubernetes
+            self.session.flag_validator, readings, binaries, target.kubernetes
         )
 
     def _add_cached_notes(
@@ -386,7 +386,7 @@ def upgrade_path(
 
 
 async def validate_flags_locally(
-    oracle: FlagValidator,
+    flag_validator: FlagValidator,
     readings: Sequence[HostConfigSnapshot],
     binaries: Iterable[tuple[str, str]],
     target: str,
@@ -407,7 +407,7 @@ async def validate_flags_locally(
 
     async def validate(component: str, version: str) -> None:
         try:
-            answer = await oracle.validate(readings, component, version)
+            answer = await flag_validator.validate(readings, component, version)
         except Unreachable as error:
             missing.append(Unread(source=f"{component} {version}", why=str(error)))
             return

@@ -108,7 +108,7 @@ def detect_load_balancer(
                 ],
             )
         if plane.surveyed and (virtual_ips := endpoint_names & set(plane.surveyed.addresses)):
-            vip_managers = {p.surveyed.mover for p in planes if p.surveyed}
+            vip_managers = {p.surveyed.vip_service for p in planes if p.surveyed}
             vip_settings = (
                 {"address": min(virtual_ips), "vip_service": vip_managers.pop()}
                 if len(vip_managers) == 1
@@ -175,11 +175,11 @@ def detect_load_balancer(
         name = f"{name}-lb"
     host = {"name": name, "address": address, "roles": ["load-balancer"]}
     notes = [
-        f"{surveyed.mover} may move {address} to another host. pawl drains API servers only "
+        f"{surveyed.vip_service} may move {address} to another host. pawl drains API servers only "
         f"from the HAProxy on {name}, which currently holds the address"
     ]
     sections = {"hosts": [host], "load_balancer": {"host": name, **section}}
-    return api, sections, notes if surveyed.mover else []
+    return api, sections, notes if surveyed.vip_service else []
 
 
 def _health_check(

@@ -98,13 +98,13 @@ def _binary_overrides(
     return found, reasons
 
 
-def _needs_override(installation: SurveyedComponent, loose: bool) -> bool:
+def _needs_override(installation: SurveyedComponent, unpackaged: bool) -> bool:
     """Return whether a component is neither a static pod nor a kubelet from an OS package.
 
-    `loose` is true if no OS package owns the kubelet binary.
+    `unpackaged` is true if no OS package owns the kubelet binary.
     """
     has_default_path = installation.start[:1] in ((), ("/usr/bin/kubelet",))
-    packaged = installation.component == "kubelet" and has_default_path and not loose
+    packaged = installation.component == "kubelet" and has_default_path and not unpackaged
     return bool(installation.unit) and not packaged
 
 

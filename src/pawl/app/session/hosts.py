@@ -117,7 +117,7 @@ class HostSession(LocalSession):
         return tuple(r.use for r in await self.read_host_usage())
 
     @cached_property
-    def oracle(self) -> FlagValidator:
-        from pawl.core.adapters.hosts.oracle import CachedOracle
+    def flag_validator(self) -> FlagValidator:
+        from pawl.core.adapters.hosts.flag_validator import BinaryFlagValidator
 
-        return CachedOracle(self.artifacts, self.inventory.all())
+        return BinaryFlagValidator(self.artifacts, self.inventory.all())

@@ -29,7 +29,7 @@ from pawl.core.model.actions import (
     UpgradeNode,
 )
 from pawl.core.model.actions.action import Action
-from pawl.core.model.actions.etcd_member import SwapMember
+from pawl.core.model.actions.etcd_member import EtcdMemberAction
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step, Target
 from pawl.core.model.plural import counted
@@ -304,7 +304,7 @@ def _start_blocker(
         return f"{unread[0].source} could not be read ({unread[0].why})."
     if action.NON_DISRUPTIVE:
         return None
-    if isinstance(action, SwapMember):
+    if isinstance(action, EtcdMemberAction):
         why = quorum.stop_blocker(state, action.host)
         if why:
             return why

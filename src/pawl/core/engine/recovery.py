@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from pawl.core.engine.context import Context
 from pawl.core.engine.executor import OutOfService, StepExecutor
 from pawl.core.engine.fence import Fence
-from pawl.core.model.actions.action import Swap
+from pawl.core.model.actions.action import ComponentAction
 from pawl.core.model.errors import Fenced
 from pawl.core.model.facts import stacked
 from pawl.core.model.facts.cluster import ClusterState
@@ -144,7 +144,7 @@ def _is_completed_by_plan(
         return any(action.is_half_complete(state) for action in started)
     if started:
         return True
-    first = next((s.action for s in remaining if isinstance(s.action, Swap)), None)
+    first = next((s.action for s in remaining if isinstance(s.action, ComponentAction)), None)
     if first is None or first.component != outage.component or first.place not in names:
         return False
     return bool(outage.version) and first.source != outage.version

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from pawl.core.model.actions import AnyAction, MaintainNode
-from pawl.core.model.actions.action import Swap
-from pawl.core.model.actions.api_server import RollApiServer
+from pawl.core.model.actions.action import ComponentAction
+from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.facts import edits, flags
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, Installed
 from pawl.core.model.graceful_stop import GracefulStop
@@ -85,12 +85,12 @@ def _health_check_impact(server: Installed, balancer: LoadBalancerConfig) -> str
 def extra_shutdown_seconds(action: AnyAction, state: ClusterState) -> float:
     """Return the extra seconds that a step takes because of an API server's shutdown delay.
 
-    The baseline (`RollApiServer.SECONDS`) was measured with a delay of
+    The baseline (`ApiServerAction.SECONDS`) was measured with a delay of
     `graceful_stop.DEFAULT_DELAY_SECONDS`.
     """
     if not action.leaves_balancer(state):
         return 0.0
-    host = action.on(state) if isinstance(action, Swap) else action.host
+    host = action.on(state) if isinstance(action, ComponentAction) else action.host
     server = state.installed(host, API_SERVER)
     return max(
         0.0, graceful_stop.effective_delay_seconds(server) - graceful_stop.DEFAULT_DELAY_SECONDS
@@ -113,7 +113,7 @@ def missing_shutdown_settings(
     if not stops or len(state.api_servers) == 1:
         return None
     versions = [server.version]
-    if isinstance(action, RollApiServer):
+    if isinstance(action, ApiServerAction):
         versions += [action.source, action.target]
     minors = [minor for text in versions if (minor := minor_of(text))]
     return (

@@ -6,7 +6,7 @@ from __future__ import annotations
 from itertools import groupby
 
 from pawl.core.model.actions import PointOfNoReturn
-from pawl.core.model.actions.api_server import RollApiServer
+from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import counted
@@ -52,7 +52,7 @@ def _key_facts(plan: Plan) -> list[tuple[str, str]]:
         ("API downtime", downtime if plan.api_outages else "none expected"),
     ]
     restarts = [s for s in plan.steps if s.phase == "control-plane" and _has_impact(s)]
-    restarts.sort(key=lambda s: not isinstance(s.action, RollApiServer))
+    restarts.sort(key=lambda s: not isinstance(s.action, ApiServerAction))
     impact = restarts[0].disruption if restarts else ""
     if impact and not impact.startswith("none") and not plan.api_outages:
         facts.append(("Restart impact", impact))

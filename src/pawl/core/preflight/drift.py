@@ -11,7 +11,7 @@ import re
 from collections.abc import Sequence
 
 from pawl.core.model.actions import ReplaceEtcdMachine
-from pawl.core.model.actions.action import Action, Swap
+from pawl.core.model.actions.action import Action, ComponentAction
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.version import Version
@@ -23,7 +23,7 @@ def is_still_applied(action: Action, state: ClusterState) -> bool:
     An unhealthy component is not drift, because the next step waits for it to recover. The result
     is always True for steps that change no version.
     """
-    return not isinstance(action, Swap) or action.is_at_target(state) is not False
+    return not isinstance(action, ComponentAction) or action.is_at_target(state) is not False
 
 
 def detect_drift(plan: Plan, pending: Sequence[Step], state: ClusterState) -> str | None:
@@ -47,7 +47,7 @@ def detect_drift(plan: Plan, pending: Sequence[Step], state: ClusterState) -> st
     checked: set[tuple[str, str]] = set()
     for step in pending:
         action = step.action
-        if not isinstance(action, Swap) or (action.component, action.place) in checked:
+        if not isinstance(action, ComponentAction) or (action.component, action.place) in checked:
             continue  # Only a component's first pending hop has a current source.
         if action.is_at_target(state):
             continue  # Reached early, or by a later hop.

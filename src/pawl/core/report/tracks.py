@@ -13,7 +13,7 @@ from pawl.core.model.actions import (
     RetireNode,
     UpgradeControlPlaneNode,
 )
-from pawl.core.model.actions.action import Action, Swap
+from pawl.core.model.actions.action import Action, ComponentAction
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 
@@ -116,7 +116,7 @@ def versions_after(action: Action) -> Iterator[ComponentVersion]:
             yield action.component, action.place, action.target
             for change in action.changes:
                 yield from versions_after(change)
-        case Swap():
+        case ComponentAction():
             yield action.component, action.place, _version_label(action.target, action.emulate)
         case AddControlPlane() as a:
             yield from ((c, a.machine, a.target) for c in CONTROL_PLANE[1:])

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from pawl.core.drain.execution import surge, temporary_changes
 from pawl.core.engine.context import Context
-from pawl.core.model.actions.api_server import RollApiServer
+from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.binaries import checksums_for
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import markers
@@ -138,7 +138,7 @@ def _drained_hosts(state: ClusterState) -> list[str]:
 
 def _api_server_hosts(plan: Plan) -> set[str]:
     """Return the hosts whose API server the plan restarts."""
-    return {s.action.host for s in plan.steps if isinstance(s.action, RollApiServer)}
+    return {s.action.host for s in plan.steps if isinstance(s.action, ApiServerAction)}
 
 
 async def _complete_step(ctx: Context, step: Step) -> str:

@@ -18,7 +18,7 @@ from functools import partial
 from pawl.core.drain.execution.node_markers import pause_if_repeated
 from pawl.core.engine.context import Condition, Context, Interrupted, WaitTimeout
 from pawl.core.model.actions import FinalizeApiServer, UpgradeApiServer
-from pawl.core.model.actions.api_server import RollApiServer
+from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host
@@ -53,7 +53,7 @@ async def finalize_api_server(action: FinalizeApiServer, ctx: Context) -> str:
     return f"API server {action.host} serves {action.target} without emulation."
 
 
-async def _restart(ctx: Context, action: RollApiServer, previous_emulation: str) -> None:
+async def _restart(ctx: Context, action: ApiServerAction, previous_emulation: str) -> None:
     """Restart the API server with the planned binary version and `--emulated-version`, and roll it
     back if it does not become healthy."""
     host = action.host

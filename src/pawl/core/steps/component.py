@@ -27,7 +27,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from pawl.core.engine.context import HOSTS_ONLY, Condition, Context, WaitTimeout
-from pawl.core.model.actions.action import Swap
+from pawl.core.model.actions.action import ComponentAction
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
 from pawl.core.model.events import Rollback
@@ -82,7 +82,7 @@ class Upgrade:
     def __init__(
         self,
         ctx: Context,
-        action: Swap,
+        action: ComponentAction,
         *,
         parts: frozenset[StatePart],
         timeout: float,

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from pawl.core.adapters.hosts.flagcheck import strip_environment_errors
-from pawl.core.adapters.hosts.oracle import (
+from pawl.core.adapters.hosts.flag_validator import (
     grouping_key,
     probe_input_for,
     stage_probe_input,
     without_removed_flags,
 )
+from pawl.core.adapters.hosts.flagcheck import strip_environment_errors
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.preflight.host_config.error_location import locate_error
 from pawl.core.preflight.host_config.facts import Document, FlagUse, HostUse, Setting

@@ -40,7 +40,7 @@ def read_commands(backend: str) -> str:
 
 def algorithm_probe_command(backend: str) -> str:
     """Return an invalid `add server` command whose error shows whether the algorithm is static."""
-    return f"add server {backend}/pawl-asks 127.0.0.1:1 pawl-only-asks"
+    return f"add server {backend}/pawl-probe 127.0.0.1:1 pawl-invalid-option"
 
 
 def algorithm(text: str) -> str:

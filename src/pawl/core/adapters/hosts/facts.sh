@@ -63,10 +63,10 @@ IFS=$old_ifs
 
 units='' links='' directories='' pods=''
 while [ $# -ge 4 ]; do
-	component=$1 unit=$2 flags=$3 program=$4
+	component=$1 unit=$2 flags=$3 executable=$4
 	shift 4
-	[ ! -x "$program" ] ||
-		emit program "$component" "$(readlink -f -- "$program")" "$(timeout 10 "$program" --version 2>/dev/null </dev/null | head -n 1)"
+	[ ! -x "$executable" ] ||
+		emit binary "$component" "$(readlink -f -- "$executable")" "$(timeout 10 "$executable" --version 2>/dev/null </dev/null | head -n 1)"
 	if [ -n "$unit" ]; then
 		units="$units $unit"
 	else
@@ -97,7 +97,7 @@ while [ $# -ge 4 ]; do
 		[ -r "$root/$component/$version/.checksums" ] || continue
 		directories="$directories $root/$component/$version"
 		while IFS= read -r line; do
-			emit sums "$component" "$version" "$line"
+			emit checksums "$component" "$version" "$line"
 		done <"$root/$component/$version/.checksums"
 	done
 	[ -r "$flags" ] || continue
@@ -165,7 +165,7 @@ printf '%s\n' "$shown" |
 				exe=$(readlink -f -- "$(systemctl show -p ExecStart -- "$id" | sed -n 's/^[^{]*{ path=\([^ ]*\) .*/\1/p')")
 				;;
 			esac
-			[ "${exe##*/}" != containerd ] || emit program containerd "$exe" "$(timeout 10 "$exe" --version 2>/dev/null </dev/null | head -n 1)"
+			[ "${exe##*/}" != containerd ] || emit binary containerd "$exe" "$(timeout 10 "$exe" --version 2>/dev/null </dev/null | head -n 1)"
 		}
 		id='' load='' active='' restarts='' since='' pid=''
 		while IFS= read -r line; do

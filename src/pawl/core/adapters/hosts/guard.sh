@@ -250,22 +250,22 @@ plan) # DIGEST running|ended: record the status of a verified plan, so that anot
 	;;
 commit) # UPLOADED FINAL: verify an upload against the SHA-256 list on stdin, sync it, and rename it to FINAL
 	uploaded=$1 final=$2
-	sums=$(cat)
+	checksums=$(cat)
 	if [ -d "$uploaded" ]; then
 		chmod 0755 -- "$uploaded" "$uploaded"/*
-		printf '%s\n' "$sums" | verify "$uploaded"
+		printf '%s\n' "$checksums" | verify "$uploaded"
 		flush "$uploaded"/*
 		if [ -d "$final" ]; then
 			# The version already exists (a repair), so replace its files one by one.
 			find "$uploaded" -mindepth 1 -exec mv -f -t "$final" -- {} +
 			rm -rf -- "$uploaded"
-			printf '%s\n' "$sums" | verify "$final"
+			printf '%s\n' "$checksums" | verify "$final"
 		else
 			mv -- "$uploaded" "$final"
 		fi
 		flush "$(dirname -- "$final")"
 	else # already staged
-		printf '%s\n' "$sums" | verify "$final"
+		printf '%s\n' "$checksums" | verify "$final"
 	fi
 	;;
 switch) # DIRECTORY VERSION: verify against the SHA-256 list on stdin, and point DIRECTORY/current to VERSION
@@ -309,7 +309,7 @@ stop) # COMPONENT UNIT [DIRECTORY VERSION FLAGS_FILE PLACE]: request a stop. The
 	rm -rf -- "${stopped:?}/$1"
 	if [ $# -gt 2 ]; then
 		mkdir -p -- "$stopped/$1"
-		cat >"$stopped/$1/sums"
+		cat >"$stopped/$1/checksums"
 		[ ! -e "$5" ] || cp -p -- "$5" "$stopped/$1/flags"
 		printf '%s\n' "$epoch" "$boot" "$3" "$4" "$5" "$2" "$6" >"$stopped/$1/record"
 	fi
@@ -325,10 +325,10 @@ recover) # COMPONENT UNIT: start a stopped unit with its previous version and fl
 	if [ -z "$directory" ]; then
 		: # the binary was not going to change
 	elif [ -n "$place" ]; then
-		install_binaries "$directory/$version" "$place" "$1" <"$stopped/$1/sums"
+		install_binaries "$directory/$version" "$place" "$1" <"$stopped/$1/checksums"
 	else
-		verify "$directory/$version" <"$stopped/$1/sums"
-		packages=$(sed -n 's/^[^ ]*  \(.*\.\(deb\|rpm\)\)$/\1/p' "$stopped/$1/sums")
+		verify "$directory/$version" <"$stopped/$1/checksums"
+		packages=$(sed -n 's/^[^ ]*  \(.*\.\(deb\|rpm\)\)$/\1/p' "$stopped/$1/checksums")
 		if [ -n "$packages" ]; then
 			# shellcheck disable=SC2086
 			install_packages "$directory/$version" $packages

@@ -238,7 +238,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
                 fields[posixpath.basename(directory)]["selected_version"] = version
             case "staged", [component, version]:
                 recorded[component, version] = []
-            case "sums", [component, version, *text]:
+            case "checksums", [component, version, *text]:
                 recorded.setdefault((component, version), []).append("\t".join(text))
             case "stamp", [path, stamp]:
                 stamps[path] = stamp
@@ -248,7 +248,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
                 disk_free[path] = size
             case "placed", [component, changed]:
                 placed[component] = float(_parse_int(changed) or 0)
-            case "program", [component, path, version_output] if (
+            case "binary", [component, path, version_output] if (
                 component == CONTAINERD or layout.binary_path(component)
             ):
                 binaries[component] = (path, printed_version(component, version_output))

@@ -65,7 +65,7 @@ def _parse_lines(out: str) -> SurveyedHost:
         match line.split("\t"):
             case ["address", address]:
                 addresses.append(address)
-            case ["program", component, unit, words, encoded_properties]:
+            case ["binary", component, unit, words, encoded_properties]:
                 properties = _text(encoded_properties)
                 start = _START.search(properties)
                 components[component].setdefault(
@@ -91,8 +91,8 @@ def _parse_lines(out: str) -> SurveyedHost:
         name=single.get("hostname", ""),
         addresses=tuple(addresses),
         manifests=single.get("manifests", "").rstrip("/"),
-        api_server_url=single.get("asks", ""),
-        mover=single.get("mover", ""),
+        api_server_url=single.get("api-server-url", ""),
+        vip_service=single.get("vip-service", ""),
         components=tuple(
             msgspec.structs.replace(p, read_only=p.component in read_only)
             for units in components.values()
@@ -102,7 +102,7 @@ def _parse_lines(out: str) -> SurveyedHost:
         balancer_file=file,
         socat="socat" in single,
         rpm="rpm" in single,
-        unpackaged="loose" in single,
+        unpackaged="unpackaged" in single,
     )
 
 

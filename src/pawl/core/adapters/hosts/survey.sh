@@ -53,15 +53,15 @@ s/^[[:space:]]*http-check[[:space:]]\{1,\}send[^#]*[[:space:]]\(uri[[:space:]]\{
 services "$1" |
 	while read -r unit pid; do
 		process=$1/$pid
-		program=$(readlink -- "$process/exe") || continue
-		program=${program%' (deleted)'}
-		component=${program##*/}
+		executable=$(readlink -- "$process/exe") || continue
+		executable=${executable%' (deleted)'}
+		component=${executable##*/}
 		case $component in
 		etcd | kube-apiserver | kube-controller-manager | kube-scheduler | kube-proxy | kubelet | cloud-controller-manager | haproxy | keepalived) ;;
 		*) continue ;;
 		esac
 		if [ "$component" = keepalived ]; then
-			emit mover "$unit"
+			emit vip-service "$unit"
 			continue
 		fi
 		words=$(tr '\0' '\n' <"$process/cmdline")
@@ -71,18 +71,18 @@ services "$1" |
 			emit haproxy "$file" "$(sed -n "$balancer" "$file" 2>/dev/null | encode)"
 			continue
 		fi
-		emit program "$component" "$unit" "$(printf '%s\n' "$words" | encode)" \
+		emit binary "$component" "$unit" "$(printf '%s\n' "$words" | encode)" \
 			"$(systemctl show -p ExecStart -p EnvironmentFiles -- "$unit" | encode)"
-		[ -w "${program%/*}" ] || emit read-only "$component"
+		[ -w "${executable%/*}" ] || emit read-only "$component"
 		if [ "$component" = kubelet ]; then
-			dpkg-query -S "$program" >/dev/null 2>&1 || rpm -qf "$program" >/dev/null 2>&1 || emit loose yes
+			dpkg-query -S "$executable" >/dev/null 2>&1 || rpm -qf "$executable" >/dev/null 2>&1 || emit unpackaged yes
 			file=$(printf '%s\n' "$words" | flag config)
 			named=$(printf '%s\n' "$words" | flag pod-manifest-path)
 			[ -n "$named" ] || named=$(sed -n 's/^staticPodPath: *//p' "${file:-/dev/null}" 2>/dev/null | tr -d "\"'")
 			emit manifests "${named:-$manifests}"
-			emit asks "$(tr -d "\"'," 2>/dev/null <"$(printf '%s\n' "$words" | flag kubeconfig)" | sed -n 's/^[ {-]*server: *//p' | head -n 1)"
+			emit api-server-url "$(tr -d "\"'," 2>/dev/null <"$(printf '%s\n' "$words" | flag kubeconfig)" | sed -n 's/^[ {-]*server: *//p' | head -n 1)"
 			for file in "${named:-$manifests}"/kube-vip.y*ml "${named:-$manifests}"/keepalived.y*ml; do
-				[ ! -e "$file" ] || emit mover "$file"
+				[ ! -e "$file" ] || emit vip-service "$file"
 			done
 			for component in etcd kube-apiserver kube-controller-manager kube-scheduler; do
 				[ ! -r "${named:-$manifests}/$component.yaml" ] ||

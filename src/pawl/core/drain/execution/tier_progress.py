@@ -58,9 +58,10 @@ class TierProgress:
         """Advance the drain to the next group of workloads if possible. Return why the drain must
         wait, or None if pods may move.
 
-        Three kinds of pod do not delay the next tier: terminating pods whose replacements can be
-        counted, pods that run to completion, and pods whose eviction waits for an operator. A
-        storage operator opens its PDB only after the pods that use its volumes have left.
+        The next group does not wait for terminating pods whose controller reports its ready
+        replicas, for pods that run to completion, or for pods whose PDB is managed by a Kubernetes
+        operator. A storage operator allows evictions only after the pods that use its volumes have
+        left the node.
         """
         blocking = [
             p

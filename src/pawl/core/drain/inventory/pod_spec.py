@@ -98,7 +98,7 @@ def _spread(s: SpreadPart) -> SpreadConstraint:
 
 
 MATCH_NOTHING = Selector(expressions=(Requirement(key="", operator="In"),))
-"""Stands in for a label selector that is missing, and therefore matches no objects. In contrast, an
+"""Represents a label selector that is missing, and therefore matches no objects. In contrast, an
 empty selector matches all objects."""
 
 

@@ -167,7 +167,7 @@ class AddMachine(Action, frozen=True, kw_only=True):
         raise NotImplementedError
 
 
-class Swap(Action, frozen=True, kw_only=True):
+class ComponentAction(Action, frozen=True, kw_only=True):
     """The base class of actions that change the version of one component on one host."""
 
     MUST_PERSIST = True

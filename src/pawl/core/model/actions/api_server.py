@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pawl.core.model.actions.action import Swap, all_of
+from pawl.core.model.actions.action import ComponentAction, all_of
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.effective_version import effective_api_server_minor
@@ -10,7 +10,7 @@ from pawl.core.model.names import Name, OptionalVersion, VersionText
 from pawl.core.model.version import Minor
 
 
-class RollApiServer(Swap, frozen=True, kw_only=True):
+class ApiServerAction(ComponentAction, frozen=True, kw_only=True):
     """The base class of actions that restart an API server."""
 
     SECONDS = 12.0  # 5 s shutdown delay, 1 s to close watches, 5 s for startup and hooks.
@@ -61,7 +61,7 @@ class RollApiServer(Swap, frozen=True, kw_only=True):
         return edits.started(state, self.host, self.component, self.target)
 
 
-class UpgradeApiServer(RollApiServer, frozen=True, kw_only=True, tag="upgrade-api-server"):
+class UpgradeApiServer(ApiServerAction, frozen=True, kw_only=True, tag="upgrade-api-server"):
     """Drain an API server from the load balancer, replace its binary, verify it and re-enable it.
 
     `emulate` is the minor version that the new binary should emulate, or "" for none.
@@ -73,7 +73,7 @@ class UpgradeApiServer(RollApiServer, frozen=True, kw_only=True, tag="upgrade-ap
     emulate: OptionalVersion = ""
 
 
-class FinalizeApiServer(RollApiServer, frozen=True, kw_only=True, tag="finalize-api-server"):
+class FinalizeApiServer(ApiServerAction, frozen=True, kw_only=True, tag="finalize-api-server"):
     """Restart an API server without `--emulated-version`, so that it serves the APIs of the new
     Kubernetes version."""
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from pawl.core.model.actions.action import Action, Swap
+from pawl.core.model.actions.action import Action, ComponentAction
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.layout import CONTAINERD
 
 
-class UpgradeContainerd(Swap, frozen=True, kw_only=True, tag="upgrade-containerd"):
+class UpgradeContainerd(ComponentAction, frozen=True, kw_only=True, tag="upgrade-containerd"):
     """Upgrade or downgrade containerd on one host."""
 
     host: str

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pawl.core.model.actions.action import Swap, all_of
+from pawl.core.model.actions.action import ComponentAction, all_of
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.effective_version import effective_controller_minor
@@ -11,7 +11,7 @@ from pawl.core.model.names import Name, OptionalVersion, VersionText
 CONTROLLERS = ("kube-controller-manager", "kube-scheduler", "cloud-controller-manager")
 
 
-class UpgradeController(Swap, frozen=True, kw_only=True, tag="upgrade-controller"):
+class UpgradeController(ComponentAction, frozen=True, kw_only=True, tag="upgrade-controller"):
     """Upgrade kube-controller-manager, kube-scheduler or cloud-controller-manager on one host."""
 
     SECONDS = 1.5
@@ -51,7 +51,7 @@ class UpgradeController(Swap, frozen=True, kw_only=True, tag="upgrade-controller
         return edits.started(state, self.host, self.component, self.target)
 
 
-class UpgradeKubeProxy(Swap, frozen=True, kw_only=True, tag="upgrade-kube-proxy"):
+class UpgradeKubeProxy(ComponentAction, frozen=True, kw_only=True, tag="upgrade-kube-proxy"):
     """Upgrade kube-proxy on one host."""
 
     SECONDS = 1.5

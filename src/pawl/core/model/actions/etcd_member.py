@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from pawl.core.model.actions.action import Swap, all_of
+from pawl.core.model.actions.action import ComponentAction, all_of
 from pawl.core.model.actions.etcd_cluster import storage_version_of
 from pawl.core.model.facts import edits, etcd_flags, stacked
 from pawl.core.model.facts.cluster import ClusterState, Unread
@@ -12,7 +12,7 @@ from pawl.core.model.names import Name, OptionalVersion, VersionText
 from pawl.core.model.version import Minor
 
 
-class SwapMember(Swap, frozen=True, kw_only=True):
+class EtcdMemberAction(ComponentAction, frozen=True, kw_only=True):
     """The base class of actions that change the version of an etcd member."""
 
     ON_CONTROL_PLANE = True
@@ -50,7 +50,7 @@ class SwapMember(Swap, frozen=True, kw_only=True):
         return edits.started(state, self.host, "etcd", self.target)
 
 
-class UpgradeEtcdMember(SwapMember, frozen=True, kw_only=True, tag="upgrade-etcd-member"):
+class UpgradeEtcdMember(EtcdMemberAction, frozen=True, kw_only=True, tag="upgrade-etcd-member"):
     """Stop an etcd member, replace its binary, start it on the same data, and wait until it catches
     up with the leader."""
 
@@ -77,7 +77,7 @@ class UpgradeEtcdMember(SwapMember, frozen=True, kw_only=True, tag="upgrade-etcd
         return edits.installed(super().after(state), self.host, "etcd", flags=next_flags)
 
 
-class ReplaceEtcdMachine(SwapMember, frozen=True, kw_only=True, tag="replace-etcd-machine"):
+class ReplaceEtcdMachine(EtcdMemberAction, frozen=True, kw_only=True, tag="replace-etcd-machine"):
     """Recreate an etcd member's machine from the new image, keeping its data disk and address."""
 
     SECONDS = 20.0

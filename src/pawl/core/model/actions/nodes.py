@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from pawl.core.model.actions.action import (
     Action,
     AddMachine,
-    Swap,
+    ComponentAction,
     all_of,
     host_components,
     is_unread,
@@ -134,7 +134,7 @@ class RetireNode(Action, frozen=True, kw_only=True, tag="retire-node"):
         return edits.remove_machine(state, self.machine)
 
 
-class UpgradeNode(Swap, frozen=True, kw_only=True, tag="upgrade-node"):
+class UpgradeNode(ComponentAction, frozen=True, kw_only=True, tag="upgrade-node"):
     """Upgrade a node in place: cordon, drain, upgrade the kubelet, wait for Ready, uncordon.
 
     Attributes:

@@ -65,7 +65,7 @@ class SurveyedHost(Fact, frozen=True, kw_only=True):
         addresses: All current IP addresses of the host.
         manifests: The kubelet's static pod directory.
         api_server_url: The API server URL that the kubelet uses.
-        mover: The unit or static pod manifest that may manage a virtual IP address on this host.
+        vip_service: The unit or static pod manifest that may manage a virtual IP on this host.
         balancer: The socket, section and server lines of HAProxy's configuration, if it runs here.
         rpm: Whether the kubelet was installed from an RPM package.
         unpackaged: Whether the kubelet binary belongs to no package.
@@ -75,7 +75,7 @@ class SurveyedHost(Fact, frozen=True, kw_only=True):
     addresses: tuple[str, ...] = ()
     manifests: str = ""
     api_server_url: str = ""
-    mover: str = ""
+    vip_service: str = ""
     components: tuple[SurveyedComponent, ...] = ()
     balancer: str = ""
     balancer_file: str = ""

@@ -34,7 +34,7 @@ from pawl.core.model.actions import (
     UpgradeNode,
     VerifyUpgrade,
 )
-from pawl.core.model.actions.etcd_member import SwapMember
+from pawl.core.model.actions.etcd_member import EtcdMemberAction
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding, Severity
@@ -130,7 +130,7 @@ def plan_before_restore(
         for step, rollback in changed
         if not (rollback.closed or rollback.best_effort) and step.phase != "etcd"
         for action in _split(step.action)
-        if not isinstance(action, SwapMember)
+        if not isinstance(action, EtcdMemberAction)
     ]
     return _plan(plan, Origin(run=view.run, to_step=kept), actions, state, config, restored)
 
@@ -244,7 +244,7 @@ def _target(plan: Plan, actions: list[AnyAction], state: ClusterState) -> Target
     """
     etcd = kubernetes = ""
     for action in actions:
-        if isinstance(action, SwapMember):
+        if isinstance(action, EtcdMemberAction):
             etcd = action.source
         elif isinstance(action, EnableEtcdDowngrade):
             etcd = max(plan.source.versions["etcd"], key=Version.parse)
@@ -322,9 +322,9 @@ def _control_plane(draft: Draft, actions: list[AnyAction], *, best_effort: bool)
 
 
 def _etcd(draft: Draft, actions: list[AnyAction]) -> None:
-    swaps = [a for a in actions if isinstance(a, SwapMember)]
-    downgraded = any(Version.parse(a.source) > Version.parse(a.target) for a in swaps)
+    member_actions = [a for a in actions if isinstance(a, EtcdMemberAction)]
+    downgraded = any(Version.parse(a.source) > Version.parse(a.target) for a in member_actions)
     if downgraded or any(isinstance(a, EnableEtcdDowngrade) for a in actions):
         plan_etcd.undo_downgrade(draft)
-    elif swaps:
+    elif member_actions:
         plan_etcd.plan_etcd(draft)

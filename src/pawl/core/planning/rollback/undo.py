@@ -33,9 +33,9 @@ from pawl.core.model.actions import (
     UpgradeControlPlaneNode,
     UpgradeNode,
 )
-from pawl.core.model.actions.action import Action, Swap
+from pawl.core.model.actions.action import Action, ComponentAction
 from pawl.core.model.actions.container_runtime import containerd_change
-from pawl.core.model.actions.etcd_member import SwapMember
+from pawl.core.model.actions.etcd_member import EtcdMemberAction
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.add_ons import name_of, release_of
@@ -101,9 +101,9 @@ def _kubernetes_rollback(action: Action, state: ClusterState) -> StepRollback | 
             return _blocked_if_serving(action.host, Minor.parse(action.target), state)
         case UpgradeControlPlaneNode():
             return _control_plane_node(action, state)
-        case Swap() if not _has_effect(action, state):
+        case ComponentAction() if not _has_effect(action, state):
             return None
-        case SwapMember():
+        case EtcdMemberAction():
             return _etcd(action, state)
         case UpgradeApiServer():
             return _api_server(action, state)
@@ -112,7 +112,7 @@ def _kubernetes_rollback(action: Action, state: ClusterState) -> StepRollback | 
         case UpgradeNode():
             how = f"Nodes are drained again and rolled back to kubelet {action.source}."
             return _available("old-binary", how)
-        case Swap():
+        case ComponentAction():
             how = f"{action.component} is rolled back to {action.source}, one node at a time."
             return _available("old-binary", how)
         case EnableEtcdDowngrade():
@@ -154,7 +154,7 @@ def rehearsed_rollback(step: Step, failed: Collection[str]) -> StepRollback | No
     return None
 
 
-def _has_effect(action: Swap, state: ClusterState) -> bool:
+def _has_effect(action: ComponentAction, state: ClusterState) -> bool:
     """Return whether an in-place upgrade has left any change to revert, even a partial one."""
     if action.source in ("", action.target):
         return False
@@ -168,7 +168,7 @@ def _has_effect(action: Swap, state: ClusterState) -> bool:
 # -- etcd ------------------------------------------------------------------------------------------
 
 
-def _etcd(action: SwapMember, state: ClusterState) -> StepRollback:
+def _etcd(action: EtcdMemberAction, state: ClusterState) -> StepRollback:
     source, target = Version.parse(action.source), Version.parse(action.target)
     if source > target:  # The step was a downgrade.
         if _is_downgrading(state):
@@ -266,7 +266,7 @@ def _control_plane_node(
         "Control plane nodes are drained again, and their kubelets and controllers are rolled back "
         f"to {action.source}"
     )
-    if etcd := next((c.source for c in action.changes if isinstance(c, SwapMember)), ""):
+    if etcd := next((c.source for c in action.changes if isinstance(c, EtcdMemberAction)), ""):
         how = f"{how}, and etcd to {etcd}"
     if blocked is None:
         return _available("old-binary", f"{how}.")

@@ -361,10 +361,10 @@ def manifests(facts: Facts) -> Iterator[Finding]:
     could not stop the pod, and an outdated control plane component would start instead.
     """
     balancer = facts.config.load_balancer
-    mover = balancer.vip_service if balancer else ""
+    vip_service = balancer.vip_service if balancer else ""
     for host in facts.state.hosts:
         for pod, files in sorted(host.manifests.items()):
-            if len(files) > 1 and (host.component(pod).pod or mover in files):
+            if len(files) > 1 and (host.component(pod).pod or vip_service in files):
                 yield finding(
                     "C020",
                     f"{pod} on {host.name}",

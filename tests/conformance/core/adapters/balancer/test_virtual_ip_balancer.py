@@ -54,8 +54,8 @@ def test_drain_saves_the_manifest_and_enable_restores_it(tmp_path: Path) -> None
                     assert not manifest.exists()
                     assert [m.admin for m in await balancer.members()] == ["drain"] * 2
                 record = Path(f"{epoch}.drained", "cp-1")
-                by, _, mover = record.read_text().splitlines()
-                record.write_text(f"{by}\nanother boot\n{mover}\n")
+                by, _, vip_service = record.read_text().splitlines()
+                record.write_text(f"{by}\nanother boot\n{vip_service}\n")
                 left = OutOfServiceRecord(what="drained", name="cp-1", epoch=5)
                 assert await guard.claim("cp-1", 6) == (left,), "a reboot does not restore it"
                 for _ in range(2):

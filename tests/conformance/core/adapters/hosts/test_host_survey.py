@@ -156,7 +156,7 @@ async def test_only_processes_that_systemd_started_are_components(
         ("etcd", "store.service", ("--name=a",)),
         ("kubelet", "kubelet.service", ("--v=2",)),
     }
-    assert seen.mover == ""
+    assert seen.vip_service == ""
 
 
 def node(

@@ -64,7 +64,7 @@ class ProbeInput(msgspec.Struct, frozen=True, kw_only=True):
     files: dict[str, bytes] = {}
 
 
-class CachedOracle:
+class BinaryFlagValidator:
     """Validates component flags by running locally cached release binaries. Implements the
     `FlagValidator` interface.
 
@@ -134,7 +134,9 @@ class CachedOracle:
 
     async def _validate(self, binary: Path, probe_input: ProbeInput) -> tuple[str, ...]:
         async with self._slots:
-            with tempfile.TemporaryDirectory(prefix="pawl-ask-", dir=self._directory) as directory:
+            with tempfile.TemporaryDirectory(
+                prefix="pawl-flags-", dir=self._directory
+            ) as directory:
                 staged = await asyncio.to_thread(stage_probe_input, probe_input, Path(directory))
                 errors = await _probe(binary, probe_input.component, staged.flags, None, directory)
                 if not errors and probe_input.component == "kube-scheduler" and probe_input.files:
