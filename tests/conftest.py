@@ -25,7 +25,7 @@ settings.load_profile("busy machine")
 
 
 @pytest.fixture(autouse=True)
-def nothing_given() -> None:
+def reset_cli_options() -> None:
     """Reset the command-line options that an earlier test parsed."""
     reset_options()
 

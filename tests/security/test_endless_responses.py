@@ -29,7 +29,7 @@ BODY = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n"
 
 
 @contextlib.asynccontextmanager
-async def talker(head: bytes, piece: bytes) -> AsyncIterator[tuple[int, list[int]]]:
+async def endless_server(head: bytes, piece: bytes) -> AsyncIterator[tuple[int, list[int]]]:
     """Serve endless responses, and yield the port and the bytes sent on each connection."""
     sent: list[int] = []
 
@@ -66,7 +66,7 @@ def test_service_probe_limits_the_response_size(head: bytes, piece: bytes, statu
         write = staticmethod(records.append)
 
     async def run() -> int:
-        async with talker(head, piece) as (port, sent):
+        async with endless_server(head, piece) as (port, sent):
             probe = ServiceProbe(name="shop", urls=(f"http://127.0.0.1:{port}/",))
             nodes: Any = NodeList(None)  # type: ignore[arg-type]
             sink: Any = Sink()
@@ -83,7 +83,7 @@ def test_service_probe_limits_the_response_size(head: bytes, piece: bytes, statu
 
 def test_etcd_probe_limits_the_response_size() -> None:
     async def run() -> None:
-        async with talker(BODY, CHUNK) as (port, _):
+        async with endless_server(BODY, CHUNK) as (port, _):
             connection = await Http1Connection.open("127.0.0.1", port, None)
             await connection.request(HttpRequest("GET", "/metrics"))
 
@@ -93,7 +93,7 @@ def test_etcd_probe_limits_the_response_size() -> None:
 
 def test_bounded_request_limits_the_response_size() -> None:
     async def run() -> None:
-        async with talker(BODY, CHUNK) as (port, _), httpx2.AsyncClient() as client:
+        async with endless_server(BODY, CHUNK) as (port, _), httpx2.AsyncClient() as client:
             await request_bounded(client, "GET", f"http://127.0.0.1:{port}/", 30.0, max_bytes=MB)
 
     with pytest.raises(Unreachable, match="is too large"):
@@ -102,7 +102,7 @@ def test_bounded_request_limits_the_response_size() -> None:
 
 def test_metrics_client_limits_the_response_size() -> None:
     async def run() -> None:
-        async with talker(BODY, CHUNK) as (port, _):
+        async with endless_server(BODY, CHUNK) as (port, _):
             config = MetricsConfig(url=f"http://127.0.0.1:{port}", timeout=600.0)
             async with contextlib.aclosing(Http("Prometheus", config.url, config)) as http:
                 await http.request("GET", "/api/v1/query")
@@ -163,12 +163,12 @@ def test_remote_audit_log_limits_the_line_length() -> None:
 
 
 def test_audit_log_marker_without_a_file_is_rejected() -> None:
-    class Liar(Host):
+    class DishonestHost(Host):
         async def read(self, size: int) -> bytes:
             self.sent += 1
             return b"#first\t2026-12-01T00:00:00Z\n" if self.sent == 1 else b""
 
-    host: Any = Liar()
+    host: Any = DishonestHost()
     [missed] = asyncio.run(read_remote_log(host, AuditLog(host="cp-1", path="/a"), (b"x",), 7.0))
     assert isinstance(missed, UnavailableSource)
     assert "was interrupted" in missed.why

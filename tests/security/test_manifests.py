@@ -35,7 +35,7 @@ def count_unreadable(manifests: str) -> int:
     return len(facts.unread)
 
 
-def everywhere(text: object) -> str:
+def manifests_containing(text: object) -> str:
     """Return a manifest of each important kind, with the text in every string field."""
     labels = {"app": text, str(text): "x"}
     container = {
@@ -75,14 +75,14 @@ def everywhere(text: object) -> str:
 
 @pytest.mark.parametrize("text", TEXTS.values(), ids=TEXTS)
 def test_planner_handles_hostile_text_in_every_field(text: str) -> None:
-    assert count_unreadable(everywhere(text)) > 0
+    assert count_unreadable(manifests_containing(text)) > 0
 
 
 @settings(max_examples=25)
 @given(value=texts() | st.integers() | st.floats() | st.booleans() | st.none() | st.just([[]]))
 def test_planner_handles_any_value_in_every_field(value: object) -> None:
     assume(not isinstance(value, int) or value < 100)  # the test builds that many pods
-    count_unreadable(everywhere(value))
+    count_unreadable(manifests_containing(value))
 
 
 CHECKER = ManifestChecker(default_release_data(), "1.37")

@@ -198,7 +198,7 @@ def test_secrets_and_encrypted_objects_are_removed_from_etcd(
     encrypted: str, expected: str, tmp_path: Path
 ) -> None:
     etcd = binaries("etcd", ETCD, tmp_path) / "etcd"
-    program = f"""
+    script = f"""
         inside = worker.enter_sandbox([{str(etcd)!r}])
         data = store.Store(processes.Processes(), "/custom")
         data.start(*inside.values())
@@ -216,4 +216,4 @@ def test_secrets_and_encrypted_objects_are_removed_from_etcd(
         except processes.Inconclusive as error:
             print(error)
     """  # noqa: E501
-    assert run_python(IMPORTS, program).startswith(expected)
+    assert run_python(IMPORTS, script).startswith(expected)

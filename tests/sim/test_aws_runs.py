@@ -281,13 +281,15 @@ async def test_outdated_node_that_joined_during_the_run_is_reported() -> None:
     group = cluster.aws.groups["web"]
     group.most = 4
 
-    class Fails(EffectRecorder):
+    class FailAfterAddMachine(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if effect.name == "add-machine" and group.desired == 3:
                 group.desired = 4
                 cluster.aws._launch("web")
 
-    result = await run_plan(cluster, plan_with_drain_forecast(cluster, NODES), hook=Fails())
+    result = await run_plan(
+        cluster, plan_with_drain_forecast(cluster, NODES), hook=FailAfterAddMachine()
+    )
     assert result.outcome == "done", result.why
     *_, verified = (e for e in cluster.journal.events("run-1") if isinstance(e, StepDone))
     (names,) = (name for name in group.lifecycles if name.startswith("i-"))

@@ -788,13 +788,15 @@ async def test_new_plan_skips_the_soak_if_the_journal_is_lost_with_the_last_memb
     """A soak is pointless because the last member is already down. The approval remains."""
     cluster = fast_cluster()
 
-    class Dies(EffectRecorder):
+    class FailAfterEtcdStop(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if (effect.name, effect.target) == ("stop", "etcd-1/etcd"):
                 raise Crash
 
     with pytest.raises(Crash):
-        await run_plan(cluster, build_plan(cluster, ETCD), hook=Dies(), holder="killed")
+        await run_plan(
+            cluster, build_plan(cluster, ETCD), hook=FailAfterEtcdStop(), holder="killed"
+        )
     cluster.journal = MemoryJournal()
     plan = build_plan(cluster, ETCD)
     assert not [s.id for s in plan.steps if s.id.endswith("/soak")]

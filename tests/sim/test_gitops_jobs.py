@@ -34,12 +34,12 @@ from support.sim.harness import Crash, virtual
 class FakeTerraform:
     """A fake Terraform with pending changes to resources other than machines. Crashes at `at`."""
 
-    def __init__(self, case: str = "something new beside it", at: str = "") -> None:
-        self.at, self.did = at, list[str]()
+    def __init__(self, case: str = "an unrelated new resource", at: str = "") -> None:
+        self.at, self.calls = at, list[str]()
         self.directory = Path()
         self.outside: tuple[Path, ...] = ()
         plan = json.loads(simulated_terraform_plan(case))
-        if case == "something new beside it":  # omit this case's machine replacement
+        if case == "an unrelated new resource":  # omit this case's machine replacement
             plan["resource_changes"] = [
                 r for r in plan["resource_changes"] if r["change"]["actions"] == ["create"]
             ]
@@ -48,26 +48,26 @@ class FakeTerraform:
             ]
         self._plan = parse_plan(json.dumps(plan))
 
-    def _do(self, verb: str) -> None:
-        self.did.append(verb)
+    def _record_call(self, verb: str) -> None:
+        self.calls.append(verb)
         if verb == self.at:
             raise Crash
 
     async def prepare(self) -> None:
-        self._do("prepare")
+        self._record_call("prepare")
 
     def modules(self) -> tuple[Path, ...]:
         return self.outside
 
     async def plan(self) -> TerraformPlan:
-        self._do("plan")
+        self._record_call("plan")
         return self._plan
 
     def discard(self) -> None:
-        self.did.append("discard")
+        self.calls.append("discard")
 
     async def apply(self) -> None:
-        self._do("apply")
+        self._record_call("apply")
 
 
 class Jobs:
@@ -80,7 +80,7 @@ class Jobs:
     def session(self) -> SimSession:
         return self.repo.session("dev", self.cluster)
 
-    async def land(self, terraform: FakeTerraform | None = None, *, again: bool = False) -> str:
+    async def run_job(self, terraform: FakeTerraform | None = None, *, again: bool = False) -> str:
         """Run a job and return its outcome, or "" if there was nothing to apply."""
         git, folder = Git(self.repo.at), self.repo.at / "dev"
         if terraform is not None:
@@ -98,7 +98,7 @@ class Jobs:
             yield
         self.cluster.lock.release()
 
-    def dies(self, when: str, verb: str, target: str) -> None:
+    def crash_at(self, when: str, verb: str, target: str) -> None:
         def die(_: World) -> None:
             raise Crash
 
@@ -116,13 +116,13 @@ async def test_killed_job_can_be_restarted_without_repeating_a_step(
     jobs = Jobs(tmp_path)
     for verb in ("prepare", "plan", "apply"):
         with jobs.killed():
-            await jobs.land(FakeTerraform(at=verb))
+            await jobs.run_job(FakeTerraform(at=verb))
     for member in ("etcd-2", "etcd-3"):
         for when in ("before", "after"):
-            jobs.dies(when, "replace", member)
+            jobs.crash_at(when, "replace", member)
             with jobs.killed():
-                await jobs.land(FakeTerraform())
-    assert await jobs.land(FakeTerraform()) == "done"
+                await jobs.run_job(FakeTerraform())
+    assert await jobs.run_job(FakeTerraform()) == "done"
     assert jobs.versions == {"3.6.14"}
     (run,) = jobs.cluster.journal.runs()
     done = Counter(e.step for e in jobs.cluster.journal.events(run) if isinstance(e, StepDone))
@@ -136,18 +136,18 @@ async def test_unrelated_terraform_change_does_not_block_a_resumed_run(
 ) -> None:
     """If left unapplied, the change would appear in each machine's plan and be rejected."""
     jobs = Jobs(tmp_path)
-    jobs.dies("after", "replace", "etcd-2")
+    jobs.crash_at("after", "replace", "etcd-2")
     with jobs.killed():
-        await jobs.land()
+        await jobs.run_job()
     machine_changes, other_changes = FakeTerraform("two members"), FakeTerraform()
-    jobs.dies("after", "replace", "etcd-3")
+    jobs.crash_at("after", "replace", "etcd-3")
     with jobs.killed():
-        await jobs.land(machine_changes)
-    assert machine_changes.did == ["prepare", "plan", "discard"], (
+        await jobs.run_job(machine_changes)
+    assert machine_changes.calls == ["prepare", "plan", "discard"], (
         "only the run may replace machines"
     )
-    assert await jobs.land(other_changes) == "done"
-    assert other_changes.did == ["prepare", "plan", "apply"]
+    assert await jobs.run_job(other_changes) == "done"
+    assert other_changes.calls == ["prepare", "plan", "apply"]
 
 
 @virtual
@@ -157,8 +157,8 @@ async def test_second_job_does_not_run_terraform_while_the_first_holds_the_lock(
     jobs, terraform = Jobs(tmp_path), FakeTerraform()
     jobs.cluster.lock.acquire()
     with pytest.raises(Locked):
-        await jobs.land(terraform)
-    assert terraform.did == ["prepare"]
+        await jobs.run_job(terraform)
+    assert terraform.calls == ["prepare"]
 
 
 @virtual
@@ -166,26 +166,26 @@ async def test_revert_during_an_unfinished_run_refers_to_rollback(
     tmp_path: Path,
 ) -> None:
     jobs = Jobs(tmp_path)
-    jobs.dies("after", "replace", "etcd-2")
+    jobs.crash_at("after", "replace", "etcd-2")
     with jobs.killed():
-        await jobs.land()
+        await jobs.run_job()
     (run,) = jobs.cluster.journal.runs()
     jobs.repo.commit("Revert", dev=OLD)
     session = jobs.session()
     assert f"pawl rollback {run}" in render_comment(await propose(session, "dev"))
     with pytest.raises(Refused, match=f"is unfinished.*pawl rollback {run}"):
-        await jobs.land()
+        await jobs.run_job()
     found = await find_rollback(session, run)
     assert found.selected.plan
     assert (await run_rollback(session, run, found.selected.plan, by="ana")).done
-    assert await jobs.land() == ""
+    assert await jobs.run_job() == ""
     assert jobs.versions == {"3.5.33"}
 
 
 async def crash_and_abort(jobs: Jobs) -> None:
-    jobs.dies("after", "replace", "etcd-2")
+    jobs.crash_at("after", "replace", "etcd-2")
     with jobs.killed():
-        await jobs.land()
+        await jobs.run_job()
     assert (await abort(jobs.session(), why="Wrong week", by="ana")).aborted
 
 
@@ -197,9 +197,9 @@ async def test_aborted_run_is_not_restarted_by_a_merge_for_another_environment(
     await crash_and_abort(jobs)
     jobs.repo.commit("prod: etcd 3.6.14", prod=NEW)  # starts the jobs of all environments
     with pytest.raises(Refused, match=r"ana aborted run .*: Wrong week\. \(merge"):
-        await jobs.land()
-    assert await jobs.land(again=True) == "done"
-    assert await jobs.land() == ""
+        await jobs.run_job()
+    assert await jobs.run_job(again=True) == "done"
+    assert await jobs.run_job() == ""
 
 
 @virtual
@@ -212,7 +212,7 @@ async def test_aborted_run_is_not_restarted_by_a_merge_without_a_version_change(
     (jobs.repo.at / "dev" / ".terraform.lock.hcl").write_text("# newer\n")
     jobs.repo.commit("dev: providers")
     with pytest.raises(Refused, match=r"ana aborted run .*: Wrong week\. \(merge"):
-        await jobs.land()
+        await jobs.run_job()
 
 
 @virtual
@@ -230,7 +230,7 @@ async def test_aborted_run_is_not_restarted_after_an_unrelated_manual_run(tmp_pa
     )
     assert (await run(session, upgrade_plan)).done
     with pytest.raises(Refused, match="ana aborted run"):
-        await jobs.land()
+        await jobs.run_job()
 
 
 @virtual
@@ -268,26 +268,26 @@ async def test_new_merge_restarts_an_aborted_upgrade(tmp_path: Path) -> None:
     jobs = Jobs(tmp_path)
     await crash_and_abort(jobs)
     jobs.repo.commit("Revert", dev=OLD)
-    await jobs.land()
+    await jobs.run_job()
     jobs.repo.commit("dev: etcd 3.6.14", dev=NEW)
-    assert await jobs.land() == "done"
+    assert await jobs.run_job() == "done"
     assert jobs.versions == {"3.6.14"}
 
 
 @virtual
 async def test_interrupted_rollback_is_completed_by_the_next_job(tmp_path: Path) -> None:
     jobs = Jobs(tmp_path)
-    jobs.dies("after", "replace", "etcd-2")
+    jobs.crash_at("after", "replace", "etcd-2")
     with jobs.killed():
-        await jobs.land()
+        await jobs.run_job()
     session = jobs.session()
     found = await find_rollback(session)
     assert found.selected.plan
-    jobs.dies("before", "replace", "etcd-2")
+    jobs.crash_at("before", "replace", "etcd-2")
     with jobs.killed():
         await run_rollback(session, found.run, found.selected.plan, by="ana")
     with pytest.raises(Refused, match="rolled back this upgrade"):
-        await jobs.land()
+        await jobs.run_job()
     assert jobs.versions == {"3.5.33"}
 
 
@@ -306,7 +306,7 @@ async def test_comment_for_a_large_cluster_fits_the_size_limit(tmp_path: Path) -
 @virtual
 async def test_approver_is_the_actor_of_the_job_and_not_the_commit_author(tmp_path: Path) -> None:
     jobs = Jobs(tmp_path)
-    assert await jobs.land() == "done"
+    assert await jobs.run_job() == "done"
     (merge,) = Git(jobs.repo.at).changes(jobs.repo.at / "dev")[:1]
     approved = [
         e

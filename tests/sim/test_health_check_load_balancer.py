@@ -146,7 +146,8 @@ def test_plan_shows_the_user_impact_of_a_restart_with_the_etcd_member(
         impacts = [s.disruption for s in plan.steps if "/upgrade/" in s.id]
         assert len(impacts) == 3
         assert all(
-            f"the API server on the same host restarts: {expected}" in swap for swap in impacts
+            f"the API server on the same host restarts: {expected}" in upgrade
+            for upgrade in impacts
         )
 
     scenario()
@@ -168,11 +169,11 @@ async def test_plan_shows_downtime_for_a_single_api_server_despite_a_load_balanc
 @virtual
 async def test_predicted_duration_includes_the_shutdown_delay() -> None:
     plan = build_plan(health_checked_cluster(40.0), CONTROL_PLANE)
-    swap, finish = (
+    upgrade, finish = (
         next(s.seconds for s in plan.steps if f"/{part}/cp-1" in s.id)
         for part in ("upgrade", "finalize")
     )
-    assert finish - swap == 35.0, "the first stop has no delay; the base time includes 5 s"
+    assert finish - upgrade == 35.0, "the first stop has no delay; the base time includes 5 s"
 
 
 @virtual

@@ -94,7 +94,7 @@ class MonitoredUpgrade:
         return self.cluster.journal.events(RUN)
 
     @property
-    def swapped(self) -> int:
+    def upgraded_node_count(self) -> int:
         return sum(n.kubelet == "1.37.0" for n in self.cluster.world.nodes.values())
 
     @property
@@ -133,7 +133,7 @@ def test_last_nodes_are_evaluated_before_the_run_completes(strategy: str) -> Non
         result = await upgrade.run()
         assert result.outcome == "done", result.why
         assert upgrade.pauses == []
-        assert upgrade.swapped == 4
+        assert upgrade.upgraded_node_count == 4
         soaked = next(
             e for e in upgrade.events if isinstance(e, StepDone) and e.step == soaks(upgrade)[1]
         )
@@ -153,7 +153,7 @@ def test_latency_regression_on_only_the_last_node_is_detected(strategy: str) -> 
         upgrade.metrics.latency_on_new, upgrade.metrics.worse = 1.6, "worker-4"
         result = await upgrade.run()
         assert result.outcome == "paused", result.why
-        assert upgrade.swapped == 4
+        assert upgrade.upgraded_node_count == 4
         assert "http latency of shop/DaemonSet/web is 1" in result.why
         assert "worker-4" in result.why
 
@@ -195,7 +195,7 @@ async def test_latency_regression_on_the_canary_pauses_the_run_and_offers_a_roll
     upgrade.metrics.latency_on_new = 1.6
     result = await upgrade.run()
     assert result.outcome == "paused"
-    assert upgrade.swapped == 1, "only the canary should be upgraded"
+    assert upgrade.upgraded_node_count == 1, "only the canary should be upgraded"
     assert "http latency of shop/DaemonSet/web is 1" in result.why
     assert "on old nodes (+" in result.why
     assert (
@@ -222,7 +222,7 @@ async def test_soak_waits_for_a_slow_evaluation() -> None:
     evaluations = [e.at for e in upgrade.events if isinstance(e, HealthChecksEvaluated)]
     assert max(later - earlier for earlier, later in pairwise(evaluations)) > POLICY.soak.node
     assert result.outcome == "paused", result.why
-    assert upgrade.swapped == 1, "only the canary should be upgraded"
+    assert upgrade.upgraded_node_count == 1, "only the canary should be upgraded"
 
 
 @virtual
@@ -270,7 +270,7 @@ async def test_monitoring_outage_pauses_the_run_without_reporting_a_regression()
     reason = next(e.why for e in upgrade.events if isinstance(e, HealthChecksEvaluated))
     assert "Meanwhile, etcd and control plane steps continue" in reason
     assert "The run pauses after 20 min without metrics." in reason
-    assert upgrade.swapped <= 1
+    assert upgrade.upgraded_node_count <= 1
     resume(upgrade.cluster)
     assert (await upgrade.run("resumed")).outcome == "done"
 
@@ -299,7 +299,7 @@ async def test_missing_data_blocks_the_soak_until_an_operator_resumes() -> None:
     upgrade.metrics.empty = True
     result = await upgrade.run()
     assert result.outcome == "paused"
-    assert upgrade.swapped == 1
+    assert upgrade.upgraded_node_count == 1
     assert "missing data never counts as a pass" in result.why
     assert "pawl resume" in result.why
     resume(upgrade.cluster)
@@ -354,7 +354,7 @@ async def test_only_nodes_are_rolled_back_after_a_failed_check() -> None:
         e for e in upgrade.cluster.journal.events("run-back") if isinstance(e, HealthChecksStarted)
     ]
     assert [e.blocking for e in started_checks] == [False], "checks must not block a rollback"
-    assert upgrade.swapped == 0
+    assert upgrade.upgraded_node_count == 0
     no_options = RollbackOptions(
         plan=found.plan, view=found.view, state=found.state, paths=(), snapshots={}
     )

@@ -35,7 +35,9 @@ def test_old_cluster_is_upgraded(source: str, target: str, kubeadm_runs: list[st
         cluster = old_cluster(source)
         plan = build_plan(cluster, Target(kubernetes=target), releases=RELEASES)
         node_upgrades = [s.action for s in plan.steps if isinstance(s.action, UpgradeNode)]
-        assert [swap.target for swap in node_upgrades if swap.kubeadm == "apply"] == kubeadm_runs
+        assert [
+            upgrade.target for upgrade in node_upgrades if upgrade.kubeadm == "apply"
+        ] == kubeadm_runs
         result = await run_plan(cluster, plan)
         assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         assert versions(cluster)["kubelet"] == versions(cluster)["kube-apiserver"] == {target}

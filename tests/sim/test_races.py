@@ -228,16 +228,16 @@ async def test_bug_in_one_step_does_not_interrupt_another() -> None:
     session = session_with_late_drain(cluster)
     pods_on = session.kube.pods_on
 
-    async def mistaken(node: str) -> tuple[Pod, ...]:
+    async def failing_pods_on(node: str) -> tuple[Pod, ...]:
         if node == "worker-4" and not cluster.world.runs("worker-3", "kubelet"):
             raise KeyError("items")
         return await pods_on(node)
 
-    session.kube.pods_on = mistaken  # type: ignore[method-assign]
+    session.kube.pods_on = failing_pods_on  # type: ignore[method-assign]
     result = await run_plan(cluster, plan, session=session)
     assert result.outcome == "failed"
     assert "upgrade/worker-4: this is a bug in pawl: KeyError('items')" in result.why
     done = [e.step for e in cluster.journal.entries if isinstance(e, StepDone)]
     assert "nodes/1.37.0/upgrade/worker-3" in done, "the kubelet of worker-3 was left stopped"
     evidence = [e.data for e in cluster.journal.entries if isinstance(e, Evidence)]
-    assert any("in mistaken" in t for t in evidence)
+    assert any("in failing_pods_on" in t for t in evidence)

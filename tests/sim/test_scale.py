@@ -79,7 +79,7 @@ async def test_a_decision_evaluates_only_the_steps_of_changed_workers() -> None:
     assert many - few <= 2 * 50  # Only a check of each node's readiness remains.
 
 
-def disturbed(state: ClusterState, plan: Plan, rng: random.Random) -> ClusterState:
+def with_external_change(state: ClusterState, plan: Plan, rng: random.Random) -> ClusterState:
     """Return the cluster state after a random change outside pawl."""
     node, version = rng.choice(state.nodes), rng.choice(("1.35.0", "1.36.0", "1.37.0"))
     server = rng.choice(state.api_servers).host
@@ -122,7 +122,7 @@ async def test_a_shared_completion_gives_the_same_decisions_as_a_new_one(
         for event in events:
             view = replay.apply(view, event)
             state = step.action.after(state) if isinstance(event, StepDone) else state
-            for seen in (state, disturbed(state, plan, rng), state):
+            for seen in (state, with_external_change(state, plan, rng), state):
                 fresh = Completion(plan)
                 expected = decide(plan, view, seen, now, POLICY, fresh)
                 assert decide(plan, view, seen, now, POLICY, shared) == expected

@@ -300,12 +300,12 @@ async def seconds_to_interrupt(
         pressed.append(world.now)
         stop.request("SIGINT was received.")
 
-    def begins() -> None:
+    def inject_fault() -> None:
         fault(world)
         world.later(20.0, press)
 
     result = await run_plan(
-        cluster, build_plan(cluster), stop=stop, listener=OnStepStart(step, begins)
+        cluster, build_plan(cluster), stop=stop, listener=OnStepStart(step, inject_fault)
     )
     assert result.outcome == "interrupted", result.why
     return world.now - pressed[0]

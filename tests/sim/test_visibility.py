@@ -71,7 +71,7 @@ def session_in(cluster: SimCluster, state: Path) -> SimSession:
     return LoggingSession(cluster.world, config, cluster.journal, cluster.lock, "pawl")
 
 
-async def shown(
+async def run_with_output(
     cluster: SimCluster, session: SimSession, target: Target, output: str = "lines"
 ) -> tuple[RunResult, Output, Output]:
     out, err = Output(), Output()
@@ -85,7 +85,7 @@ async def shown(
 async def test_run_is_never_silent_for_more_than_15_seconds(output: str) -> None:
     cluster = SimCluster(policy=POLICY, workers=1)
     cluster.world.never_ready.add(("etcd", "3.6.14"))
-    _, out, err = await shown(cluster, cluster.session(), ETCD, output)
+    _, out, err = await run_with_output(cluster, cluster.session(), ETCD, output)
     times = sorted([*out.times, *err.times, anyio.current_time()])
     assert times[-1] - times[0] > 60
     assert max(later - earlier for earlier, later in pairwise(times)) <= 15
@@ -109,7 +109,7 @@ async def test_crash_loop_is_reported_early_with_its_log(
     cluster.world.crashing |= {(component, version) for version in versions}
     session = cluster.session()
     session.runtime = SlowPods(session.process, session.hosts, packages=True)
-    result, out, _ = await shown(cluster, session, Target(kubernetes="1.37.0"))
+    result, out, _ = await run_with_output(cluster, session, Target(kubernetes="1.37.0"))
     excerpt = f'  | "command failed" err="simulated crash of {component} 1.37.0"'
     events = cluster.journal.events(result.run)
     (failed,) = (e for e in events if isinstance(e, StepFailedEvent))
@@ -155,7 +155,7 @@ async def test_failed_run_prints_its_debug_log_and_abort_appends_to_it(tmp_path:
     cluster = SimCluster(policy=POLICY, workers=1)
     cluster.world.crashing.add(("etcd", "3.6.14"))
     session = session_in(cluster, tmp_path)
-    result, _, err = await shown(cluster, session, ETCD)
+    result, _, err = await run_with_output(cluster, session, ETCD)
     path = tmp_path / "logs" / f"{result.run}.log"
     assert err.getvalue().endswith(f"debug log: {path}\n")
     await abort(session, by="ana")
@@ -166,7 +166,7 @@ async def test_failed_run_prints_its_debug_log_and_abort_appends_to_it(tmp_path:
 async def test_run_continues_when_its_debug_log_cannot_be_written(tmp_path: Path) -> None:
     cluster = SimCluster(policy=POLICY, workers=1)
     (tmp_path / "logs").touch()
-    result, _, err = await shown(cluster, session_in(cluster, tmp_path), ETCD)
+    result, _, err = await run_with_output(cluster, session_in(cluster, tmp_path), ETCD)
     assert result.done
     assert "cannot write the debug log" in err.getvalue()
 

@@ -13,7 +13,7 @@ from support.terraform_module import TerraformEnvironment
 from support.terraform_plans import CASES, mismatched_cases
 
 TOFU = ("tofu",)
-UNSUPPORTED_CASES = ("the machine alone, by -target", "an action on another machine")
+UNSUPPORTED_CASES = ("a plan limited by -target", "an action on another machine")
 """OpenTofu plans do not flag `-target`, which pawl never uses, and OpenTofu has no actions."""
 ENCRYPTION = """
 key_provider "pbkdf2" "key" {

@@ -43,7 +43,7 @@ def resource(address: str, *lines: str) -> str:
     return block('resource "{}" "{}"'.format(*address.split(".")), *lines)
 
 
-def late(expression: str) -> str:
+def defer(expression: str) -> str:
     """Return an expression with the same value that is unknown until the apply."""
     return f'(timestamp() == "" ? null : {expression})'
 
@@ -140,9 +140,9 @@ HARMFUL: dict[str, tuple[str, Edits]] = {
                           ((CAPACITY, f"{CAPACITY}\nmax_instance_lifetime = 86400"),)),
     "group loses subnets": ("(vpc_zone_identifier)", (('["a", "b", "c"]', '["a"]'),)),
     "group shrinks": ("(desired_capacity)", ((CAPACITY, "desired_capacity = 1"),)),
-    "unknown capacity": ("(desired_capacity)", ((CAPACITY, f"desired_capacity = {late('4')}"),)),
+    "unknown capacity": ("(desired_capacity)", ((CAPACITY, f"desired_capacity = {defer('4')}"),)),
     "disks shrink": ("(size)", ((SIZE, "size = 10"),)),
-    "unknown tags": ("(tags)", ((SIZE, f"{SIZE}\ntags = {late('{ a = 1 }')}"),)),
+    "unknown tags": ("(tags)", ((SIZE, f"{SIZE}\ntags = {defer('{ a = 1 }')}"),)),
     "cloud controller tag": ("(tags)", tag('"kubernetes.io/cluster/shop" = "owned"')),
     "tag that selects a command": ("(tags)", tag('patch = "now"')),
     "tag with another instance type": ("instance_type", (*tag("cost = 1"), ("m6i.", "m7i."))),
@@ -150,7 +150,7 @@ HARMFUL: dict[str, tuple[str, Edits]] = {
         "aws_eip_association.x", 'allocation_id = aws_eip.member["etcd-2"].id',
         f"instance_id = {MEMBER}.id"))),
     "new public address for a member": ("aws_eip.x", add(resource(
-        "aws_eip.x", f"instance = {late(ETCD_2)}"))),
+        "aws_eip.x", f"instance = {defer(ETCD_2)}"))),
     "disk of another member attached": ("aws_volume_attachment.x", add(resource(
         "aws_volume_attachment.x", 'device_name = "/dev/sdg"',
         'volume_id = aws_ebs_volume.data["etcd-2"].id', f"instance_id = {MEMBER}.id"))),
@@ -161,9 +161,9 @@ HARMFUL: dict[str, tuple[str, Edits]] = {
         "aws_route53_record.api", 'name = "api"', 'records = ["x"]', "allow_overwrite = true"))),
     "new machine takes an interface": ("aws_instance.x", add(resource(
         "aws_instance.x", *MACHINE, PRIMARY.replace(
-            INTERFACE, late('aws_network_interface.address["etcd-2"].id'))))),
+            INTERFACE, defer('aws_network_interface.address["etcd-2"].id'))))),
     "new machine takes an interface through a local value": ("aws_instance.x", add(
-        block("locals", "taken = " + late('aws_network_interface.address["etcd-2"].id')),
+        block("locals", "taken = " + defer('aws_network_interface.address["etcd-2"].id')),
         resource("aws_instance.x", *MACHINE, PRIMARY.replace(INTERFACE, "local.taken")))),
     "new interface takes an address": ("aws_network_interface.x", add(resource(
         "aws_network_interface.x", 'subnet_id = "a"', 'private_ip = "10.0.1.10"'))),
@@ -174,8 +174,8 @@ HARMFUL: dict[str, tuple[str, Edits]] = {
     "provisioner in a module": ("module.run.terraform_data.x would run provisioners", add(
         block('module "run"', 'for_each = toset(["a.b"])', 'source = "./run"'))),
     "data source with side effects": ("data.aws_lambda_invocation.x", add(block(
-        'data "aws_lambda_invocation" "x"', f"input = {late(ETCD_2)}"))),
-    "action with an unknown target": ("would be invoked", (*stop(late(ETCD_2)), *add(resource(
+        'data "aws_lambda_invocation" "x"', f"input = {defer(ETCD_2)}"))),
+    "action with an unknown target": ("would be invoked", (*stop(defer(ETCD_2)), *add(resource(
         "aws_s3_bucket.new", 'bucket = "new"', block("lifecycle", TRIGGER))))),
     "import with an update": ("aws_s3_bucket.new would be replaced", add(
         BUCKET, block("import", "to = aws_s3_bucket.new", 'id = "old"'))),
@@ -202,7 +202,7 @@ HARMLESS: dict[str, Edits] = {
     ),
     "import": add(BUCKET, block("import", "to = aws_s3_bucket.new", 'id = "new"')),
     "deferred data source": add(
-        block('data "aws_iam_policy_document" "x"', f"policy_id = {late(ETCD_2)}")
+        block('data "aws_iam_policy_document" "x"', f"policy_id = {defer(ETCD_2)}")
     ),
 }
 
@@ -210,17 +210,17 @@ HARMFUL_REPLACEMENTS: dict[str, tuple[str, Edits]] = {
     "another interface": ("without its address",
                           (*IGNORE_ALL, (INTERFACE, "aws_network_interface.spare.id"))),
     "no interface": ("without its address", (*IGNORE_ALL, (PRIMARY, ""))),
-    "unknown interface": ("without its address", (*IGNORE_ALL, (INTERFACE, late(INTERFACE)))),
+    "unknown interface": ("without its address", (*IGNORE_ALL, (INTERFACE, defer(INTERFACE)))),
     "interface of another member": ("which belongs to etcd-2", (
         *IGNORE_ALL, (INTERFACE, 'aws_network_interface.address["etcd-2"].id'))),
     "unknown subnet": ("unknown or different subnet_id",
                        (*IGNORE_ALL, (PRIMARY, f"{PRIMARY}\nsubnet_id = timestamp()"))),
-    "action with an unknown target": ("would be invoked", (*TRIGGERED, *stop(late(ETCD_2)))),
+    "action with an unknown target": ("would be invoked", (*TRIGGERED, *stop(defer(ETCD_2)))),
     "action with a sensitive target": ("would be invoked",
                                        (*TRIGGERED, *stop(f"sensitive({ETCD_2})"))),
     "provisioner": ("would run provisioners", ((PRIMARY, f"{PRIMARY}\n{PROVISIONER}"),)),
     "disk goes to another member": ("unknown instance_id", attach_to(
-        f'each.key == "etcd-1" ? {late(ETCD_2)} : aws_instance.member[each.key].id')),
+        f'each.key == "etcd-1" ? {defer(ETCD_2)} : aws_instance.member[each.key].id')),
     "disk goes to an unknown key": ("unknown instance_id", attach_to(
         'aws_instance.member[each.key == "etcd-1" ? timestamp() : each.key].id')),
     "second attachment with an unknown key": ("aws_volume_attachment.x", add(resource(

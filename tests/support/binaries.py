@@ -29,12 +29,12 @@ def binaries(component: str, version: str, into: Path) -> Path:
             except OSError:
                 shutil.copy2(file.path, target)
 
-    async def held() -> bool:
+    async def is_cached() -> bool:
         versions = await artifact_store(LAB_ARTIFACTS).resolver.local_versions(component)
         return version in [str(v) for v in versions]
 
     try:
-        if not asyncio.run(held()):
+        if not asyncio.run(is_cached()):
             pytest.skip(f"{component} {version} is not cached; see `tools/artifacts`")
         asyncio.run(fetch())
     except PawlError as error:

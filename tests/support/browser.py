@@ -93,7 +93,7 @@ class Browser:
             assert time.monotonic() < end, f"{words!r} is not shown:\n{content}"
             time.sleep(0.1)
 
-    def looks(self, *, dark: bool = False, width: int = 1100, height: int = 760) -> None:
+    def set_appearance(self, *, dark: bool = False, width: int = 1100, height: int = 760) -> None:
         """Set the color scheme and the viewport size."""
         features = [{"name": "prefers-color-scheme", "value": "dark" if dark else "light"}]
         self._devtools("Emulation.setEmulatedMedia", {"features": features})
@@ -108,10 +108,10 @@ class Browser:
     def _devtools(self, command: str, parameters: dict[str, Any]) -> None:
         self._request("POST", "/goog/cdp/execute", {"cmd": command, "params": parameters})
 
-    def picture(self, file: Path) -> None:
+    def save_screenshot(self, file: Path) -> None:
         file.write_bytes(base64.b64decode(self._request("GET", "/screenshot")))
 
-    def complaints(self) -> list[str]:
+    def console_errors(self) -> list[str]:
         """Return the console errors, such as script errors and Content Security Policy
         violations."""
         found = self._request("POST", "/se/log", {"type": "browser"})

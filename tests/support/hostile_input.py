@@ -69,10 +69,10 @@ def cpu_time_limit(seconds: float = 2.0) -> Iterator[None]:
     catastrophic backtracking can take minutes.
     """
 
-    def late(*_: object) -> None:
+    def on_timeout(*_: object) -> None:
         pytest.fail(f"exceeded {seconds:g} s of CPU time")  # `except Exception` cannot catch this
 
-    before = signal.signal(signal.SIGPROF, late)
+    before = signal.signal(signal.SIGPROF, on_timeout)
     signal.setitimer(signal.ITIMER_PROF, seconds)
     try:
         yield

@@ -49,7 +49,7 @@ def smtp(crt: Path, key: Path, *, implicit: bool = False) -> Iterator[Mailbox]:
                 if implicit:
                     self._tls()
                 self._reply("220 test ESMTP")
-                self._talk()
+                self._handle_commands()
             except (ssl.SSLError, OSError):
                 return
 
@@ -62,7 +62,7 @@ def smtp(crt: Path, key: Path, *, implicit: bool = False) -> Iterator[Mailbox]:
             self.wfile.write(f"{line}\r\n".encode())
             self.wfile.flush()
 
-        def _talk(self) -> None:
+        def _handle_commands(self) -> None:
             sender, recipients = "", []
             while line := self.rfile.readline():
                 verb, _, rest = line.decode().strip().partition(" ")
@@ -92,8 +92,12 @@ def smtp(crt: Path, key: Path, *, implicit: bool = False) -> Iterator[Mailbox]:
                     case "DATA":
                         self._reply("354 go on")
                         data = b""
-                        while (got := self.rfile.readline()) not in (b".\r\n", b""):
-                            data += got.removeprefix(b".") if got.startswith(b"..") else got
+                        while (data_line := self.rfile.readline()) not in (b".\r\n", b""):
+                            data += (
+                                data_line.removeprefix(b".")
+                                if data_line.startswith(b"..")
+                                else data_line
+                            )
                         parsed = message_from_bytes(data, policy=policy.default)
                         assert isinstance(parsed, EmailMessage)
                         box.mails.append((sender, recipients, parsed))

@@ -31,16 +31,16 @@ class TerraformEnvironment:
         self.place, self._more = place, more
         self.module = place / "module"
         self.config = TerraformConfig(
-            directory=str(self.module), command=command, environment=("LAB_COMMAND", "PRETENDED")
+            directory=str(self.module), command=command, environment=("LAB_COMMAND", "FAKE_LAB_DIR")
         )
 
     @property
     def environment(self) -> Mapping[str, str]:
-        lab = FIXTURES / "pretended_lab.sh"
+        lab = FIXTURES / "fake_lab.sh"
         return {
             **os.environ,
             "LAB_COMMAND": str(lab),
-            "PRETENDED": str(self.place),
+            "FAKE_LAB_DIR": str(self.place),
             "TMPDIR": str(self.place),
             "TF_CLI_ARGS_plan": "-destroy",  # pawl must not pass this to Terraform
             **self._more,

@@ -91,16 +91,16 @@ ACTION = """action "aws_ec2_stop_instance" "other" {
 CASES = {
     # Plans that pawl accepts
     "one member": Case(),
-    "one member back to its old version": Case(image={"etcd": OLD, "epoch": "8"}),
+    "one member rolled back": Case(image={"etcd": OLD, "epoch": "8"}),
     "a member whose last apply failed": Case(before=("taint", MEMBER)),
-    "a member that is gone": Case(before=("state", "rm", MEMBER)),
-    "a member that is gone with what hung on it": Case(
+    "a missing member": Case(before=("state", "rm", MEMBER)),
+    "a missing member and attachment": Case(
         before=("state", "rm", MEMBER, 'aws_volume_attachment.data["etcd-1"]'),
     ),
     "disks renamed with a moved block": Case(edits=(DISKS, ('"data" {\n  for_each          =',
         '"disk" {\n  for_each          ='), ('output "pawl"', MOVED + 'output "pawl"'))),
     "a new output": Case(edits=(('output "pawl"', 'output "new" { value = 1 }\noutput "pawl"'),)),
-    "tags that somebody drifted and that are ignored": Case(
+    "ignored tag drift": Case(
         first=((IGNORED, "ignore_changes = [ami, user_data, tags]"),),
         drift={"aws_instance": {"ami": "ami-9"}},
     ),
@@ -108,11 +108,11 @@ CASES = {
     "an apply that was killed before the disk was attached": Case(
         killed="aws_volume_attachment", words=()
     ),
-    "a machine for which the cloud had no room": Case(failed="aws_instance"),
+    "insufficient instance capacity": Case(failed="aws_instance"),
     "a disk that could not be attached": Case(failed="aws_volume_attachment"),
-    "something new beside it": Case(edits=(('output "pawl"', ADDED + 'output "pawl"'),)),
+    "an unrelated new resource": Case(edits=(('output "pawl"', ADDED + 'output "pawl"'),)),
     # Plans that pawl rejects
-    "such an apply, and something else": Case(
+    "a killed apply with an unrelated change": Case(
         f"{MEMBER} would not be replaced",
         killed="aws_volume_attachment",
         words=(),
@@ -122,9 +122,9 @@ CASES = {
         f"{OTHER} would be replaced",
         words=(f"-replace={MEMBER}", f"-replace={OTHER}"),
     ),
-    "another member alone": Case(f"{MEMBER} would not be replaced", words=(f"-replace={OTHER}",)),
+    "only another member": Case(f"{MEMBER} would not be replaced", words=(f"-replace={OTHER}",)),
     "nothing": Case(f"{MEMBER} would not be replaced", words=()),
-    "ignore_changes taken out": Case(
+    "ignore_changes removed": Case(
         f"{OTHER} would be updated in place (tags). Apply that separately",
         edits=((IGNORED, "ignore_changes = [ami, user_data]"),),
         words=(f"-replace={MEMBER}", "-var=etcd=3.5.4"),
@@ -153,7 +153,7 @@ CASES = {
     "disks no longer attached": Case(
         "the new etcd-1 would start without its data disk", edits=((ATTACHED, ""),)
     ),
-    "a disk inside the machine": Case(
+    "an inline block device": Case(
         "pawl cannot verify that etcd-1 keeps its data",
         first=((ATTACHED, ""), ("    disk     = aws_ebs_volume.data[name].id\n", ""),
                ("  tags = { Name = each.key, ", '  ebs_block_device {\n    device_name = "/dev/sdf"'
@@ -182,7 +182,7 @@ CASES = {
                ("[ami, user_data,", "[ami, availability_zone, user_data,")),
         edits=(('availability_zone = "eu-central-1a"', 'availability_zone = "eu-central-1b"'),),
     ),
-    "an address that the machine brings": Case(
+    "an address unknown until apply": Case(
         "the address of the new etcd-1 is unknown until the apply",
         first=(("aws_network_interface.address[name].private_ip", "m.private_ip"),),
     ),
@@ -206,7 +206,7 @@ CASES = {
         'aws_volume_attachment.data["etcd-2"] would be created',
         before=("state", "rm", 'aws_volume_attachment.data["etcd-2"]'),
     ),
-    "a size that somebody drifted": Case(
+    "instance type drift": Case(
         f"{OTHER} would be updated in place (instance_type)",
         drift={"aws_instance": {"instance_type": "t3.small"}},
     ),
@@ -214,7 +214,7 @@ CASES = {
         f"{OTHER} would be updated in place (instance_type)",
         edits=(("m6i.large", "m7i.large"),),
     ),
-    "the new one made first": Case(
+    "create_before_destroy enabled": Case(
         "remove `create_before_destroy`",
         edits=((IGNORED, f"{IGNORED}\n    create_before_destroy = true"),
                ("lifecycle { ignore", "lifecycle {\n    ignore"), ('"]]\n    create_before_destroy'
@@ -224,7 +224,7 @@ CASES = {
         "aws_lb_target_group.etcd would be replaced",
         edits=(('name = "etcd"\n', 'name = "etcd2"\n'),),
     ),
-    "a balancer without the new one": Case(
+    "a balancer without the new member": Case(
         'aws_lb_target_group_attachment.etcd["etcd-1"] would be destroyed because its key',
         edits=(('"aws_lb_target_group_attachment" "etcd" {\n  for_each         = var.members',
                 '"aws_lb_target_group_attachment" "etcd" {\n  for_each = { for name, m in '
@@ -234,21 +234,21 @@ CASES = {
         "aws_secretsmanager_secret.ca would be replaced",
         edits=(('"etcd-ca"', '"etcd-ca2"'),),
     ),
-    "a secret taken out": Case(
+    "a secret destroyed": Case(
         "aws_secretsmanager_secret.ca would be destroyed",
         edits=(('resource "aws_secretsmanager_secret" "ca" {\n  name = "etcd-ca"\n}', ""),),
     ),
-    "a secret given up": Case(
+    "a secret removed from the state": Case(
         "aws_secretsmanager_secret.ca would be removed from the state",
         edits=(('resource "aws_secretsmanager_secret" "ca" {\n  name = "etcd-ca"\n}',
                 "removed {\n  from = aws_secretsmanager_secret.ca\n"
                 "  lifecycle { destroy = false }\n}"),),
     ),
-    "a name that follows the machine": Case(
+    "a DNS record that depends on the machine": Case(
         'aws_route53_record.member["etcd-1"] would be updated in place (records)',
         first=(('output "pawl"', DNS + 'output "pawl"'),),
     ),
-    "the machine alone, by -target": Case(
+    "a plan limited by -target": Case(
         "the Terraform plan is incomplete",
         words=(f"-replace={MEMBER}", f"-target={MEMBER}"),
     ),

@@ -44,7 +44,7 @@ MISSING = Wait(approvals.plan_blocker(PLAN, RunState(), PolicyConfig()))
 """The campaign's decision when only the approval is missing."""
 
 
-def situation(view: RunState, *, alive: bool = False, **more: object) -> ActionContext:
+def action_context(view: RunState, *, alive: bool = False, **more: object) -> ActionContext:
     status = status_of_plan(PLAN, view, NOW, PolicyConfig(), alive=alive or bool(view.outcome))
     given: dict[str, object] = {
         "forecast": Forecast(starts_at=NOW, ends_at=NOW + HOUR),
@@ -57,47 +57,51 @@ def situation(view: RunState, *, alive: bool = False, **more: object) -> ActionC
 @pytest.mark.parametrize(
     ("of", "orders", "expected"),
     [
-        (situation(RunState()), [], ""),
-        (situation(APPROVED), ["run"], "The run starts immediately, done by about 09:00 UTC."),
-        (situation(APPROVED, forecast=LATER), ["run", "run-now"], "starts Sat 08:00 UTC, done by"),
-        (situation(APPROVED, launched=True), [], ""),
+        (action_context(RunState()), [], ""),
+        (action_context(APPROVED), ["run"], "The run starts immediately, done by about 09:00 UTC."),
         (
-            situation(APPROVED, decision=Wait("dev comes before.")),
+            action_context(APPROVED, forecast=LATER),
+            ["run", "run-now"],
+            "starts Sat 08:00 UTC, done by",
+        ),
+        (action_context(APPROVED, launched=True), [], ""),
+        (
+            action_context(APPROVED, decision=Wait("dev comes before.")),
             ["run-now"],
             "The run starts immediately",
         ),
-        (situation(APPROVED, has_workers=True), ["run-now"], "The run starts immediately"),
-        (situation(STARTED, alive=True), ["pause", "abort"], f"pawl finishes {SECOND} first"),
-        (situation(STARTED), ["run", "abort"], "No process is running yet."),
+        (action_context(APPROVED, has_workers=True), ["run-now"], "The run starts immediately"),
+        (action_context(STARTED, alive=True), ["pause", "abort"], f"pawl finishes {SECOND} first"),
+        (action_context(STARTED), ["run", "abort"], "No process is running yet."),
         (
-            situation(replace(STARTED, outcome="failed", outcome_why="The disk is full.")),
+            action_context(replace(STARTED, outcome="failed", outcome_why="The disk is full.")),
             ["resume", "abort"],
             f"resumes with {SECOND}, after 1 of {len(PLAN.steps)} steps",
         ),
         (
-            situation(
+            action_context(
                 replace(STARTED, outcome="interrupted", outcome_why="Ctrl-C."), has_workers=True
             ),
             ["resume", "abort"],
             "after 1 of",
         ),
         (
-            situation(replace(STARTED, paused="Lunch.", paused_by="ana"), alive=True),
+            action_context(replace(STARTED, paused="Lunch.", paused_by="ana"), alive=True),
             ["resume", "abort"],
             "after 1 of",
         ),
         (
-            situation(replace(STARTED, outcome="waiting"), forecast=LATER),
+            action_context(replace(STARTED, outcome="waiting"), forecast=LATER),
             ["run-now", "abort"],  # A process is already waiting.
             "The run starts immediately",
         ),
         (
-            situation(replace(STARTED, paused="Lunch.", paused_by="ana"), forecast=LATER),
+            action_context(replace(STARTED, paused="Lunch.", paused_by="ana"), forecast=LATER),
             ["resume", "abort"],  # "Run now" does not resume a paused run.
             "after 1 of",
         ),
         (
-            situation(replace(STARTED, aborted="No.", aborted_by="ana"), forecast=LATER),
+            action_context(replace(STARTED, aborted="No.", aborted_by="ana"), forecast=LATER),
             ["run", "abort"],  # Maintenance windows do not delay an abort.
             "No process is running yet.",
         ),
@@ -136,7 +140,7 @@ def test_available_actions_describe_their_effect(
 def test_approval_describes_what_it_starts(
     launched: bool, decision: StartDecision | None, starts: bool, expected: str
 ) -> None:
-    of = situation(RunState(), launched=launched, decision=decision, starts_runs=starts)
+    of = action_context(RunState(), launched=launched, decision=decision, starts_runs=starts)
     assert expected in describe_approval(of)
 
 
@@ -146,10 +150,10 @@ def test_approver_sees_when_the_window_closes() -> None:
     late = replace(
         fits, window_end=NOW + HOUR / 2, resumes_at=NOW + 24 * HOUR, ends_at=NOW + 25 * HOUR
     )
-    assert situation(STARTED, alive=True, forecast=fits).timing == (
+    assert action_context(STARTED, alive=True, forecast=fits).timing == (
         "resumes immediately, done by about 09:00 UTC; it must stop by 10:00 UTC"
     )
-    assert situation(STARTED, alive=True, forecast=late).timing == (
+    assert action_context(STARTED, alive=True, forecast=late).timing == (
         "resumes immediately, must stop by 08:30 UTC, resumes Sat 08:00 UTC, "
         "and is done by about Sat 09:00 UTC"
     )

@@ -87,18 +87,18 @@ def test_views_are_accessible_in_light_dark_and_phone_layouts(fleet: Fleet) -> N
     }
     for name, path in views.items():
         for dark in (True, False):
-            browser.looks(dark=dark, width=1200, height=PICTURE_HEIGHTS[name])
+            browser.set_appearance(dark=dark, width=1200, height=PICTURE_HEIGHTS[name])
             browser.open(fleet.url + path)
             assert browser.barriers() == [], f"{name}, dark: {dark}"
         if name == "run":
             browser.until("service web", "#latency-chart")
-        browser.picture(pictures / f"serve-{name}.png")
-        browser.looks(**PHONE)
+        browser.save_screenshot(pictures / f"serve-{name}.png")
+        browser.set_appearance(**PHONE)
         browser.open(fleet.url + path)
         width = browser.run("return document.documentElement.scrollWidth")
         assert width <= PHONE["width"], f"{name} is wider than a phone"
-        browser.looks()
-    assert browser.complaints() == []
+        browser.set_appearance()
+    assert browser.console_errors() == []
 
 
 def test_live_updates_preserve_typed_input_and_expanded_lists(fleet: Fleet) -> None:
@@ -118,7 +118,7 @@ def test_live_updates_preserve_typed_input_and_expanded_lists(fleet: Fleet) -> N
     browser.open(fleet.url)
     crm.with_wait_reason("node worker-19 is next.")
     browser.until("node worker-19 is next.", ".rows")
-    assert browser.complaints() == []
+    assert browser.console_errors() == []
 
 
 def test_plan_can_be_approved_without_javascript(fleet: Fleet) -> None:

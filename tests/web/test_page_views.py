@@ -547,18 +547,18 @@ class Unreadable(DashboardCluster):
 
 
 def test_unexpected_error_does_not_stop_polling_or_scheduling(tmp_path: Path) -> None:
-    class Fails(RecordingLauncher):
+    class FailingLauncher(RecordingLauncher):
         def run(self, config: Path, state_dir: Path, plan_or_run: str) -> None:
             super().run(config, state_dir, plan_or_run)
             raise OSError(24, "Too many open files")
 
-    site, launcher = Site(tmp_path, "dev").planned().approved(), Fails()
+    site, launcher = Site(tmp_path, "dev").planned().approved(), FailingLauncher()
     boards = (
         Dashboard([Unreadable(site.file, "broken"), DashboardCluster(site.file, "dev")]),
         Dashboard([DashboardCluster(site.file, "dev")], load_fleet(fleet_yaml(tmp_path, ["dev"]))),
     )
 
-    async def go() -> None:
+    async def scenario() -> None:
         async with anyio.create_task_group() as group:
             for board in boards:
                 group.start_soon(board.poll_forever)
@@ -569,7 +569,7 @@ def test_unexpected_error_does_not_stop_polling_or_scheduling(tmp_path: Path) ->
             await anyio.sleep(0)  # An unhandled error would have ended the group by now.
             group.cancel_scope.cancel()
 
-    anyio.run(go)
+    anyio.run(scenario)
     assert "Too many open files" in boards[0].clusters["broken"].status.why
 
 

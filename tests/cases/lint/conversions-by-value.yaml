@@ -1,4 +1,4 @@
-# One value makes the two versions differ: no sample of the fields would hit it.
+# The two versions differ only for one specific value, which sampling the fields would miss.
 # run: lint --kube-version 1.37 --fix CASE
 # exit: 2
 # contains: v2beta1 takes it for spec.behavior

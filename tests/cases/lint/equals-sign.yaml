@@ -1,4 +1,4 @@
-# A plain = is text.
+# An unquoted = is a string.
 # exit: 2
 # expect: 13 blocker api-removed CronJob nightly
 apiVersion: v1

@@ -1,4 +1,4 @@
-# Only what the object has, or lacks, is told.
+# pawl reports only the field changes that affect this object.
 # excludes: containerResource
 # exit: 2
 # expect: 16 blocker api-removed Deployment web

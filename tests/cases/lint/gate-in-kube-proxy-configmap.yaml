@@ -1,4 +1,4 @@
-# EndpointSliceProxying went in 1.25: kube-proxy does not start.
+# EndpointSliceProxying was removed in 1.25, so kube-proxy does not start.
 # exit: 2
 # expect: 12 blocker gate-removed KubeProxyConfiguration
 apiVersion: v1

@@ -1,4 +1,4 @@
-# kubectl says: no matches for kind "Deployment" in version "apps".
+# kubectl fails with: no matches for kind "Deployment" in version "apps".
 # exit: 2
 # expect: 4 blocker api-unknown Deployment web
 apiVersion: apps

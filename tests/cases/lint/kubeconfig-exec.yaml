@@ -1,4 +1,4 @@
-# kubectl from 1.24 on refuses the whole file.
+# kubectl 1.24 and later reject the whole file.
 # exit: 2
 # expect: 12 blocker configuration-removed Config
 apiVersion: v1

@@ -1,4 +1,4 @@
-# What kubectl and the API server remember of old versions is no use of them.
+# Old API versions in metadata recorded by kubectl and the API server do not count as usage.
 # exit: 0
 apiVersion: v1
 kind: List

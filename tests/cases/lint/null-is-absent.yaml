@@ -1,4 +1,4 @@
-# A volume source that is null is none; the name of a field that is gone is refused all the same.
+# A null volume source counts as absent, but a removed field is rejected even if it is null.
 # exit: 1
 # expect: 19 warning field-removed Service s
 # expect: 18 warning field-removed Service s

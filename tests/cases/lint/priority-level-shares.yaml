@@ -1,4 +1,4 @@
-# 0 shares were 30 in v1beta3 and are 0 in v1.
+# A value of 0 shares defaults to 30 in v1beta3, but means 0 in v1.
 # run: lint --kube-version 1.37 --fix CASE
 # exit: 2
 # expect: 9 blocker api-removed PriorityLevelConfiguration zero

@@ -1,4 +1,4 @@
-# The component's configuration is a text inside an object. Gone in 1.29.
+# The scheduler configuration is embedded in a ConfigMap. Its API version was removed in 1.29.
 # exit: 2
 # expect: 9 blocker configuration-removed KubeSchedulerConfiguration
 apiVersion: v1

@@ -1,4 +1,4 @@
-# The annotation names any container of the pod.
+# The annotation can refer to any container in the pod, including an init container.
 # exit: 1
 # expect: 10 warning annotation-ignored Deployment init
 ---

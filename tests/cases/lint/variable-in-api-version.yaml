@@ -1,4 +1,4 @@
-# To be filled in by envsubst, or Flux: no typing mistake.
+# This is a variable for envsubst or Flux to substitute, not a typo.
 # exit: 3
 # expect: 4 not read
 apiVersion: ${API}

@@ -1,4 +1,4 @@
-# Each resource counts by itself, and a star stands for what is served. The last four miss nothing.
+# Each resource is checked separately, and a wildcard matches all served APIs. The last four are valid.
 # exit: 1
 # contains: silently stops calling it for these resources
 # expect: 18 warning webhook-rule-removed ValidatingWebhookConfiguration beside

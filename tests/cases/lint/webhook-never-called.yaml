@@ -1,4 +1,4 @@
-# From 1.22 on no request matches the rule: the policy is off.
+# In 1.22 and later, no request matches the rule, so the policy is not enforced.
 # exit: 1
 # expect: 13 warning webhook-rule-removed ValidatingWebhookConfiguration only-our-hosts
 apiVersion: admissionregistration.k8s.io/v1

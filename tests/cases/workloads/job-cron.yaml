@@ -1,4 +1,4 @@
-# Nothing of a CronJob runs between its times.
+# A CronJob has no running pods between scheduled runs.
 # expect: method nightly stay
 ---
 apiVersion: batch/v1

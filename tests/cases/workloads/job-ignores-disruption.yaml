@@ -1,4 +1,4 @@
-# A job that does not mind, with a deadline.
+# The Job tolerates disruptions and has a deadline.
 # expect: method batch wait
 ---
 apiVersion: batch/v1

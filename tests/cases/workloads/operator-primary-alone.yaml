@@ -1,4 +1,4 @@
-# A primary without a second member: its operator has nowhere to switch over to, and keeps its budget.
+# The primary has no replica, so its operator cannot switch over and the PDB keeps blocking eviction.
 # expect: W101 forever blocker
 # expect: method pg operator
 ---

@@ -1,4 +1,4 @@
-# An operator that sets no owner on its StatefulSet: Patroni labels the leader, and its budget moves along.
+# The StatefulSet has no owner reference. Patroni labels the leader, and the PDB follows that label.
 # expect: W101 forever operator
 # expect: method acid evict
 ---

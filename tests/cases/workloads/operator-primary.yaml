@@ -1,4 +1,4 @@
-# The primary has a budget of its own that opens when its operator switches over.
+# The primary has its own PDB, which blocks eviction until its operator switches over.
 # expect: W101 forever operator
 # expect: method pg operator
 ---

@@ -1,4 +1,4 @@
-# Four on three.
+# Four pods with the same host port do not fit on three nodes.
 # expect: W104 forever blocker
 # expect: method web evict
 ---

@@ -1,4 +1,4 @@
-# A node selector by host name: no new node is called so.
+# The node selector requires a hostname that no new node has.
 # expect: W104 forever blocker
 # expect: W113 warning
 # expect: method web evict

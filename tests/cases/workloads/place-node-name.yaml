@@ -1,4 +1,4 @@
-# spec.nodeName in the template goes past the scheduler to a node that is gone.
+# spec.nodeName in the template bypasses the scheduler and binds the pod to a removed node.
 # expect: W104 forever blocker
 # expect: method web surge
 ---

@@ -1,4 +1,4 @@
-# Another scheduler places it; that cannot be simulated.
+# The pod uses a custom scheduler, which pawl cannot simulate.
 # expect: W120 warning
 # expect: method web surge
 ---

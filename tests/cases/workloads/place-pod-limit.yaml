@@ -1,4 +1,4 @@
-# More pods than the new nodes take.
+# The number of pods exceeds the pod limit of the new nodes.
 # expect: W104 forever blocker
 # expect: method web evict
 ---

@@ -1,4 +1,4 @@
-# A taint that came after the pods: they run, and could not start again.
+# The taint was added after the pods started. They keep running, but cannot be rescheduled.
 # expect: W104 forever blocker
 # expect: method web evict
 ---

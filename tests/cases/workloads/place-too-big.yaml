@@ -1,4 +1,4 @@
-# A request that no new node can hold.
+# The resource request does not fit on any new node.
 # expect: W104 forever blocker
 # expect: W113 warning
 # expect: method web evict

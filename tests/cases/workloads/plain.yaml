@@ -1,4 +1,4 @@
-# Three replicas, a budget of one, a Service: nothing is in the way.
+# Three replicas with a PDB and a Service. Nothing blocks the drain.
 # expect: method web surge
 ---
 apiVersion: apps/v1

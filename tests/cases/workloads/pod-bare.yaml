@@ -1,4 +1,4 @@
-# Nobody would make it again.
+# No controller would recreate this pod.
 # expect: W105 forever blocker
 # expect: method alone manual
 ---

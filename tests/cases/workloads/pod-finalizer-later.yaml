@@ -1,4 +1,4 @@
-# A finalizer that somebody must take away after the eviction.
+# The pod has a finalizer that must be removed after the eviction.
 # expect: W110 warning
 # expect: method web surge
 ---

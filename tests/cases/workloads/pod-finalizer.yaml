@@ -1,4 +1,4 @@
-# A deleted pod that its finalizer keeps: a drain waits for ever.
+# A finalizer keeps a deleted pod in Terminating, so a drain waits indefinitely.
 # expect: W110 forever blocker
 # expect: method web surge
 ---

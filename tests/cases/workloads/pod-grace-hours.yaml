@@ -1,4 +1,4 @@
-# Six hours of grace, and a drain that waits a quarter of one.
+# The six-hour grace period exceeds the 15-minute drain timeout.
 # expect: W112 warning
 # expect: method web surge
 ---

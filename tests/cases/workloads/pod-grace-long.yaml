@@ -1,4 +1,4 @@
-# Ten minutes are within what a drain waits.
+# The ten-minute grace period is within the drain timeout.
 # expect: method web surge
 ---
 apiVersion: apps/v1

@@ -1,4 +1,4 @@
-# Without a readiness probe nobody can tell when it serves.
+# Without a readiness probe, pawl cannot determine when the pod is ready for traffic.
 # expect: W119 info
 # expect: method web surge
 ---

@@ -1,4 +1,4 @@
-# A static pod goes with its node.
+# A static pod stays on its node.
 # expect: method proxy-worker-1 stay
 ---
 apiVersion: v1

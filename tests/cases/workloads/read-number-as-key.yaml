@@ -1,5 +1,5 @@
-# A number as a key of a ConfigMap is text (ingress-nginx' TCP services), and of a ConfigMap only the
-# keys count that a template takes (argocd-dex-server reads nothing of the address of redis).
+# A numeric ConfigMap key is a string (ingress-nginx TCP services). Only the keys that a pod template
+# references are considered (argocd-dex-server does not read the Redis address).
 # exit: 0
 # expect: method dex surge
 # excludes: ConfigMap params

@@ -1,4 +1,4 @@
-# A variable that envsubst or Flux would fill in: this object is not read, the others are.
+# An object with an envsubst or Flux variable is reported as unread. The other objects are analyzed.
 # exit: 3
 # expect: not read Deployment shop/gpu
 # expect: method web surge

@@ -1,4 +1,4 @@
-# An Argo Rollout whose Services select by its hash is evicted within its budget.
+# An Argo Rollout whose Services select by its hash is evicted within the limits of its PDB.
 # expect: method web evict
 ---
 apiVersion: argoproj.io/v1alpha1

@@ -1,4 +1,4 @@
-# Two slots a node are enough.
+# Two volume attachments per node are enough.
 # expect: method db evict
 ---
 apiVersion: v1

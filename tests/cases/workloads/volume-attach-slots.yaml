@@ -1,4 +1,4 @@
-# Four volumes, three nodes of one slot each: one pod stays Pending for ever.
+# Four volumes do not fit on three nodes with one attachment each, so one pod stays Pending.
 # expect: W104 forever blocker
 # expect: method db evict
 ---

@@ -1,4 +1,4 @@
-# A directory of the node, which the new node may not have.
+# The hostPath directory might not exist on the new node.
 # expect: W106 warning
 # expect: method web surge
 ---

@@ -1,4 +1,4 @@
-# The claim is not there: the old pod runs, no new one would.
+# The PVC does not exist. The old pod keeps running, but a new pod cannot start.
 # expect: W107 forever blocker
 # expect: method web surge
 ---

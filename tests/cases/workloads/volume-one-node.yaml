@@ -1,4 +1,4 @@
-# A claim that one node may mount: the old pod lets go before the new one starts.
+# ReadWriteOnce: the old pod must release the volume before the new pod starts.
 # expect: W113 warning
 # expect: method web evict
 ---

@@ -1,4 +1,4 @@
-# ReadWriteOncePod: not even two pods on one node.
+# ReadWriteOncePod: two pods cannot share the volume, even on the same node.
 # expect: W113 warning
 # expect: method web evict
 ---

@@ -1,4 +1,4 @@
-# A large emptyDir is lost: a person decides.
+# The data in a large emptyDir would be lost, so the user must decide.
 # expect: W106 blocker
 # expect: method web surge
 ---

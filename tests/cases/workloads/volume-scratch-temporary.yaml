@@ -1,4 +1,4 @@
-# Shared memory holds no data, and temporary files are given some GiB where the rest is read-only.
+# Shared memory and a few GiB of temporary files for a read-only container are not persistent data.
 # exit: 0
 ---
 apiVersion: apps/v1

@@ -1,4 +1,4 @@
-# ReadWriteMany does not hinder a surge.
+# ReadWriteMany does not prevent a surge.
 # expect: method web surge
 ---
 apiVersion: apps/v1

@@ -1,4 +1,4 @@
-# The volume is in a zone that no node is in any more.
+# The volume is in a zone that no longer has any nodes.
 # expect: W104 forever blocker
 # expect: W113 warning
 # expect: method db evict

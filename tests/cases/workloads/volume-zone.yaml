@@ -1,4 +1,4 @@
-# The volume's zone has one new node: it goes there.
+# The pod moves to the only new node in the volume's zone.
 # expect: W113 warning
 # expect: method db evict
 ---

@@ -1,4 +1,4 @@
-# cert-manager's webhook is over all of its own group, and over no pod.
+# The cert-manager webhook matches all resources in its own API group, but not pods.
 # expect: W113 warning
 # expect: method web evict
 ---

@@ -1,4 +1,4 @@
-# The only backend of a webhook over pods goes, and no pod can be made any more.
+# After the only backend of a pod webhook is evicted, no pods can be created.
 # expect: W109 forever blocker
 # expect: W113 warning
 # expect: method web evict

@@ -157,11 +157,13 @@ class SimAws:
     def _register_targets(self, TargetGroupArn: str, Targets: list[Answer]) -> Answer:
         for each in Targets:
             name = _name(each["Id"])
-            target = self._turn(name, "initial")
+            target = self._set_target_state(name, "initial")
             self.world.balancer.setdefault(name, BalancerEntry(host=name, admin="maint"))
             if not self.world.api_ready(name):
                 self.world.violations.append(f"API server {name} was registered unready")
-            self._later(REGISTRATION_LAG_SECONDS, name, target.turn, "healthy", "ready")
+            self._schedule_target_state(
+                REGISTRATION_LAG_SECONDS, name, target.turn, "healthy", "ready"
+            )
             self.world.changed("register", name)
         return {}
 
@@ -170,10 +172,12 @@ class SimAws:
             name = _name(each["Id"])
             if name not in self.targets or self.targets[name].state in ("", "draining"):
                 continue
-            target = self._turn(name, "draining")
+            target = self._set_target_state(name, "draining")
             self._check_health_termination(name)
-            self._later(DEREGISTRATION_LAG_SECONDS, name, target.turn, "draining", "drain")
-            self._later(DELAY, name, target.turn, "", "drain")
+            self._schedule_target_state(
+                DEREGISTRATION_LAG_SECONDS, name, target.turn, "draining", "drain"
+            )
+            self._schedule_target_state(DELAY, name, target.turn, "", "drain")
             self.world.changed("deregister", name)
         return {}
 
@@ -183,20 +187,22 @@ class SimAws:
             if name in group.lifecycles and not stays:
                 self.world.violations.append(f"machine {name} was ended for being out")
 
-    def _turn(self, name: str, state: str) -> Target:
+    def _set_target_state(self, name: str, state: str) -> Target:
         target = self.targets.setdefault(name, Target())
         target.state, target.turn = state, target.turn + 1
         return target
 
-    def _later(self, seconds: float, name: str, turn: int, state: str, admin: str) -> None:
-        def happens() -> None:
+    def _schedule_target_state(
+        self, seconds: float, name: str, turn: int, state: str, admin: str
+    ) -> None:
+        def apply_state() -> None:
             if self.targets[name].turn == turn and name in self.world.balancer:
                 self.targets[name].state = state
                 entry = self.world.balancer[name]
                 if entry.admin != admin:
                     entry.admin, entry.drained_at = admin, self.world.now
 
-        self.world.later(seconds, happens)
+        self.world.later(seconds, apply_state)
 
     # -- machines --------------------------------------------------------------------------------
 
@@ -341,10 +347,10 @@ class SimAws:
             if service.up and unit == "kube-apiserver":
                 self.world.violations.append(f"machine {name} was ended with {unit} running")
         self.world.power_off(name)
-        self.world.later(ENDS, lambda: self._gone(group, name))
+        self.world.later(ENDS, lambda: self._remove_instance(group, name))
         return {}
 
-    def _gone(self, group: SimGroup, name: str) -> None:
+    def _remove_instance(self, group: SimGroup, name: str) -> None:
         group.lifecycles.pop(name, None)
         self.world.hosts.pop(name, None)
         self.world.balancer.pop(name, None)

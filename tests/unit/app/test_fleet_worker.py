@@ -252,10 +252,10 @@ class RecoveringClaims(ThreePollClaims):
     reconnected."""
 
     def refresh(self) -> None:
-        self["asked"] += 1
+        self["requests"] += 1
 
     def is_settled(self) -> bool:
-        return not self["asked"]
+        return not self["requests"]
 
 
 def test_runs_are_not_taken_over_right_after_a_database_outage(tmp_path: Path) -> None:

@@ -33,15 +33,17 @@ class FakeObserver:
 
 
 @pytest.mark.parametrize(
-    ("looks", "complete"),
+    ("observations", "complete"),
     [((COMPLETE,), True), ((PARTIAL, COMPLETE), True), ((PARTIAL, PARTIAL), False)],
     ids=["read at once", "read the second time", "silent"],
 )
-def test_incomplete_observation_is_retried_once(looks: tuple[Any, ...], complete: bool) -> None:
-    observer: Any = FakeObserver(*looks)
+def test_incomplete_observation_is_retried_once(
+    observations: tuple[Any, ...], complete: bool
+) -> None:
+    observer: Any = FakeObserver(*observations)
     assert anyio.run(observe_with_retry, observer, observer).complete is complete
     assert observer.left == []
-    assert bool(observer.slept) == (len(looks) > 1)
+    assert bool(observer.slept) == (len(observations) > 1)
 
 
 def test_unresponsive_staged_binary_does_not_reject_the_plan() -> None:

@@ -184,14 +184,14 @@ def make_collector(session: ScriptedSession, **without: str) -> PreflightCollect
 
 
 def found(session: ScriptedSession, target: Target = TARGET, **without: str) -> PreflightResult:
-    async def go() -> PreflightResult:
+    async def scenario() -> PreflightResult:
         return await make_collector(session, **without)(session.state, target, {})
 
-    return anyio.run(go)
+    return anyio.run(scenario)
 
 
 def planned(session: ScriptedSession, pin: ChecksumPinner | None = None, **without: str) -> Plan:
-    async def go() -> Plan:
+    async def scenario() -> Plan:
         return await compute_plan(
             parse_goal(to="1.37.0"),
             config(session.state),
@@ -200,7 +200,7 @@ def planned(session: ScriptedSession, pin: ChecksumPinner | None = None, **witho
             pin=pin,
         )
 
-    return anyio.run(go)
+    return anyio.run(scenario)
 
 
 def test_clean_cluster_is_planned_with_every_note_evaluated(
@@ -407,14 +407,14 @@ def test_finding_of_the_scan_is_waived_by_code_or_by_rule(tmp_path: Path, entry:
     accepted, by_rule = waivers.load(file)
     session = ScriptedSession(cluster(), scanned=CALLED)
 
-    async def go() -> Plan:
+    async def scenario() -> Plan:
         collector = PreflightCollector(session, default_release_data(), {}, by_rule)  # type: ignore[arg-type]
         goal = parse_goal(to="1.37.0")
         return await compute_plan(
             goal, session.config, session.state, check_compatibility=collector, accepted=accepted
         )
 
-    (finding,) = anyio.run(go).findings
+    (finding,) = anyio.run(scenario).findings
     assert (finding.code, finding.severity) == ("PAWL-S001", "blocker")
     assert finding.waived == "waived by ada until 2099-01-31: b"
 
@@ -501,7 +501,7 @@ def test_waived_add_on_finding_is_in_the_plan_and_its_digest(
     accepted = waivers.load(file).by_code
     session = with_rows(tmp_path, runs("example/thing:1.4.0"))
 
-    async def go() -> Plan:
+    async def scenario() -> Plan:
         goal = parse_goal(to="1.37.0")
         return await compute_plan(
             goal,
@@ -511,7 +511,7 @@ def test_waived_add_on_finding_is_in_the_plan_and_its_digest(
             accepted=accepted,
         )
 
-    upgrade_plan = anyio.run(go)
+    upgrade_plan = anyio.run(scenario)
     (finding,) = upgrade_plan.findings
     assert (finding.code, finding.severity, finding.minor) == ("PAWL-A001", "blocker", "1.37")
     assert finding.waived.startswith("waived by ada until 2099-01-31")

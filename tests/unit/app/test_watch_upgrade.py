@@ -61,7 +61,7 @@ def records(start: float, end: float, failed: float = 0.0) -> list[ev.AnyRecord]
     return found
 
 
-def ran(code: int = 0) -> ExternalCommand:
+def finished_command(code: int = 0) -> ExternalCommand:
     words = ("kops", "rolling-update", "cluster", "--name", "a b")
     return ExternalCommand(
         argv=words, start=100.0, end=165.0, until=170.0, code=code, by="ada@host"
@@ -69,8 +69,10 @@ def ran(code: int = 0) -> ExternalCommand:
 
 
 def report(code: int = 0, failed: float = 0.0) -> Report:
-    seen = measure(records(60, 171, failed), 100.0, 170.0, baseline=ran().baseline_interval)
-    return build_external_report("r", ran(code), ROLLED, seen)
+    seen = measure(
+        records(60, 171, failed), 100.0, 170.0, baseline=finished_command().baseline_interval
+    )
+    return build_external_report("r", finished_command(code), ROLLED, seen)
 
 
 def test_report_shows_node_and_version_changes() -> None:
@@ -103,7 +105,7 @@ def test_report_shows_node_and_version_changes() -> None:
     ],
 )
 def test_report_shows_the_command_without_its_secrets(words: str, expected: str) -> None:
-    line = replace(ran(), argv=tuple(words.split())).redacted_command_line
+    line = replace(finished_command(), argv=tuple(words.split())).redacted_command_line
     assert expected in line
     assert not {"hunter2", "abc.def", "99"} & {*re.split(r"[ =:@]", line)}
 
@@ -169,11 +171,11 @@ def _watch(words: Sequence[str], prober: FakeProber, api: Api) -> tuple[int, Rep
     messages: list[str] = []
     cluster = WatchedCluster(clock=SystemClock(), prober=prober, observer=api, before=0.0)
 
-    async def go() -> tuple[int, Report]:
+    async def scenario() -> tuple[int, Report]:
         command = Foreground(words)
         return await watch(cluster, command, run="r", by="ada", after=0.0, notify=messages.append)
 
-    return (*anyio.run(go), messages)
+    return (*anyio.run(scenario), messages)
 
 
 def test_command_exit_code_is_returned_even_if_the_api_is_down() -> None:

@@ -20,7 +20,7 @@ SMALL = LabSpec(
 
 
 @pytest.fixture(autouse=True)
-def nowhere(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def empty_lab_root(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("PAWL_LAB_ROOT", str(tmp_path))
 
 

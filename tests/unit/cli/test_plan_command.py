@@ -49,10 +49,10 @@ class FakeFlagValidator:
 
 
 def make_plan(goal: Goal, state: ClusterState, **more: object) -> Plan:
-    async def go() -> Plan:
+    async def scenario() -> Plan:
         return await compute_plan(goal, config(state), state, **{"newest_releases": KNOWN, **more})  # type: ignore[arg-type]
 
-    return anyio.run(go)
+    return anyio.run(scenario)
 
 
 def test_all_option_errors_are_reported_together() -> None:
@@ -290,8 +290,13 @@ def test_past_durations_are_used_unless_policy_overrides_them() -> None:
 
 
 def test_runs_without_a_stored_plan_provide_no_durations() -> None:
-    class Lost(FakeJournal):
+    class MissingPlanJournal(FakeJournal):
         def plan(self, digest: str) -> Plan:
             raise KeyError(digest)
 
-    assert past_step_durations(Lost(make_plan(parse_goal(to="1.37.0"), cluster()), "done")) == {}  # type: ignore[arg-type]
+    assert (
+        past_step_durations(
+            MissingPlanJournal(make_plan(parse_goal(to="1.37.0"), cluster()), "done")
+        )
+        == {}
+    )  # type: ignore[arg-type]

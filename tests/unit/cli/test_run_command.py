@@ -69,7 +69,7 @@ class Workspace:
         self.journal = SqliteJournal(at / ".pawl" / "test" / "journal.db")
         self.journal.save_plan(self.plan)
 
-    def had(self, run: str, outcome: str, plan: Plan | None = None) -> None:
+    def add_run(self, run: str, outcome: str, plan: Plan | None = None) -> None:
         digest = (plan or self.plan).digest
         self.journal.append(RunStarted(at=1e9, run=run, plan=digest, operator="o"))
         if outcome:
@@ -84,7 +84,7 @@ class Workspace:
 
 
 @pytest.fixture
-def desk(
+def workspace(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> Workspace:
     monkeypatch.setenv("PAWL_CONFIG", str(tmp_path / "pawl.yaml"))
@@ -118,47 +118,49 @@ def test_user_without_a_name_is_identified_by_uid(
 
 
 @pytest.mark.parametrize("words", [("pause", "--reason"), ("approve", "abcdef", "--by")])
-def test_non_utf_8_argument_is_rejected(desk: Workspace, words: tuple[str, ...]) -> None:
+def test_non_utf_8_argument_is_rejected(workspace: Workspace, words: tuple[str, ...]) -> None:
     """A Latin-1 terminal sends bytes that the journal cannot store as text."""
-    desk.had("run-1", "paused")
-    before = desk.journal.events("run-1")
-    code, _, err = desk.pawl(*words, os.fsdecode("Störung".encode("latin-1")))
+    workspace.add_run("run-1", "paused")
+    before = workspace.journal.events("run-1")
+    code, _, err = workspace.pawl(*words, os.fsdecode("Störung".encode("latin-1")))
     assert (code, f"{words[-1]}:\n  - 'St\\udcf6rung' is not UTF-8" in err) == (4, True)
-    assert desk.journal.events("run-1") == before
+    assert workspace.journal.events("run-1") == before
 
 
 @pytest.mark.parametrize("verb", ["pause", "resume", "abort"])
 @pytest.mark.parametrize("outcome", ["done", "aborted"])
-def test_finished_run_rejects_further_commands(desk: Workspace, verb: str, outcome: str) -> None:
-    desk.had("run-1", outcome)
-    before = desk.journal.events("run-1")
-    code, _, err = desk.pawl(verb)
+def test_finished_run_rejects_further_commands(
+    workspace: Workspace, verb: str, outcome: str
+) -> None:
+    workspace.add_run("run-1", outcome)
+    before = workspace.journal.events("run-1")
+    code, _, err = workspace.pawl(verb)
     assert (code, f"run-1 has already ended ({outcome})" in err) == (2, True)
-    assert desk.journal.events("run-1") == before
+    assert workspace.journal.events("run-1") == before
 
 
-def test_run_that_stopped_may_still_be_paused(desk: Workspace) -> None:
-    desk.had("run-1", "failed")
-    code, out, _ = desk.pawl("pause", "--reason", "lunch")
+def test_run_that_stopped_may_still_be_paused(workspace: Workspace) -> None:
+    workspace.add_run("run-1", "failed")
+    code, out, _ = workspace.pawl("pause", "--reason", "lunch")
     assert (code, "pawl resume run-1" in out) == (0, True)
-    assert isinstance(desk.journal.events("run-1")[-1], Paused)
+    assert isinstance(workspace.journal.events("run-1")[-1], Paused)
 
 
 @pytest.mark.parametrize(("outcome", "status"), [("", "will pause"), ("paused", "is paused")])
-def test_repeated_pause_is_recorded_once(desk: Workspace, outcome: str, status: str) -> None:
+def test_repeated_pause_is_recorded_once(workspace: Workspace, outcome: str, status: str) -> None:
     """A run that stopped for an approval needs the first pause, or `pawl run` would continue it."""
-    desk.had("run-1", outcome)
-    assert f"run-1 {status}" in desk.pawl("pause", "--reason", "lunch")[1]
-    code, out, _ = desk.pawl("pause")
+    workspace.add_run("run-1", outcome)
+    assert f"run-1 {status}" in workspace.pawl("pause", "--reason", "lunch")[1]
+    code, out, _ = workspace.pawl("pause")
     assert (code, "was already paused by" in out, "(lunch)" in out) == (0, True, True)
-    assert [e.why for e in desk.journal.events("run-1") if isinstance(e, Paused)] == ["lunch."]
+    assert [e.why for e in workspace.journal.events("run-1") if isinstance(e, Paused)] == ["lunch."]
 
 
-def test_pause_overrides_a_failed_metric_check_before_its_rollback(desk: Workspace) -> None:
-    desk.had("run-1", "")
-    desk.journal.append(Paused(at=1e9 + 1, run="run-1", why="Errors.", by=GATES))
-    desk.pawl("pause")
-    pauses = [e.by for e in desk.journal.events("run-1") if isinstance(e, Paused)]
+def test_pause_overrides_a_failed_metric_check_before_its_rollback(workspace: Workspace) -> None:
+    workspace.add_run("run-1", "")
+    workspace.journal.append(Paused(at=1e9 + 1, run="run-1", why="Errors.", by=GATES))
+    workspace.pawl("pause")
+    pauses = [e.by for e in workspace.journal.events("run-1") if isinstance(e, Paused)]
     assert pauses == [GATES, current_operator()]
 
 
@@ -176,10 +178,10 @@ def _ended(outcome: str) -> RunResult:
 
 
 @pytest.fixture
-def busy(desk: Workspace) -> Iterator[FileLock]:
+def busy(workspace: Workspace) -> Iterator[FileLock]:
     """Hold the lock as if another pawl process were running."""
-    desk.had("run-1", "")
-    lock = FileLock(desk.at / ".pawl" / "test" / "lock")
+    workspace.add_run("run-1", "")
+    lock = FileLock(workspace.at / ".pawl" / "test" / "lock")
     with lock:
         yield lock
 
@@ -192,22 +194,22 @@ def busy(desk: Workspace) -> Iterator[FileLock]:
     ],
 )
 def test_command_for_an_active_run_is_left_to_its_process(
-    desk: Workspace, busy: FileLock, order: str, message: str
+    workspace: Workspace, busy: FileLock, order: str, message: str
 ) -> None:
     busy.note(LockRecord(holder="here", run="run-1"))
-    code, out, _ = desk.pawl(order, *(["--no-probe"] if order == "resume" else []))
+    code, out, _ = workspace.pawl(order, *(["--no-probe"] if order == "resume" else []))
     assert (code, message in out) == (0, True)
-    event = desk.journal.events("run-1")[-1]
+    event = workspace.journal.events("run-1")[-1]
     assert isinstance(event, Aborted | Resumed)
 
 
 @pytest.mark.parametrize("order", ["abort", "resume"])
 def test_command_fails_if_no_process_will_execute_it(
-    desk: Workspace, busy: FileLock, order: str
+    workspace: Workspace, busy: FileLock, order: str
 ) -> None:
     """The active pawl process is executing another run and does not read this run's journal."""
     busy.note(LockRecord(holder="here", run="run-0"))
-    code, out, err = desk.pawl(order, *(["--no-probe"] if order == "resume" else []))
+    code, out, err = workspace.pawl(order, *(["--no-probe"] if order == "resume" else []))
     assert (code, out, "another pawl process (here, run run-0) is running" in err) == (
         exit_codes.BUSY,
         "",
@@ -220,38 +222,38 @@ def test_command_fails_if_no_process_will_execute_it(
     [("paused", "resume", 1), ("failed", "resume", 4), ("interrupted", "run", 130)],
 )
 def test_stopped_run_suggests_the_right_command_to_continue(
-    desk: Workspace, outcome: str, order: str, code: int, capsys: pytest.CaptureFixture[str]
+    workspace: Workspace, outcome: str, order: str, code: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """`pawl run` would immediately stop again for a paused run."""
     result = _ended(outcome)
     assert exit_code(result) == code
     screen = RunScreen("lines")
-    screen.on_start(desk.plan, frozenset())
+    screen.on_start(workspace.plan, frozenset())
     screen.on_end(result)
     captured = capsys.readouterr()
     assert captured.err == f"continue with: pawl {order} run-1\n"
     assert captured.out == ""  # the run's progress lines already reported it
     screen = RunScreen("live")
-    screen.on_start(desk.plan, frozenset())
+    screen.on_start(workspace.plan, frozenset())
     screen.on_end(result)
     assert capsys.readouterr().out.endswith(f"{outcome}: so.\n")
 
 
-def test_plan_of_another_cluster_is_neither_approved_nor_run(desk: Workspace) -> None:
-    foreign = replace(desk.plan, cluster="production").with_digest()
-    path = desk.at / "plan.json"
+def test_plan_of_another_cluster_is_neither_approved_nor_run(workspace: Workspace) -> None:
+    foreign = replace(workspace.plan, cluster="production").with_digest()
+    path = workspace.at / "plan.json"
     path.write_bytes(encode(foreign))
     for order in (["approve", str(path)], ["run", str(path), "--no-probe"]):
-        code, _, err = desk.pawl(*order)
+        code, _, err = workspace.pawl(*order)
         assert (code, "was made for the cluster production" in err) == (2, True)
-    assert desk.journal.events("") == ()
+    assert workspace.journal.events("") == ()
 
 
-def test_no_approval_is_recorded_if_any_name_is_invalid(desk: Workspace) -> None:
-    code, _, err = desk.pawl("approve", desk.plan.digest, "plan", "coffee")
+def test_no_approval_is_recorded_if_any_name_is_invalid(workspace: Workspace) -> None:
+    code, _, err = workspace.pawl("approve", workspace.plan.digest, "plan", "coffee")
     assert code == 4
     assert "choose from: plan, control-plane-finalize" in err
-    assert desk.journal.events("") == ()
+    assert workspace.journal.events("") == ()
 
 
 def _rollback_plan(plan: Plan) -> Plan:
@@ -260,12 +262,12 @@ def _rollback_plan(plan: Plan) -> Plan:
 
 
 @pytest.mark.parametrize("outcome", ["done", "failed"])
-def test_second_rollback_does_not_go_forward_again(desk: Workspace, outcome: str) -> None:
-    rollback = _rollback_plan(desk.plan)
-    desk.journal.save_plan(rollback)
-    desk.had("run-1", "failed")
-    desk.had("run-1-rollback", outcome, rollback)
-    code, _, err = desk.pawl("rollback", "--yes")
+def test_second_rollback_does_not_go_forward_again(workspace: Workspace, outcome: str) -> None:
+    rollback = _rollback_plan(workspace.plan)
+    workspace.journal.save_plan(rollback)
+    workspace.add_run("run-1", "failed")
+    workspace.add_run("run-1-rollback", outcome, rollback)
+    code, _, err = workspace.pawl("rollback", "--yes")
     assert (code, "run-1-rollback, is already a rollback" in err) == (2, True)
     assert ("pawl resume run-1-rollback" in err) == (outcome == "failed")
 
@@ -295,25 +297,25 @@ def test_fenced_run_exits_as_busy_rather_than_refused() -> None:
     assert code_of(Fenced("another has taken this cluster over")) == exit_codes.BUSY
 
 
-def test_active_run_is_not_rolled_back(desk: Workspace) -> None:
-    desk.had("run-1", "")
-    before = desk.journal.events("run-1")
-    with FileLock(desk.at / ".pawl" / "test" / "lock"):
-        code, _, err = desk.pawl("rollback", "--yes")
+def test_active_run_is_not_rolled_back(workspace: Workspace) -> None:
+    workspace.add_run("run-1", "")
+    before = workspace.journal.events("run-1")
+    with FileLock(workspace.at / ".pawl" / "test" / "lock"):
+        code, _, err = workspace.pawl("rollback", "--yes")
     assert (code, "another pawl" in err) == (exit_codes.BUSY, True)
-    assert desk.journal.events("run-1") == before
-    assert desk.journal.events("") == ()
+    assert workspace.journal.events("run-1") == before
+    assert workspace.journal.events("") == ()
 
 
-def test_runs_are_listed_one_per_line_without_truncation_in_a_pipe(desk: Workspace) -> None:
-    desk.had("20260101-000000-aaaaaa", "done")
-    desk.had("20260102-000000-bbbbbb", "")
-    code, out, _ = desk.pawl("runs")
+def test_runs_are_listed_one_per_line_without_truncation_in_a_pipe(workspace: Workspace) -> None:
+    workspace.add_run("20260101-000000-aaaaaa", "done")
+    workspace.add_run("20260102-000000-bbbbbb", "")
+    code, out, _ = workspace.pawl("runs")
     head, newest, oldest = out.splitlines()
     assert (code, head.split()[:2]) == (0, ["RUN", "PLAN"])
     assert newest.startswith("20260102-000000-bbbbbb")
     assert oldest.endswith("would ever hold.")
-    assert [v["run"] for v in yaml.safe_load(desk.pawl("runs", "-o", "yaml")[1])] == [
+    assert [v["run"] for v in yaml.safe_load(workspace.pawl("runs", "-o", "yaml")[1])] == [
         "20260102-000000-bbbbbb",
         "20260101-000000-aaaaaa",
     ]
@@ -325,25 +327,25 @@ def test_runs_are_listed_one_per_line_without_truncation_in_a_pipe(desk: Workspa
      (Aborted(at=2e9, run="run-1", why="w", by="b"), "abort")],
 )  # fmt: skip
 def test_run_without_a_process_suggests_the_right_command(
-    desk: Workspace, order: Paused | Aborted | None, verb: str
+    workspace: Workspace, order: Paused | Aborted | None, verb: str
 ) -> None:
-    desk.had("run-1", "")
+    workspace.add_run("run-1", "")
     if order is not None:
-        desk.journal.append(order)
-    assert f"pawl {verb} run-1." in desk.pawl("runs")[1]
+        workspace.journal.append(order)
+    assert f"pawl {verb} run-1." in workspace.pawl("runs")[1]
 
 
-def test_plan_from_another_pawl_version_gives_a_clear_error(desk: Workspace) -> None:
-    desk.had("run-1", "failed", replace(desk.plan, digest="ab" * 32))
-    desk.journal._db.execute(
+def test_plan_from_another_pawl_version_gives_a_clear_error(workspace: Workspace) -> None:
+    workspace.add_run("run-1", "failed", replace(workspace.plan, digest="ab" * 32))
+    workspace.journal._db.execute(
         "INSERT INTO plans (digest, body) VALUES (?, ?)", ("ab" * 32, '{"schema": 1}')
     )
-    code, _, err = desk.pawl("report")
+    code, _, err = workspace.pawl("report")
     assert (code, "the version of pawl that created it" in err) == (4, True)
 
 
 def test_terminal_that_cannot_redraw_gets_lines(
-    desk: Workspace, monkeypatch: pytest.MonkeyPatch
+    workspace: Workspace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Terminal(io.StringIO):
         def isatty(self) -> bool:
@@ -351,51 +353,51 @@ def test_terminal_that_cannot_redraw_gets_lines(
 
     monkeypatch.setattr("sys.stdout", Terminal())
     monkeypatch.setenv("TERM", "dumb")
-    assert isinstance(screen_for("table", desk.plan, set()), PlainLines)
+    assert isinstance(screen_for("table", workspace.plan, set()), PlainLines)
     monkeypatch.setenv("TERM", "xterm")
-    assert isinstance(screen_for("table", desk.plan, set()), LiveView)
+    assert isinstance(screen_for("table", workspace.plan, set()), LiveView)
 
 
-def _approved(desk: Workspace, name: str) -> Plan:
+def _approved(workspace: Workspace, name: str) -> Plan:
     """Save and approve another plan that has a different source fingerprint."""
-    source = replace(desk.plan.source, fingerprint=name)
-    other = replace(desk.plan, source=source).with_digest()
-    desk.journal.save_plan(other)
-    desk.journal.append(Approved(at=0, run="", digest=other.digest, name="plan", by="t"))
+    source = replace(workspace.plan.source, fingerprint=name)
+    other = replace(workspace.plan, source=source).with_digest()
+    workspace.journal.save_plan(other)
+    workspace.journal.append(Approved(at=0, run="", digest=other.digest, name="plan", by="t"))
     return other
 
 
-def test_plan_approved_before_the_last_upgrade_is_not_selected(desk: Workspace) -> None:
-    _approved(desk, "stale")
-    newer = _approved(desk, "newer")
-    assert select_run(desk.journal, "", 0.0)[0] == newer
-    desk.had("run-1", "done", newer)
-    code, _, err = desk.pawl("run", "--no-probe")
+def test_plan_approved_before_the_last_upgrade_is_not_selected(workspace: Workspace) -> None:
+    _approved(workspace, "stale")
+    newer = _approved(workspace, "newer")
+    assert select_run(workspace.journal, "", 0.0)[0] == newer
+    workspace.add_run("run-1", "done", newer)
+    code, _, err = workspace.pawl("run", "--no-probe")
     assert (code, "nothing to run" in err) == (4, True)
 
 
-def test_unapproved_plan_suggests_the_approve_command(desk: Workspace) -> None:
-    code, _, err = desk.pawl("run", "--no-probe")
-    assert (code, f"`pawl approve {desk.plan.digest[:12]}`" in err) == (4, True)
-    desk.had("run-1", "done")
-    desk.journal.save_plan(_rollback_plan(desk.plan))  # only previewed by `pawl rollback`
-    assert "`pawl plan --to VERSION`" in desk.pawl("run", "--no-probe")[2]
+def test_unapproved_plan_suggests_the_approve_command(workspace: Workspace) -> None:
+    code, _, err = workspace.pawl("run", "--no-probe")
+    assert (code, f"`pawl approve {workspace.plan.digest[:12]}`" in err) == (4, True)
+    workspace.add_run("run-1", "done")
+    workspace.journal.save_plan(_rollback_plan(workspace.plan))  # only previewed by `pawl rollback`
+    assert "`pawl plan --to VERSION`" in workspace.pawl("run", "--no-probe")[2]
 
 
-def test_unfinished_run_and_newer_plan_require_an_explicit_choice(desk: Workspace) -> None:
+def test_unfinished_run_and_newer_plan_require_an_explicit_choice(workspace: Workspace) -> None:
     """An operator who replans after a halt does not want to resume the halted run."""
-    desk.had("run-1", "failed")
-    newer = _approved(desk, "newer")
-    code, _, err = desk.pawl("run", "--no-probe")
+    workspace.add_run("run-1", "failed")
+    newer = _approved(workspace, "newer")
+    code, _, err = workspace.pawl("run", "--no-probe")
     reported = f"pawl run --no-probe run-1 or pawl run --no-probe {newer.digest[:12]}"
     assert (code, reported in err) == (2, True)
-    assert select_run(desk.journal, newer.digest, 0.0)[0] == newer
-    assert select_run(desk.journal, "run-1", 0.0)[1] == "run-1"
+    assert select_run(workspace.journal, newer.digest, 0.0)[0] == newer
+    assert select_run(workspace.journal, "run-1", 0.0)[1] == "run-1"
 
 
-def test_unfinished_run_is_resumed_by_default(desk: Workspace) -> None:
-    desk.had("run-1", "failed")
-    assert select_run(desk.journal, "", 0.0)[1] == "run-1"
+def test_unfinished_run_is_resumed_by_default(workspace: Workspace) -> None:
+    workspace.add_run("run-1", "failed")
+    assert select_run(workspace.journal, "", 0.0)[1] == "run-1"
 
 
 @pytest.mark.parametrize("nohup", [False, True])
@@ -404,7 +406,7 @@ def test_sighup_stops_the_run_at_a_safe_point_unless_under_nohup(
 ) -> None:
     stop = StopRequest()
 
-    async def go() -> None:
+    async def scenario() -> None:
         async with anyio.create_task_group() as group:
             group.start_soon(stop_on_signals, stop, group.cancel_scope)
             await anyio.wait_all_tasks_blocked()
@@ -419,7 +421,7 @@ def test_sighup_stops_the_run_at_a_safe_point_unless_under_nohup(
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN if nohup else lambda *_: None)
     handlers = [signal.getsignal(n) for n in (signal.SIGTERM, signal.SIGHUP)]
     try:
-        anyio.run(go)
+        anyio.run(scenario)
         assert [signal.getsignal(n) for n in (signal.SIGTERM, signal.SIGHUP)] == handlers
     finally:
         signal.signal(signal.SIGHUP, before)
@@ -459,7 +461,7 @@ class RecordingProgress(Progress):
 
 
 def _run_with_prober(
-    desk: Workspace,
+    workspace: Workspace,
     plan: Plan,
     outcome: str,
     prober: Prober,
@@ -470,18 +472,18 @@ def _run_with_prober(
     """Run the plan with the prober to the given outcome or error, and return the messages."""
     progress = RecordingProgress()
 
-    async def go() -> RunResult:
+    async def scenario() -> RunResult:
         if error is not None:
             raise error
         for step in [s for s in plan.steps if s.action.NON_DISRUPTIVE is not changed][:1]:
-            desk.journal.append(StepStarted(at=1e9, run="run-1", step=step.id, attempt=1))
-        desk.had("run-1", outcome, plan)
+            workspace.journal.append(StepStarted(at=1e9, run="run-1", step=step.id, attempt=1))
+        workspace.add_run("run-1", outcome, plan)
         return _ended(outcome)
 
     settings = SimpleNamespace(probes=ProbesConfig(baseline=0.0), cluster=plan.cluster)
-    lock = FileLock(desk.at / ".pawl" / "test" / "lock")
-    session = SimpleNamespace(prober=prober, journal=desk.journal, config=settings, lock=lock)
-    anyio.run(run_with_prober, session, plan, "run-1", progress, go)
+    lock = FileLock(workspace.at / ".pawl" / "test" / "lock")
+    session = SimpleNamespace(prober=prober, journal=workspace.journal, config=settings, lock=lock)
+    anyio.run(run_with_prober, session, plan, "run-1", progress, scenario)
     return progress.lines
 
 
@@ -490,48 +492,52 @@ def _run_with_prober(
     [("done", ["start", "stop"]), ("failed", ["start"]), ("paused", ["start"])],
 )
 def test_prober_stops_with_a_completed_run_and_is_reported_otherwise(
-    desk: Workspace, outcome: str, orders: list[str]
+    workspace: Workspace, outcome: str, orders: list[str]
 ) -> None:
     """The operator must be warned if the prober keeps writing to etcd."""
     prober = Prober()
-    reported = _run_with_prober(desk, desk.plan, outcome, prober)
+    reported = _run_with_prober(workspace, workspace.plan, outcome, prober)
     assert prober.orders == orders
     assert any("pawl probe stop" in line for line in reported) == prober.runs()
 
 
-def test_run_refused_before_any_change_stops_the_prober(desk: Workspace) -> None:
+def test_run_refused_before_any_change_stops_the_prober(workspace: Workspace) -> None:
     prober = Prober()
-    assert _run_with_prober(desk, desk.plan, "failed", prober, changed=False) == []
+    assert _run_with_prober(workspace, workspace.plan, "failed", prober, changed=False) == []
     assert prober.orders == ["start", "stop"]
 
 
-def test_second_process_leaves_the_prober_to_the_active_run(desk: Workspace) -> None:
+def test_second_process_leaves_the_prober_to_the_active_run(workspace: Workspace) -> None:
     """The first process was waiting for an approval, and the approver then also ran `pawl run`."""
     prober, first = Prober(), Locked(LockRecord(holder="host/boot/1/1/1", epoch=1, run="run-1"))
     with pytest.raises(Locked):
-        _run_with_prober(desk, desk.plan, "", prober, error=first)
+        _run_with_prober(workspace, workspace.plan, "", prober, error=first)
     assert prober.orders == ["start"]
     with pytest.raises(Refused):
         _run_with_prober(
-            desk, desk.plan, "", refused := Prober(), error=Refused(["The clock is wrong."])
+            workspace,
+            workspace.plan,
+            "",
+            refused := Prober(),
+            error=Refused(["The clock is wrong."]),
         )
     assert refused.orders == ["start", "stop"]
 
 
-def test_prober_startup_failure_suggests_no_probe(desk: Workspace) -> None:
+def test_prober_startup_failure_suggests_no_probe(workspace: Workspace) -> None:
     with pytest.raises(
         PawlError, match=r"did not start\.\nTo run without the prober, pass --no-probe"
     ):
-        _run_with_prober(desk, desk.plan, "done", Prober("the prober did not start."))
-    assert desk.journal.runs() == ()
+        _run_with_prober(workspace, workspace.plan, "done", Prober("the prober did not start."))
+    assert workspace.journal.runs() == ()
 
 
-def test_prober_startup_failure_does_not_block_a_rollback(desk: Workspace) -> None:
-    rollback = _rollback_plan(desk.plan)
-    desk.journal.save_plan(rollback)
-    reported = _run_with_prober(desk, rollback, "done", Prober("the prober did not start."))
+def test_prober_startup_failure_does_not_block_a_rollback(workspace: Workspace) -> None:
+    rollback = _rollback_plan(workspace.plan)
+    workspace.journal.save_plan(rollback)
+    reported = _run_with_prober(workspace, rollback, "done", Prober("the prober did not start."))
     assert reported == ["continuing without the prober: the prober did not start."]
-    assert desk.journal.runs() == ("run-1",)
+    assert workspace.journal.runs() == ("run-1",)
 
 
 def test_json_dry_run_prints_one_effect_per_line(capsys: pytest.CaptureFixture[str]) -> None:
@@ -546,21 +552,21 @@ def test_json_dry_run_prints_one_effect_per_line(capsys: pytest.CaptureFixture[s
     assert (end["outcome"], end["violations"]) == ("done", [])
 
 
-def test_empty_run_list_prints_a_hint(desk: Workspace) -> None:
-    assert desk.pawl("runs") == (0, "", "no run yet; `pawl run` starts one\n")
-    assert desk.pawl("runs", "-o", "json")[1].strip() == "[]"
-    (desk.at / "pawl.yaml").write_text(CONFIG.replace("cluster: test", "cluster: renamed"))
-    assert "no run yet for renamed (there are journals for test)" in desk.pawl("runs")[2]
+def test_empty_run_list_prints_a_hint(workspace: Workspace) -> None:
+    assert workspace.pawl("runs") == (0, "", "no run yet; `pawl run` starts one\n")
+    assert workspace.pawl("runs", "-o", "json")[1].strip() == "[]"
+    (workspace.at / "pawl.yaml").write_text(CONFIG.replace("cluster: test", "cluster: renamed"))
+    assert "no run yet for renamed (there are journals for test)" in workspace.pawl("runs")[2]
 
 
-def test_approval_prints_the_next_command(desk: Workspace) -> None:
-    digest = desk.plan.digest[:12]
-    *_, line = desk.pawl("approve", digest, "control-plane-finalize")[1].splitlines()
+def test_approval_prints_the_next_command(workspace: Workspace) -> None:
+    digest = workspace.plan.digest[:12]
+    *_, line = workspace.pawl("approve", digest, "control-plane-finalize")[1].splitlines()
     assert line == f"The plan needs an approval: pawl approve {digest}."
-    *_, line = desk.pawl("approve", digest)[1].splitlines()
+    *_, line = workspace.pawl("approve", digest)[1].splitlines()
     assert line == f"next: pawl run {digest}"
-    other = _approved(desk, "other").digest[:12]
-    *_, line = desk.pawl("approve", other)[1].splitlines()
+    other = _approved(workspace, "other").digest[:12]
+    *_, line = workspace.pawl("approve", other)[1].splitlines()
     assert line.endswith(f"it will wait for: pawl approve {other} control-plane-finalize")
 
 
@@ -573,38 +579,38 @@ def test_approval_prints_the_next_command(desk: Workspace) -> None:
     ],
 )
 def test_run_list_suggests_the_command_to_continue(
-    desk: Workspace, outcome: str, message: str
+    workspace: Workspace, outcome: str, message: str
 ) -> None:
-    desk.had("run-1", outcome)
-    assert desk.pawl("runs")[2] == message
+    workspace.add_run("run-1", outcome)
+    assert workspace.pawl("runs")[2] == message
 
 
 def test_active_run_is_distinguished_from_one_whose_process_died(
-    desk: Workspace, busy: FileLock
+    workspace: Workspace, busy: FileLock
 ) -> None:
-    assert "To continue, run: pawl run run-1." in desk.pawl("runs")[1]
+    assert "To continue, run: pawl run run-1." in workspace.pawl("runs")[1]
     busy.note(LockRecord(holder=holder_identity(), run="run-1"))
-    assert "running: between two steps" in desk.pawl("runs")[1]
-    code, _, err = desk.pawl("rollback")
+    assert "running: between two steps" in workspace.pawl("runs")[1]
+    code, _, err = workspace.pawl("rollback")
     assert (code, f"(process {os.getpid()} on " in err) == (exit_codes.BUSY, True)
-    where = SimpleNamespace(store="", state=str(desk.at / ".pawl" / "test"))
-    cluster = SimpleNamespace(config=where, journal=desk.journal, lock=busy)
+    where = SimpleNamespace(store="", state=str(workspace.at / ".pawl" / "test"))
+    cluster = SimpleNamespace(config=where, journal=workspace.journal, lock=busy)
     assert active_run_notice(cluster).startswith("a pawl run is in progress (between two steps)")  # type: ignore[arg-type]
-    desk.had("run-1", "waiting")
+    workspace.add_run("run-1", "waiting")
     assert active_run_notice(cluster) is None, "a waiting run changes nothing until its next window"  # type: ignore[arg-type]
 
 
-def test_runs_shows_the_current_wait(desk: Workspace, busy: FileLock) -> None:
+def test_runs_shows_the_current_wait(workspace: Workspace, busy: FileLock) -> None:
     busy.note(LockRecord(holder=holder_identity(), run="run-1"))
-    desk.journal.append(StepStarted(at=1e9, run="run-1", step="node/a", attempt=1))
-    desk.journal.append(Waiting(at=1e9, run="run-1", step="node/a", why="a is not Ready."))
-    assert "running: node/a: a is not Ready (" in desk.pawl("runs")[1]
+    workspace.journal.append(StepStarted(at=1e9, run="run-1", step="node/a", attempt=1))
+    workspace.journal.append(Waiting(at=1e9, run="run-1", step="node/a", why="a is not Ready."))
+    assert "running: node/a: a is not Ready (" in workspace.pawl("runs")[1]
 
 
-def test_support_bundle_is_written_when_the_cluster_is_down(desk: Workspace) -> None:
-    desk.had("run-1", "failed")
-    archive = desk.at / "bundle.tar.gz"
-    code, _, err = desk.pawl("support-bundle", "--out", str(archive))
+def test_support_bundle_is_written_when_the_cluster_is_down(workspace: Workspace) -> None:
+    workspace.add_run("run-1", "failed")
+    archive = workspace.at / "bundle.tar.gz"
+    code, _, err = workspace.pawl("support-bundle", "--out", str(archive))
     assert (code, "warning: not collected: " in err) == (0, True)
     assert archive.stat().st_mode & 0o777 == 0o600
     with tarfile.open(archive) as tar:

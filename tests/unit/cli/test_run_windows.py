@@ -68,7 +68,7 @@ def test_waiting_run_survives_a_temporarily_unreadable_config_or_journal(
             if len(output) == 3:
                 raise KeyboardInterrupt
 
-    async def go() -> None:
+    async def scenario() -> None:
         screen = Screen("table")
         if lost.endswith("ran"):  # `pawl resume` ran until the window closed
             site.file.write_text(f"{original}hosst: []")
@@ -76,7 +76,7 @@ def test_waiting_run_survives_a_temporarily_unreadable_config_or_journal(
         await run_in_windows("", site.file, screen, wait=True, probe=False, poll_seconds=0.0)
 
     with pytest.raises(KeyboardInterrupt):
-        anyio.run(go)
+        anyio.run(scenario)
     why = f"the journal {journal} cannot be" if lost == "journal" else "did you mean `hosts`?"
     assert output[1].startswith("waiting until this is fixed: ")
     assert why in output[1]

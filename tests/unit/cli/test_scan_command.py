@@ -64,10 +64,10 @@ class Session:
         return Widgets(verdicts, self.missed)
 
     def scan(self, to: str) -> Report:
-        async def go() -> Report:
+        async def scenario() -> Report:
             return await scan_live(self, to)  # type: ignore[arg-type]
 
-        return anyio.run(go)
+        return anyio.run(scenario)
 
 
 @pytest.fixture

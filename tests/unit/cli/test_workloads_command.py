@@ -33,7 +33,7 @@ SHOP = """
 
 
 @pytest.mark.parametrize(
-    ("case", "code"), [("plain", 0), ("budget-one-of-one", 1), ("pod-bare", 2), ("pod-no-probe", 0)]
+    ("case", "code"), [("plain", 0), ("pdb-one-of-one", 1), ("pod-bare", 2), ("pod-no-probe", 0)]
 )
 def test_exit_code_reflects_the_worst_finding(
     case: str, code: int, capsys: pytest.CaptureFixture[str]

@@ -214,16 +214,16 @@ def test_run_waits_for_a_window_that_is_long_enough() -> None:
 def test_cluster_that_cannot_start_soon_is_not_a_canary() -> None:
     others = (member("dev-2", target_versions={"etcd": "3.7.0"}),)
 
-    def may(**more: object) -> bool:
+    def is_candidate(**more: object) -> bool:
         return is_canary_candidate(member("dev-1", **more), others, 0.0)
 
-    assert may(required_action="The plan needs an approval.")
-    assert may(schedule=nightly(4 * HOUR, start_date="1970-01-08"))
-    assert not may(schedule=nightly(4 * HOUR, start_date="1970-01-22"))
-    assert not may(schedule=nightly(HOUR)), "the run never fits in its window"
-    assert not may(started_at=0.0, failed="The disk is full.")
-    assert may(started_at=0.0, completed_at=1.0, target_versions={"etcd": "3.7.0"})
-    assert not may(started_at=0.0, completed_at=1.0, target_versions={"etcd": "3.6.14"}), (
+    assert is_candidate(required_action="The plan needs an approval.")
+    assert is_candidate(schedule=nightly(4 * HOUR, start_date="1970-01-08"))
+    assert not is_candidate(schedule=nightly(4 * HOUR, start_date="1970-01-22"))
+    assert not is_candidate(schedule=nightly(HOUR)), "the run never fits in its window"
+    assert not is_candidate(started_at=0.0, failed="The disk is full.")
+    assert is_candidate(started_at=0.0, completed_at=1.0, target_versions={"etcd": "3.7.0"})
+    assert not is_candidate(started_at=0.0, completed_at=1.0, target_versions={"etcd": "3.6.14"}), (
         "it was upgraded in an earlier rollout"
     )
 
@@ -540,11 +540,11 @@ def test_fleet_never_starts_an_unapproved_plan(tmp_path: Path) -> None:
     found = decide(fleet.waves, anyio.run(read, fleet), time.time())
     assert "The plan needs an approval" in why(found, "dev-1")
 
-    async def go() -> str:
+    async def scenario() -> str:
         async with client_with_decisions(tmp_path, RecordingLauncher(), ["dev"]) as browser:
             return (await browser.get(f"/cluster/dev-1/plan/{dev.plan.digest}")).text
 
-    assert "/cluster/dev-1/approve" in anyio.run(go)
+    assert "/cluster/dev-1/approve" in anyio.run(scenario)
     dev.approved()
     found = decide(fleet.waves, anyio.run(read, fleet), time.time())
     assert isinstance(found["dev-1"], StartNow)
@@ -601,7 +601,7 @@ def test_promotion_blocker_can_be_accepted_with_a_reason(
     Site(tmp_path, "prod-1").planned().approved()
     fleet = load_fleet(fleet_file(tmp_path))
 
-    def opens() -> bool:
+    def prod_can_start() -> bool:
         return isinstance(
             decide(fleet.waves, anyio.run(read, fleet), time.time())["prod-1"], StartNow
         )
@@ -619,20 +619,20 @@ def test_promotion_blocker_can_be_accepted_with_a_reason(
 
     assert "run run-dev-1 has no problems to accept" in accepts("--reason", "x")[1]
     fails()
-    assert not opens()
+    assert not prod_can_start()
     code, message = accepts()
     assert code == exit_codes.ERROR
     assert "requires a reason" in message
-    assert not opens()
+    assert not prod_can_start()
     code, message = accepts("--reason", "its own host was down", "--by", "ana")
-    assert (code, opens()) == (0, True), message
+    assert (code, prod_can_start()) == (0, True), message
     with pytest.raises(SystemExit):
         main(["report", dev.run, "-c", str(dev.file)])
     assert "ana: its own host was down" in capsys.readouterr().out
     dev.run = "run-again"
     dev.with_completed_run()
     fails()
-    assert not opens()
+    assert not prod_can_start()
 
 
 def test_data_loss_cannot_be_accepted(tmp_path: Path) -> None:
@@ -649,14 +649,14 @@ def test_data_loss_cannot_be_accepted(tmp_path: Path) -> None:
     data = msgspec.json.encode([f.description for f in missed]).decode()
     dev.journal.append(Evidence(at=time.time(), run=dev.run, name=IMPACT_EVIDENCE, data=data))
 
-    async def go() -> None:
+    async def scenario() -> None:
         async with open_session(dev.file, offline=True) as session:
             blocker = promotion_blocker(session, dev.run)
             assert blocker is not None
             with pytest.raises(Refused, match="Data loss cannot be accepted"):
                 accept(session, blocker, by="ana", why="never mind")
 
-    anyio.run(go)
+    anyio.run(scenario)
 
 
 def test_run_completed_by_another_pawl_version_does_not_block(tmp_path: Path) -> None:
@@ -664,16 +664,16 @@ def test_run_completed_by_another_pawl_version_does_not_block(tmp_path: Path) ->
     Site(tmp_path, "dev-1").with_old_plan_schema().with_completed_run()
     prod = Site(tmp_path, "prod-1").planned().approved()
 
-    async def go() -> dict[str, StartDecision]:
+    async def scenario() -> dict[str, StartDecision]:
         async with client_with_decisions(tmp_path, RecordingLauncher(), ["dev", "prod"]) as browser:
             for path in ("dev-1", f"prod-1/plan/{prod.plan.digest}"):
                 assert (await browser.get(f"/cluster/{path}")).status_code == 200
         fleet = load_fleet(tmp_path / "fleet.yaml")
         return decide(fleet.waves, await read(fleet), time.time())
 
-    assert isinstance(anyio.run(go)["prod-1"], StartNow)
+    assert isinstance(anyio.run(scenario)["prod-1"], StartNow)
     Site(tmp_path, "prod-2").with_old_plan_schema().planned().approved().with_started_run(3)
-    found = anyio.run(go)
+    found = anyio.run(scenario)
     assert "prod-2 has stopped and blocks prod: plan " in why(found, "prod-1")
     assert "can only be run by the version of pawl" in why(found, "prod-1")
 

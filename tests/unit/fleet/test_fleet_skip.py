@@ -120,12 +120,12 @@ def test_web_ui_requests_no_approval_for_skipped_clusters(tmp_path: Path) -> Non
     Site(tmp_path, "dev-old").planned()
     board = Dashboard.from_fleet(load_fleet(fleet_file(tmp_path, "dev-old")))
 
-    async def go() -> str:
+    async def scenario() -> str:
         await board.poll()
         async with client_with_running_board(board) as browser:
             return (await browser.get("/")).text
 
-    page = anyio.run(go)
+    page = anyio.run(scenario)
     assert SKIP_REASON in page
     assert "No action needed" in page
 

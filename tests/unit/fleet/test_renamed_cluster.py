@@ -29,7 +29,7 @@ def test_renamed_cluster_with_a_failed_run_still_blocks_its_wave(tmp_path: Path)
     renamed(site)
     fleet = load_fleet(fleet_yaml(tmp_path, ["dev"]))
 
-    async def go() -> None:
+    async def scenario() -> None:
         async with open_tracked_clusters(fleet) as clusters:
             status = clusters[0].status
             assert (clusters[0].name, status.kind) == ("dev-1", "stopped")
@@ -43,7 +43,7 @@ def test_renamed_cluster_with_a_failed_run_still_blocks_its_wave(tmp_path: Path)
             assert isinstance(decision, Wait)
             assert "dev-1 has stopped and blocks dev" in decision.why
 
-    anyio.run(go)
+    anyio.run(scenario)
 
 
 def test_cluster_may_be_renamed_after_its_run_ends(tmp_path: Path) -> None:

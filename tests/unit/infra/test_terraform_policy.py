@@ -217,7 +217,7 @@ def test_malformed_output_is_reported() -> None:
 
 
 def test_new_resource_does_not_affect_machines_without_disks() -> None:
-    plan = json.loads(plan_file("something new beside it").read_text())
+    plan = json.loads(plan_file("an unrelated new resource").read_text())
     plan["resource_changes"] = [
         r for r in plan["resource_changes"] if r["type"] == "aws_secretsmanager_secret"
     ]
@@ -238,7 +238,7 @@ def test_new_resource_does_not_affect_machines_without_disks() -> None:
 )
 def test_plain_apply_protects_machines_missing_from_the_output(named: str, kind: str) -> None:
     """Workers are often not listed in the output, and the output may have been renamed."""
-    plan = json.loads(plan_file("another member alone").read_text().replace("aws_instance", kind))
+    plan = json.loads(plan_file("only another member").read_text().replace("aws_instance", kind))
     machines = plan["output_changes"]["pawl"]["before"]
     left = {} if named == "no machine" else {"etcd-1": machines["etcd-1"]}
     plan["output_changes"]["pawl"]["before"] = left

@@ -145,7 +145,7 @@ def _documented_commands() -> dict[str, list[str]]:
     """Return every command line in the docs, help texts and workflows, without shell syntax."""
     pages = {p.name: p.read_text() for p in [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]}
     pages |= {f"{p.parent.name}/{p.name}": p.read_text() for p in ROOT.glob("deploy/*/*.y*ml")}
-    pages.update({f"pawl {n} --help": text for n, text in _helps(app)})
+    pages.update({f"pawl {n} --help": text for n, text in _help_texts(app)})
     names = {name for _, name, _, _ in COMMANDS}  # a sentence may begin with "pawl" too
     shown = {}
     for name, text in pages.items():
@@ -159,12 +159,12 @@ def _documented_commands() -> dict[str, list[str]]:
     return shown
 
 
-def _helps(command: App, path: str = "") -> Iterator[tuple[str, str]]:
+def _help_texts(command: App, path: str = "") -> Iterator[tuple[str, str]]:
     for word in command:
         if not word.startswith("-"):
             below, name = command[word], f"{path} {word}".strip()
             yield name, below.help or ""
-            yield from _helps(below, name)
+            yield from _help_texts(below, name)
 
 
 LEAVES = {path: c.help for _, name, _, _ in COMMANDS for path, c in leaves(app[name], name)}

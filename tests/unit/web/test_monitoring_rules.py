@@ -50,7 +50,7 @@ def test_every_metric_in_rules_and_dashboard_is_exported(tmp_path: Path) -> None
     Site(tmp_path, "done").with_completed_run()
     lines = []
 
-    async def go() -> None:
+    async def scenario() -> None:
         async with client_with_decisions(
             tmp_path, RecordingLauncher(), ("works", "failed", "done")
         ) as client:
@@ -58,7 +58,7 @@ def test_every_metric_in_rules_and_dashboard_is_exported(tmp_path: Path) -> None
             assert response.headers["content-type"].startswith("text/plain; version=0.0.4")
             lines.extend(response.text.splitlines())
 
-    anyio.run(go)
+    anyio.run(scenario)
     samples = [SAMPLE.fullmatch(line) for line in lines if not line.startswith("#")]
     assert all(samples), lines
     assert 'pawl_cluster_state{cluster="failed",state="failed",wave="failed"} 1.0' in lines

@@ -32,7 +32,7 @@ Call = Callable[[KubeClient, Gateway, str], Awaitable[object]]
 
 
 @contextlib.asynccontextmanager
-async def slowly(directory: Path, pieces: Sequence[bytes]) -> AsyncIterator[Clients]:
+async def slow_server(directory: Path, pieces: Sequence[bytes]) -> AsyncIterator[Clients]:
     """Yield both clients and the URL of a server that pauses after each piece of its response."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -78,7 +78,7 @@ async def snapshot(_: KubeClient, etcd: Gateway, url: str) -> object:
 @pytest.mark.parametrize("call", [listed, metrics, status, snapshot])
 async def test_trickling_response_times_out(tmp_path: Path, call: Call) -> None:
     """A fast start does not extend the timeout for the rest of the response."""
-    async with slowly(
+    async with slow_server(
         tmp_path, [OK + b" " * 100 * MIN_BYTES_PER_SECOND, *[b" "] * PIECES, b"{}"]
     ) as clients:
         with pytest.raises(Unreachable, match="is too slow"):
@@ -87,14 +87,14 @@ async def test_trickling_response_times_out(tmp_path: Path, call: Call) -> None:
 
 @pytest.mark.parametrize("call", [watched, snapshot])
 async def test_trickling_error_response_times_out(tmp_path: Path, call: Call) -> None:
-    async with slowly(tmp_path, [OK.replace(b"200", b"403"), *[b" "] * PIECES]) as clients:
+    async with slow_server(tmp_path, [OK.replace(b"200", b"403"), *[b" "] * PIECES]) as clients:
         with pytest.raises(Unreachable, match="is too slow"):
             await call(*clients)
 
 
 async def test_trickling_headers_time_out(tmp_path: Path) -> None:
     pieces = [b"HTTP/1.1 200 OK\r\nx: ", *[b"a"] * PIECES, b"\r\n\r\n"]
-    async with slowly(tmp_path, pieces) as (_, _, url):
+    async with slow_server(tmp_path, pieces) as (_, _, url):
         trusted = ssl.create_default_context(cafile=tmp_path / "ca.crt")
         async with httpx2.AsyncClient(verify=trusted, trust_env=False) as client:
             with pytest.raises(httpx2.ReadTimeout):
@@ -105,14 +105,14 @@ async def test_trickling_headers_time_out(tmp_path: Path) -> None:
 @pytest.mark.parametrize("call", [listed, metrics, status, snapshot])
 async def test_large_response_may_take_longer_than_the_timeout(tmp_path: Path, call: Call) -> None:
     line = json.dumps({"result": {"blob": base64.b64encode(b"db").decode()}}).encode()
-    async with slowly(
+    async with slow_server(
         tmp_path, [OK, *[b" " * MIN_BYTES_PER_SECOND] * PIECES, line + b"\n"]
     ) as clients:
         assert await call(*clients)
 
 
 async def test_watch_with_little_traffic_stays_open(tmp_path: Path) -> None:
-    async with slowly(tmp_path, [OK, *[b"{}\n"] * PIECES]) as clients:
+    async with slow_server(tmp_path, [OK, *[b"{}\n"] * PIECES]) as clients:
         assert await watched(*clients) == ["{}"] * PIECES
 
 

@@ -66,7 +66,7 @@ def stateful_set(
     ]
 
 
-def closed_pdb(count: int, meta: Object | None = None) -> Object:
+def blocking_pdb(count: int, meta: Object | None = None) -> Object:
     counts = dict.fromkeys(("expectedPods", "currentHealthy", "desiredHealthy"), count)
     spec = {"selector": {"matchLabels": APP}, "maxUnavailable": 0}
     return obj(
@@ -147,14 +147,17 @@ EVICTION_WEBHOOK = webhook({"resources": ["pods/eviction"]}, failurePolicy="Igno
 @pytest.mark.parametrize(
     ("objects", "expected"),
     [
-        ([*pods("InstanceManager", NODES[:1]), closed_pdb(1)], "warning"),
-        ([*pods("Machine", NODES[:1]), closed_pdb(1, owned_by("Machine"))], "warning"),
-        ([*pods("PodSet", NODES), closed_pdb(3, owned_by("Kafka")), *EVICTION_WEBHOOK], "warning"),
-        ([*stateful_set(NODES, owned_by("Kafka")), closed_pdb(3)], "warning"),
-        ([*stateful_set(NODES), closed_pdb(3, owned_by("Kafka"))], "warning"),
-        ([*stateful_set(NODES), closed_pdb(3)], "blocker"),
-        ([*stateful_set(NODES), closed_pdb(3, owned_by("StatefulSet"))], "blocker"),
-        ([*stateful_set(NODES), closed_pdb(3), *EVICTION_WEBHOOK], "blocker"),
+        ([*pods("InstanceManager", NODES[:1]), blocking_pdb(1)], "warning"),
+        ([*pods("Machine", NODES[:1]), blocking_pdb(1, owned_by("Machine"))], "warning"),
+        (
+            [*pods("PodSet", NODES), blocking_pdb(3, owned_by("Kafka")), *EVICTION_WEBHOOK],
+            "warning",
+        ),
+        ([*stateful_set(NODES, owned_by("Kafka")), blocking_pdb(3)], "warning"),
+        ([*stateful_set(NODES), blocking_pdb(3, owned_by("Kafka"))], "warning"),
+        ([*stateful_set(NODES), blocking_pdb(3)], "blocker"),
+        ([*stateful_set(NODES), blocking_pdb(3, owned_by("StatefulSet"))], "blocker"),
+        ([*stateful_set(NODES), blocking_pdb(3), *EVICTION_WEBHOOK], "blocker"),
     ],
 )
 async def test_closed_pdb_blocks_unless_an_operator_manages_it(
@@ -275,7 +278,7 @@ def database(members: int) -> list[Object]:
     """Return a StatefulSet without an owner and a PDB for its primary, as Patroni setups have."""
     controller, primary, *replicas = stateful_set(NODES[:members])
     primary["metadata"]["labels"] = {**APP, "spilo-role": "master"}
-    pdb = closed_pdb(1)
+    pdb = blocking_pdb(1)
     pdb["spec"] = {"selector": {"matchLabels": {"spilo-role": "master"}}, "minAvailable": 1}
     return [controller, primary, *replicas, pdb]
 
@@ -283,8 +286,8 @@ def database(members: int) -> list[Object]:
 @pytest.mark.parametrize(
     ("objects", "expected"),
     [
-        ([*deployment("RollingUpdate"), closed_pdb(1)], "warning"),
-        ([*deployment("Recreate"), closed_pdb(1)], "blocker"),
+        ([*deployment("RollingUpdate"), blocking_pdb(1)], "warning"),
+        ([*deployment("Recreate"), blocking_pdb(1)], "blocker"),
         (database(2), "warning"),
         (database(1), "blocker"),
     ],

@@ -145,9 +145,9 @@ def test_blocks_are_whole_lines_and_lose_nothing(lines: list[bytes]) -> None:
     import io
 
     data = b"\n".join(lines)
-    got = list(read_blocks(io.BytesIO(data), size=4))
-    assert b"".join(got) == data
-    assert all(b.endswith(b"\n") for b in got[:-1])
+    blocks = list(read_blocks(io.BytesIO(data), size=4))
+    assert b"".join(blocks) == data
+    assert all(b.endswith(b"\n") for b in blocks[:-1])
 
 
 @pytest.mark.parametrize("name", ["audit.log", "audit-2026.log.gz"])

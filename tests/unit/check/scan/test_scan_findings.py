@@ -73,7 +73,9 @@ def cronjob(*writes: ManagedFieldsEntry, applied: str = "", **more: object) -> S
     return ScannedObject(applied=manifests, writes=writes, **fields)  # type: ignore[arg-type]
 
 
-def wrote(manager: str, api: str, time: str = OLD, **more: object) -> ManagedFieldsEntry:
+def managed_fields_entry(
+    manager: str, api: str, time: str = OLD, **more: object
+) -> ManagedFieldsEntry:
     fields = {"operation": "Update", **more}
     return ManagedFieldsEntry(manager=manager, api_version=api, time=time, **fields)  # type: ignore[arg-type]
 
@@ -84,53 +86,66 @@ KUBECTL = "kubectl-client-side-apply"
 @pytest.mark.parametrize(
     ("seen", "expected"),
     [
-        pytest.param(cronjob(wrote("ci", LIVE)), [], id="a live version"),
-        pytest.param(cronjob(wrote("ci", REMOVED)), [(B, "likely")], id="managedFields alone"),
+        pytest.param(cronjob(managed_fields_entry("ci", LIVE)), [], id="a live version"),
         pytest.param(
-            cronjob(wrote("argocd", REMOVED, operation="Apply")), [(B, "likely")], id="server-side"
+            cronjob(managed_fields_entry("ci", REMOVED)), [(B, "likely")], id="managedFields alone"
+        ),
+        pytest.param(
+            cronjob(managed_fields_entry("argocd", REMOVED, operation="Apply")),
+            [(B, "likely")],
+            id="server-side",
         ),
         pytest.param(cronjob(applied=REMOVED), [(W, "stale")], id="last-applied alone"),
         pytest.param(
-            cronjob(wrote(KUBECTL, REMOVED, applied=True), applied=REMOVED),
+            cronjob(managed_fields_entry(KUBECTL, REMOVED, applied=True), applied=REMOVED),
             [(B, "likely")],
             id="both, one finding",
         ),
         pytest.param(
-            cronjob(wrote(KUBECTL, LIVE, "2025-01-01T00:00:00Z", applied=True), applied=REMOVED),
+            cronjob(
+                managed_fields_entry(KUBECTL, LIVE, "2025-01-01T00:00:00Z", applied=True),
+                applied=REMOVED,
+            ),
             [],
             id="its writer moved on",
         ),
         pytest.param(
             cronjob(
-                wrote(KUBECTL, REMOVED, applied=True),
-                wrote(KUBECTL, LIVE, "2025-01-01T00:00:00Z"),
+                managed_fields_entry(KUBECTL, REMOVED, applied=True),
+                managed_fields_entry(KUBECTL, LIVE, "2025-01-01T00:00:00Z"),
                 applied=REMOVED,
             ),
             [],
             id="a newer entry by the same manager clears",
         ),
         pytest.param(
-            cronjob(wrote("ci", REMOVED), wrote("ci", LIVE, "2023-01-01T00:00:00Z")),
+            cronjob(
+                managed_fields_entry("ci", REMOVED),
+                managed_fields_entry("ci", LIVE, "2023-01-01T00:00:00Z"),
+            ),
             [(B, "likely")],
             id="an older entry does not",
         ),
         pytest.param(
-            cronjob(wrote("ci", REMOVED), wrote("argo", LIVE, "2025-01-01T00:00:00Z")),
+            cronjob(
+                managed_fields_entry("ci", REMOVED),
+                managed_fields_entry("argo", LIVE, "2025-01-01T00:00:00Z"),
+            ),
             [(B, "likely")],
             id="nor does another manager's",
         ),
         pytest.param(
-            cronjob(wrote("argo", LIVE, "2025-01-01T00:00:00Z"), applied=REMOVED),
+            cronjob(managed_fields_entry("argo", LIVE, "2025-01-01T00:00:00Z"), applied=REMOVED),
             [(W, "stale")],
             id="nor for last-applied",
         ),
         pytest.param(
-            cronjob(wrote("velero", LIVE, applied=True), applied=REMOVED),
+            cronjob(managed_fields_entry("velero", LIVE, applied=True), applied=REMOVED),
             [(W, "stale")],
             id="a restore copied it",
         ),
         pytest.param(
-            cronjob(wrote("kube-controller-manager", REMOVED, subresource="status")),
+            cronjob(managed_fields_entry("kube-controller-manager", REMOVED, subresource="status")),
             [],
             id="Kubernetes itself",
         ),
@@ -144,7 +159,8 @@ def test_object_evidence_is_graded(
 
 def test_finding_has_writer_time_location_and_remedy() -> None:
     finding = only_finding(
-        *SERVED, cronjob(wrote("ci", REMOVED), owner="team-a", source="Helm release a/x")
+        *SERVED,
+        cronjob(managed_fields_entry("ci", REMOVED), owner="team-a", source="Helm release a/x"),
     )
     assert finding.path == "live/a/CronJob/nightly"
     assert (finding.rule, finding.minor, finding.replacement) == ("api-removed", "1.25", LIVE)
@@ -160,7 +176,7 @@ def test_finding_has_writer_time_location_and_remedy() -> None:
 
 def test_api_that_is_no_longer_served_cannot_be_in_use() -> None:
     served = SERVED[1:]
-    assert found(*served, cronjob(wrote("ci", REMOVED)), target="1.37") == [
+    assert found(*served, cronjob(managed_fields_entry("ci", REMOVED)), target="1.37") == [
         ("api-removed", W, "stale")
     ]
 
@@ -204,7 +220,8 @@ def test_removed_fields_are_found_in_the_last_applied_manifest() -> None:
 
 def test_thousands_of_one_kind_are_counted_not_listed() -> None:
     many = [
-        cronjob(wrote("operator", REMOVED), name=f"job-{n}") for n in range(MAX_LISTED_OBJECTS + 50)
+        cronjob(managed_fields_entry("operator", REMOVED), name=f"job-{n}")
+        for n in range(MAX_LISTED_OBJECTS + 50)
     ]
     findings = collected(*SERVED, *many).findings()
     assert len(findings) == MAX_LISTED_OBJECTS + 1
@@ -216,7 +233,10 @@ def test_unread_source_makes_the_report_incomplete() -> None:
     report = collected(missed, ScannedCount(what="objects", objects=3)).report()
     assert report.exit_code == 3
     assert collected(ScannedCount(what="objects", objects=3)).report().exit_code == 0
-    assert collected(*SERVED, cronjob(wrote("ci", REMOVED)), missed).report().exit_code == 2
+    assert (
+        collected(*SERVED, cronjob(managed_fields_entry("ci", REMOVED)), missed).report().exit_code
+        == 2
+    )
     assert collected(*SERVED, cronjob(applied=REMOVED)).report().exit_code == 1
 
 
@@ -472,7 +492,13 @@ def test_every_rule_and_code_is_documented() -> None:
 MANAGERS = st.sampled_from(["ci", "argo", KUBECTL, "kube-controller-manager"])
 TIMES = st.sampled_from(["2023-01-01T00:00:00Z", OLD, "2025-01-01T00:00:00Z", ""])
 WRITES = st.lists(
-    st.builds(wrote, MANAGERS, st.sampled_from([REMOVED, LIVE]), TIMES, applied=st.booleans()),
+    st.builds(
+        managed_fields_entry,
+        MANAGERS,
+        st.sampled_from([REMOVED, LIVE]),
+        TIMES,
+        applied=st.booleans(),
+    ),
     max_size=5,
 )
 
@@ -503,6 +529,9 @@ def test_grading_invariants_hold_for_any_object(
     again = collected(*SERVED, cronjob(*reversed(writes), applied=applied)).findings()
     assert [f.grade for f in again] == [f.grade for f in findings]
     # after every manager migrates, only stale findings remain
-    moved = [wrote(w.manager, LIVE, "2026-01-01T00:00:00Z", applied=w.applied) for w in writes]
+    moved = [
+        managed_fields_entry(w.manager, LIVE, "2026-01-01T00:00:00Z", applied=w.applied)
+        for w in writes
+    ]
     after = collected(*SERVED, cronjob(*writes, *moved, applied=applied)).findings()
     assert all(f.grade == "stale" for f in after)

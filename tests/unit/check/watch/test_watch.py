@@ -49,17 +49,19 @@ OWNERSHIP = decode(
 )
 
 
-def sighting(key: str, owner: str = "ada", severity: Severity = Severity.WARNING) -> TrackedFinding:
+def make_finding(
+    key: str, owner: str = "ada", severity: Severity = Severity.WARNING
+) -> TrackedFinding:
     return TrackedFinding(
         key=key, source="pawl scan", code="api-removed", severity=severity,
         subject=f"CronJob web/{key}", message="gone", owner=owner,
     )  # fmt: skip
 
 
-def seen(*keys: str, unread: bool = False, owner: str = "ada") -> RoundResult:
+def round_result(*keys: str, unread: bool = False, owner: str = "ada") -> RoundResult:
     lost = (Unread(source="CRDs", why="403"),) if unread else ()
     return RoundResult(
-        findings=tuple(sighting(k, owner) for k in keys),
+        findings=tuple(make_finding(k, owner) for k in keys),
         unread=lost,
         server="1.36.0",
         target="1.37",
@@ -78,15 +80,15 @@ def after(*rounds: RoundResult) -> WatchState:
 
 
 def test_findings_appear_resolve_and_reappear() -> None:
-    state = after(seen("a", "b"))
-    events = compare(state, seen("b", "c"), NOW, 1.0)
+    state = after(round_result("a", "b"))
+    events = compare(state, round_result("b", "c"), NOW, 1.0)
     assert [e.finding.key for e in events if isinstance(e, Appeared)] == ["c"]
     assert [e.key for e in events if isinstance(e, Resolved)] == ["a"]
-    assert "a" in after(seen("a"), seen(), seen("a")).open
+    assert "a" in after(round_result("a"), round_result(), round_result("a")).open
 
 
 def test_incomplete_round_resolves_nothing() -> None:
-    events = compare(after(seen("a")), seen("b", unread=True), NOW, 1.0)
+    events = compare(after(round_result("a")), round_result("b", unread=True), NOW, 1.0)
     assert not [e for e in events if isinstance(e, Resolved)]
     assert [e.unread for e in events if isinstance(e, RoundCompleted)] == [("CRDs",)]
 
@@ -99,7 +101,7 @@ def test_open_findings_are_those_seen_since_the_last_complete_round(
     expected: set[str] = set()
     for keys, unread in rounds:
         expected = expected | keys if unread else set(keys)
-    state = after(*(seen(*sorted(keys), unread=unread) for keys, unread in rounds))
+    state = after(*(round_result(*sorted(keys), unread=unread) for keys, unread in rounds))
     assert set(state.open) == expected
 
 
@@ -159,7 +161,7 @@ def delivered(state: WatchState, sent: Iterable[FindingsNotification], at: float
 
 
 def test_each_owner_gets_one_notification_per_route() -> None:
-    state = after(seen("a", "b"))
+    state = after(round_result("a", "b"))
     first = notifications(state)
     assert [(x.route, [s.key for s in x.new]) for x in first] == [
         ("chat", ["a", "b"]),
@@ -167,7 +169,7 @@ def test_each_owner_gets_one_notification_per_route() -> None:
     ]
     delivered(state, first)
     assert notifications(state) == ()
-    for event in compare(state, seen("a", "b", "c"), NOW, 1.0):
+    for event in compare(state, round_result("a", "b", "c"), NOW, 1.0):
         state.apply(event)
     again = notifications(state)
     assert [[s.key for s in x.new] for x in again] == [["c"], ["c"]]
@@ -175,7 +177,7 @@ def test_each_owner_gets_one_notification_per_route() -> None:
 
 
 def test_failed_notification_is_resent_with_the_same_id() -> None:
-    state = after(seen("a"))
+    state = after(round_result("a"))
     chat, mail = notifications(state)
     delivered(state, [chat])
     assert notifications(state) == (mail,)
@@ -183,24 +185,24 @@ def test_failed_notification_is_resent_with_the_same_id() -> None:
 
 
 def test_reappearing_finding_is_notified_again() -> None:
-    state = after(seen("a"))
+    state = after(round_result("a"))
     delivered(state, notifications(state))
-    for number, item in enumerate((seen(), seen("a"))):
+    for number, item in enumerate((round_result(), round_result("a"))):
         for event in compare(state, item, NOW + number, 1.0):
             state.apply(event)
     assert [[s.key for s in x.new] for x in notifications(state)] == [["a"], ["a"]]
 
 
 def test_new_owner_is_notified() -> None:
-    state = after(seen("a", owner="ada"))
+    state = after(round_result("a", owner="ada"))
     delivered(state, notifications(state))
-    for event in compare(state, seen("a", owner="bob"), NOW, 1.0):
+    for event in compare(state, round_result("a", owner="bob"), NOW, 1.0):
         state.apply(event)
     assert [x.route for x in notifications(state)] == ["mail bob@example.com"]
 
 
 def test_digest_repeats_open_findings_after_its_interval() -> None:
-    state = after(seen("a"))
+    state = after(round_result("a"))
     delivered(state, notifications(state))
     assert notifications(state, at=NOW + 6.9 * DAY) == ()
     digest = notifications(state, at=NOW + 7.1 * DAY)
@@ -209,18 +211,20 @@ def test_digest_repeats_open_findings_after_its_interval() -> None:
     delivered(state, digest, at=NOW + 7.1 * DAY)
     assert notifications(state, at=NOW + 8 * DAY) == ()
     assert notifications(state, at=NOW + 20 * DAY, digest_days=0.0) == ()
-    for event in compare(state, seen(), NOW, 1.0):
+    for event in compare(state, round_result(), NOW, 1.0):
         state.apply(event)
     assert notifications(state, at=NOW + 90 * DAY) == (), "no digest without open findings"
 
 
 def test_notification_includes_the_deadline() -> None:
-    notification = notifications(after(seen("a")), deadline="2026-12-18")[0]
+    notification = notifications(after(round_result("a")), deadline="2026-12-18")[0]
     assert notification.days_left == 30
     assert "planned for 2026-12-18, in 30 days" in notification.text
     assert notification.subject.endswith("due 2026-12-18")
     assert days_left("", NOW) is None
-    assert "was planned for" in notifications(after(seen("a")), deadline="2026-11-01")[0].text
+    assert (
+        "was planned for" in notifications(after(round_result("a")), deadline="2026-11-01")[0].text
+    )
 
 
 def test_email_is_sent_only_to_allowed_domains() -> None:
@@ -236,13 +240,15 @@ def test_email_is_sent_only_to_allowed_domains() -> None:
 
 
 def test_metric_labels_are_truncated() -> None:
-    text = exposition(after(seen("a", owner="x" * 500)), version="1.0", cluster="shop")
+    text = exposition(after(round_result("a", owner="x" * 500)), version="1.0", cluster="shop")
     assert f'owner="{"x" * 200}"' in text
 
 
 def test_exposition_counts_and_escapes() -> None:
-    state = after(seen("a", "b", owner='say "hi"\\\n'), seen("a", "b", owner="x", unread=True))
-    delivered(state, [msgspec.structs.replace(notifications(after(seen("a")))[0], new=())])
+    state = after(
+        round_result("a", "b", owner='say "hi"\\\n'), round_result("a", "b", owner="x", unread=True)
+    )
+    delivered(state, [msgspec.structs.replace(notifications(after(round_result("a")))[0], new=())])
     text = exposition(state, version="1.0", cluster="shop", deadline="2027-01-31")
     line = re.compile(r'^[a-z_]+\{([a-z]+="(\\.|[^"\\\n])*",?)*\} [0-9.e+]+$')
     for sample in text.splitlines():
@@ -326,8 +332,8 @@ def watcher(
 @pytest.mark.anyio
 async def test_finding_is_notified_once_across_restarts(tmp_path: Path) -> None:
     chat, mail = FakeNotifier("chat"), FakeNotifier("mail")
-    await watcher(tmp_path, FakeScan(seen("a")), FakeClock(), chat, mail).run_round()
-    await watcher(tmp_path, FakeScan(seen("a")), FakeClock(), chat, mail).run_round()
+    await watcher(tmp_path, FakeScan(round_result("a")), FakeClock(), chat, mail).run_round()
+    await watcher(tmp_path, FakeScan(round_result("a")), FakeClock(), chat, mail).run_round()
     assert [len(chat.sent), len(mail.sent)] == [1, 1]
     assert mail.sent[0].to == ("ada@example.com",)
 
@@ -336,7 +342,7 @@ async def test_finding_is_notified_once_across_restarts(tmp_path: Path) -> None:
 async def test_failed_notifier_is_retried_and_does_not_block_others(tmp_path: Path) -> None:
     chat, mail = FakeNotifier("chat"), FakeNotifier("mail")
     chat.broken = True
-    item = watcher(tmp_path, FakeScan(seen("a")), FakeClock(), chat, mail)
+    item = watcher(tmp_path, FakeScan(round_result("a")), FakeClock(), chat, mail)
     await item.run_round()
     assert item.state.failed == {"chat": 1}
     assert len(mail.sent) == 1
@@ -350,7 +356,7 @@ async def test_failed_scan_is_recorded_and_the_loop_continues(tmp_path: Path) ->
     clock, stop = FakeClock(), anyio.Event()
     clock.stop = stop
     chat, mail = FakeNotifier("chat"), FakeNotifier("mail")
-    scan = FakeScan(Unreachable("no answer"), seen("a"), seen("a", "b"))
+    scan = FakeScan(Unreachable("no answer"), round_result("a"), round_result("a", "b"))
     item = watcher(tmp_path, scan, clock, chat, mail)
     await item.run(3600.0, stop)
     assert item.state.rounds == {"failed": 1, "complete": 2}
@@ -362,7 +368,7 @@ async def test_failed_scan_is_recorded_and_the_loop_continues(tmp_path: Path) ->
 async def test_stop_interrupts_a_scan_but_never_a_notification(tmp_path: Path) -> None:
     chat, mail, stop = FakeNotifier("chat"), FakeNotifier("mail"), anyio.Event()
     chat.gate = anyio.Event()
-    item = watcher(tmp_path, FakeScan(seen("a")), FakeClock(), chat, mail)
+    item = watcher(tmp_path, FakeScan(round_result("a")), FakeClock(), chat, mail)
     async with anyio.create_task_group() as group:
         group.start_soon(item.run, 3600.0, stop)
         await chat.entered.wait()
@@ -390,7 +396,7 @@ async def test_stop_interrupts_a_scan_but_never_a_notification(tmp_path: Path) -
 
 @pytest.mark.anyio
 async def test_unknown_notifier_counts_as_a_failure(tmp_path: Path) -> None:
-    item = watcher(tmp_path, FakeScan(seen("a")), FakeClock(), FakeNotifier("mail"))
+    item = watcher(tmp_path, FakeScan(round_result("a")), FakeClock(), FakeNotifier("mail"))
     await item.run_round()
     assert item.state.failed == {"chat": 1}
 
@@ -404,7 +410,7 @@ def test_history_is_private_append_only_and_validated(tmp_path: Path) -> None:
     path = tmp_path / "state" / "watch.db"
     history = SqliteHistory(path)
     events: list[AnyEvent] = [
-        Appeared(at=1.0, finding=sighting("a")),
+        Appeared(at=1.0, finding=make_finding("a")),
         RoundCompleted(at=2.0, seconds=1.0, server="1.36.0", target="1.37", finding_count=1),
     ]
     history.append(events)

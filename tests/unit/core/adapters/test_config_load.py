@@ -19,7 +19,7 @@ from support.pki import Authority, credentials
 
 
 @pytest.fixture
-def good(tmp_path: Path) -> dict[str, Any]:
+def valid_config(tmp_path: Path) -> dict[str, Any]:
     credentials(tmp_path)
     return {
         "cluster": "shop",
@@ -48,9 +48,9 @@ def problems(data: Any, tmp_path: Path) -> tuple[str, ...]:
 
 
 def test_relative_paths_are_resolved_against_the_config_file(
-    good: dict[str, Any], tmp_path: Path
+    valid_config: dict[str, Any], tmp_path: Path
 ) -> None:
-    config = load(good, tmp_path)
+    config = load(valid_config, tmp_path)
     assert config.ssh.key == str(tmp_path / "key")
     assert config.etcd.ca == str(tmp_path / "ca.crt")
     assert config.state == str(tmp_path / ".pawl" / config.cluster)
@@ -70,10 +70,10 @@ def test_relative_paths_are_resolved_against_the_config_file(
     ],
 )
 def test_package_repository_accepts_paths_and_trusted_urls(
-    good: dict[str, Any], tmp_path: Path, given: str, read: str
+    valid_config: dict[str, Any], tmp_path: Path, given: str, read: str
 ) -> None:
-    good["artifacts"] = {"packages": given.format()}
-    assert load(good, tmp_path).artifacts.packages == read.format(here=tmp_path)
+    valid_config["artifacts"] = {"packages": given.format()}
+    assert load(valid_config, tmp_path).artifacts.packages == read.format(here=tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -89,38 +89,48 @@ def test_package_repository_accepts_paths_and_trusted_urls(
     ],
 )
 def test_invalid_package_repository_is_rejected(
-    good: dict[str, Any], tmp_path: Path, given: str, why: str
+    valid_config: dict[str, Any], tmp_path: Path, given: str, why: str
 ) -> None:
-    good["artifacts"] = {"packages": given}
-    (problem,) = problems(good, tmp_path)
+    valid_config["artifacts"] = {"packages": given}
+    (problem,) = problems(valid_config, tmp_path)
     assert problem.startswith("artifacts.packages: ")
     assert why in problem
 
 
-def test_signing_key_does_not_allow_public_http(good: dict[str, Any], tmp_path: Path) -> None:
+def test_signing_key_does_not_allow_public_http(
+    valid_config: dict[str, Any], tmp_path: Path
+) -> None:
     (tmp_path / "Release.key").touch()
-    good["artifacts"] = {"packages": "http://mirror.example/deb", "packages_key": "Release.key"}
-    (problem,) = problems(good, tmp_path)
+    valid_config["artifacts"] = {
+        "packages": "http://mirror.example/deb",
+        "packages_key": "Release.key",
+    }
+    (problem,) = problems(valid_config, tmp_path)
     assert "is not https" in problem
 
 
-def test_signing_key_must_exist(good: dict[str, Any], tmp_path: Path) -> None:
-    good["artifacts"] = {"packages": "https://mirror.example/deb", "packages_key": "Release.key"}
-    (problem,) = problems(good, tmp_path)
+def test_signing_key_must_exist(valid_config: dict[str, Any], tmp_path: Path) -> None:
+    valid_config["artifacts"] = {
+        "packages": "https://mirror.example/deb",
+        "packages_key": "Release.key",
+    }
+    (problem,) = problems(valid_config, tmp_path)
     assert "no file at" in problem
     (tmp_path / "Release.key").touch()
-    assert load(good, tmp_path).artifacts.packages_key == str(tmp_path / "Release.key")
+    assert load(valid_config, tmp_path).artifacts.packages_key == str(tmp_path / "Release.key")
 
 
-def test_multiple_errors_are_reported_together(good: dict[str, Any], tmp_path: Path) -> None:
-    good["hosts"][2]["roles"] = ["workr"]
-    good["hosts"][0]["address"] = "198.18.0.2"
-    good["ssh"]["prot"] = 2222
-    good["api"]["endpoint"] = "http://198.18.0.2:6443"
-    good["policy"] = {"timeouts": {"read": "fast"}}
+def test_multiple_errors_are_reported_together(
+    valid_config: dict[str, Any], tmp_path: Path
+) -> None:
+    valid_config["hosts"][2]["roles"] = ["workr"]
+    valid_config["hosts"][0]["address"] = "198.18.0.2"
+    valid_config["ssh"]["prot"] = 2222
+    valid_config["api"]["endpoint"] = "http://198.18.0.2:6443"
+    valid_config["policy"] = {"timeouts": {"read": "fast"}}
     (tmp_path / "etcd.key").chmod(0o644)
-    del good["etcd"]["cert"]
-    found = problems(good, tmp_path)
+    del valid_config["etcd"]["cert"]
+    found = problems(valid_config, tmp_path)
     assert len(found) == 7
     for path, fix in {
         "hosts[2].roles[0]": "expected one of etcd, control-plane, worker, load-balancer",
@@ -166,14 +176,16 @@ def test_multiple_errors_are_reported_together(good: dict[str, Any], tmp_path: P
     ],
 )
 def test_each_error_names_its_setting(
-    good: dict[str, Any], tmp_path: Path, section: str, change: Any, sentence: str
+    valid_config: dict[str, Any], tmp_path: Path, section: str, change: Any, sentence: str
 ) -> None:
-    good[section] = change
-    assert any(sentence in p for p in problems(good, tmp_path)), problems(good, tmp_path)
+    valid_config[section] = change
+    assert any(sentence in p for p in problems(valid_config, tmp_path)), problems(
+        valid_config, tmp_path
+    )
 
 
-def test_invalid_pace_settings_are_reported(good: dict[str, Any], tmp_path: Path) -> None:
-    good["policy"] = {
+def test_invalid_pace_settings_are_reported(valid_config: dict[str, Any], tmp_path: Path) -> None:
+    valid_config["policy"] = {
         "pace": {
             "min_starts": 0,
             "max_starts_ratio": 1.5,
@@ -183,7 +195,7 @@ def test_invalid_pace_settings_are_reported(good: dict[str, Any], tmp_path: Path
             "min_start": 4,
         }
     }
-    assert problems(good, tmp_path) == (
+    assert problems(valid_config, tmp_path) == (
         "policy.pace.min_start: unknown key; did you mean `min_starts`?",
         "policy.pace.max_starts_ratio: invalid value `1.5`; expected a number ≥ 0 and ≤ 1 "
         "(default: 0.05)",
@@ -198,13 +210,13 @@ def test_invalid_pace_settings_are_reported(good: dict[str, Any], tmp_path: Path
     )
 
 
-def test_custom_pace_is_loaded(good: dict[str, Any], tmp_path: Path) -> None:
-    good["policy"] = {"pace": {"settle": 0, "min_starts": 4}}
-    assert load(good, tmp_path).policy.pace == Pace(settle=0.0, min_starts=4)
+def test_custom_pace_is_loaded(valid_config: dict[str, Any], tmp_path: Path) -> None:
+    valid_config["policy"] = {"pace": {"settle": 0, "min_starts": 4}}
+    assert load(valid_config, tmp_path).policy.pace == Pace(settle=0.0, min_starts=4)
 
 
 def test_unusable_files_are_reported_with_the_other_errors(
-    good: dict[str, Any], tmp_path: Path
+    valid_config: dict[str, Any], tmp_path: Path
 ) -> None:
     """Otherwise each file would cause a failed first observation or a traceback."""
     locked = asyncssh.generate_private_key("ssh-ed25519")
@@ -215,9 +227,9 @@ def test_unusable_files_are_reported_with_the_other_errors(
     (tmp_path / "ca.crt").write_text("no certificate\n")
     (tmp_path / "other").mkdir()
     _, other = Authority(tmp_path / "other").issue("other")
-    good["etcd"]["key"] = str(other)
-    good["ssh"]["port"] = 0
-    found = "\n".join(problems(good, tmp_path))
+    valid_config["etcd"]["key"] = str(other)
+    valid_config["ssh"]["port"] = 0
+    found = "\n".join(problems(valid_config, tmp_path))
     assert "ssh.key" in found
     assert "is protected by a passphrase" in found
     assert "ssh.known_hosts: " in found
@@ -228,12 +240,12 @@ def test_unusable_files_are_reported_with_the_other_errors(
 
 
 def test_kubeconfig_that_skips_tls_verification_is_rejected(
-    good: dict[str, Any], tmp_path: Path
+    valid_config: dict[str, Any], tmp_path: Path
 ) -> None:
     """The administrator's token would be sent to an unverified server."""
     path = tmp_path / "kubeconfig"
     path.write_text(path.read_text().replace("server:", "insecure-skip-tls-verify: true, server:"))
-    (found,) = problems(good, tmp_path)
+    (found,) = problems(valid_config, tmp_path)
     assert "api.kubeconfig" in found
     assert "insecure-skip-tls-verify" in found
     with pytest.raises(ConfigError, match="to an unverified server"):
@@ -252,22 +264,24 @@ def test_kubeconfig_that_skips_tls_verification_is_rejected(
     ],
 )
 def test_file_of_the_wrong_type_is_reported(
-    good: dict[str, Any], tmp_path: Path, name: str, sentence: str
+    valid_config: dict[str, Any], tmp_path: Path, name: str, sentence: str
 ) -> None:
     (tmp_path / name).write_text("x\n")
-    (found,) = problems(good, tmp_path)
+    (found,) = problems(valid_config, tmp_path)
     assert sentence in found
     (tmp_path / name).write_bytes(b"")
-    assert sentence in problems(good, tmp_path)[0]
+    assert sentence in problems(valid_config, tmp_path)[0]
 
 
-def test_files_needed_later_are_checked_at_load_time(good: dict[str, Any], tmp_path: Path) -> None:
+def test_files_needed_later_are_checked_at_load_time(
+    valid_config: dict[str, Any], tmp_path: Path
+) -> None:
     """A missing verification pack would otherwise fail the run right after its approval."""
-    good["policy"] = {"packs": ["pack.yaml", "typo.yaml"]}
-    good["findings"] = {"corrections": "typo.yaml", "addons": ["typo.yaml"]}
-    good["watch"] = {"owners": "typo.yaml"}
+    valid_config["policy"] = {"packs": ["pack.yaml", "typo.yaml"]}
+    valid_config["findings"] = {"corrections": "typo.yaml", "addons": ["typo.yaml"]}
+    valid_config["watch"] = {"owners": "typo.yaml"}
     (tmp_path / "pack.yaml").touch()
-    assert {p.split(":")[0] for p in problems(good, tmp_path)} == {
+    assert {p.split(":")[0] for p in problems(valid_config, tmp_path)} == {
         "policy.packs[1]",
         "findings.corrections",
         "findings.addons[0]",
@@ -275,9 +289,9 @@ def test_files_needed_later_are_checked_at_load_time(good: dict[str, Any], tmp_p
     }
 
 
-def test_missing_host_role_is_reported(good: dict[str, Any], tmp_path: Path) -> None:
-    good["hosts"][0]["roles"] = ["control-plane"]
-    assert any("no host has the role `etcd`" in p for p in problems(good, tmp_path))
+def test_missing_host_role_is_reported(valid_config: dict[str, Any], tmp_path: Path) -> None:
+    valid_config["hosts"][0]["roles"] = ["control-plane"]
+    assert any("no host has the role `etcd`" in p for p in problems(valid_config, tmp_path))
 
 
 def test_duplicate_key_is_rejected(tmp_path: Path) -> None:
@@ -313,53 +327,55 @@ def test_empty_and_missing_config_files_are_reported(tmp_path: Path) -> None:
 
 
 def test_inline_metric_checks_override_those_from_a_file(
-    good: dict[str, Any], tmp_path: Path
+    valid_config: dict[str, Any], tmp_path: Path
 ) -> None:
     (tmp_path / "checks.yaml").write_text(
         "http-latency: {ratio: 1.4, min_change: 0.01}\n"
         "queue: {kind: limit, query: sum(queue_length), by: cluster, limit: 9}\n"
     )
-    good["metrics"] = {
+    valid_config["metrics"] = {
         "url": "http://127.0.0.1:9090",
         "checks_file": "checks.yaml",
         "checks": {"http-latency": {"ratio": 1.5}, "cpu": {"enabled": False}},
     }
-    checks = load(good, tmp_path).metrics.checks
+    checks = load(valid_config, tmp_path).metrics.checks
     assert checks["http-latency"].ratio == 1.5
     assert checks["http-latency"].min_change == 0.01
     assert checks["queue"].limit == 9
     assert not checks["cpu"].enabled
     (tmp_path / "checks.yaml").write_text("5: {ratio: 1.4}\n")
-    assert "5: a health check name must be a string" in problems(good, tmp_path)
+    assert "5: a health check name must be a string" in problems(valid_config, tmp_path)
 
 
-def test_invalid_metrics_settings_are_reported(good: dict[str, Any], tmp_path: Path) -> None:
+def test_invalid_metrics_settings_are_reported(
+    valid_config: dict[str, Any], tmp_path: Path
+) -> None:
     (tmp_path / "token").touch(mode=0o644)
-    good["metrics"] = {
+    valid_config["metrics"] = {
         "url": "http://prometheus.example:9090",
         "token_file": "token",
         "cert": "ca.crt",
         "rules": ["nowhere.yaml"],
         "checks": {"cpu": {"ratoi": 2}},
     }
-    found = "\n".join(problems(good, tmp_path))
+    found = "\n".join(problems(valid_config, tmp_path))
     assert "metrics.checks.cpu.ratoi: unknown key; did you mean `ratio`?" in found
     assert "the token would be sent unencrypted" in found
     assert "contains a secret but is accessible to other users" in found
     assert "needs both `cert` and `key`" in found
     assert "metrics.rules[0]: no file at" in found
-    good["metrics"] = {"url": "http://prometheus.example:9090", "password_file": "token"}
-    found = "\n".join(problems(good, tmp_path))
+    valid_config["metrics"] = {"url": "http://prometheus.example:9090", "password_file": "token"}
+    found = "\n".join(problems(valid_config, tmp_path))
     assert "the password would be sent unencrypted" in found
     assert "needs both `user` and `password_file`" in found
-    good["metrics"] |= {"user": "pawl", "token_file": "token"}
-    assert "use either a password or a token" in "\n".join(problems(good, tmp_path))
-    good["metrics"] = {"url": "http://127.0.0.1:99999", "checks": {"cpu": {"ratio": -1}}}
-    found = "\n".join(problems(good, tmp_path))
+    valid_config["metrics"] |= {"user": "pawl", "token_file": "token"}
+    assert "use either a password or a token" in "\n".join(problems(valid_config, tmp_path))
+    valid_config["metrics"] = {"url": "http://127.0.0.1:99999", "checks": {"cpu": {"ratio": -1}}}
+    found = "\n".join(problems(valid_config, tmp_path))
     assert "`http://127.0.0.1:99999` is not a URL (Port out of range" in found
     assert "metrics.checks.cpu.ratio: invalid value `-1`; expected a number > 0" in found
-    good["metrics"] = {"url": "http://127.0.0.1:9090", "checks": {"mine": {"query": "up"}}}
-    assert "needs `kind` and `query`" in problems(good, tmp_path)[0]
+    valid_config["metrics"] = {"url": "http://127.0.0.1:9090", "checks": {"mine": {"query": "up"}}}
+    assert "needs `kind` and `query`" in problems(valid_config, tmp_path)[0]
 
 
 def test_every_load_balancer_kind_has_default_timing() -> None:
@@ -391,23 +407,28 @@ def test_missing_config_suggests_the_file_in_a_parent_directory(
         find_config(None)
 
 
-def test_hooks_need_unique_names_and_a_command(good: dict[str, Any], tmp_path: Path) -> None:
+def test_hooks_need_unique_names_and_a_command(
+    valid_config: dict[str, Any], tmp_path: Path
+) -> None:
     hook = {"name": "a", "when": "after_drain", "run_on": "host", "command": ["true"]}
-    assert load({**good, "hooks": [{**hook, "timeout": "2m"}]}, tmp_path).hooks[0].timeout == 120
-    errors = problems({**good, "hooks": [hook, {**hook, "command": []}]}, tmp_path)
+    assert (
+        load({**valid_config, "hooks": [{**hook, "timeout": "2m"}]}, tmp_path).hooks[0].timeout
+        == 120
+    )
+    errors = problems({**valid_config, "hooks": [hook, {**hook, "command": []}]}, tmp_path)
     assert sorted(e.split(":")[0] for e in errors) == ["hooks[1].command", "hooks[1].name"]
 
 
-def test_all_add_on_errors_are_reported(good: dict[str, Any], tmp_path: Path) -> None:
+def test_all_add_on_errors_are_reported(valid_config: dict[str, Any], tmp_path: Path) -> None:
     cni = {
         "workload": "kube-system/DaemonSet/cni",
         "version": "v2.0.0",
         "install": ["kubectl", "apply", "-f", "cni-{version}.yaml"],
         "dry_run": ["--dry-run=server"],
     }
-    assert load({**good, "add_ons": [cni]}, tmp_path).add_ons[0].release == "2.0.0"
+    assert load({**valid_config, "add_ons": [cni]}, tmp_path).add_ons[0].release == "2.0.0"
     bad = {"workload": "a/../cni", "version": "latest", "install": ["make"], "dry_run": []}
-    errors = problems({**good, "add_ons": [cni, bad]}, tmp_path)
+    errors = problems({**valid_config, "add_ons": [cni, bad]}, tmp_path)
     assert [problem.split(":")[0] for problem in errors] == [
         f"add_ons[1].{key}" for key in ("workload", "workload", "version", "install", "dry_run")
     ]
@@ -415,9 +436,11 @@ def test_all_add_on_errors_are_reported(good: dict[str, Any], tmp_path: Path) ->
 
 @pytest.mark.parametrize("value", [0, "0%", "101%", "ten", "2.5%", 0.1])
 def test_invalid_concurrency_limit_names_the_valid_forms(
-    good: dict[str, Any], tmp_path: Path, value: object
+    valid_config: dict[str, Any], tmp_path: Path, value: object
 ) -> None:
-    good["policy"] = {"limits": {"max_surge": "25%", "pools": {"web": {"max_unavailable": value}}}}
-    (problem,) = problems(good, tmp_path)
+    valid_config["policy"] = {
+        "limits": {"max_surge": "25%", "pools": {"web": {"max_unavailable": value}}}
+    }
+    (problem,) = problems(valid_config, tmp_path)
     assert problem.startswith("policy.limits.pools.web.max_unavailable: invalid value")
     assert "percentage from 1% to 100%" in problem

@@ -41,7 +41,7 @@ def test_only_the_provoked_error_means_accepted(component: str, output: str) -> 
 
 
 @pytest.mark.parametrize(
-    ("component", "output", "complaint"),
+    ("component", "output", "expected_error"),
     [
         ("kube-apiserver", "Error: unknown flag: --bogus", "unknown flag: --bogus"),
         ("kubelet", f'{E}failed to parse kubelet flag: unknown flag: --b"', "unknown flag: --b"),
@@ -63,10 +63,10 @@ def test_only_the_provoked_error_means_accepted(component: str, output: str) -> 
         ("kube-proxy", f'{E}failed complete: unrecognized feature gate: Foo"', "gate: Foo"),
     ],
 )
-def test_every_other_error_is_reported(component: str, output: str, complaint: str) -> None:
+def test_every_other_error_is_reported(component: str, output: str, expected_error: str) -> None:
     found = flagcheck.validation_errors(component, ["--v=2"], 1, output)
     assert len(found) == 1
-    assert complaint in found[0]
+    assert expected_error in found[0]
     assert "-1 must" not in found[0]
 
 

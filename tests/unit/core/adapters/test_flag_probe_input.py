@@ -155,7 +155,7 @@ USE = HostUse(
 
 
 @pytest.mark.parametrize(
-    ("complaint", "where"),
+    ("error_message", "where"),
     [
         ("unknown flag: --containerd", "w:/f:4"),
         ("unrecognized feature gate: Sidecar", "w:/f:5"),
@@ -165,5 +165,5 @@ USE = HostUse(
         ("something else altogether", ""),
     ],
 )
-def test_error_is_mapped_to_its_source_line(complaint: str, where: str) -> None:
-    assert locate_error(USE, "kubelet", complaint) == where
+def test_error_is_mapped_to_its_source_line(error_message: str, where: str) -> None:
+    assert locate_error(USE, "kubelet", error_message) == where

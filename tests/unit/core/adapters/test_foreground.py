@@ -100,9 +100,9 @@ def test_signal_sent_only_to_pawl_is_forwarded(number: signal.Signals) -> None:
 
 
 def test_signal_during_startup_is_forwarded() -> None:
-    async def go() -> int:
+    async def scenario() -> int:
         with Foreground([sys.executable, "-c", "import time; time.sleep(3600)"]) as command:
             os.kill(os.getpid(), signal.SIGTERM)
             return await command.run()
 
-    assert anyio.run(go) == 128 + signal.SIGTERM
+    assert anyio.run(scenario) == 128 + signal.SIGTERM

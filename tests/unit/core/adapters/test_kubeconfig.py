@@ -75,13 +75,13 @@ def test_token_file_is_reread(tmp_path: Path) -> None:
     auth, prober = auth_of(current_context(path)), load(path, SERVER)
     assert auth
 
-    def shown() -> str:
+    def authorization_header() -> str:
         request = next(auth.auth_flow(httpx2.Request("GET", SERVER)))
         return str(request.headers["Authorization"])
 
-    assert shown() == "Bearer first"
+    assert authorization_header() == "Bearer first"
     (tmp_path / "token").write_text("second\n")
-    assert shown() == prober.headers["authorization"] == "Bearer second"
+    assert authorization_header() == prober.headers["authorization"] == "Bearer second"
 
 
 def test_exec_plugin_is_run_by_pawl_and_rejected_by_the_prober(tmp_path: Path) -> None:

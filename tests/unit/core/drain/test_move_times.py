@@ -91,7 +91,7 @@ def test_termination_time_follows_prestop_hook_and_grace_period(
     assert times.gone == seconds
 
 
-def roomy(name: str) -> Node:
+def large_node(name: str) -> Node:
     return Node(name=name, labels={HOSTNAME: name}, cpu=999, memory=999, disk=99, pods=99)
 
 
@@ -102,7 +102,7 @@ def test_concurrent_start_limit_applies_to_each_wave() -> None:
         for i in range(80)
     )
     facts = Workloads(
-        nodes=tuple(roomy(f"n{i}") for i in range(4)),
+        nodes=tuple(large_node(f"n{i}") for i in range(4)),
         controllers=controllers,
         pods=tuple(
             Pod(namespace="ns", name=c.name, node=f"n{i % 4}", labels=labels, owner=c.key)

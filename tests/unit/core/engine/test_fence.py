@@ -405,7 +405,7 @@ async def test_process_started_without_the_api_yields_to_the_lease_holder() -> N
 @pytest.mark.parametrize("how", ["deleted", "emptied"])
 def test_deleted_or_released_lease_is_reacquired(how: str) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         api, hosts = FakeLeaseApi(), FakeHosts("a")
         fence = make_fence(api, hosts)
         await acquire_fence(fence, hosts, 6)
@@ -417,7 +417,7 @@ def test_deleted_or_released_lease_is_reacquired(how: str) -> None:
         assert api.lease is not None
         assert (api.lease.holder, api.lease.epoch, fence.epoch) == ("me", 7, 7)
 
-    go()
+    scenario()
 
 
 @virtual

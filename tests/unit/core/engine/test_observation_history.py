@@ -19,7 +19,7 @@ UNHEALTHY = replace(
 UNREAD = replace(HEALTHY, members=())
 
 
-def why(state: ClusterState) -> str:
+def etcd_stop_blocker(state: ClusterState) -> str:
     return stop_blocker(state, "etcd-2")
 
 
@@ -40,7 +40,7 @@ def test_condition_holds_since_the_last_contrary_observation(
     history = ObservationHistory()
     for at, state in enumerate(readings):
         history.note(float(at), ALL_PARTS, state)
-    assert history.satisfied_since(why, ETCD) == since
+    assert history.satisfied_since(etcd_stop_blocker, ETCD) == since
 
 
 def test_observation_without_etcd_is_ignored_for_etcd_conditions() -> None:
@@ -48,4 +48,4 @@ def test_observation_without_etcd_is_ignored_for_etcd_conditions() -> None:
     history.note(0.0, frozenset({"api"}), HEALTHY)
     history.note(1.0, ETCD, HEALTHY)
     history.note(2.0, frozenset({"api"}), UNHEALTHY)
-    assert history.satisfied_since(why, ETCD) == 1.0
+    assert history.satisfied_since(etcd_stop_blocker, ETCD) == 1.0

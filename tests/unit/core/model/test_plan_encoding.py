@@ -35,11 +35,11 @@ def test_changed_plan_does_not_decode() -> None:
 
 
 def test_unknown_action_is_refused_with_its_path() -> None:
-    def invent(raw: dict[str, list[dict[str, dict[str, str]]]]) -> None:
+    def set_unknown_kind(raw: dict[str, list[dict[str, dict[str, str]]]]) -> None:
         raw["steps"][3]["action"]["kind"] = "format-disk"
 
     with pytest.raises(ValueError, match=r"format-disk.*\$\.steps\[3\]\.action"):
-        decode(tampered(invent))
+        decode(tampered(set_unknown_kind))
 
 
 def test_unknown_field_of_an_action_is_refused() -> None:

@@ -195,11 +195,11 @@ def test_every_api_server_emulates_before_any_is_finalized() -> None:
     upgrades = [s.action for s in upgrade_plan.steps if isinstance(s.action, UpgradeApiServer)]
     assert [a.emulate for a in upgrades] == ["1.36"] * 3
     order = ids(upgrade_plan, "control-plane/1.37.0/")
-    last_swap = order.index("control-plane/1.37.0/upgrade/cp-3")
+    last_upgrade = order.index("control-plane/1.37.0/upgrade/cp-3")
     soak = order.index("control-plane/1.37.0/soak")
     gate = order.index("control-plane/1.37.0/point-of-no-return")
-    first_finish = order.index("control-plane/1.37.0/finalize/cp-3")
-    assert last_swap < soak < gate < first_finish
+    first_finalize = order.index("control-plane/1.37.0/finalize/cp-3")
+    assert last_upgrade < soak < gate < first_finalize
     assert upgrade_plan.step("control-plane/1.37.0/soak").rollback.name == "old-binary"
 
 

@@ -119,7 +119,7 @@ def test_writes_of_a_killed_prober_are_not_verified_by_the_next_one() -> None:
 
 
 @pytest.mark.parametrize(
-    ("looks", "lost"),
+    ("observations", "lost"),
     [
         ([("one", 209, (0, 0, 8))], 0),
         ([("one", 209, (0, 0, 3), (0, 5, 8))], 1),
@@ -127,15 +127,15 @@ def test_writes_of_a_killed_prober_are_not_verified_by_the_next_one() -> None:
         ([("one", 103, (0, 0, 3))], None),
         ([("another", 209, (0, 0, 8))], 9),
     ],
-    ids=["all", "one is lost", "in two looks", "written since", "of another prober"],
+    ids=["all", "one is lost", "in two polls", "written since", "of another prober"],
 )
 def test_writes_of_a_killed_prober_are_verified_by_an_orphan_read_back(
-    looks: list[tuple[Any, ...]], lost: int | None
+    observations: list[tuple[Any, ...]], lost: int | None
 ) -> None:
     """The reader deletes the keys, so a later read-back by the killed prober is not a loss."""
     started, *writes = _prober(100.0, 1, lost=9)
     records = [msgspec.structs.replace(started, writes="one"), *writes, *_prober(200.0, 2)]
-    for name, revision, *held in looks:
+    for name, revision, *held in observations:
         reported = {"at": 209.0, "endpoints": ("a", "b", "c"), "writes": name}
         records.append(ev.OrphanedWrites(revision=revision, held=tuple(held), **reported))
     measured = measure(records, 100.0, 208.0)

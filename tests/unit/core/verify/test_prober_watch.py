@@ -64,12 +64,12 @@ def test_refusing_server_is_retried_once_per_second(
     pool, sink = kind(), Sink(tmp_path / "evidence")
     client = ListingClient(pool, "api", fresh=False, deadline=5.0)
 
-    async def a_minute() -> None:
+    async def watch_for_one_minute() -> None:
         watching = asyncio.create_task(Watch(pool, sink, WatchTracker(sink), client).run())
         await asyncio.sleep(60)
         watching.cancel()
 
-    run_virtual(a_minute())
+    run_virtual(watch_for_one_minute())
     pauses = [b - a for a, b in zip(pool.dialled, pool.dialled[1:], strict=False)]
     assert pauses[0] <= 0.1
     assert pauses[-1] == 1.0
@@ -86,11 +86,11 @@ class ErrorPageConnection(Http2Connection):
 
 
 def test_load_balancer_error_page_is_not_an_api_response() -> None:
-    class Behind(RefusingPool):
+    class ErrorPagePool(RefusingPool):
         async def get(self) -> Http2Connection:
             return ErrorPageConnection()
 
-    client = ApiClient(Behind(), "api", fresh=False, deadline=5.0)
+    client = ApiClient(ErrorPagePool(), "api", fresh=False, deadline=5.0)
     outcome = asyncio.run(client.request("get", HttpRequest("GET", "/api/v1/nodes")))
     assert outcome.record.error == "status 200, but the body is not a Kubernetes object"
     # an exception here left the records unterminated

@@ -57,7 +57,7 @@ def test_shared_alertmanager_silences_only_this_clusters_alerts() -> None:
 def run(store: FakeSilences, warnings: list[str], down: bool = False) -> set[float]:
     """Work on one host until canceled, and return the expiry times of the silences."""
 
-    async def go() -> None:
+    async def scenario() -> None:
         silencing = SilenceSetup(silences=store, alerts=("KubeletDown",), tail=30.0)
         silencer = Silencer(silencing, FrozenClock(), "pawl:run", lambda: WORK, warnings.append)
         async with anyio.create_task_group() as group:
@@ -67,7 +67,7 @@ def run(store: FakeSilences, warnings: list[str], down: bool = False) -> set[flo
             store.down = down
             group.cancel_scope.cancel()
 
-    asyncio.run(go())
+    asyncio.run(scenario())
     return {s.ends for s in store.all.values()}
 
 
@@ -86,7 +86,7 @@ def test_unreachable_alertmanager_does_not_block_the_end_of_a_run() -> None:
 def test_work_shorter_than_the_poll_interval_is_silenced_too() -> None:
     store, working = FakeSilences(), dict[str, frozenset[str]]()
 
-    async def go() -> None:
+    async def scenario() -> None:
         silencing = SilenceSetup(silences=store, alerts=("KubeletDown",), tail=30.0)
         silencer = Silencer(silencing, FrozenClock(), "pawl:run", lambda: working, lambda why: None)
         async with anyio.create_task_group() as group:
@@ -98,5 +98,5 @@ def test_work_shorter_than_the_poll_interval_is_silenced_too() -> None:
             working.clear()
             group.cancel_scope.cancel()
 
-    asyncio.run(go())
+    asyncio.run(scenario())
     assert {s.ends for s in store.all.values()} == {1030.0}

@@ -290,7 +290,7 @@ def test_checks_of_the_during_phase_are_repeated() -> None:
     async def command(check: Check) -> CommandResult:
         return CommandResult(code=0, seconds=0.0)
 
-    async def go() -> None:
+    async def scenario() -> None:
         check = Check(name="again", when=("during",), run=("x",))
         runner = PackRunner(pack=Pack(pack="p", checks=(check,)), commands=command)
 
@@ -307,5 +307,5 @@ def test_checks_of_the_during_phase_are_repeated() -> None:
 
             group.start_soon(runner.repeat, on_outcome, no_sleep)
 
-    asyncio.run(go())
+    asyncio.run(scenario())
     assert verdicts == ["pass"] * 3

@@ -137,7 +137,7 @@ def test_known_hosts_symlink_is_preserved(tmp_path: Path) -> None:
     assert len((tmp_path / "settings").read_text().splitlines()) == 2
 
 
-def _learn(file: Path, network: int) -> None:
+def _add_host_keys(file: Path, network: int) -> None:
     for host in range(40):
         KnownHosts(file, 22).put(f"10.0.{network}.{host}", (KEY,), "i-1")
 
@@ -145,7 +145,7 @@ def _learn(file: Path, network: int) -> None:
 def test_concurrent_runs_add_keys_to_the_same_file(tmp_path: Path) -> None:
     """Regression test: each process overwrote the keys that the other had just added."""
     file = tmp_path / "known_hosts"
-    others = [Process(target=_learn, args=(file, n)) for n in range(2)]
+    others = [Process(target=_add_host_keys, args=(file, n)) for n in range(2)]
     for other in others:
         other.start()
     for other in others:

@@ -152,7 +152,7 @@ def test_repository_is_not_contacted_without_the_download_source(tmp_path: Path)
 
 
 @contextmanager
-def elsewhere(target: str) -> Iterator[str]:
+def redirect_server(target: str) -> Iterator[str]:
     """Serve a redirect to `target` for every request."""
 
     class RedirectHandler(QuietHandler):
@@ -168,7 +168,7 @@ def elsewhere(target: str) -> Iterator[str]:
 def test_redirect_to_plain_http_is_rejected(tmp_path: Path) -> None:
     pattern = r"refusing to download from mirror\.example without TLS"
     with (
-        elsewhere("http://mirror.example/") as address,
+        redirect_server("http://mirror.example/") as address,
         pytest.raises(ArtifactError, match=pattern),
     ):
         fetch(tmp_path, packages=address)
@@ -177,7 +177,7 @@ def test_redirect_to_plain_http_is_rejected(tmp_path: Path) -> None:
 def test_signing_key_does_not_allow_a_redirect_to_public_http(tmp_path: Path) -> None:
     pattern = r"refusing to download from mirror\.example without TLS"
     with (
-        elsewhere("http://mirror.example/") as address,
+        redirect_server("http://mirror.example/") as address,
         pytest.raises(ArtifactError, match=pattern),
     ):
         fetch(tmp_path, packages=address, packages_key=str(tmp_path / "key"))

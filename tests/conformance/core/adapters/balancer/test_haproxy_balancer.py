@@ -160,7 +160,7 @@ async def test_server_that_is_set_to_ready_concurrently_is_not_reported_as_remov
     """
     remaining = times
 
-    class Meddled(SshHosts):
+    class InterferingHosts(SshHosts):
         async def guarded(self, host: str, epoch: int, *order: str, **how: Any) -> str:
             nonlocal remaining
             if how["stdin"].startswith("del server") and remaining:
@@ -169,7 +169,7 @@ async def test_server_that_is_set_to_ready_concurrently_is_not_reported_as_remov
                 await super().guarded(host, epoch, *order, **{**how, "stdin": ready})
             return await super().guarded(host, epoch, *order, **how)
 
-    balancer = rig.on(Meddled)
+    balancer = rig.on(InterferingHosts)
     if gone:
         await balancer.remove("cp-2", 1)
     else:

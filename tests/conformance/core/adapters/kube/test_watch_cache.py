@@ -36,8 +36,8 @@ BROKEN = (500, {"kind": "Status", "code": 500, "message": "etcdserver: no leader
 
 
 class Rig:
-    def __init__(self, api: FakeApi, client: KubeClient, heard: list[WatchEvent]) -> None:
-        self.api, self.client, self.heard = api, client, heard
+    def __init__(self, api: FakeApi, client: KubeClient, received_events: list[WatchEvent]) -> None:
+        self.api, self.client, self.received_events = api, client, received_events
         self._workloads = ApiWorkloads(client)
 
     async def pods(self) -> list[str]:
@@ -69,7 +69,7 @@ async def watched(directory: Path, pods: Callable[[RecordedRequest], Answer]) ->
 
 
 def pod_event_count(rig: Rig) -> int:
-    return sum(c.what == "pods" for c in rig.heard)
+    return sum(c.what == "pods" for c in rig.received_events)
 
 
 async def test_repeated_reads_list_each_kind_only_once(tmp_path: Path) -> None:
@@ -127,7 +127,7 @@ async def test_read_queries_the_api_server_while_the_watch_is_down(tmp_path: Pat
     async with watched(tmp_path, api) as rig:
         await until(lambda: pod_event_count(rig) > 1)
         assert await rig.pods() == ["read-2"]
-        heard = pod_event_count(rig)
-        await until(lambda: pod_event_count(rig) > heard)
+        initial_count = pod_event_count(rig)
+        await until(lambda: pod_event_count(rig) > initial_count)
         assert await rig.pods() == ["read-1"], "nothing has changed since the first list"
         assert len(requests) == 2

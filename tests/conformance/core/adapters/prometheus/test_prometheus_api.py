@@ -54,7 +54,7 @@ class Server:
         outer = self
 
         class Handler(BaseHTTPRequestHandler):
-            def _do(self) -> None:
+            def _handle_request(self) -> None:
                 length = int(self.headers.get("Content-Length") or 0)
                 form = {k: v[0] for k, v in parse_qs(self.rfile.read(length).decode()).items()}
                 headers = {k.lower(): v for k, v in self.headers.items()}
@@ -68,7 +68,7 @@ class Server:
                 self.end_headers()
                 self.wfile.write(data)
 
-            do_GET = do_POST = _do
+            do_GET = do_POST = _handle_request
 
             def log_message(self, *args: object) -> None:
                 return

@@ -188,11 +188,11 @@ def test_no_event_is_lost_when_a_process_opens_the_journal_twice(tmp_path: Path)
 
 def test_enabling_wal_retries_while_the_database_is_locked() -> None:
     class CleanedUp(sqlite3.Connection):
-        looks = 0
+        attempts = 0
 
         def execute(self, *words: Any) -> sqlite3.Cursor:
-            self.looks += 1
-            if self.looks < 3:
+            self.attempts += 1
+            if self.attempts < 3:
                 busy = sqlite3.OperationalError("database is locked")
                 busy.sqlite_errorcode = sqlite3.SQLITE_BUSY
                 raise busy
@@ -200,8 +200,8 @@ def test_enabling_wal_retries_while_the_database_is_locked() -> None:
 
     with closing(CleanedUp(":memory:")) as db:
         _enable_wal(db, time.monotonic() + 60.0)
-        assert db.looks == 3
-        db.looks = 0
+        assert db.attempts == 3
+        db.attempts = 0
         with pytest.raises(sqlite3.OperationalError, match="locked"):
             _enable_wal(db, time.monotonic() - 1.0)
 

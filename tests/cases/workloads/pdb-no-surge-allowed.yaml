@@ -1,0 +1,26 @@
+# maxSurge: 0 prevents a surge, and a PDB that requires every pod prevents eviction.
+# expect: W101 forever blocker
+# expect: method web evict
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web, namespace: shop}
+spec:
+  replicas: 3
+  selector: {matchLabels: {app: web}}
+  strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      containers:
+        - name: web
+          image: registry.example/web:1
+          resources: {requests: {cpu: 100m, memory: 128Mi}}
+          readinessProbe: {httpGet: {path: /healthz, port: 8080}}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: budget, namespace: shop}
+spec:
+  selector: {matchLabels: {app: web}}
+  maxUnavailable: 0

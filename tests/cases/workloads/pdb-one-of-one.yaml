@@ -1,0 +1,25 @@
+# The PDB requires the only replica, so a drain hangs (kubernetes#66811).
+# expect: W101 forever surge
+# expect: method web surge
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web, namespace: shop}
+spec:
+  replicas: 1
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      containers:
+        - name: web
+          image: registry.example/web:1
+          resources: {requests: {cpu: 100m, memory: 128Mi}}
+          readinessProbe: {httpGet: {path: /healthz, port: 8080}}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: budget, namespace: shop}
+spec:
+  selector: {matchLabels: {app: web}}
+  minAvailable: 1

@@ -1,0 +1,27 @@
+# The strategy is Recreate and the PDB requires the only pod, so the user must decide.
+# expect: W101 forever blocker
+# expect: W113 warning
+# expect: method web evict
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web, namespace: shop}
+spec:
+  replicas: 1
+  selector: {matchLabels: {app: web}}
+  strategy: {type: Recreate}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      containers:
+        - name: web
+          image: registry.example/web:1
+          resources: {requests: {cpu: 100m, memory: 128Mi}}
+          readinessProbe: {httpGet: {path: /healthz, port: 8080}}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: budget, namespace: shop}
+spec:
+  selector: {matchLabels: {app: web}}
+  minAvailable: 1

@@ -1,0 +1,25 @@
+# A standalone ReplicaSet has no template hash label that pawl could use to detach a pod.
+# expect: W101 forever scale
+# expect: method web evict
+---
+apiVersion: apps/v1
+kind: ReplicaSet
+metadata: {name: web, namespace: shop}
+spec:
+  replicas: 3
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      containers:
+        - name: web
+          image: registry.example/web:1
+          resources: {requests: {cpu: 100m, memory: 128Mi}}
+          readinessProbe: {httpGet: {path: /healthz, port: 8080}}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: budget, namespace: shop}
+spec:
+  selector: {matchLabels: {app: web}}
+  minAvailable: 3
