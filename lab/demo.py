@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import shlex
 import signal
 import subprocess
@@ -33,6 +32,7 @@ from pawl.cli import exit_codes
 from pawl.cli.options import SWITCH
 from pawl.core.model.errors import PawlError
 from pawl.core.model.version import Minor
+from pawl.core.model.waivers import RELEASE_NOTE
 
 PLAN_ATTEMPTS, PLAN_RETRY_SECONDS = 5, 10
 COMMANDS = {"pawl": (sys.executable, "-m", "pawl"), "tools/lab": LAB_COMMAND}
@@ -64,9 +64,9 @@ class DemoRunner:
         command_name: str = "pawl",
         may_fail: bool = False,
         high_priority: bool = False,
-        capture_errors: bool = False,
+        capture: bool = False,
     ) -> tuple[int, str]:
-        """Print and run a command, and return its exit code and captured standard error.
+        """Print and run a command, and return its exit code and captured standard output.
 
         `high_priority` raises the command's CPU priority, to approximate a dedicated workstation.
         """
@@ -75,21 +75,20 @@ class DemoRunner:
         self.child = subprocess.Popen(
             [*command, *args],
             start_new_session=True,
-            stderr=subprocess.PIPE if capture_errors else None,
+            stdout=subprocess.PIPE if capture else None,
         )
         if high_priority:
             with suppress(OSError):  # not permitted in some containers, or autogroup is disabled
                 os.setpriority(os.PRIO_PROCESS, self.child.pid, -10)
                 Path(f"/proc/{self.child.pid}/autogroup").write_text("-10")
-        errors = (self.child.communicate()[1] or b"").decode(errors="replace")
-        print(errors, end="", file=sys.stderr, flush=True)
+        output = (self.child.communicate()[0] or b"").decode(errors="replace")
         code = self.child.returncode
         self.child = None
         if self.stopping:
             raise DemoStopped(130)
         if code and not may_fail:
             raise DemoStopped(code)
-        return code, errors
+        return code, output
 
     @contextmanager
     def forwarding_signals(self) -> Iterator[None]:
@@ -207,12 +206,17 @@ def _plan(narrator: DemoRunner, config: str, releases: Choice, *options: str) ->
     """
     command = ("plan", "--config", config, "--to", releases.target, *options)
     for _ in range(PLAN_ATTEMPTS - 1):
-        code, errors = narrator.run(*command, may_fail=True, capture_errors=True)
+        code, output = narrator.run(*command, "-o", "json", may_fail=True, capture=True)
         if not code:
-            return
+            break
         if code not in (exit_codes.REFUSED, exit_codes.INCOMPLETE):
             raise DemoStopped(code)
-        notes = dict.fromkeys(re.findall(r"--ack\s+([\w.-]+)\s+--by", errors))
+        refusal = json.loads(output or "{}")
+        for reason in refusal.get("refused", ()):
+            print(f"  - {reason}", flush=True)
+        notes = [
+            b["about"]["part"] for b in refusal.get("blockers", ()) if b["code"] == RELEASE_NOTE
+        ]
         if not notes:
             print(f"Retrying in {PLAN_RETRY_SECONDS} s.", flush=True)
             time.sleep(PLAN_RETRY_SECONDS)
@@ -224,6 +228,8 @@ def _plan(narrator: DemoRunner, config: str, releases: Choice, *options: str) ->
             *("--by", "demo", "--note", "does not apply to the lab", "--config", config),
             may_fail=True,  # exit code 3 without internet access, but the notes are acknowledged
         )
+        if narrator.run(*command, may_fail=True)[0] == 0:
+            return
     narrator.run(*command)
 
 

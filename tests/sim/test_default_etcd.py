@@ -119,7 +119,9 @@ async def test_only_refusals_caused_by_the_default_name_the_opt_out() -> None:
 @virtual
 async def test_missing_artifact_of_the_default_names_the_opt_out() -> None:
     async def missing(*_: object) -> Any:
-        raise ArtifactError("no source has etcd 3.7.0")
+        error = ArtifactError("no source has this release")
+        error.component = "etcd"
+        raise error
 
     sim = cluster()
     with pytest.raises(ArtifactError, match=HINT):

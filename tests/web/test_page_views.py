@@ -19,6 +19,7 @@ from zoneinfo import ZoneInfo
 
 import anyio
 import httpx2
+import msgspec
 import pytest
 import yaml
 from msgspec.structs import replace
@@ -33,6 +34,7 @@ from pawl.core.engine.identity import holder_identity
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.events import Approved, Evidence
+from pawl.core.report.indicators import Indicator
 from pawl.fleet.scheduler import StartDecision, StartNow, Wait
 from pawl.web import pages
 from pawl.web.dashboard import NOT_SCHEDULED_YET, SCHEDULE_INTERVAL, Dashboard
@@ -402,7 +404,10 @@ def test_no_new_run_starts_without_a_campaign_decision(tmp_path: Path) -> None:
 def test_promotion_blocker_can_be_accepted_in_the_web_ui(tmp_path: Path) -> None:
     dev = Site(tmp_path, "dev").with_completed_run()
     Site(tmp_path, "prod").planned().approved()
-    data = '["3 requests of api new failed."]'
+    failed = Indicator(
+        name="api", value="3", target="0", ok=False, description="3 requests of api new failed."
+    )
+    data = msgspec.json.encode([failed]).decode()
     dev.journal.append(Evidence(at=time.time(), run=dev.run, name=IMPACT_EVIDENCE, data=data))
     board = make_board(tmp_path, ["dev", "prod"])
 

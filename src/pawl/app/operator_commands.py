@@ -32,7 +32,7 @@ PLAN_AUTHOR_EVIDENCE = "plan-author"
 
 
 def approve(
-    cluster: ClusterPorts, plan: Plan | str, *names: str, by: str, why: str = ""
+    cluster: ClusterPorts, plan: Plan | str, *names: str, by: str, why: str = "", commit: str = ""
 ) -> tuple[Approved, ...]:
     """Approve a plan, or the named points of no return in it, and return the recorded approvals.
 
@@ -42,6 +42,7 @@ def approve(
         names: The approvals to grant. By default, the plan itself is approved.
         by: The name of the approver.
         why: The reason, such as a change ticket number.
+        commit: The ID of the Git merge commit that grants the approval.
 
     Raises:
         PawlError: The plan has no approval with one of the names. Nothing is approved.
@@ -64,7 +65,9 @@ def approve(
         raise Refused([blocker])
     now = cluster.clock.now()
     approvals = tuple(
-        Approved(at=now, run=APPROVALS, digest=plan.digest, name=name, by=by, why=why)
+        Approved(
+            at=now, run=APPROVALS, digest=plan.digest, name=name, by=by, why=why, commit=commit
+        )
         for name in names
     )
     for approval in approvals:

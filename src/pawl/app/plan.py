@@ -20,7 +20,6 @@ from msgspec.structs import replace
 from pawl.app import own_plans
 from pawl.app.check import kubeadm_config, waivers
 from pawl.app.check.plan_evidence import (
-    BINARY_UNAVAILABLE,
     PREFLIGHT_CHECKS,
     PreflightCollector,
     PreflightResult,
@@ -260,7 +259,7 @@ async def compute_plan(
             return plan
         fetched = await pin(plan, state)
         if check_compatibility is not None and any(
-            query.why == BINARY_UNAVAILABLE for query in found.evidence.not_validated
+            query.cause == "no-binary" for query in found.evidence.not_validated
         ):
             found = await check_compatibility(
                 included, target, release_by_minor
@@ -273,9 +272,10 @@ async def compute_plan(
         found = PreflightResult(found.evidence, non_etcd_complaints)
         unrelated = _refusal_reasons(partial(make, requested, state))
         hint = _opt_out_hint(target)
-        raise Refused([r if r in unrelated else f"{r} {hint}" for r in refused.reasons]) from None
+        reasons = [r if r in unrelated else f"{r} {hint}" for r in refused.reasons]
+        raise Refused(reasons, refused.blockers) from None
     except ArtifactError as error:
-        if target == requested or "etcd" not in str(error):
+        if target == requested or error.component != "etcd":
             raise
         raise ArtifactError(f"{error}\n{_opt_out_hint(target)}") from error
 

@@ -17,7 +17,7 @@ from pawl.core.model.errors import PawlError
 from pawl.core.model.events import Approved, Evidence, RunStarted, decode_evidence
 from pawl.core.model.replay import fold
 from pawl.core.ports.journal import Journal
-from pawl.core.report.indicators import is_data_integrity_failure
+from pawl.core.report.indicators import Indicator
 from pawl.core.report.measured import measure
 from pawl.core.report.report import Report, baseline_interval, build, measurement_window
 from pawl.core.verify.analysis.pack import Outcome, not_passed
@@ -62,13 +62,13 @@ def promotion_blocker(cluster: Cluster, run: str) -> PromotionBlocker | None:
     therefore uses the summaries that each runner wrote there.
     """
     events = cluster.journal.events(run)
-    recorded = decode_evidence(events, IMPACT_EVIDENCE, list[str])
-    missed_targets = (
-        chain.from_iterable(recorded) if recorded else report_on(cluster, run).verdict.failed
-    )
+    recorded = decode_evidence(events, IMPACT_EVIDENCE, list[Indicator])
+    indicators = chain.from_iterable(recorded) if recorded else report_on(cluster, run).indicators
+    missed = [indicator for indicator in indicators if indicator.ok is False]
     checks = not_passed(chain.from_iterable(decode_evidence(events, "packs", tuple[Outcome, ...])))
     problems = dict.fromkeys(
-        text.rstrip(".") for text in (*missed_targets, *(check.why for check in checks))
+        text.rstrip(".")
+        for text in (*(i.description for i in missed), *(check.why for check in checks))
     )
     if not problems:
         return None
@@ -77,7 +77,7 @@ def promotion_blocker(cluster: Cluster, run: str) -> PromotionBlocker | None:
         run=run,
         plan=fold(events).plan,
         why=why,
-        is_data_loss=any(map(is_data_integrity_failure, problems)),
+        is_data_loss=any(indicator.data_integrity for indicator in missed),
     )
 
 
@@ -106,7 +106,7 @@ async def record_user_impact(cluster: Cluster, run: str) -> None:
     keep renewing the Leases of other runs.
     """
     report = await to_thread.run_sync(report_on, cluster, run)
-    data = msgspec.json.encode(report.verdict.failed).decode()
+    data = msgspec.json.encode([i for i in report.indicators if i.ok is False]).decode()
     cluster.journal.append(
         Evidence(at=cluster.clock.now(), run=run, name=IMPACT_EVIDENCE, data=data)
     )

@@ -415,7 +415,7 @@ def _calendar(
         for day, title in facts:
             if day and now <= date.fromisoformat(day) <= last:
                 detail = "expected, not announced" if expected else row.end_of_life_from
-                if row is current and "end of life" in title:
+                if row is current and day == row.end_of_life:
                     detail = f"this cluster runs {current.minor}. {detail}"
                 yield CalendarEvent(day=day, title=title, detail=detail, certain=not expected)
     for choice in choices:

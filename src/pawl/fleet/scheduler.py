@@ -62,6 +62,7 @@ class RolloutMember(msgspec.Struct, frozen=True, kw_only=True):
     failed: str = ""
     is_paused: bool = False
     promotion_blocker: str = ""
+    is_backing_off: bool = False
     required_action: str = ""
     skipped: str = ""
     target_versions: dict[str, str] = {}
@@ -93,6 +94,8 @@ class Wait(msgspec.Struct, frozen=True, tag="wait"):
 
     why: str
     until: float | None = None
+    needs_operator: bool = False
+    """Whether the cluster itself lacks a plan, an approval or a valid configuration."""
 
 
 StartDecision = StartNow | Wait
@@ -274,6 +277,6 @@ def _cluster_blocker(member: RolloutMember, now: float) -> Wait | None:
     """Return a decision to delay a cluster's upgrade if it needs operator action or must wait for a
     maintenance window."""
     if member.required_action:
-        return Wait(member.required_action)
+        return Wait(member.required_action, needs_operator=not member.is_backing_off)
     held = scheduling.delay_for(member.schedule, member.seconds, now)
     return Wait(held.why, held.until) if held else None

@@ -22,7 +22,7 @@ IMMEDIATE_SECONDS = 60.0
 def scheduler_delay_reason(decision: StartDecision | None, status: ClusterStatus) -> str | None:
     """Return the reason why the scheduler is delaying a cluster that has not started, or None. A
     missing approval does not count as a delay."""
-    is_delayed = isinstance(decision, Wait) and not status.run and decision.why != status.why
+    is_delayed = isinstance(decision, Wait) and not status.run and not decision.needs_operator
     return decision.why if is_delayed and decision else None
 
 

@@ -40,6 +40,7 @@ from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import ConfigError, Refused, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.facts.workloads import AddOn
+from pawl.core.model.findings import finding
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.release_notes import Acknowledgement
 from pawl.core.model.settings.add_ons import AddOnConfig
@@ -261,7 +262,8 @@ def test_unread_host_makes_the_result_incomplete(tmp_path: Path) -> None:
         planned(session)
     codes = {r.split(" ", 1)[0] for r in caught.value.reasons}
     assert codes == {"PAWL-U012"}, "release notes are evaluated once the host can be read"
-    assert refusal_code(Refused(["PAWL-U012 x", "PAWL-H001 y"])) == 3
+    unread = [finding(code, "x", "y", "z") for code in ("U012", "H001")]
+    assert refusal_code(Refused(["a host printed (PAWL-E001)."], unread)) == 3
     assert refusal_code(caught.value) == 3
 
 

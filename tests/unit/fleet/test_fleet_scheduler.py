@@ -44,9 +44,8 @@ from pawl.core.model.settings.fleet import Fleet, Wave
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.schedule import Schedule, Window
 from pawl.core.report.indicators import (
-    DATA_INTEGRITY_INDICATORS,
+    Indicator,
     evaluate_indicators,
-    is_data_integrity_failure,
 )
 from pawl.core.report.measured import EtcdStats, ProbeResults
 from pawl.core.scheduling import scheduling
@@ -553,7 +552,10 @@ def test_fleet_never_starts_an_unapproved_plan(tmp_path: Path) -> None:
 def test_promotion_blocker_persists_after_a_later_run(tmp_path: Path) -> None:
     """The etcd upgrade affected users, and the later Kubernetes patch does not clear that."""
     dev = Site(tmp_path, "dev-1").with_completed_run()
-    data = '["3 requests of api new failed."]'
+    failed = Indicator(
+        name="api", value="3", target="0", ok=False, description="3 requests of api new failed."
+    )
+    data = msgspec.json.encode([failed]).decode()
     dev.journal.append(Evidence(at=time.time(), run=dev.run, name=IMPACT_EVIDENCE, data=data))
     versions = {**dev.plan.source.versions, "etcd": ("3.6.14",)}
     source = replace(dev.plan.source, versions=versions, taken_at=time.time())
@@ -641,12 +643,11 @@ def test_data_loss_cannot_be_accepted(tmp_path: Path) -> None:
     fields |= {"start": 0.0, "end": 1.0, "gaps": (), "probes": (), "etcd": lost}
     measured = ProbeResults(**fields)
     missed = [f for f in evaluate_indicators(measured, unreverted_changes=2) if f.ok is False]
-    assert [f.name for f in missed if is_data_integrity_failure(f.description)] == list(
-        DATA_INTEGRITY_INDICATORS
-    )
-    assert len(missed) > len(DATA_INTEGRITY_INDICATORS)
+    assert [f.data_integrity for f in missed] == [True, True, False]
     dev = Site(tmp_path, "dev-1").with_completed_run()
-    data = msgspec.json.encode([f.description for f in missed]).decode()
+    data = msgspec.json.encode(
+        [replace(f, name="x", description="reworded") for f in missed]
+    ).decode()
     dev.journal.append(Evidence(at=time.time(), run=dev.run, name=IMPACT_EVIDENCE, data=data))
 
     async def scenario() -> None:
@@ -696,7 +697,10 @@ def test_configs_with_different_access_settings_are_not_merged(tmp_path: Path) -
 
 def test_user_impact_is_read_from_the_journal_without_probe_files(tmp_path: Path) -> None:
     site = Site(tmp_path, "dev-1").with_completed_run()
-    data = '["3 requests of api new failed."]'
+    failed = Indicator(
+        name="api", value="3", target="0", ok=False, description="3 requests of api new failed."
+    )
+    data = msgspec.json.encode([failed]).decode()
     site.journal.append(Evidence(at=time.time(), run=site.run, name=IMPACT_EVIDENCE, data=data))
     [found] = anyio.run(read, load_fleet(fleet_file(tmp_path)))
     assert found.promotion_blocker.startswith(

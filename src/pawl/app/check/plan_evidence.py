@@ -415,7 +415,9 @@ async def validate_flags_locally(
             validated.append(f"{component} {version}")
             rejections.extend(answer)
         elif version == target:
-            missing.append(Unread(source=f"{component} {version}", why=BINARY_UNAVAILABLE))
+            missing.append(
+                Unread(source=f"{component} {version}", why=BINARY_UNAVAILABLE, cause="no-binary")
+            )
 
     async with anyio.create_task_group() as group:
         for component, version in binaries:

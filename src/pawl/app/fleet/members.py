@@ -332,6 +332,7 @@ def _build_member(
         member,
         started_at=now if has_process else None,
         required_action=missing or "",
+        is_backing_off=canary_plan is None,
         previous_run=previous_run,
     )
     return _with_versions(member, plan), canary_plan

@@ -112,7 +112,7 @@ async def apply_merged(
         rehearsal = await rehearser(cluster, plan)
         _require_passed(cluster, plan, rehearsal, by=actor, accept=accept_rehearsal)
     names = dict.fromkeys(s.approval for s in plan.steps if s.approval)
-    approve(cluster, plan, "plan", *names, by=actor, why=history.approval_reason(merge))
+    approve(cluster, plan, "plan", *names, by=actor, why=f"merge {merge.id}", commit=merge.id)
     return await run(
         cluster, plan, progress=progress, stop_listener=stop_listener, wait=False, probe=probe
     )

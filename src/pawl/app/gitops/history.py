@@ -42,11 +42,6 @@ def conflicting_run_errors(journal: Journal, desired: DesiredVersions) -> tuple[
     )
 
 
-def approval_reason(merge: Commit) -> str:
-    """Return the reason to record in the journal when a merge commit approves a plan."""
-    return f"merge {merge.id}"
-
-
 def cancellation_reason(journal: Journal, merge: Commit) -> str | None:
     """Describe how the upgrade that a Git merge started was aborted or rolled back. Return None if
     it was neither.
@@ -57,7 +52,7 @@ def cancellation_reason(journal: Journal, merge: Commit) -> str | None:
     approved = {
         e.digest
         for e in journal.events(APPROVALS)
-        if isinstance(e, Approved) and e.why == approval_reason(merge)
+        if isinstance(e, Approved) and e.commit == merge.id
     }
     next_run = ""
     for run in journal.runs() if approved else ():

@@ -17,7 +17,6 @@ from pawl.app.report import installing_runs, report_on
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import Refused
 from pawl.core.model.text import markdown
-from pawl.core.report.indicators import DATA_INTEGRITY_INDICATORS
 from pawl.core.report.report import Report
 from pawl.core.verify.analysis.pack import not_passed
 
@@ -82,8 +81,9 @@ def _promotion_blockers(reports: Sequence[Report], accepted: AcceptedFailures) -
     missed = [(f.name, f"{f.description} (target: {f.target})")
               for report in reports for f in report.indicators if f.ok is False]  # fmt: skip
     missed += [(check.check, check.why) for r in reports for check in not_passed(r.packs)]
+    unacceptable = {f.name for r in reports for f in r.indicators if f.data_integrity}
     for name, description in missed:
-        if name in DATA_INTEGRITY_INDICATORS:
+        if name in unacceptable:
             yield f"{description}. Data loss cannot be accepted"
         elif name not in accepted:
             yield f"{description}. If the upgrade is not the cause, pass --accept '{name}=WHY'"

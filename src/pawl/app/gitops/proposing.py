@@ -8,6 +8,7 @@ from pawl.app.cluster import Cluster
 from pawl.app.gitops import history, versions_file
 from pawl.app.gitops.desired_plan import out_of_band_upgrade_errors, plan_for_versions
 from pawl.core.model.errors import PawlError, Refused, StepFailed
+from pawl.core.model.findings import Finding
 from pawl.core.report.proposal import Proposal
 from pawl.infra.ports.infrastructure import Infrastructure
 from pawl.infra.ports.repository import Repository
@@ -37,6 +38,7 @@ async def propose(
             terraform_plan, cluster.config.hosts
         )
         applied = change_summary(terraform_plan)
+    blockers: tuple[Finding, ...] = ()
     plan, refused = None, history.conflicting_run_errors(cluster.journal, desired)
     if not refused:
         try:
@@ -44,12 +46,13 @@ async def propose(
             if repository is not None and len(plan.steps) > 1:
                 refused = out_of_band_upgrade_errors(repository, file, desired, plan)
         except Refused as error:
-            refused = error.reasons
+            refused, blockers = error.reasons, error.blockers
     return Proposal(
         environment=environment,
         desired_versions=desired,
         plan=plan,
         refused=refused,
+        blockers=blockers,
         applied=applied,
         policy_violations=violations,
     )

@@ -14,7 +14,7 @@ from pawl.check.inventory import compat, rbac
 from pawl.check.inventory.constraint import Constraint
 from pawl.check.inventory.facts import InventoryFacts
 from pawl.check.inventory.report import Client
-from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.findings import Finding, Severity, Subject
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Version
 from pawl.core.release_data import corefile
@@ -217,12 +217,14 @@ def _corefiles(facts: InventoryFacts, api_clients: Sequence[Client]) -> Iterator
                 code="PAWL-A006",
                 severity=Severity.WARNING if warns else Severity.INFO,
                 subject=subject,
+                about=Subject(part=str(change.use)),
                 message=f"{change.describe()}.",
                 remedy=f"Remove the setting before you upgrade CoreDNS to {change.since} or later.",
             )
         if unknown:
             yield Finding(
                 code="PAWL-A006", severity=Severity.WARNING, subject=subject,
+                about=Subject(part=" ".join(unknown)),
                 message=f"the CoreDNS migration library does not cover the plugins "
                 f"{', '.join(unknown)}, so kubeadm keeps their configuration unchanged.",
                 remedy="Check that the new CoreDNS image includes these plugins and their options.",
@@ -254,6 +256,7 @@ def _calls(api_clients: Sequence[Client], path: Sequence[str]) -> Iterator[Findi
                     code="PAWL-A007",
                     severity=Severity.BLOCKER if gone else Severity.WARNING,
                     subject=subject,
+                    about=Subject(part=f"{caller.agent} {api}"),
                     message=f"{caller.agent} called {api}, {status}"
                     f"{f' (last {caller.last})' if caller.last else ''}{shared_by}.",
                     remedy="Upgrade the client to a release that uses the replacement API before "

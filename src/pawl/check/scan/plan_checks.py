@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from msgspec.structs import replace
+
 from pawl.check.lint.finding import LintFinding
 from pawl.check.scan.facts import UnavailableSource
 from pawl.core.model.facts.cluster import ClusterState
@@ -83,20 +85,21 @@ def findings(
 
 def _locate(finding: Finding) -> tuple[str, int, str, str, str]:
     """Return the path, line, kind, namespace and name of a finding's subject."""
+    about = finding.about
     if finding.where:
         host, _, rest = finding.where.partition(":")
         file, _, line = rest.rpartition(":")
         if not line.isdigit():
             file, line = rest, "0"
         path = f"hosts/{host}/{file.lstrip('/')}".rstrip("/")
-        return path, int(line), finding.subject.partition(" on ")[0], "", host
+        return path, int(line), f"{about.kind} {about.name}".strip(), "", host
+    if about.host:
+        file = about.name.lstrip("/") if about.kind == "certificate" else about.kind
+        return f"hosts/{about.host}/{file}", 0, about.kind, "", str(replace(about, kind=""))
     kind, _, rest = finding.subject.partition(" ")
     namespace, slash, name = rest.partition("/")
     if slash and kind in _API:
         return f"live/{namespace}/{kind}/{name}", 0, kind, namespace, name
-    if kind == "certificate":
-        file, _, host = rest.rpartition(" on ")
-        return f"hosts/{host}/{file.lstrip('/')}", 0, kind, "", rest
     return f"live/{kind}/{rest}", 0, kind, "", rest
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import re
 from collections.abc import Mapping
 
 import msgspec
@@ -13,11 +12,6 @@ from pawl.check.lint.finding import LintFinding
 from pawl.check.ownership import Ownership
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.findings import Finding, Severity
-
-_VOLATILE_TEXT = re.compile(
-    r" \(last [^)]*\)|\d{4}-\d\d-\d\dT[\d:.]+Z?|\b\d+ (?:calls?|times|days)\b"
-)
-"""Matches timestamps and counts in a message, which vary while the finding stays the same."""
 
 
 class TrackedFinding(msgspec.Struct, frozen=True, kw_only=True):
@@ -90,9 +84,9 @@ def from_scan(
 
 
 def _from_finding(source: str, finding: Finding, owners: Mapping[str, str]) -> TrackedFinding:
-    stable_message = _VOLATILE_TEXT.sub("", finding.message)
+    identity = finding.subject, finding.about.part, finding.minor
     return TrackedFinding(
-        key=_key(finding.code, str(finding.effective_severity), finding.subject, stable_message),
+        key=_key(finding.code, str(finding.effective_severity), *identity),
         source=source,
         code=finding.code,
         severity=finding.effective_severity,

@@ -78,7 +78,9 @@ async def plan(environment: Environment, /, *, rehearse: Annotated[bool, SWITCH]
         return exit_codes.REFUSED
     if preview.rehearsal and preview.rehearsal.verdict is not Verdict.PASSED:
         return rehearse_command.exit_code(preview.rehearsal)
-    return refusal_code(Refused(preview.refused)) if preview.refused else exit_codes.DONE
+    if preview.refused:
+        return refusal_code(Refused(preview.refused, preview.blockers))
+    return exit_codes.DONE
 
 
 @app.command

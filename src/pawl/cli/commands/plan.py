@@ -12,13 +12,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import anyio
+import msgspec
 from cyclopts import Parameter
 
 from pawl.cli import exit_codes
 from pawl.cli.options import OUTPUT, SWITCH, ConfigFile
 from pawl.cli.tabular import document
 from pawl.core.adapters.files import write_atomic
-from pawl.core.model import similar_findings, waivers
+from pawl.core.model import similar_findings
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.plan import Plan, encode
 from pawl.core.model.settings.hooks import RebootPolicy
@@ -69,9 +70,9 @@ def format_plan(plan: Plan, output: Output, *, details: bool = False) -> str:
 def refusal_code(refused: Refused) -> int:
     """Return the exit code for an upgrade that pawl refused to plan: 3 if it was refused only
     because some data could not be read, and 2 otherwise."""
-    codes = {reason.split(" ", 1)[0] for reason in refused.reasons} - {waivers.EXPIRED}
-    codes.update(re.findall(r"\((PAWL-\w+)\)[;.]", " ".join(refused.reasons)))  # merged symptoms
-    return exit_codes.INCOMPLETE if codes <= UNAVAILABLE_DATA_CODES else exit_codes.REFUSED
+    codes = {blocker.code for blocker in refused.blockers}
+    is_incomplete = codes and codes <= UNAVAILABLE_DATA_CODES
+    return exit_codes.INCOMPLETE if is_incomplete else exit_codes.REFUSED
 
 
 def _style(line: str) -> str:
@@ -327,7 +328,8 @@ def create_and_print(
 def print_refusal(refused: Refused, output: Output) -> int:
     """Print the reasons why no upgrade plan could be created, and return the exit code."""
     if output in ("json", "yaml"):
-        print(json.dumps({"refused": list(refused.reasons)}, indent=2))
+        blockers = msgspec.to_builtins(refused.blockers)
+        print(json.dumps({"refused": refused.reasons, "blockers": blockers}, indent=2))
     else:
         print("Refused; nothing was changed. Reasons:", file=sys.stderr)
         merged = similar_findings.merge_reasons(refused.reasons)

@@ -160,9 +160,7 @@ class PromptingScreen(RunScreen):
         self._changed = anyio.Event()
 
     def event(self, event: AnyEvent) -> None:
-        step = self._points.get(event.step) if isinstance(event, Waiting) else None
-        unapproved = approvals.step_blocker(self._plan, step, RunState()) if step else None
-        if isinstance(event, Waiting) and event.why == unapproved:
+        if isinstance(event, Waiting) and event.approval:
             self._reached.append(event)
             self._changed.set()
         super().event(event)

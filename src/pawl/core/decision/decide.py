@@ -61,6 +61,8 @@ class Wait(Struct, frozen=True, kw_only=True, tag="wait"):
     step: str = ""
     unhealthy: bool = False
     """Whether the run is waiting because the cluster is unhealthy."""
+    approval: str = ""
+    """The name of the approval that `step` is waiting for, if any."""
 
 
 class Halt(Struct, frozen=True, kw_only=True, tag="halt"):
@@ -203,7 +205,7 @@ def _may_start(
             step=step.id,
         )
     if unapproved := approvals.step_blocker(plan, step, view):
-        return Wait(why=unapproved, step=step.id)
+        return Wait(why=unapproved, step=step.id, approval=step.approval)
     held = _wait_for_metric_checks(plan, step, view, now, policy, rollout)
     if held:
         return held

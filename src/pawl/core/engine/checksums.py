@@ -161,9 +161,13 @@ async def _release_checksums(
         hosts[place.component, place.version, architecture].add(place.host)
     rows = []
     for (component, version, architecture), names in sorted(hosts.items()):
-        artifact = await artifacts.fetch(
-            component, version, architecture=architecture, progress=report
-        )
+        try:
+            artifact = await artifacts.fetch(
+                component, version, architecture=architecture, progress=report
+            )
+        except ArtifactError as error:
+            error.component = component
+            raise
         files = {f.name: f.sha256 for f in artifact.files}
         rows.append(
             Binaries(

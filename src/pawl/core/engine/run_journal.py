@@ -73,11 +73,13 @@ class RunJournal:
             self._journal.append(event)
         self.listener.event(event)
 
-    def waiting(self, step: str, why: str, *, unhealthy: bool = False) -> None:
+    def waiting(self, step: str, why: str, *, unhealthy: bool = False, approval: str = "") -> None:
         """Show why a step waits, and journal it if the reason has changed."""
         if self._waits.get(step) != why:
             self._waits[step] = why
-            self.append(Waiting(step=step, why=why, unhealthy=unhealthy, **self.stamp()))
+            self.append(
+                Waiting(step=step, why=why, unhealthy=unhealthy, approval=approval, **self.stamp())
+            )
         self.listener.progress(step, why)
 
     def view(self) -> RunState:

@@ -270,7 +270,12 @@ class Runner:
                 case Wait() if self._should_pause_for_approval(decision):
                     return await ending.end("paused", decision.why)
                 case Wait() if decision.step not in self._active.steps:
-                    self._journal.waiting(decision.step, decision.why, unhealthy=decision.unhealthy)
+                    self._journal.waiting(
+                        decision.step,
+                        decision.why,
+                        unhealthy=decision.unhealthy,
+                        approval=decision.approval,
+                    )
             await self._sleep(decision)
             if self._active.fatal is not None or self._fence.lost is not None:
                 continue

@@ -11,6 +11,7 @@
     ├── Fenced                   another process has taken over; stop immediately
     ├── JournalLost              the journal cannot be read or written
     ├── Unreachable              a source did not respond in time
+    │   └── InspectionFailed     SSH works, but the host cannot be inspected
     └── ArtifactError            an artifact is unavailable or has the wrong checksum
 
 Adapters and executors raise only these, so the runner does not depend on any adapter's exceptions.
@@ -22,6 +23,7 @@ import re
 from collections.abc import Sequence
 
 from pawl.core.model import similar_findings
+from pawl.core.model.findings import Finding
 from pawl.core.model.text import escape_controls
 
 PASSWORD = re.compile(r"(?<=://)[^\s`/?#]*:[^\s`]*(?=@)|(?<=password=)[^&\s`]+")
@@ -55,9 +57,11 @@ class Refused(PawlError):
     """pawl refused an operation because it is unsafe. Nothing was changed.
 
     `reasons` lists every reason. The error message groups reasons that differ only by object.
+    `blockers` holds the findings behind the reasons, if the planner refused.
     """
 
-    def __init__(self, reasons: Sequence[str]) -> None:
+    def __init__(self, reasons: Sequence[str], blockers: Sequence[Finding] = ()) -> None:
+        self.blockers = tuple(blockers)
         self.reasons = tuple(reasons)
         super().__init__(
             "refused:\n" + "\n".join(f"  - {r}" for r in similar_findings.merge_reasons(reasons))
@@ -121,5 +125,12 @@ class Unreachable(PawlError):
     does not mean that it is unhealthy."""
 
 
+class InspectionFailed(Unreachable):
+    """A host accepts SSH connections, but pawl cannot become root or inspect the host."""
+
+
 class ArtifactError(PawlError):
     """An artifact is unavailable or does not match its checksum."""
+
+    component = ""
+    """The component whose artifact a plan needed, such as "etcd", or "" if unknown."""

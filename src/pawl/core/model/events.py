@@ -43,6 +43,8 @@ class Approved(Event, frozen=True, kw_only=True, tag="approved"):
     by: str
     why: str = ""
     """The operator's reason for the approval, for approvals that require one."""
+    commit: str = ""
+    """The ID of the Git merge commit that granted the approval, if any."""
 
 
 class StepStarted(Event, frozen=True, kw_only=True, tag="step-started"):
@@ -72,6 +74,8 @@ class Waiting(Event, frozen=True, kw_only=True, tag="waiting"):
     unhealthy: bool = False
     """Whether the wait is caused by an unhealthy cluster and counts toward
     `policy.recovery_timeout`."""
+    approval: str = ""
+    """The name of the approval that the step is waiting for, if any."""
 
 
 class StepDone(Event, frozen=True, kw_only=True, tag="step-done"):

@@ -34,6 +34,28 @@ class Severity(enum.StrEnum):
         return Severity.WARNING if self is Severity.BLOCKER else Severity.INFO
 
 
+class Subject(msgspec.Struct, frozen=True, order=True, omit_defaults=True):
+    """The object that a finding is about. Code reads these fields, never the finding's text.
+
+    Attributes:
+        kind: The type of object, such as "node", "kubelet" or "Deployment".
+        name: The object's name, ID or file path.
+        host: The host on which the object is stored or runs.
+        part: Distinguishes several findings with the same code about one object, such as the
+            certificates in one file. It is not displayed.
+    """
+
+    kind: str = ""
+    name: str = ""
+    namespace: str = ""
+    host: str = ""
+    part: str = ""
+
+    def __str__(self) -> str:
+        name = f"{self.namespace}/{self.name}" if self.namespace else self.name
+        return " ".join(filter(None, (self.kind, name, self.host and f"on {self.host}")))
+
+
 class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
     """One problem found by a check.
 
@@ -46,6 +68,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
         waived: The description of the matching waiver. A waived finding keeps its severity and is
             still displayed, but does not block the plan.
         uid: The object's UID, if a waiver must not extend to another object with the same name.
+        about: The fields of `subject`, for findings that pawl merges, locates or tracks.
     """
 
     code: str
@@ -57,6 +80,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
     where: str = ""
     waived: str = ""
     uid: str = ""
+    about: Subject = Subject()
 
     def __post_init__(self) -> None:
         """Escape control characters in the finding's text fields, because they contain untrusted
@@ -75,6 +99,8 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
         return self.severity.lowered if self.waived else self.severity
 
     def sentence(self) -> str:
+        if not self.subject:  # The planner's findings concern the whole plan.
+            return f"{self.code} {self.message} {self.remedy}".rstrip()
         place = f" ({self.where})" if self.where and self.where not in self.subject else ""
         stop = "" if self.message.endswith((".", "?", "!")) else "."
         return f"{self.code} {self.subject}{place}: {self.message}{stop} {self.remedy}"
@@ -82,7 +108,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
 
 def finding(
     code: str,
-    subject: str,
+    subject: Subject | str,
     message: str,
     remedy: str,
     *,
@@ -95,7 +121,8 @@ def finding(
     return Finding(
         code=f"PAWL-{code}",
         severity=Severity.WARNING if warn else Severity.BLOCKER,
-        subject=subject,
+        subject=str(subject),
+        about=subject if isinstance(subject, Subject) else Subject(),
         message=message,
         remedy=remedy,
         minor=minor,

@@ -31,7 +31,7 @@ from pawl.core.model.waivers import Waiver
 Phase = Literal["preflight", "etcd", "control-plane", "nodes", "add-ons", "verify"]
 EstimateSource = Literal["default", "pods", "runs", "setting", "fixed"]
 """The source of a step's time estimate (see `pawl.core.scheduling.predict`)."""
-SCHEMA = 18
+SCHEMA = 19
 KEEP = "keep"
 """The keyword that an operator passes instead of an etcd version to leave etcd unchanged."""
 

@@ -55,7 +55,7 @@ def format_blocker(blocker: Finding) -> str:
     """Return the message of a finding that blocks the upgrade, followed by the command that waives
     the finding if it can be waived."""
     text = blocker.sentence()
-    if not is_waivable(blocker.code) or "pawl waive" in blocker.remedy:
+    if not is_waivable(blocker.code):
         return text
     # The subject comes from the cluster. It must be neither a wildcard, an option nor shell syntax.
     pattern = re.sub(r"[*?[]|^-", r"[\g<0>]", blocker.subject)

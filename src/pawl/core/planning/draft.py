@@ -19,6 +19,7 @@ from pawl.core.model.actions import AnyAction, StageBinaries
 from pawl.core.model.actions.action import AddMachine
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Finding, finding
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.plan import Phase, Step, Target
 from pawl.core.model.rollout import PoolConcurrency, Slot
@@ -81,7 +82,7 @@ class Draft:
     """For a rollback, the containerd version to restore on each host."""
     maintained: set[str] = field(default_factory=set)
     """The hosts whose one-time maintenance, such as a reboot, is already part of a step."""
-    problems: list[str] = field(default_factory=list)
+    problems: list[Finding] = field(default_factory=list)
     _parallel_group: list[str] | None = None
     """The IDs of the steps in the parallel group that is being built, if any."""
 
@@ -98,7 +99,7 @@ class Draft:
             code: A finding code without its "PAWL-" prefix (see
                 `pawl.core.preflight.checks.CODES`).
         """
-        reason = f"PAWL-{code} {problem}"
+        reason = finding(code, "", problem, "")
         if reason not in self.problems:
             self.problems.append(reason)
 

@@ -29,7 +29,7 @@ from pawl.core.model.facts.effective_version import (
     effective_api_server_minor,
     effective_controller_minor,
 )
-from pawl.core.model.findings import Finding
+from pawl.core.model.findings import Finding, Subject
 from pawl.core.model.plan import Plan, Source, Step, Target, decode
 from pawl.core.model.release_notes import URGENT
 from pawl.core.model.settings.config import Config
@@ -47,7 +47,7 @@ from pawl.core.preflight import checks, interrupted, skew
 from pawl.core.preflight.excluded_workers import exclude, workers_of
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.preflight.pool_sizes import pool_sizes
-from pawl.core.preflight.root_causes import OUTAGES, root_causes
+from pawl.core.preflight.root_causes import OUTAGES, root_causes, without_undecided_notes
 from pawl.core.preflight.versions import running, version_of
 from pawl.core.release_data import bundle
 from pawl.core.release_data.rows import latest_patches_by_minor
@@ -109,8 +109,9 @@ def plan(
     findings, used = waiver_model.apply(checks.run(facts), tuple(waivers), iso_date(state.taken_at))
     blockers = [f for f in findings if f.is_blocking]
     for code in (waiver_model.UNSUPPORTED_VERSION, waiver_model.UNKNOWN_TARGET):
-        if unsupported := [f.sentence() for f in blockers if f.code == code]:
-            raise Refused(unsupported)  # Other findings are incomplete for such a version.
+        if unsupported := [f for f in blockers if f.code == code]:
+            # Other findings are incomplete for such a version.
+            raise Refused([f.sentence() for f in unsupported], unsupported)
     if as_of is not None:  # only after the checks, which need the live facts
         state = as_planned(with_lost_workers(state, as_of), as_of.source)
     draft = Draft(
@@ -136,16 +137,12 @@ def plan(
     )
     if excluded.refusal:
         blockers = _with_skip_refusal(blockers, excluded.refusal, state)
-    reasons = (
-        [
-            waiver_model.format_blocker(f)
-            for f in root_causes(blockers, state, evidence.notes if evidence else ())
-        ]
-        + expired_waivers
-        + [p for p in draft.problems if not _is_already_reported(p, blockers)]
-    )
-    if reasons:
-        raise Refused(reasons)
+    notes = evidence.notes if evidence else ()
+    problems = [p for p in draft.problems if not _is_already_reported(p, blockers)]
+    if blockers or problems:
+        reasons = [waiver_model.format_blocker(f) for f in root_causes(blockers, state, notes)]
+        reasons += [*expired_waivers, *(p.sentence() for p in problems)]
+        raise Refused(reasons, [*without_undecided_notes(blockers, notes), *problems])
     steps = _with_unique_approvals(_with_preflight(draft.steps))
     sealed = Plan(
         cluster=state.cluster,
@@ -181,22 +178,23 @@ def plan(
 
 def _with_skip_refusal(blockers: list[Finding], refusal: str, state: ClusterState) -> list[Finding]:
     """Add the reason why pawl does not skip unavailable workers to the findings about them."""
-    subjects = {s for w in workers_of(state) for s in (f"host {w.host}", f"node {w.node}")}
+    subjects = {
+        s for w in workers_of(state) for s in (Subject("host", w.host), Subject("node", w.node))
+    }
     return [
         msgspec.structs.replace(f, remedy=f"{f.remedy} {refusal}")
-        if f.code in OUTAGES and f.subject in subjects
+        if f.code in OUTAGES and f.about in subjects
         else f
         for f in blockers
     ]
 
 
-def _is_already_reported(problem: str, blockers: Sequence[Finding]) -> bool:
+def _is_already_reported(problem: Finding, blockers: Sequence[Finding]) -> bool:
     """Return whether a problem that the planner found has already been reported by a preflight
     check."""
-    if problem.startswith("PAWL-P004") and any(f.code in OUTAGES for f in blockers):
-        return True  # while a component is down, every step that stops another one is unsafe
-    bare = problem.partition(" ")[2].split(" is unsafe: ")[-1].split(" Check the components ")[0]
-    return any(bare in f.message or bare.endswith(f"{f.message} {f.remedy}") for f in blockers)
+    # While a component is down, every step that stops another one is unsafe.
+    causes = (*OUTAGES, "PAWL-C008")
+    return problem.code == "PAWL-P004" and any(f.code in causes for f in blockers)
 
 
 def _steps(draft: Draft) -> None:

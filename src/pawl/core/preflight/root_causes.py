@@ -7,13 +7,12 @@ Apply this after waivers, so that a waived cause never hides a blocker.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Finding
+from pawl.core.model.findings import Finding, Subject
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.release_notes import EvaluatedNote
 
@@ -40,24 +39,24 @@ def root_causes(
         state: The cluster state, which maps nodes and etcd members to hosts.
         notes: The release notes on which the PAWL-K001 findings are based.
     """
-    remaining = _without_undecided_notes(list(blockers), notes)
+    remaining = without_undecided_notes(list(blockers), notes)
     remaining = _merge_certificate_copies(remaining, state)
     if any(f.code == "PAWL-C001" for f in remaining):
         # An API server that is not ready is also missing from the load balancer.
         remaining = [f for f in remaining if f.code != "PAWL-C002"]
     remaining = _merge_confirmations(remaining)
-    broken_files = {f.subject for f in remaining if f.code in BROKEN_FILES}
+    broken_files = {(f.about.host, f.about.name) for f in remaining if f.code in BROKEN_FILES}
     remaining = [
         f
         for f in remaining
-        if f.code != UNREAD_CONFIGURATION or re.sub(r" \(.*\)", "", f.subject) not in broken_files
+        if f.code != UNREAD_CONFIGURATION or (f.about.host, f.about.part) not in broken_files
     ]
     remaining = _without_pdbs_of_lost_nodes(remaining, state)
     hosts = {n.name: n.host or n.name for n in state.nodes}
     hosts |= {m.name: m.host for m in state.members} | {h.name: h.name for h in state.hosts}
     by_host: dict[str, list[Finding]] = {}
     for found in remaining:
-        if host := hosts.get(found.subject.rpartition(" ")[2]):
+        if host := hosts.get(found.about.host or found.about.name):
             by_host.setdefault(host, []).append(found)
     merged: dict[Finding, Finding | None] = {}
     for findings in by_host.values():
@@ -68,13 +67,13 @@ def root_causes(
 def _merge_certificate_copies(blockers: list[Finding], state: ClusterState) -> list[Finding]:
     """Merge the findings about copies of the same certificate into one finding that lists the other
     files. For example, a CA certificate is on every host."""
-    by_subject = {
-        (f.subject, f.message.rpartition(")")[0]): f for f in blockers if f.code == CERTIFICATE
-    }
+    by_subject = {f.about: f for f in blockers if f.code == CERTIFICATE}
     copies: dict[tuple[str, float, float], dict[Finding, tuple[str, str]]] = {}
     for host in state.hosts:
         for c in host.certificates:
-            if found := by_subject.get((f"certificate {c.where} on {host.name}", f"({c.subject}")):
+            if found := by_subject.get(
+                Subject("certificate", c.where, host=host.name, part=c.subject)
+            ):
                 identity = c.subject, c.not_before, c.not_after
                 copies.setdefault(identity, {})[found] = c.where, host.name
     merged: dict[Finding, Finding | None] = {}
@@ -90,15 +89,15 @@ def _merge_certificate_copies(blockers: list[Finding], state: ClusterState) -> l
     return [kept for found in blockers if (kept := merged.get(found, found))]
 
 
-def _without_undecided_notes(
+def without_undecided_notes(
     blockers: list[Finding], notes: Iterable[EvaluatedNote]
 ) -> list[Finding]:
     """If some data sources could not be read, remove the findings for release notes that are not
     known to apply, because the missing data might show that they do not."""
     if not {f.code for f in blockers} & {UNREACHABLE, UNREAD, UNREAD_CONFIGURATION}:
         return blockers
-    undecided = {note.item.subject for note in notes if note.verdict != "applies"}
-    return [f for f in blockers if f.code != "PAWL-K001" or f.subject not in undecided]
+    undecided = {note.item.id for note in notes if note.verdict != "applies"}
+    return [f for f in blockers if f.code != "PAWL-K001" or f.about.part not in undecided]
 
 
 def _merge_confirmations(blockers: list[Finding]) -> list[Finding]:
@@ -120,7 +119,7 @@ def _merge_confirmations(blockers: list[Finding]) -> list[Finding]:
 def _without_pdbs_of_lost_nodes(blockers: list[Finding], state: ClusterState) -> list[Finding]:
     """Remove the findings about PodDisruptionBudgets that allow no disruptions (PAWL-W103) if the
     workload has a pod on a NotReady node."""
-    lost = {f.subject.rpartition(" ")[2] for f in blockers if f.code == "PAWL-N001"}
+    lost = {f.about.name for f in blockers if f.code == "PAWL-N001"}
     affected = {f"{w.namespace}/{w.kind}/{w.name}" for w in state.workloads if lost & set(w.nodes)}
     # The message of PAWL-W103 names the workload.
     return [f for f in blockers if f.code != "PAWL-W103" or affected.isdisjoint(f.message.split())]

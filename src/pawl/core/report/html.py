@@ -35,12 +35,14 @@ def render(report: Report) -> str:
         indicators=[
             (f.name, f.value, f.target, RESULT_LABELS[f.ok], _RESULT_CLASSES[f.ok])
             for f in report.indicators
+            if f.is_measured
         ],
+        unmeasured=[f.name for f in report.indicators if not f.is_measured],
         **timeline(report),
         checks_verdict=checks.verdict if checks else None,
         checks_summary=checks.why if checks else "",
         charts=_charts(report),
-        tables=[table for table in tables(report) if table.title != "Indicators"],
+        tables=tables(report)[1:],  # The first table holds the indicators, which are tiles here.
         notes=notes(report),
         follow_ups=report.follow_ups,
     )

@@ -34,9 +34,6 @@ number of members down."""
 MIN_BASELINE_FAILURES = 5
 """Number of failed requests before the run at which a probe counts as already failing."""
 WRITES_LOST, ETCD_CONSISTENCY = "acknowledged etcd writes lost", "etcd member ids and HashKV"
-DATA_INTEGRITY_INDICATORS = (WRITES_LOST, ETCD_CONSISTENCY)
-"""The service level indicators of a run that detect lost or inconsistent etcd data."""
-INCONSISTENT_MESSAGE = "member ids changed, or HashKV differs between members"
 
 
 class Indicator(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,18 +48,22 @@ class Indicator(msgspec.Struct, frozen=True, kw_only=True):
     target: str
     ok: bool | None
     description: str
-
-
-def is_data_integrity_failure(description: str) -> bool:
-    """Return whether a message about a missed service level target reports lost or inconsistent
-    etcd data. An operator cannot override such a failure."""
-    return WRITES_LOST in description or INCONSISTENT_MESSAGE in description
+    is_measured: bool = True
+    data_integrity: bool = False
+    """Whether a failure means lost or inconsistent etcd data, which no operator can accept."""
 
 
 def _indicator(name: str, value: str, target: str, ok: bool | None, description: str) -> Indicator:
     if ok is None:
         value, description = "not measured", f"{name}: not measured"
-    return Indicator(name=name, value=value, target=target, ok=ok, description=description)
+    return Indicator(
+        name=name,
+        value=value,
+        target=target,
+        ok=ok,
+        description=description,
+        is_measured=ok is not None,
+    )
 
 
 def evaluate_indicators(
@@ -119,14 +120,14 @@ def _coverage(measured: ProbeResults | None) -> Indicator:
 def _etcd(etcd: EtcdStats) -> Iterator[Indicator]:
     wrote = etcd.acked + etcd.failed > 0
     none_lost = etcd.acked > 0 and etcd.lost == 0 and not etcd.read_back_errors
-    yield _indicator(
+    lost = _indicator(
         WRITES_LOST,
         f"{etcd.lost} of {etcd.acked:,}",
         "0",
         False if etcd.lost else none_lost or None,
-        # is_data_integrity_failure recognizes the description by WRITES_LOST.
         f"{etcd.lost} of {etcd.acked:,} {WRITES_LOST} (checked on {etcd.read_back_from} members)",
     )
+    yield replace(lost, data_integrity=True)
     name = "etcd writes failed by their deadline"
     ok = etcd.failed == 0 if wrote else None
     yield _inconclusive_if_idle(
@@ -146,15 +147,16 @@ def _etcd(etcd: EtcdStats) -> Iterator[Indicator]:
     yield down
     known = etcd.ids_unchanged is not None and etcd.hashes_equal is not None
     same = bool(etcd.ids_unchanged and etcd.hashes_equal)
-    yield _indicator(
+    consistency = _indicator(
         ETCD_CONSISTENCY,
         "unchanged, equal" if same else "differ",
         "unchanged, equal",
         same if known else None,
         "member ids are unchanged and HashKV is equal on all members"
         if same
-        else INCONSISTENT_MESSAGE,
+        else "member ids changed, or HashKV differs between members",
     )
+    yield replace(consistency, data_integrity=True)
 
 
 def _at_most_one(name: str, count: int | None, description: str) -> Indicator:

@@ -9,6 +9,7 @@ import msgspec
 from pawl.core.model import similar_findings
 from pawl.core.model.actions import PointOfNoReturn
 from pawl.core.model.durations import format_duration
+from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import counted
 from pawl.core.model.rehearsal import Rehearsal, Verdict
@@ -33,7 +34,9 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
         commit: The commit from which the files were read, or "" if they are not in a commit.
         desired_versions: The desired version of each component.
         plan: The upgrade plan, or None if pawl rejects the upgrade.
+        blockers: The findings behind those reasons.
         refused: The reasons why pawl rejects the upgrade.
+        blockers: The findings behind those reasons.
         applied: Terraform changes, other than to machines, that are applied before the upgrade.
         policy_violations: Violations of the Terraform policy, which block the merge.
         rehearsal: The result of rehearsing the plan, or None if no rehearsal was requested.
@@ -44,6 +47,7 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     desired_versions: dict[str, str]
     plan: Plan | None = None
     refused: tuple[str, ...] = ()
+    blockers: tuple[Finding, ...] = ()
     applied: tuple[str, ...] = ()
     policy_violations: tuple[str, ...] = ()
     rehearsal: Rehearsal | None = None

@@ -32,7 +32,7 @@ from pawl.check.watch.state import WatchState, compare, replay_history
 from pawl.check.watch.tracked_finding import RoundResult, TrackedFinding, from_inventory, from_scan
 from pawl.core.model.errors import ConfigError, PawlError, Unreachable
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.findings import Finding, Severity, Subject
 
 DAY = 86_400.0
 NOW = 1_795_000_000.0  # 2026-11-18
@@ -106,15 +106,16 @@ def test_open_findings_are_those_seen_since_the_last_complete_round(
 
 
 def test_finding_key_ignores_timestamps_but_includes_severity() -> None:
-    def key(message: str, severity: Severity = Severity.WARNING) -> str:
+    def key(message: str, severity: Severity = Severity.WARNING, api: str = "y") -> str:
         finding = Finding(code="PAWL-A007", severity=severity, subject="Deployment web/x",
-                          message=message, remedy="r")  # fmt: skip
+                          message=message, remedy="r", about=Subject(part=api))  # fmt: skip
         inventory = Inventory(server="", path=(), as_of="", findings=(finding,))
         return from_inventory(inventory)[0].key
 
     first = key("x called v1beta1/y (last 2026-11-20T10:00:00Z).")
     assert first == key("x called v1beta1/y (last 2026-11-21T11:30:00Z).")
-    assert first != key("x called v1beta1/z (last 2026-11-20T10:00:00Z).")
+    assert first != key("x called v1beta1/z (last 2026-11-20T10:00:00Z).", api="z")
+    assert first == key("a reworded message")
     assert first != key("x called v1beta1/y (last 2026-11-20T10:00:00Z).", Severity.BLOCKER)
 
 

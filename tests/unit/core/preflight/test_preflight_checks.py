@@ -18,7 +18,6 @@ from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import (
-    INSPECTION_FAILED,
     BalancerMember,
     Certificate,
     ClusterState,
@@ -873,7 +872,6 @@ def test_unhealthy_coredns_blocks_a_plan_that_upgrades_it() -> None:
 
 
 def test_host_whose_inspection_fails_is_not_reported_as_unreachable() -> None:
-    why = f"worker-1 {INSPECTION_FAILED} (exit status 0): systemctl is not installed"
-    unread = (Unread(source="host worker-1", why=why),)
+    unread = (Unread(source="host worker-1", why="any text", cause="inspection"),)
     codes = found("", replace(host("worker-1", reachable=False)(), unread=unread), TARGET)
     assert ("PAWL-H001" in codes, "PAWL-H002" in codes) == (True, False)

@@ -12,7 +12,7 @@ from pawl.cli.commands.plan import refusal_code
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import Certificate, ClusterState, Unread
 from pawl.core.model.facts.workloads import Workload
-from pawl.core.model.findings import finding
+from pawl.core.model.findings import Subject, finding
 from pawl.core.model.plan import Target
 from pawl.core.model.release_notes import EvaluatedNote, ReleaseNote
 from pawl.core.model.settings.config import Config
@@ -137,9 +137,22 @@ def test_missing_file_is_not_also_reported_as_unreadable() -> None:
 def test_pdb_that_a_lost_node_uses_up_is_not_a_second_blocker() -> None:
     db = Workload(kind="StatefulSet", namespace="a", name="db", desired=3, ready=2, nodes=("w",))
     state = replace(cluster(), workloads=(db, replace(db, name="other", nodes=("x",))))
-    lost = finding("N001", "node w", "is not Ready.", "Fix it.")
+    lost = finding("N001", Subject("node", "w"), "is not Ready.", "Fix it.")
     symptom, unrelated = (
         finding("W103", f"PodDisruptionBudget a/{n}", f"pods of a/StatefulSet/{n} are down.", "")
         for n in ("db", "other")
     )
     assert root_causes([lost, symptom, unrelated], state) == [lost, unrelated]
+
+
+def test_error_text_from_a_host_does_not_change_the_findings_or_the_exit_code() -> None:
+    unread = Unread(source="host worker-1", why="banner: cannot become root (PAWL-E001).")
+    refused = refusal(replace(powered_off("worker-1"), nodes=cluster().nodes, unread=(unread,)))
+    assert {f.code for f in refused.blockers} == {"PAWL-H001", "PAWL-H002"}
+    assert refusal_code(refused) == 3
+
+
+def test_reworded_findings_are_still_merged() -> None:
+    state = powered_off("worker-1")
+    reworded = [replace(f, subject="x", message="y") for f in refusal(state).blockers]
+    assert [f.code for f in root_causes(reworded, state)] == ["PAWL-H002"]

@@ -108,10 +108,8 @@ class ManifestReader(ManifestFinder):
         )
 
     def _accept(self, node: Node, path: str) -> None:
-        if why := unknown_type_reason(node):
-            self._report_unreadable(
-                path, self._template_message if "template" in why else why, node.line
-            )
+        if why := unknown_type_reason(node, self._template_message):
+            self._report_unreadable(path, why, node.line)
             return
         self.objects += sum(
             bool(n.text("kind") and n.text("apiVersion")) for n in flatten_list(node)

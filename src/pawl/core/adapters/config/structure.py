@@ -133,7 +133,7 @@ def _check_value(
         what = _AT.sub("", str(error)).replace("`", "").rstrip(".")
         fix = describe_expected(hint)
         # A string setting may contain a secret, so its value is not repeated in the message.
-        if isinstance(value, str | int | float) and "expected a string" not in fix:
+        if isinstance(value, str | int | float) and not _accepts_text(hint):
             what = f"invalid value `{value}`"
         if info is not None and not info.required and info.default not in (msgspec.NODEFAULT, None):
             fix += f" (default: {_format_default(info.default, hint)})"
@@ -215,6 +215,13 @@ def is_union(hint: Any) -> bool:
 
 def is_optional(hint: Any) -> bool:
     return is_union(hint) and type(None) in get_args(hint)
+
+
+def _accepts_text(hint: Any) -> bool:
+    """Return whether a setting, or each of its items, accepts arbitrary strings."""
+    if hint in (NodeCount, NodeCount | None):
+        return False
+    return hint in (str, Any) or any(map(_accepts_text, get_args(hint)))
 
 
 def describe_expected(hint: Any) -> str:

@@ -64,7 +64,7 @@ def is_text(data: bytes) -> bool:
         return False
 
 
-def unknown_type_reason(node: Node) -> str | None:
+def unknown_type_reason(node: Node, template_message: str = "is a template") -> str | None:
     """Return the reason why an object's apiVersion or kind is unusable, or None if both are usable.
 
     They can be encrypted, or be template placeholders. YAML parses a bare `{{ x }}` as an empty
@@ -72,7 +72,7 @@ def unknown_type_reason(node: Node) -> str | None:
     """
     values = [n.value for key in ("apiVersion", "kind") if (n := node.get(key))]
     if any(v == {} or (isinstance(v, str) and ("{{" in v or "${" in v)) for v in values):
-        return "is a template"
+        return template_message
     if any(isinstance(v, str) and v.startswith("ENC[") for v in values):
         return SOPS_NOTICE
     return None

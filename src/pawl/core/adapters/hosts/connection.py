@@ -38,8 +38,7 @@ from pawl.core.adapters.hosts.remote_output import (
     read_output,
     run_in_shell,
 )
-from pawl.core.model.errors import Unreachable
-from pawl.core.model.facts.cluster import NOT_ROOT
+from pawl.core.model.errors import InspectionFailed, Unreachable
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import ApiWorker
 from pawl.core.model.text import single_line
@@ -63,10 +62,6 @@ MAX_OUTPUT_BYTES = 256 << 20
 
 Forwards = dict[tuple[str, int], int]
 """The local port of each SSH port forward, by remote address and port."""
-
-
-class NotRoot(Unreachable):
-    """The SSH user can log in to the host but cannot become root."""
 
 
 class Connections:
@@ -385,7 +380,7 @@ class Connections:
         )
 
     async def _check_sudo(self, name: str, connection: asyncssh.SSHClientConnection) -> None:
-        """Raise `NotRoot` with sudo's error message if the SSH user cannot become root."""
+        """Raise `InspectionFailed` with sudo's error message if the SSH user cannot become root."""
         user = self._ssh.user
         if user == "root":
             return
@@ -394,10 +389,10 @@ class Connections:
         if process.exit_status == 0:
             return
         stderr = " ".join(err.split()) or f"exit code {process.exit_status}"
-        raise NotRoot(
-            f"{user} {NOT_ROOT} on {name}: {stderr[:300]}; pawl needs sudo for all commands, "
-            f"without a password or a terminal; add `{user} ALL=(root) NOPASSWD: ALL` and "
-            f"`Defaults:{user} !requiretty` to /etc/sudoers.d/pawl"
+        raise InspectionFailed(
+            f"{user} cannot become root on {name}: {stderr[:300]}; pawl needs sudo for all "
+            f"commands, without a password or a terminal; add `{user} ALL=(root) NOPASSWD: ALL` "
+            f"and `Defaults:{user} !requiretty` to /etc/sudoers.d/pawl"
         )
 
     async def _check_identity(

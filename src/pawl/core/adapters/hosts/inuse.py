@@ -255,7 +255,9 @@ class UsageCollector:
                 out.append(FileRequest(component, role, path, mode, source, named_by))
             else:
                 why = "it is inside the container of a static pod, not on the host"
-                self._unread.append(Unread(source=f"{path} ({role} of {component})", why=why))
+                self._unread.append(
+                    Unread(source=f"{path} ({role} of {component})", why=why, path=path)
+                )
 
         for component, role, path, secret, name in documents.referenced_files(self._flags):
             want(component, role, path, "secret" if secret else "plain", name)

@@ -21,9 +21,8 @@ from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.adapters.hosts.runtimes import flagsfile, pods
 from pawl.core.adapters.hosts.startup import inspection
 from pawl.core.model.architectures import to_goarch
-from pawl.core.model.errors import Unreachable
+from pawl.core.model.errors import InspectionFailed
 from pawl.core.model.facts.cluster import (
-    INSPECTION_FAILED,
     FileChecksums,
     Host,
     Installed,
@@ -127,9 +126,9 @@ class HostReader:
             max_bytes=MAX_FACTS_BYTES,
         )
         if not result.out.rstrip().endswith("\nend"):
-            raise Unreachable(
-                f"{host.name} {INSPECTION_FAILED} (exit status {result.code}): "
-                f"{result.error_line[-300:]}"
+            raise InspectionFailed(
+                f"{host.name} accepted the SSH connection, but the inspection script failed "
+                f"(exit status {result.code}): {result.error_line[-300:]}"
             )
         out = self._with_pods(host.name, result.out)
         with parsing_output_of(

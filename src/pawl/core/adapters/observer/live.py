@@ -24,7 +24,7 @@ from pawl.core.adapters.kube.reader import KubeFacts, KubeReader
 from pawl.core.adapters.observer.controllers import controllers_of, leaders_in
 from pawl.core.drain.inventory.api_objects import NodePart
 from pawl.core.drain.inventory.kinds import PATHS
-from pawl.core.model.errors import PawlError
+from pawl.core.model.errors import InspectionFailed, PawlError
 from pawl.core.model.facts.add_ons import add_on_workloads
 from pawl.core.model.facts.cluster import (
     ApiServer,
@@ -230,6 +230,8 @@ class LiveObserver:
         try:
             async with asyncio.timeout(reads * self._config.policy.timeouts.read):
                 return await work
+        except InspectionFailed as error:
+            failures.append(Unread(source=source, why=str(error), cause="inspection"))
         except PawlError as error:
             failures.append(Unread(source=source, why=str(error)))
         except TimeoutError:

@@ -23,18 +23,16 @@ from pawl.core.model.version import release_prefix
 CONTROL_PLANE_POOL = "control-plane"
 """The role of a control plane host, which is also the name of its node pool."""
 ETCD_POOL = "etcd"
-INSPECTION_FAILED = "accepted the SSH connection, but the inspection script failed"
-NOT_ROOT = "cannot become root"
-"""Phrases in a read error (`Unread.why`) that show that the host's SSH server responded, although
-the host could not be inspected."""
 
 
-class Unread(Fact, frozen=True, kw_only=True):
+class Unread(Fact, frozen=True, kw_only=True, omit_defaults=True):
     """A data source, such as a host or an API, that pawl could not read. `why` explains the failure
-    to the operator."""
+    to the operator. `source` is a key, such as "host cp-1", and `path` is its file, if any."""
 
     source: str
     why: str
+    cause: Literal["", "inspection", "no-binary"] = ""
+    path: str = ""
 
     def __post_init__(self) -> None:
         """Escape control characters in the source name and the error message, because both contain

@@ -203,7 +203,7 @@ def _plan(
             why="Stages the binary that will run after the snapshot is restored.",
         )
     if draft.problems:
-        raise Refused(draft.problems)
+        raise Refused([p.sentence() for p in draft.problems], draft.problems)
     if not draft.steps:
         return None
     draft.add(

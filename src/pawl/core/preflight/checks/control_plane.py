@@ -10,7 +10,7 @@ from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.endpoints import host_and_port
 from pawl.core.model.facts import flags, stacked
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.version import Version, minor_of
 from pawl.core.model.version_table import EMULATION_FLOOR
 from pawl.core.preflight import interrupted, skew
@@ -50,7 +50,7 @@ def servers_ready(facts: Facts) -> Iterator[Finding]:
             failing = ", ".join(c.name for c in a.checks if not c.ok)
             yield finding(
                 "C001",
-                f"API server {a.host}",
+                Subject("API server", a.host),
                 f"is not ready{f' ({failing})' if failing else ''}.",
                 f"Check {facts.state.installed(a.host, 'kube-apiserver').log_hint} on {a.host}, "
                 "and repair the API server before upgrading.",
@@ -253,7 +253,7 @@ def writable(facts: Facts) -> Iterator[Finding]:
 @check(C007="a controller is unhealthy")
 def controllers(facts: Facts) -> Iterator[Finding]:
     for c in facts.state.controllers:
-        subject = f"{c.component} on {c.host}"
+        subject = Subject(c.component, host=c.host)
         installed = facts.state.installed(c.host, c.component)
         if interrupted.is_controller_interrupted(c, facts.state):
             yield finding(

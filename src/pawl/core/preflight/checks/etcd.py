@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.facts.cluster import EtcdMember, Installed
 from pawl.core.model.facts.etcd_settings import Setting, Source
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.integers import parse_int
 from pawl.core.model.version import Version, minor_of
 from pawl.core.preflight import etcd, interrupted, quorum
@@ -27,8 +27,8 @@ def _version(member: EtcdMember) -> Version | None:
     return Version.parse(member.version) if member.version else None
 
 
-def _subject(member: EtcdMember) -> str:
-    return f"etcd member {member.name}"
+def _subject(member: EtcdMember) -> Subject:
+    return Subject("etcd member", member.name)
 
 
 @check(

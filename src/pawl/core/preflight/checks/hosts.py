@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from pawl.core.model.binaries import HostComponent, approved_checksums, installed_checksums
 from pawl.core.model.facts import epochs
-from pawl.core.model.facts.cluster import INSPECTION_FAILED, NOT_ROOT, ClusterState, Host
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.facts.cluster import ClusterState, Host
+from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import CONTAINERD
@@ -26,7 +26,7 @@ def complete(facts: Facts) -> Iterator[Finding]:
     for u in interrupted.unexplained(facts.state, facts.target):
         yield finding(
             "H001",
-            u.source,
+            Subject(*u.source.rsplit(" ", 1)),
             f"could not be read: {u.why}",
             "Fix the cause, and check that `pawl status` reports no errors.",
         )
@@ -50,12 +50,12 @@ def reachable(facts: Facts) -> Iterator[Finding]:
         a = facts.state.api_server(host.name)
         if a is not None and interrupted.is_server_interrupted(a, facts.state):
             continue
-        causes = [u.why for u in facts.state.unread if u.source == f"host {host.name}"]
-        if any(INSPECTION_FAILED in why or NOT_ROOT in why for why in causes):
+        causes = [u.cause for u in facts.state.unread if u.source == f"host {host.name}"]
+        if "inspection" in causes:
             continue  # SSH works, and H001 reports the actual cause
         yield finding(
             "H002",
-            f"host {host.name}",
+            Subject("host", host.name),
             f"does not respond over SSH at {host.address}.",
             "Check that the host is up, and check the SSH user, key and known_hosts in pawl.yaml.",
         )
@@ -224,7 +224,7 @@ def failed(facts: Facts) -> Iterator[Finding]:
             if is_needed and component.state == "failed":
                 yield finding(
                     "H009",
-                    f"{component.component} on {host.name}",
+                    Subject(component.component, host=host.name),
                     "has failed.",
                     f"Check {component.log_hint} on the host, and start the component.",
                 )

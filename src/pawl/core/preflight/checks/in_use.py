@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 
 from pawl.core.model.actions.controllers import CONTROLLERS
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.settings.layout import WORKER
 from pawl.core.model.version import Minor
 from pawl.core.preflight.checks.facts import Facts, check
@@ -91,7 +91,7 @@ def unread(facts: Facts) -> Iterator[Finding]:
         for source in use.unread:
             yield finding(
                 "U012",
-                f"{source.source} on {use.host}",
+                Subject(name=source.source, host=use.host, part=source.path or source.source),
                 f"could not be read: {source.why}",
                 "Make it readable by the SSH user (directly or with sudo), or waive this finding.",
                 where=use.host,

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from pawl.core.drain.planning.forecast import nodes_to_drain
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.version import minor_of
 from pawl.core.preflight import interrupted, skew
@@ -32,7 +32,7 @@ def ready(facts: Facts) -> Iterator[Finding]:
         elif not n.ready:
             yield finding(
                 "N001",
-                f"node {n.name}",
+                Subject("node", n.name),
                 "is not Ready.",
                 "Repair or remove the node first. Draining other nodes needs its capacity.",
                 warn=not facts.drains_nodes,

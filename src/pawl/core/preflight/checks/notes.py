@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.release_notes import EvaluatedNote
 from pawl.core.model.version import Minor
 from pawl.core.preflight.checks.facts import Facts, check
@@ -113,7 +113,7 @@ def note_findings(notes: Iterable[EvaluatedNote]) -> Iterator[Finding]:
         elif note.blocks and not note.enforced_by:
             yield finding(
                 "K001",
-                item.subject,
+                Subject(name=item.subject, part=item.id),
                 f"{item.title} [{note.verdict}: {'; '.join(note.evidence)}]",
                 f"Read the note with `{command}`, act on it, and then run "
                 f"`{command} --ack {item.id} --by NAME --note TEXT`.",

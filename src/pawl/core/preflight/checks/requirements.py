@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterator
 
 from pawl.core.model.facts.cluster import Node
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import (
     CGROUP_V1_REJECTED_SINCE,
@@ -39,7 +39,7 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
         if match is None:
             continue
         name, version = match["name"], _numbers(match["version"])
-        subject = f"{name} {match['version']} on {node.name}"
+        subject = Subject(name, match["version"], host=node.name)
         if name == "docker":
             # Newer kubelets reach Docker Engine through cri-dockerd.
             if (
@@ -142,7 +142,7 @@ def cgroups(facts: Facts) -> Iterator[Finding]:
         if allowed:
             yield finding(
                 "U009",
-                f"kubelet on {use.host}",
+                Subject("kubelet", host=use.host),
                 "runs on the deprecated cgroup v1, which failCgroupV1: false still allows.",
                 "Migrate the node to cgroup v2 during one of the next upgrades.",
                 where=where,
@@ -151,7 +151,7 @@ def cgroups(facts: Facts) -> Iterator[Finding]:
         else:
             yield finding(
                 "U009",
-                f"kubelet on {use.host}",
+                Subject("kubelet", host=use.host),
                 f"runs on cgroup v1, which a {CGROUP_V1_REJECTED_SINCE} kubelet rejects by "
                 "default.",
                 "Boot the host with cgroup v2, or set failCgroupV1: false in its configuration.",
@@ -199,7 +199,7 @@ def kernels(facts: Facts) -> Iterator[Finding]:
             if where := _enabled_at(use, component, row.requirement):
                 yield finding(
                     "U010",
-                    f"kernel {host.kernel if host else ''} on {use.host}",
+                    Subject("kernel", host.kernel if host else "", host=use.host),
                     f"is older than {row.value}, which {component} requires for an enabled feature "
                     f"({row.requirement}).",
                     "Upgrade the kernel, or disable the feature.",
@@ -241,7 +241,7 @@ def providers(facts: Facts) -> Iterator[Finding]:
             if row is not None:
                 yield finding(
                     "U011",
-                    f"{component} on {use.host}",
+                    Subject(component, host=use.host),
                     f"--cloud-provider={row.name} is an in-tree provider that was removed in "
                     f"{row.removed}, so the component would not start.",
                     "Migrate to an external cloud controller (--cloud-provider=external) first.",

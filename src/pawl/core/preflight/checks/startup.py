@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from pawl.core.drain.planning.forecast import nodes_to_drain
 from pawl.core.model.facts.cluster import Certificate, ClusterState, Host
 from pawl.core.model.facts.startup import StartupProblem
-from pawl.core.model.findings import Finding, Severity, finding
+from pawl.core.model.findings import Finding, Severity, Subject, finding
 from pawl.core.model.plan import Target
 from pawl.core.model.plural import counted
 from pawl.core.model.settings.config import Config
@@ -85,7 +85,7 @@ def certificates(facts: Facts) -> Iterator[Finding]:
                 when = f"expires in {counted(round(days), 'day')}; the minimum is {limit:.0f} days."
             yield finding(
                 "H003",
-                f"certificate {c.where} on {host.name}",
+                Subject("certificate", c.where, host=host.name, part=c.subject),
                 f"({c.subject}) {when}",
                 _renewal_remedy(c, host, now),
                 warn=c.expiry != "fatal" or not restarts(host, c.component),
@@ -133,7 +133,7 @@ def _renewed(host: Host, renewed: Collection[Certificate], now: float) -> Findin
     ends = "; ".join(f"in {counted(day, 'day')}: {', '.join(names)}" for day, names in days.items())
     return finding(
         "H013",
-        f"certificates on {host.name}",
+        Subject("certificates", host=host.name),
         f"expire {ends}. kubeadm renews them just before a planned restart.",
         "No action is required. To skip the renewal, set "
         "policy.limits.certificate_renewal_days to 0.",
@@ -167,7 +167,7 @@ def files(facts: Facts) -> Iterator[Finding]:
                 effect = problem.warning
             yield finding(
                 "H014" if problem.kind == "missing" else "H020",
-                f"{problem.path} on {host.name}",
+                Subject(name=problem.path, host=host.name),
                 f"{problem.detail}, so {effect}.",
                 remedy,
                 warn=bool(problem.warning) or not restarts(host, problem.component),

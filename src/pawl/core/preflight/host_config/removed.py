@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from pawl.core.model.facts import kubeadm_flags
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.preflight.host_config.facts import Document, HostUse, place
 from pawl.core.release_data.queries import (
     best_config_version,
@@ -42,8 +42,8 @@ class ComponentUpgrade:
     tables: ReleaseData
 
     @property
-    def subject(self) -> str:
-        return f"{self.component} on {self.use.host}"
+    def subject(self) -> Subject:
+        return Subject(self.component, host=self.use.host)
 
     def place(self, path: str, line: int) -> str:
         return place(self.use.host, path, line)
@@ -186,7 +186,7 @@ def configuration(upgrade: ComponentUpgrade) -> Iterator[Finding]:
     }
     by_version = {api: row for (api, _), row in rows.items()}
     for document in upgrade.documents:
-        subject = f"{document.role} of {document.component} on {upgrade.use.host}"
+        subject = Subject(f"{document.role} of {document.component}", host=upgrade.use.host)
         for api, kind, line in document.objects():
             row = rows.get((api, kind)) if kind else by_version.get(api)
             if row is None:

@@ -28,6 +28,8 @@ from pawl.core.drain.inventory.node_filters import node_mismatch
 from pawl.core.drain.inventory.quantity import format_bytes, format_cpu
 from pawl.core.drain.planning.scheduler.topology import PodProfile, Topology
 
+_NO_CPU, _NO_MEMORY = "have too little CPU", "have too little memory"
+
 
 class Unschedulable(Exception):
     """No node is feasible for the pod. `why` summarizes the reasons."""
@@ -207,9 +209,9 @@ class SchedulerSimulation:
         if self._count[i] >= node.pods:
             return "have no free pod slots"
         if s.cpu and self._cpu[i] + s.cpu > node.cpu:
-            return "have too little CPU"
+            return _NO_CPU
         if s.memory and self._memory[i] + s.memory > node.memory:
-            return "have too little memory"
+            return _NO_MEMORY
         if s.disk and self._disk[i] + s.disk > node.disk:
             return "have too little ephemeral storage"
         for name, amount in s.extended:
@@ -248,13 +250,13 @@ class SchedulerSimulation:
         return f"0 of {len(self._order)} schedulable nodes fit: {reason or 'no such node exists'}."
 
     def _detail(self, reason: str, s: PodShape) -> str:
-        if reason == "have too little CPU":
+        if reason == _NO_CPU:
             most_free = max(self.nodes[i].cpu - self._cpu[i] for _, i in self._order)
             return (
                 f"{reason} (requested: {format_cpu(s.cpu)}, most free on one node: "
                 f"{format_cpu(most_free)})"
             )
-        if reason == "have too little memory":
+        if reason == _NO_MEMORY:
             most_free = max(self.nodes[i].memory - self._memory[i] for _, i in self._order)
             return (
                 f"{reason} (requested: {format_bytes(s.memory)}, most free on one node: "
