@@ -19,7 +19,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
-from pawl.core.steps import api_server, component, nodes
+from pawl.core.steps import api_server, component, cordons, nodes
 from pawl.core.steps.executors import perform
 
 REQUIRED_SOURCES = ("nodes", "load balancer")
@@ -55,7 +55,7 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
     state = await _observe_completely(ctx)
     for node in state.nodes:
         if node.cordoned_by == ctx.owner or markers.has_deletion_taint(node):
-            await nodes.uncordon(ctx, node.name)
+            await cordons.uncordon(ctx, node.name)
             notes.append(f"Node {node.name} is schedulable again.")
         if await nodes.remove_upgrade_taint(ctx, node):
             notes.append(f"Removed pawl's taint from node {node.name}.")

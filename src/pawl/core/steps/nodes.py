@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 
-from pawl.core.drain.execution.drain import DrainTimeout, drain, is_deletion_waived
+from pawl.core.drain.execution.drain import is_deletion_waived
 from pawl.core.drain.execution.node_markers import NODES, observe_nodes
 from pawl.core.engine import ownership
 from pawl.core.engine.context import Context, Interrupted, WaitTimeout
@@ -42,6 +42,7 @@ from pawl.core.ports.machines import MachineImage
 from pawl.core.ports.watch import WatchedVolume, WatchEvent
 from pawl.core.preflight.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
 from pawl.core.steps import binaries, component, hooks, host_restart, startup, static_pods
+from pawl.core.steps.cordons import NodeQuarantined, cordon_and_drain, uncordon
 from pawl.core.steps.daemonsets import wait_for_daemonsets
 from pawl.core.steps.etcd_replace import claim, require_provider
 from pawl.core.steps.executors import performs
@@ -52,13 +53,6 @@ KUBE_PROXY_TIMEOUT_SECONDS = 30.0
 DRAINED, MAINTAINED = "drained", "maintained"
 """The milestones of a step with maintenance: the node is empty, and the work that follows the drain
 is complete."""
-
-
-class NodeQuarantined(Exception):
-    """The node cannot be drained. It stays cordoned, and the run continues without it."""
-
-    def note(self, name: str) -> str:
-        return f"node {name} is quarantined and stays cordoned: {self}"
 
 
 def node_unready_reason(name: str, version: str, state: ClusterState) -> str | None:
@@ -248,72 +242,6 @@ async def run_kubeadm(ctx: Context, host: str, action: UpgradeNode) -> None:
     except StepFailed:
         await _uncordon_after_failure(ctx, action.node)
         raise
-
-
-async def cordon_and_drain(
-    ctx: Context, name: str, *, will_delete: bool, required: bool = False
-) -> None:
-    """Cordon and drain a node, and uncordon it again if the drain fails or is interrupted.
-
-    Args:
-        will_delete: Whether the machine is deleted afterward. Service load balancers are then
-            notified first, so that they can react during the drain.
-        required: Whether the run cannot continue without this node.
-
-    Raises:
-        NodeQuarantined: The drain stalled and the node was quarantined, as far as the policy
-            allows.
-        Interrupted: The drain stalled and the run was paused.
-    """
-    await cordon(ctx, name)
-    try:
-        if will_delete:
-            await _leave_load_balancers(ctx, name)
-        await drain(ctx, name, node_returns=not will_delete)
-    except DrainTimeout as stalled:
-        if not required and ctx.quarantine(name, str(stalled)):
-            await _return_to_load_balancers(ctx, name)
-            raise NodeQuarantined(str(stalled)) from stalled
-        ctx.pause(str(stalled), by="pawl")
-        await uncordon(ctx, name)
-        raise Interrupted(str(stalled)) from stalled
-    except (Temporary, Unreachable):
-        raise  # The retry continues the drain.
-    except (StepFailed, Interrupted):
-        await uncordon(ctx, name)
-        raise
-
-
-async def cordon(ctx: Context, name: str) -> None:
-    node = (await observe_nodes(ctx)).node(name)
-    if node is not None and node.unschedulable:
-        return  # Already cordoned, by pawl or by another owner.
-    async with ctx.effect("cordon", name, on_host=False):
-        await ctx.tools.kube.cordon(name, ctx.owner)
-
-
-async def _leave_load_balancers(ctx: Context, name: str) -> None:
-    node = (await observe_nodes(ctx)).node(name)
-    if node is not None and not any(t.key == markers.DELETION_TAINT.key for t in node.taints):
-        async with ctx.effect("leave-load-balancers", name, on_host=False):
-            await ctx.tools.kube.taint(name, markers.DELETION_TAINT)
-
-
-async def _return_to_load_balancers(ctx: Context, name: str) -> None:
-    node = (await observe_nodes(ctx)).node(name)
-    if node is not None and markers.has_deletion_taint(node):
-        async with ctx.effect("return-to-load-balancers", name, on_host=False):
-            await ctx.tools.kube.untaint(name, markers.DELETION_TAINT)
-
-
-async def uncordon(ctx: Context, name: str) -> None:
-    """Uncordon a node that pawl cordoned, and remove the taint that pawl added to take it out of
-    load balancers."""
-    await _return_to_load_balancers(ctx, name)
-    node = (await observe_nodes(ctx)).node(name)
-    if node is not None and markers.is_cordoned_by_pawl(node):
-        async with ctx.effect("uncordon", name, on_host=False):
-            await ctx.tools.kube.uncordon(name, node.cordoned_by)
 
 
 @performs(AddNode)

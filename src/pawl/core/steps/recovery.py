@@ -11,7 +11,7 @@ from pawl.core.engine.executor import OutOfService
 from pawl.core.model.actions import NodeAction, UpgradeNode
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.run_state import RunState
-from pawl.core.steps import api_server, etcd_health, nodes, startup_failure
+from pawl.core.steps import api_server, cordons, etcd_health, nodes, startup_failure
 
 
 async def restore_components(ctx: Context, outages: Sequence[OutOfService]) -> list[str]:
@@ -91,7 +91,7 @@ async def uncordon_unchanged_nodes(ctx: Context, view: RunState) -> list[str]:
             state = await ctx.observe(action.on(ctx.state), parts=frozenset())
             unchanged = not isinstance(action, UpgradeNode) or nodes.is_unchanged(action, state)
             if action.node not in view.quarantined and unchanged:
-                await nodes.uncordon(ctx, action.node)
+                await cordons.uncordon(ctx, action.node)
         except (StepFailed, Unreachable) as error:
             notes.append(f"Node {action.node} may still be cordoned: {error}")
     return notes
