@@ -16,6 +16,7 @@ import msgspec
 
 from pawl.core.model.actions import AnyAction
 from pawl.core.model.binaries import Binaries
+from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.facts.cluster import Host
 from pawl.core.model.facts.indexed import indexed
 from pawl.core.model.findings import Finding
@@ -222,6 +223,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     skipped_checks: tuple[SkippedCheck, ...] = ()
     temporary_changes: tuple[PlannedChange, ...] = ()
     """All temporary changes that the run may make to workloads while it moves their pods."""
+    downtime: tuple[AnnouncedDowntime, ...] = ()
+    """The application outages that the drains are expected to cause."""
     hooks: tuple[HookConfig, ...] = ()
     """The definitions of the hooks that the steps run."""
     pace: Pace = Pace()

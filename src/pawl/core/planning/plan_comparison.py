@@ -79,6 +79,7 @@ def _comparable(plan: Plan) -> Plan:
         validated_by=(),
         skipped_checks=(),
         temporary_changes=(),
+        downtime=(),
         concurrency=(),
         binaries=(),
         steps=steps,

@@ -1,0 +1,38 @@
+"""The application downtime that a plan announces."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+DowntimeCause = Literal["eviction", "node-bound", "switchover"]
+
+
+class AnnouncedDowntime(msgspec.Struct, frozen=True, kw_only=True, order=True):
+    """A workload that is expected to be unavailable while one of its nodes is drained.
+
+    The announcement applies to the drain of any node that runs the workload at the time, because
+    pods move between planning and running, and a run can move a pod more than once.
+
+    Attributes:
+        workload: The pods' top-level owner, as "namespace/Kind/name".
+        cause: "eviction" if its last Ready pod stops before a replacement is Ready, "node-bound"
+            if that pod must wait for its own node, or "switchover" if an operator replaces a
+            primary, which interrupts writes although other pods stay Ready.
+        seconds: The predicted duration of one outage.
+        nodes: The drained nodes that ran the affected pods when the plan was made.
+        services: The Services that select the workload, as "namespace/Service/name".
+        dependents: The workloads that are known to depend on it, directly or indirectly.
+    """
+
+    workload: str
+    cause: DowntimeCause
+    seconds: float
+    nodes: tuple[str, ...] = ()
+    services: tuple[str, ...] = ()
+    dependents: tuple[str, ...] = ()
+
+    def covers(self, subject: str) -> bool:
+        """Return whether this explains an outage of a workload or Service (namespace/Kind/name)."""
+        return subject in (self.workload, *self.services, *self.dependents)
