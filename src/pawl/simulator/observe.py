@@ -220,6 +220,7 @@ def _node(world: World, name: str, pods: int) -> Node:
         taints=tuple(node.taints),
         unschedulable=node.unschedulable,
         cordoned_by=node.cordoned_by,
+        scale_down_disabled_by_pawl=node.scale_down_disabled,
         pods=pods,
         volumes_attached=node.volumes,
     )

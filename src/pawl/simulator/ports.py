@@ -202,6 +202,10 @@ class SimWorkloads(SimPort):
         world.settle()
         return workload_facts(world)
 
+    async def read_volumes(self) -> Workloads:
+        facts = workload_facts(await self._call_api())
+        return Workloads(nodes=facts.nodes, claims=facts.claims, volumes=facts.volumes)
+
 
 class SimLease(SimPort):
     async def read(self) -> LeaseRecord | None:

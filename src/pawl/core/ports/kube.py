@@ -123,12 +123,16 @@ class Kube(Protocol):
         ...
 
     async def cordon(self, node: str, owner: str) -> bool:
-        """Cordon the node, and record `owner` as the one who cordoned it. Returns False if someone
-        else has already cordoned it."""
+        """Cordon the node, disable its scale-down, and record `owner` as the one who cordoned it.
+        Returns False if someone else has already cordoned it."""
         ...
 
     async def uncordon(self, node: str, owner: str) -> None:
-        """Uncordon the node, but only if `owner` cordoned it."""
+        """Uncordon the node and restore its scale-down setting, but only if `owner` cordoned it."""
+        ...
+
+    async def set_scale_down(self, node: str, *, disabled: bool) -> None:
+        """Keep the Cluster Autoscaler from deleting the node, or restore the node's own setting."""
         ...
 
     async def taint(self, node: str, taint: Taint) -> None:

@@ -27,6 +27,8 @@ class WatchedNode(msgspec.Struct, frozen=True, kw_only=True):
     ready: bool = True
     unschedulable: bool = False
     closed: bool = False
+    deleting: bool = False
+    """Whether the node has the taint that removes it from Service load balancers."""
     cpu: int = 0
     memory: int = 0
     pods: int = 0

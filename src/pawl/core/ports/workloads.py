@@ -14,3 +14,11 @@ class WorkloadReader(Protocol):
         The result lists any sources that could not be read.
         """
         ...
+
+    async def read_volumes(self) -> Workloads:
+        """Return only the nodes, PersistentVolumes and claims, never from a cache.
+
+        Raises:
+            PawlError: One of these lists could not be read.
+        """
+        ...

@@ -59,6 +59,7 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
             notes.append(f"Node {node.name} is schedulable again.")
         if await nodes.remove_upgrade_taint(ctx, node):
             notes.append(f"Removed pawl's taint from node {node.name}.")
+    notes += await cordons.restore_scale_down(ctx)
     notes += await resume_provider(ctx)
     notes += await surge.reattach_pods(ctx)
     notes += await temporary_changes.revert_changes(ctx, include_in_use=True)

@@ -45,7 +45,7 @@ from pawl.core.preflight.checks import hosts
 from pawl.core.preflight.drift import is_about_host
 from pawl.core.preflight.pool_sizes import shrinkage_blocker, shrunken_pools
 from pawl.core.preflight.root_causes import root_causes
-from pawl.core.steps import binaries, etcd_health, startup
+from pawl.core.steps import binaries, cordons, etcd_health, startup
 from pawl.core.steps.backup import refresh_snapshot
 from pawl.core.steps.executors import performs
 
@@ -359,6 +359,7 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
     if ctx.plan.is_rollback:
         await surge.reattach_pods(ctx)
         await temporary_changes.revert_changes(ctx, include_in_use=True)
+    await cordons.restore_scale_down(ctx)
 
     async def blocker() -> str | None:
         ctx.safe_point()

@@ -24,6 +24,7 @@ from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.plural import counted
 from pawl.core.steps import api_server, binaries, component, nodes, staging, static_pods
 from pawl.core.steps.executors import performs
+from pawl.core.steps.node_checks import require_drained
 from pawl.core.steps.reachability import wait_for_host
 
 
@@ -57,6 +58,8 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
         while await kubelet.needs_stop():
             await kubelet.prepare()
             await _stage_images(ctx, action)
+            if is_untouched:
+                await require_drained(ctx, action)
             await static_pods.leave_service(ctx, host, pods, action.target)
             await _install_kubelet_package(ctx, action)
             await static_pods.stop_pods(ctx, host, pods)

@@ -1,9 +1,9 @@
-"""Cordon, drain and uncordon nodes."""
+"""Cordon, drain and uncordon nodes, and protect nodes in progress from the Cluster Autoscaler."""
 
 from __future__ import annotations
 
 from pawl.core.drain.execution.drain import DrainTimeout, drain
-from pawl.core.drain.execution.node_markers import observe_nodes
+from pawl.core.drain.execution.node_markers import leave_load_balancers, observe_nodes
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import markers
@@ -34,7 +34,7 @@ async def cordon_and_drain(
     await cordon(ctx, name)
     try:
         if will_delete:
-            await _leave_load_balancers(ctx, name)
+            await leave_load_balancers(ctx, name)
         await drain(ctx, name, node_returns=not will_delete)
     except DrainTimeout as stalled:
         if not required and ctx.quarantine(name, str(stalled)):
@@ -53,16 +53,10 @@ async def cordon_and_drain(
 async def cordon(ctx: Context, name: str) -> None:
     node = (await observe_nodes(ctx)).node(name)
     if node is not None and node.unschedulable:
+        await set_scale_down(ctx, name, disabled=True)
         return  # Already cordoned, by pawl or by another owner.
     async with ctx.effect("cordon", name, on_host=False):
         await ctx.tools.kube.cordon(name, ctx.owner)
-
-
-async def _leave_load_balancers(ctx: Context, name: str) -> None:
-    node = (await observe_nodes(ctx)).node(name)
-    if node is not None and not any(t.key == markers.DELETION_TAINT.key for t in node.taints):
-        async with ctx.effect("leave-load-balancers", name, on_host=False):
-            await ctx.tools.kube.taint(name, markers.DELETION_TAINT)
 
 
 async def _return_to_load_balancers(ctx: Context, name: str) -> None:
@@ -77,6 +71,35 @@ async def uncordon(ctx: Context, name: str) -> None:
     load balancers."""
     await _return_to_load_balancers(ctx, name)
     node = (await observe_nodes(ctx)).node(name)
-    if node is not None and markers.is_cordoned_by_pawl(node):
+    # `kubectl uncordon` leaves pawl's annotations on the node.
+    if node is not None and node.cordoned_by.startswith(markers.OWNER_PREFIX):
         async with ctx.effect("uncordon", name, on_host=False):
             await ctx.tools.kube.uncordon(name, node.cordoned_by)
+    else:
+        await set_scale_down(ctx, name, disabled=False)
+
+
+async def set_scale_down(ctx: Context, name: str, *, disabled: bool) -> None:
+    """Keep the Cluster Autoscaler from deleting a node, or restore the node's own setting.
+
+    pawl's own cordon includes this protection. New nodes and nodes that someone else has cordoned
+    need it separately. The decision is based on the latest observation.
+    """
+    node = ctx.state.node(name)
+    if node is not None and node.scale_down_disabled_by_pawl != disabled:
+        effect = "disable-scale-down" if disabled else "restore-scale-down"
+        async with ctx.effect(effect, name, on_host=False):
+            await ctx.tools.kube.set_scale_down(name, disabled=disabled)
+
+
+async def restore_scale_down(ctx: Context) -> list[str]:
+    """Remove pawl's annotations from the nodes that it does not keep cordoned, and return a note
+    for each node."""
+    names = [
+        node.name
+        for node in ctx.state.nodes
+        if node.scale_down_disabled_by_pawl and not markers.is_cordoned_by_pawl(node)
+    ]
+    for name in names:
+        await uncordon(ctx, name)
+    return [f"Restored the scale-down setting of node {name}." for name in names]

@@ -2,7 +2,7 @@
 
 A hook that has succeeded is recorded in the journal and is not repeated within its step. The
 `before_drain` hooks are the exception: they usually check that a drain is safe, so they all run
-again until the node is cordoned.
+again until this run has cordoned the node.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import MaintainNode, RetireNode, UpgradeNode
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.settings.hooks import HookConfig, HookPoint
+from pawl.core.steps.node_checks import require_drained
 
 HookedAction = UpgradeNode | MaintainNode | RetireNode
 RETRY_SECONDS = 10.0
@@ -33,6 +34,8 @@ async def run(ctx: Context, action: HookedAction, when: HookPoint) -> None:
                 f"the hook {hook.name} in pawl.yaml differs from the approved one. Restore it and "
                 "run `pawl resume`, or run `pawl abort` and create a new plan."
             )
+        if when == "after_drain":
+            await require_drained(ctx, action)
         if failure := await _run_with_retries(ctx, action, hook):
             why = f"{failure} Its output is in the run log. Fix the cause, then run `pawl resume`."
             ctx.pause(why, by="pawl")

@@ -30,6 +30,7 @@ from pawl.core.steps import (
     static_pods,
 )
 from pawl.core.steps.daemonsets import wait_for_daemonsets
+from pawl.core.steps.node_checks import NotDrained, is_api_redundant, require_drained
 from pawl.core.steps.reachability import wait_for_host
 
 RESTARTING, STOPPED = "restarting", "components stopped"
@@ -69,14 +70,19 @@ async def _restart(ctx: Context, action: NodeAction, change: UpgradeContainerd |
         await _require_restartable(ctx, action, host)
         if runtime:
             await container_runtime.prepare(ctx, runtime)
+        if work.components:
+            await _require_still_drained(ctx, action)
         ctx.reach(RESTARTING)
         await static_pods.leave_service(ctx, name, work.components)
-        if runtime or work.restart or _is_redundant(ctx.state):
+        # Components that are not stopped start with the host, even if pawl is no longer running.
+        if runtime or work.restart or is_api_redundant(ctx.state):
             await static_pods.stop_pods(ctx, name, work.components)
             ctx.reach(STOPPED)
         if runtime:
+            await _require_still_drained(ctx, action)
             await container_runtime.install(ctx, runtime)
         if reboots:
+            await _require_still_drained(ctx, action)
             await _reboot(ctx, action, host.boot_id)
 
     if ctx.has_reached(RESTARTING):
@@ -94,13 +100,16 @@ def _needs_reboot(ctx: Context, action: NodeAction, host: Host) -> bool:
     return policy == "always" or (policy == "if-required" and host.awaits_reboot)
 
 
-def _is_redundant(state: ClusterState) -> bool:
-    """Return whether the API stays available while one control plane host is down.
-
-    If it does not, pawl does not stop the components before a reboot. They then start with the
-    host, even if pawl is no longer running.
-    """
-    return len(state.api_servers) > 1 and len(state.voters) > 2
+async def _require_still_drained(ctx: Context, action: NodeAction) -> None:
+    """Check that the node is cordoned and empty. If it is not, first return the components that
+    this step has stopped to service, because another drain can take a long time."""
+    try:
+        await require_drained(ctx, action)
+    except (NotDrained, Interrupted):
+        if ctx.has_reached(RESTARTING):
+            await _start_components(ctx, action)
+            await static_pods.rejoin(ctx, action.on(ctx.state), action.maintenance.components)
+        raise
 
 
 async def _require_restartable(ctx: Context, action: NodeAction, host: Host) -> None:

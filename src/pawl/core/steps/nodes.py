@@ -42,17 +42,23 @@ from pawl.core.ports.machines import MachineImage
 from pawl.core.ports.watch import WatchedVolume, WatchEvent
 from pawl.core.preflight.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
 from pawl.core.steps import binaries, component, hooks, host_restart, startup, static_pods
-from pawl.core.steps.cordons import NodeQuarantined, cordon_and_drain, uncordon
+from pawl.core.steps.cordons import (
+    NodeQuarantined,
+    cordon,
+    cordon_and_drain,
+    set_scale_down,
+    uncordon,
+)
 from pawl.core.steps.daemonsets import wait_for_daemonsets
 from pawl.core.steps.etcd_replace import claim, require_provider
 from pawl.core.steps.executors import performs
+from pawl.core.steps.node_checks import DRAINED, OUTDATED, require_drained, require_no_local_data
 from pawl.core.steps.reachability import wait_for_host
 
 KUBE_PROXY_TIMEOUT_SECONDS = 30.0
 """Timeout for kube-proxy on a new machine, which is usually healthy a second after its node."""
-DRAINED, MAINTAINED = "drained", "maintained"
-"""The milestones of a step with maintenance: the node is empty, and the work that follows the drain
-is complete."""
+MAINTAINED = "maintained"
+"""The milestone of a step with maintenance that has completed the work that follows the drain."""
 
 
 def node_unready_reason(name: str, version: str, state: ClusterState) -> str | None:
@@ -78,7 +84,7 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
     blocker = static_pods.stop_blocker(ctx, host, action.restarts) if action.restarts else None
     kubelet = component.Upgrade(ctx, action, parts=parts, timeout=ctx.timeouts.node_ready)
 
-    is_untouched = action.drain and before.up and before.selected_version != action.target
+    is_untouched = before.up and before.selected_version != action.target
     if is_untouched or is_in_maintenance(ctx):
         try:
             await drain_and_maintain(ctx, action)
@@ -91,6 +97,8 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
             # If pawl has stopped the API server, an earlier attempt has already run kubeadm.
             if not ctx.state.installed(host, "kube-apiserver").stopped_by_pawl:
                 await run_kubeadm(ctx, host, action)
+            if is_untouched:
+                await require_drained(ctx, action)
             await static_pods.leave_service(ctx, host, action.restarts, action.target)
             await static_pods.stop_pods(ctx, host, pods)
             await kubelet.stop(blocker)
@@ -154,10 +162,12 @@ async def _drain_with_hooks(
     """Drain the node between its drain hooks, unless this step has drained it and it has stayed
     cordoned."""
     node = ctx.state.node(action.node)
-    if not ctx.has_reached(DRAINED) or (node is not None and not node.unschedulable):
-        if node is None or not markers.is_cordoned_by_pawl(node):
+    if ctx.milestone(DRAINED) in (None, OUTDATED) or (node is not None and not node.unschedulable):
+        if node is None or not node.unschedulable or node.cordoned_by != ctx.owner:
             await hooks.run(ctx, action, "before_drain")
-        if action.node:
+        if not isinstance(action, RetireNode) and not action.drain:
+            await cordon(ctx, action.node)
+        elif action.node:
             will_delete = isinstance(action, RetireNode)
             await cordon_and_drain(ctx, action.node, will_delete=will_delete, required=required)
         if action.maintenance:
@@ -259,6 +269,7 @@ async def add_node(action: AddNode, ctx: Context) -> str:
     await claim(ctx, action.machine)
     ready = partial(node_unready_reason, action.machine, action.target)
     await ctx.until(ready, seconds=ctx.timeouts.node_ready, interruptible=True, parts=NODES)
+    await set_scale_down(ctx, action.machine, disabled=True)  # It is empty until the next drain.
     await binaries.verify_new_machine(ctx, action)
     daemonset_note = await wait_for_daemonsets(ctx, action.machine)
     proxy_note = await _wait_for_kube_proxy(ctx, action.machine)
@@ -321,8 +332,11 @@ async def retire_node(action: RetireNode, ctx: Context) -> str:
     name = action.node
     machines = require_provider(ctx)
     node = (await observe_nodes(ctx)).node(name)
+    await require_no_local_data(ctx, name)
     if node is not None:
-        if node.ready or ctx.has_reached(DRAINED):
+        await set_scale_down(ctx, action.successor, disabled=True)
+        drains = node.ready or ctx.has_reached(DRAINED)
+        if drains:
             try:
                 await _drain_with_hooks(ctx, action)
             except NodeQuarantined as quarantine:
@@ -330,11 +344,14 @@ async def retire_node(action: RetireNode, ctx: Context) -> str:
         else:
             await _require_no_pods(ctx, name)
         await _wait_for_detach(ctx, name)
+        await require_no_local_data(ctx, name)
+        await (require_drained(ctx, action) if drains else _require_no_pods(ctx, name))
         async with ctx.effect("delete-node", name, on_host=False):
             await ctx.tools.kube.delete_node(name)
     if any(m.name == action.machine for m in await machines.list()):
         async with ctx.effect("remove-machine", action.machine, on_host=False):
             await machines.remove(action.machine)
+    await set_scale_down(ctx, action.successor, disabled=False)
     pods = counted(ctx.pods_moved(), "pod")
     return f"deleted node {name}; {pods} moved from it."
 

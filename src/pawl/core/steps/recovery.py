@@ -11,7 +11,7 @@ from pawl.core.engine.executor import OutOfService
 from pawl.core.model.actions import NodeAction, UpgradeNode
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.run_state import RunState
-from pawl.core.steps import api_server, cordons, etcd_health, nodes, startup_failure
+from pawl.core.steps import api_server, cordons, etcd_health, node_checks, nodes, startup_failure
 
 
 async def restore_components(ctx: Context, outages: Sequence[OutOfService]) -> list[str]:
@@ -84,7 +84,7 @@ async def uncordon_unchanged_nodes(ctx: Context, view: RunState) -> list[str]:
         action, progress = step.action, view.step(step.id)
         if not isinstance(action, NodeAction) or not progress.attempts or progress.done:
             continue
-        if action.node and nodes.DRAINED in progress.milestones:
+        if action.node and node_checks.DRAINED in progress.milestones:
             notes.append(f"Node {action.node} stays cordoned until its step is resumed or aborted.")
             continue
         try:

@@ -91,6 +91,7 @@ class SimKube(SimPort):
         if found.unschedulable:
             return found.cordoned_by == owner
         found.unschedulable, found.cordoned_by = True, owner
+        found.scale_down_disabled = True
         world.changed("cordon", node)
         world.trigger("after", "cordon", node)
         return True
@@ -100,7 +101,14 @@ class SimKube(SimPort):
         found = world.nodes.get(node)
         if found is not None and found.cordoned_by == owner:
             found.unschedulable, found.cordoned_by = False, ""
+            found.scale_down_disabled = False
             world.changed("uncordon", node)
+
+    async def set_scale_down(self, node: str, *, disabled: bool) -> None:
+        world = await self._call_api()
+        if found := world.nodes.get(node):
+            found.scale_down_disabled = disabled
+            world.changed("disable-scale-down" if disabled else "restore-scale-down", node)
 
     async def taint(self, node: str, taint: Taint) -> None:
         world = await self._call_api()
@@ -212,6 +220,7 @@ def _watched_objects(world: World) -> dict[WatchKind, dict[str, WatchedObject]]:
                 name=n.name,
                 ready=pods.ready(n),
                 unschedulable=n.unschedulable,
+                deleting=any(t.key == markers.DELETION_TAINT.key for t in n.taints),
                 closed=any(t.key == markers.UPGRADE_TAINT.key for t in n.taints),
                 cpu=n.cpu,
                 memory=1 << 40,

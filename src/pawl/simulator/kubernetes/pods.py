@@ -35,6 +35,7 @@ class SimNode:
     taints: list[Taint] = field(default_factory=list)
     unschedulable: bool = False
     cordoned_by: str = ""
+    scale_down_disabled: bool = False
     volumes: int = 0
     cpu: int = 64_000
     last_report: float = 0.0

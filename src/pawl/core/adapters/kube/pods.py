@@ -10,6 +10,7 @@ from pawl.core.drain.inventory.quantity import MILLI, parse
 from pawl.core.model.facts.markers import (
     CORDON,
     DELETION_COST_CHANGE,
+    DELETION_TAINT,
     DETACHED,
     DETACHED_BY,
     DETACHED_FROM,
@@ -60,6 +61,7 @@ def node_of(node: NodePart) -> WatchedNode:
         name=node.metadata.name,
         ready=node.status.ready,
         unschedulable=node.spec.unschedulable,
+        deleting=any(t.key == DELETION_TAINT.key for t in node.spec.taints or ()),
         closed=any(t.key == UPGRADE_TAINT.key for t in node.spec.taints or ()),
         cpu=parse(allocatable.get("cpu", "0"), MILLI),
         memory=parse(allocatable.get("memory", "0")),

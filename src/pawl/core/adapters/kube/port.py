@@ -19,6 +19,7 @@ from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.drain.inventory.owners import HASH, top_level_owner
 from pawl.core.drain.inventory.quantity import MILLI, parse
 from pawl.core.model.errors import Temporary, Unreachable
+from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint
 from pawl.core.model.facts.markers import DETACHED, DETACHED_BY, DETACHED_FROM
 from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
@@ -61,7 +62,8 @@ class ApiKube:
             current = await self._node(node)
             if current.spec.unschedulable:
                 return (current.metadata.annotations or {}).get(CORDONED_BY) == owner
-            if await self._patch(current, {CORDONED_BY: owner}, {"unschedulable": True}):
+            annotations = {CORDONED_BY: owner, **_scale_down_patch(current, disabled=True)}
+            if await self._patch(current, annotations, {"unschedulable": True}):
                 return True
         raise Temporary(f"cannot cordon node {node}: repeated update conflicts", delay=2.0)
 
@@ -70,9 +72,19 @@ class ApiKube:
             current = await self._client.find(node_path(node), NodePart)
             if current is None or (current.metadata.annotations or {}).get(CORDONED_BY) != owner:
                 return
-            if await self._patch(current, {CORDONED_BY: None}, {"unschedulable": None}):
+            annotations = {CORDONED_BY: None, **_scale_down_patch(current, disabled=False)}
+            if await self._patch(current, annotations, {"unschedulable": None}):
                 return
         raise Temporary(f"cannot uncordon node {node}: repeated update conflicts", delay=2.0)
+
+    async def set_scale_down(self, node: str, *, disabled: bool) -> None:
+        for _ in range(CONFLICT_ATTEMPTS):
+            current = await self._client.find(node_path(node), NodePart)
+            if current is None:
+                return
+            if await self._patch(current, _scale_down_patch(current, disabled=disabled), {}):
+                return
+        raise Temporary(f"cannot annotate node {node}: repeated update conflicts", delay=2.0)
 
     async def taint(self, node: str, taint: Taint) -> None:
         await self._set_taint(node, taint, present=True)
@@ -265,6 +277,17 @@ class ApiKube:
     async def volumes_attached(self, node: str) -> int:
         attached = await self._client.list_all(PATHS["VolumeAttachment"], Attachment)
         return sum(a.spec.node_name == node for a in attached)
+
+
+def _scale_down_patch(node: NodePart, *, disabled: bool) -> dict[str, str | None]:
+    """Return the annotations that disable the Cluster Autoscaler's scale-down of a node, or that
+    restore the previous setting. A value that someone has changed in the meantime is kept."""
+    annotations = node.metadata.annotations or {}
+    value = annotations.get(markers.SCALE_DOWN_DISABLED, "")
+    previous = annotations.get(markers.SCALE_DOWN_PREVIOUS, value) if value == "true" else value
+    if disabled:
+        return {markers.SCALE_DOWN_DISABLED: "true", markers.SCALE_DOWN_PREVIOUS: previous}
+    return {markers.SCALE_DOWN_DISABLED: previous or None, markers.SCALE_DOWN_PREVIOUS: None}
 
 
 def _cpu_limit_millicores(pod: MovingPod) -> int:

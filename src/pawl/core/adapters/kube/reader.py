@@ -23,6 +23,7 @@ from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.drain.inventory.owners import is_custom, top_level_owner
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ClusterState, Node, Unread
+from pawl.core.model.facts.markers import SCALE_DOWN_PREVIOUS
 from pawl.core.model.facts.workloads import AddOn, DisruptionBudget, Webhook, Workload
 from pawl.core.model.settings.machines import ApiWorker, HostConfig
 from pawl.core.model.version import parse_reported_version
@@ -252,6 +253,7 @@ def _nodes(
             taints=n.spec.taints or (),
             unschedulable=n.spec.unschedulable,
             cordoned_by=(n.metadata.annotations or {}).get(CORDONED_BY, ""),
+            scale_down_disabled_by_pawl=SCALE_DOWN_PREVIOUS in (n.metadata.annotations or {}),
             pods=pod_counts.get(n.metadata.name, 0),
             volumes_attached=len(n.status.volumes_attached or ()),
             unmanaged_kind=n.special_type,

@@ -36,6 +36,12 @@ class ApiWorkloads:
     async def read(self) -> Workloads:
         return (await gather_workloads(self._client)).facts()
 
+    async def read_volumes(self) -> Workloads:
+        gatherer = WorkloadCollector()
+        for kind in ("Node", "PersistentVolume", "PersistentVolumeClaim"):
+            gatherer.add(kind, await self._client.list_all(PATHS[kind], KIND_SCHEMAS[kind]))
+        return gatherer.facts()
+
 
 async def gather_workloads(client: KubeClient) -> WorkloadCollector:
     """List all Kubernetes resources that describe workloads (`KIND_SCHEMAS`), and add them to a

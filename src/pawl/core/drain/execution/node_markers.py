@@ -28,6 +28,14 @@ async def observe_nodes(ctx: Context) -> ClusterState:
     return state
 
 
+async def leave_load_balancers(ctx: Context, name: str) -> None:
+    """Add the taint that removes a node from Service load balancers, unless it has that taint."""
+    node = (await observe_nodes(ctx)).node(name)
+    if node is not None and not any(t.key == markers.DELETION_TAINT.key for t in node.taints):
+        async with ctx.effect("leave-load-balancers", name, on_host=False):
+            await ctx.tools.kube.taint(name, markers.DELETION_TAINT)
+
+
 async def restore_markers(ctx: Context, node: str) -> None:
     """Restore the node's cordon, and the taints that earlier steps added to other nodes.
 
@@ -35,6 +43,8 @@ async def restore_markers(ctx: Context, node: str) -> None:
     watch cache only triggers the check; changes are based on a new observation.
     """
     watched = ctx.drains.cache.nodes
+    if ctx.step.action.REMOVES_MACHINE and node in watched and not watched[node].deleting:
+        await leave_load_balancers(ctx, node)  # The Cluster Autoscaler removes it at each start.
     tainted = ctx.drains.tainted_before.get(ctx.step.id, ())
     untainted = {n for n in tainted if n in watched and not watched[n].closed}
     uncordoned = node in watched and not watched[node].unschedulable

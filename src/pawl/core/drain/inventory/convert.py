@@ -24,6 +24,7 @@ from pawl.core.drain.inventory.facts import (
     Volume,
 )
 from pawl.core.drain.inventory.kinds import qualified_kind
+from pawl.core.drain.inventory.owners import PARENT_POD
 from pawl.core.drain.inventory.pod_spec import MATCH_NOTHING, node_terms
 from pawl.core.drain.inventory.quantity import int_or_percent, parse, parse_resource
 
@@ -79,8 +80,11 @@ def storage_class(item: o.StorageClassPart) -> StorageClass:
 def volume(item: o.PersistentVolumePart) -> Volume:
     affinity = item.spec.node_affinity
     required = affinity.required if affinity else None
+    was_bound = item.spec.claim_ref is not None and bool(item.spec.claim_ref.uid)
     return Volume(
         name=item.metadata.name,
+        uid=item.metadata.uid,
+        retained=was_bound and item.spec.persistent_volume_reclaim_policy == "Retain",
         node_terms=node_terms((required.terms if required else None) or ()),
         driver=item.spec.csi.driver if item.spec.csi else "",
         local=item.spec.local is not None or item.spec.host_path is not None,
@@ -88,12 +92,14 @@ def volume(item: o.PersistentVolumePart) -> Volume:
 
 
 def claim(item: o.ClaimPart) -> Claim:
+    owner = item.metadata.controller
     return Claim(
         namespace=item.metadata.namespace,
         name=item.metadata.name,
         volume=item.spec.volume_name,
         modes=item.spec.access_modes or (),
         storage_class=item.spec.storage_class_name or "",
+        ephemeral=owner is not None and owner.kind == PARENT_POD,
     )
 
 

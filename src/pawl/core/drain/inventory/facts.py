@@ -311,6 +311,8 @@ class Claim(Namespaced, frozen=True, kw_only=True):
     volume: str = ""
     modes: tuple[str, ...] = ()
     storage_class: str = ""
+    ephemeral: bool = False
+    """Whether the claim is deleted with its pod (a generic ephemeral volume)."""
 
 
 class Volume(FrozenStruct, frozen=True, kw_only=True):
@@ -324,6 +326,9 @@ class Volume(FrozenStruct, frozen=True, kw_only=True):
     node_terms: tuple[NodeTerm, ...] = ()
     driver: str = ""
     local: bool = False
+    uid: str = ""
+    retained: bool = False
+    """Whether the volume has been bound, and keeps its data after its claim is deleted."""
 
 
 class StorageClass(FrozenStruct, frozen=True, kw_only=True):

@@ -316,9 +316,7 @@ def _claims(
         )
     for claim in claims_of(controller, moving, constraints):
         volume = constraints.volumes.get(claim.volume)
-        if volume is None or not volume.local or (constraints.in_place and volume.node_terms):
-            continue
-        if constraints.in_place:
+        if constraints.in_place and volume and volume.local and not volume.node_terms:
             yield Obstacle(
                 code="W106",
                 workload=controller.key,
@@ -327,17 +325,7 @@ def _claims(
                 remedy="Bind the pod to its node with a nodeSelector, or move the data.",
                 severity=Severity.WARNING,
             )
-        else:
-            yield Obstacle(
-                code="W106",
-                workload=controller.key,
-                blocks_forever=True,
-                message=f"claim {claim.name} uses the local volume {volume.name}. Its data stays "
-                "on the old node, and a replacement pod cannot start on any other node.",
-                remedy="Move the data (by replication, backup and restore, or a new claim), or "
-                "keep the node.",
-            )
-        return
+            return
 
 
 def _empty_dir_data(

@@ -14,6 +14,7 @@ from pawl.core.drain.inventory.constraints import MoveConstraints
 from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.inventory.webhooks import DEADLOCK, DEADLOCK_REMEDY, blocks_own_backend
 from pawl.core.drain.planning.in_place import node_bound_obstacles
+from pawl.core.drain.planning.local_data import local_data_obstacles
 from pawl.core.drain.planning.methods import MethodChoice, choose_method
 from pawl.core.drain.planning.move_plan import MovePlan
 from pawl.core.drain.planning.obstacles import DEGRADED_REMEDY, Obstacle, obstacle_sort_key
@@ -120,6 +121,7 @@ def _plan(
         obstacles += node_bound_obstacles(scope, decisions, constraints)
     else:
         obstacles += placements.obstacles
+    obstacles += local_data_obstacles(scope.facts, scope.scenario.deleted)
     obstacles += _webhook_deadlocks(scope, decisions)
     obstacles += [
         *_degraded(scope, decisions),

@@ -28,6 +28,7 @@ class Scenario(FrozenStruct, frozen=True, kw_only=True):
         surge: The number of nodes per wave, or 0 for all at once.
         canary: Whether the first wave is a single node.
         in_place: Whether each replacement is the old node itself after its upgrade.
+        deleted: The old nodes whose machines are deleted. Control plane nodes never are.
     """
 
     old: tuple[str, ...]
@@ -35,6 +36,7 @@ class Scenario(FrozenStruct, frozen=True, kw_only=True):
     surge: int = 0
     canary: bool = False
     in_place: bool = False
+    deleted: tuple[str, ...] = ()
 
     def waves(self) -> list[tuple[int, int]]:
         """Return the (start, end) indexes into the lists of `old` and `new` nodes for each group of
@@ -76,7 +78,10 @@ def replace_all(
             else f"{markers.base_name(n.name)}-new"
         )
         new.append(by_name.get(name) or replacement_node(n, name))
-    return Scenario(old=tuple(n.name for n in old), new=tuple(new), surge=surge, canary=canary)
+    deleted = tuple(n.name for n in old if n.labels.keys().isdisjoint(CONTROL_PLANE))
+    return Scenario(
+        old=tuple(n.name for n in old), new=tuple(new), surge=surge, canary=canary, deleted=deleted
+    )
 
 
 def replacement_node(node: Node, name: str) -> Node:

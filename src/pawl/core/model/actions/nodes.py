@@ -138,6 +138,7 @@ class UpgradeNode(ComponentAction, frozen=True, kw_only=True, tag="upgrade-node"
     """Upgrade a node in place: cordon, drain, upgrade the kubelet, wait for Ready, uncordon.
 
     Attributes:
+        drain: Whether the pods are evicted. If not, the node is only cordoned.
         restarts: The static pods that the new kubelet restarts. On a control plane node, the API
             server first leaves the load balancer and etcd leadership is moved.
         kubeadm: The configuration that the target's kubeadm writes first: "apply" for the cluster's
@@ -258,6 +259,7 @@ class MaintainNode(Action, frozen=True, kw_only=True, tag="maintain-node"):
     host: Name
     node: OptionalName
     maintenance: Maintenance
+    drain: bool = True
 
     def on(self, state: ClusterState) -> str:
         return self.host

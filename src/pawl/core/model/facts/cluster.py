@@ -138,6 +138,7 @@ class Node(Fact, frozen=True, kw_only=True):
     taints: tuple[Taint, ...] = ()
     unschedulable: bool = False
     cordoned_by: str = ""
+    scale_down_disabled_by_pawl: bool = False
     pods: int = 0
     volumes_attached: int = 0
     unmanaged_kind: UnmanagedNodeKind = ""

@@ -27,6 +27,12 @@ check returns 503 on a node with this taint key (KEP-3836), so load balancers st
 to it. The value distinguishes it from the Cluster Autoscaler's taint, whose value is a
 timestamp."""
 
+SCALE_DOWN_DISABLED = "cluster-autoscaler.kubernetes.io/scale-down-disabled"
+"""The node annotation that, if "true", keeps the Cluster Autoscaler from deleting an empty node
+(Cluster Autoscaler FAQ). pawl sets it on the nodes in progress."""
+SCALE_DOWN_PREVIOUS = "pawl.dev/scale-down-disabled-previous"
+"""The node annotation that stores the previous value of `SCALE_DOWN_DISABLED`, or "" for none."""
+
 DETACHED = "pawl.dev/detached"
 """The label on a pod that pawl detached from its ReplicaSet, so that its replacement is Ready
 before it is evicted. The value is the pod template hash, which is needed to reattach it."""

@@ -21,6 +21,9 @@ from pawl.core.adapters.kube import ApiHolders, ApiKube, ApiLease, KubeClient, K
 from pawl.core.adapters.kube.apiserver import read_api_server
 from pawl.core.adapters.kube.objects import IgnoredResponse, LeaseObject
 from pawl.core.adapters.kube.temporary_changes import ApiTemporaryChanges
+from pawl.core.adapters.kube.workloads import ApiWorkloads
+from pawl.core.drain.inventory.api_objects import NodePart
+from pawl.core.drain.planning.local_data import local_data_obstacles
 from pawl.core.engine.election import Election, LeaseHeld
 from pawl.core.engine.lease_watch import LeaseWatch
 from pawl.core.model.errors import ConfigError, Unreachable
@@ -120,6 +123,50 @@ async def test_cordon_is_owned_only_by_the_run_that_set_it(client: KubeClient, n
         await kube.uncordon(node, "pawl:r1")
     found = await only_node(client)
     assert (found.unschedulable, found.cordoned_by) == (False, "")  # type: ignore[attr-defined]
+
+
+@pytest.mark.parametrize("own", ["true", "false", None])
+async def test_scale_down_is_disabled_and_the_users_setting_is_restored(
+    client: KubeClient, node: str, own: str | None
+) -> None:
+    kube, path = ApiKube(client), f"/api/v1/nodes/{node}"
+    key = "cluster-autoscaler.kubernetes.io/scale-down-disabled"
+
+    async def annotations() -> dict[str, str]:
+        return (await client.get(path, NodePart)).metadata.annotations or {}
+
+    await client.done("PATCH", path, {"metadata": {"annotations": {key: own}}}, patch=True)
+    before = await annotations()
+    await kube.cordon(node, "pawl:r1")
+    assert (await annotations())[key] == "true"
+    await kube.uncordon(node, "pawl:r1")
+    assert await annotations() == before
+    for disabled in (True, True, False, False):
+        await kube.set_scale_down(node, disabled=disabled)
+        assert (await annotations()).get(key) == ("true" if disabled else own)
+        (read,) = (await KubeReader(client).read(())).nodes
+        assert read.scale_down_disabled_by_pawl is disabled
+    assert await annotations() == before
+
+
+async def test_retained_local_volume_is_found_without_a_claim(
+    client: KubeClient, node: str
+) -> None:
+    term = {
+        "matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]
+    }
+    spec = {
+        "accessModes": ["ReadWriteOnce"],
+        "capacity": {"storage": "1Gi"},
+        "local": {"path": "/data"},
+        "claimRef": {"namespace": "default", "name": "deleted", "uid": "1"},
+        "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
+    }
+    await client.done(
+        "POST", "/api/v1/persistentvolumes", {"metadata": {"name": "pv"}, "spec": spec}
+    )
+    facts = await ApiWorkloads(client).read_volumes()
+    assert [o.subject for o in local_data_obstacles(facts, [node])] == ["PersistentVolume pv"]
 
 
 async def test_taints_set_by_others_are_preserved(client: KubeClient, node: str) -> None:

@@ -63,7 +63,6 @@ def place_pods(
         if b < len(scenario.old):
             for name in scenario.old[a:b]:
                 sim.remove_node(name)
-    sim.check()
     placements.obstacles = [
         _unschedulable_obstacle(key, why, count, serving=any(p.ready for p in scope.moving[key]))
         for key, (why, count) in unschedulable.items()

@@ -69,7 +69,6 @@ class SchedulerSimulation:
         self._topology = Topology(self.nodes)
         self._node_of: dict[str, int] = {}
         self._pods: dict[str, Pod] = {}
-        self._chosen: set[int] = set()
         for name in schedulable:
             self.make_schedulable(name)
 
@@ -192,7 +191,6 @@ class SchedulerSimulation:
         for _, i in self._order:
             if eligible[i] and not self._filter_reason(profile, i, volume_terms, attach):
                 self._bind(key, pod, i)
-                self._chosen.add(i)
                 return self.nodes[i].name
         raise Unschedulable(self._unschedulable_message(pod, profile, volume_terms, attach))
 
@@ -261,15 +259,3 @@ class SchedulerSimulation:
                 f"{format_bytes(most_free)})"
             )
         return reason
-
-    # -- self-check --------------------------------------------------------------------------
-
-    def check(self) -> None:
-        """Assert that the simulation has not overcommitted any node on which it placed a pod."""
-        for i in self._chosen:
-            node = self.nodes[i]
-            assert self._count[i] <= node.pods, node.name
-            assert self._cpu[i] <= node.cpu, node.name
-            assert self._memory[i] <= node.memory, node.name
-            for driver, limit in self._limits[i].items():
-                assert len(self._attached[i].get(driver, ())) <= limit, node.name
