@@ -275,7 +275,7 @@ def _image(current: dict[str, str]) -> dict[str, str]:
 def _workloads(world: World) -> tuple[Workload, ...]:
     return tuple(
         Workload(
-            kind="Deployment",
+            kind=d.kind,
             namespace=d.namespace,
             name=d.name,
             desired=d.replicas,

@@ -82,7 +82,7 @@ class SimPod:
 
 @dataclass
 class Deployment:
-    """A simulated Deployment.
+    """A simulated Deployment, or another controller with a replica count.
 
     Attributes:
         minimum: The minAvailable of its PDB, or None if it has no PDB.
@@ -97,6 +97,10 @@ class Deployment:
         tolerant: Whether its pods tolerate cordons and pawl's taint.
         volume_node: The node that holds its local volume, if it has one.
         node_name: The `nodeName` of its pod template.
+        kind: "Deployment", "Rollout", "StatefulSet" or a custom kind. The last two name their pods
+            by ordinal, and recreate a pod only after it has terminated.
+        volumes: For each ordinal, the node that holds its local volume.
+        service: Whether a Service of the same name selects its pods.
     """
 
     namespace: str
@@ -115,6 +119,10 @@ class Deployment:
     tolerant: bool = False
     volume_node: str = ""
     node_name: str = ""
+    kind: str = "Deployment"
+    volumes: tuple[str, ...] = ()
+    service: bool = False
+    annotations: dict[str, str] = field(default_factory=dict)
     revision: int = 0
     temporary_changes: dict[str, str] = field(default_factory=dict)
     """For each kind of temporary change that pawl has made to this simulated workload, the value
@@ -123,7 +131,23 @@ class Deployment:
 
     @property
     def owner(self) -> str:
+        if self.has_ordinals:
+            return f"{self.kind}/{self.name}"
         return f"ReplicaSet/{self.name}-{TEMPLATE}"
+
+    @property
+    def has_ordinals(self) -> bool:
+        return self.kind not in ("Deployment", "Rollout")
+
+    @property
+    def key(self) -> str:
+        return f"{self.namespace}/{self.kind}/{self.name}"
+
+    @property
+    def local_volumes(self) -> dict[str, str]:
+        """The node of each local volume, by the name that the volume shares with its claim."""
+        by_ordinal = {f"{self.name}-{i}": node for i, node in enumerate(self.volumes)}
+        return {self.name: self.volume_node} if self.volume_node else by_ordinal
 
 
 @dataclass
@@ -229,7 +253,10 @@ class SimPods:
             self._cover(daemon)
         for deployment in self.deployments:
             existing = self._own(deployment)
-            if len(existing) < deployment.replicas:
+            if deployment.has_ordinals:
+                for name in self._missing_ordinals(deployment):
+                    self._create_pods(deployment, 1, name)
+            elif len(existing) < deployment.replicas:
                 self._create_pods(deployment, deployment.replicas - len(existing))
             self._roll(deployment)
             if self.world.changes:
@@ -284,11 +311,16 @@ class SimPods:
             return [p for p in self._by_owner[namespace, owner] if p.uid in self.pods]
         return [p for p in self.pods.values() if p.owner == owner and p.namespace == namespace]
 
-    def _create_pods(self, deployment: Deployment, count: int) -> None:
+    def _missing_ordinals(self, d: Deployment) -> list[str]:
+        existing = {p.name for p in self.pods_of(d)}
+        return [name for i in range(d.replicas) if (name := f"{d.name}-{i}") not in existing]
+
+    def _create_pods(self, deployment: Deployment, count: int, fixed_name: str = "") -> None:
         accepts_pods = (
             self.alive if deployment.tolerant or deployment.node_name else self.is_schedulable
         )
         required = deployment.node_name or deployment.volume_node
+        required = deployment.local_volumes.get(fixed_name, required)
         open_nodes = [
             n for n in self.nodes.values() if accepts_pods(n) and required in ("", n.name)
         ]
@@ -302,6 +334,7 @@ class SimPods:
             name = f"{deployment.name}-{next(self.numbers)}"
             pod = self._add(deployment.namespace, name, node, deployment.owner, deployment.starts)
             pod.revision, pod.tolerant = deployment.revision, deployment.tolerant
+            pod.name = self.names[pod.uid] = fixed_name or name
 
     def _add(self, namespace: str, name: str, node: str, owner: str, starts: float) -> SimPod:
         uid = f"uid-{name.rpartition('-')[2]}"
@@ -405,7 +438,7 @@ class SimPods:
         The simulator does not create an object for such a pod.
         """
         d = self._named(namespace, owner)
-        if d is None or len(self._own(d)) >= d.replicas:
+        if d is None or len(self.pods_of(d) if d.has_ordinals else self._own(d)) >= d.replicas:
             return None
         return f"{d.name}-new is Pending: 0/{len(self.nodes)} nodes are available."
 
@@ -414,7 +447,7 @@ class SimPods:
             (
                 d
                 for d in self.deployments
-                if d.namespace == namespace and owner in (d.owner, f"Deployment/{d.name}")
+                if d.namespace == namespace and owner in (d.owner, f"{d.kind}/{d.name}")
             ),
             None,
         )

@@ -39,11 +39,11 @@ def workload_facts(world: World) -> Workloads:
     shape = PodShape(has_readiness_probe=True)
     controllers = tuple(
         Controller(
-            kind="Deployment",
+            kind=d.kind,
             namespace=d.namespace,
             name=d.name,
             replicas=d.replicas,
-            annotations={DEPENDS_ON: d.after} if d.after else {},
+            annotations=d.annotations | ({DEPENDS_ON: d.after} if d.after else {}),
             pod_labels={"app": d.name},
             strategy="RollingUpdate" if d.surges else "Recreate",
             max_surge="0" if d.stiff else "",
@@ -70,10 +70,13 @@ def workload_facts(world: World) -> Workloads:
         for namespace, owner in sorted(standalone)
         for kind, name in [owner.split("/")]
     )
-    local = [d for d in pods.deployments if d.volume_node]
-    owners = {
-        (d.namespace, d.owner): f"{d.namespace}/Deployment/{d.name}" for d in pods.deployments
-    } | {
+    local = {
+        (d.namespace, name): node
+        for d in pods.deployments
+        for name, node in d.local_volumes.items()
+    }
+    starts = {d.key: d.starts for d in pods.deployments}
+    owners = {(d.namespace, d.owner): d.key for d in pods.deployments} | {
         (namespace, owner): f"{namespace}/{owner}"
         for namespace, owner in (*standalone, *((d.namespace, d.owner) for d in pods.daemons))
     }
@@ -94,6 +97,8 @@ def workload_facts(world: World) -> Workloads:
                 ready=p.ready_at <= world.now,
                 terminating=p.ends_at is not None,
                 waiting=p.waiting,
+                claims=tuple(name for name in (app, p.name) if (p.namespace, name) in local),
+                startup_seconds=starts.get(key) if p.ready_at <= world.now else None,
             )
         )
     return Workloads(
@@ -135,11 +140,17 @@ def workload_facts(world: World) -> Workloads:
             for p in pods.pods.values()
             if p.budget
         ),
-        claims=tuple(Claim(namespace=d.namespace, name=d.name, volume=d.name) for d in local),
+        claims=tuple(Claim(namespace=ns, name=name, volume=name) for ns, name in local),
         volumes=tuple(
-            Volume(name=d.name, local=True, node_terms=(_on_node(d.volume_node),)) for d in local
+            Volume(name=name, local=True, node_terms=(_on_node(node),))
+            for (_, name), node in local.items()
         ),
         services=tuple(
+            Service(namespace=d.namespace, name=d.name, selector=(("app", d.name),))
+            for d in pods.deployments
+            if d.service
+        )
+        + tuple(
             Service(
                 namespace=d.namespace,
                 name=f"{d.name}-canary",
@@ -152,7 +163,7 @@ def workload_facts(world: World) -> Workloads:
             Autoscaler(
                 namespace=d.namespace,
                 name=d.name,
-                target=f"{d.namespace}/Deployment/{d.name}",
+                target=d.key,
                 maximum=d.max_replicas,
             )
             for d in pods.deployments
