@@ -6,7 +6,6 @@ times that the simulator uses for "never".
 
 from __future__ import annotations
 
-import itertools
 import time
 from pathlib import Path
 from typing import Any
@@ -21,6 +20,7 @@ from pawl.simulator.kubernetes.leader_leases import LeaseHolder
 from pawl.simulator.kubernetes.pods import Deployment, SimNode, SimPod
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.machine import SimHost
+from pawl.simulator.virtual import count_from
 from pawl.simulator.world import BalancerEntry, World
 
 FILE_NAME = "simulator.msgpack"
@@ -133,7 +133,7 @@ class WorldFile:
             for name in part.__struct_fields__:
                 setattr(target, name, getattr(part, name))
         world.nodes, world.leases.held = world.pods.nodes, saved.leases
-        world.pods.numbers = itertools.count(len(world.pods.names) + 1)
+        world.pods.numbers = count_from(len(world.pods.names) + 1)
         world.clock.epoch += max(saved.now, time.time(), world.now) - world.now
         world.clear_schedule()
         world.complete_transitions()

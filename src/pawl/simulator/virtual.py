@@ -10,8 +10,9 @@ from __future__ import annotations
 import asyncio
 import math
 import selectors
+import sys
 import time
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterator
 from functools import partial
 from typing import Any, TypeVar
 
@@ -103,3 +104,8 @@ class VirtualClock:
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(max(0.0, seconds))
+
+
+def count_from(start: int) -> Iterator[int]:
+    """Return a counter that can be copied, which `itertools.count` cannot since Python 3.14."""
+    return iter(range(start, sys.maxsize))

@@ -12,7 +12,6 @@ after it starts. A node becomes NotReady 40 seconds after its kubelet stops.
 from __future__ import annotations
 
 import heapq
-import itertools
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -40,7 +39,7 @@ from pawl.simulator.machine import (
     release_checksums,
 )
 from pawl.simulator.observe import snapshot
-from pawl.simulator.virtual import EPOCH, VirtualClock
+from pawl.simulator.virtual import EPOCH, VirtualClock, count_from
 
 LOAD_BALANCER = "lb-1"
 PROXY_HEALTH = 10256
@@ -156,7 +155,7 @@ class World:
         self.clock = VirtualClock(epoch=self.created_at)
         self._at: float | None = None
         self._heap: list[tuple[float, int, Callable[[], object]]] = []
-        self._order = itertools.count()
+        self._order = count_from(0)
         self._skew_seen: object = None
         self.configured: set[str] = set()
         """The kubeadm phases that have already run."""

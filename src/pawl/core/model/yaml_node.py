@@ -121,11 +121,24 @@ def _nodes_at(node: Node, parts: list[str]) -> Iterator[Node]:
 
 def from_python(value: object, line: int) -> Node:
     """Convert Python data to the tree structure of a parsed YAML document, giving every value the
-    same line number."""
-    if isinstance(value, dict):
-        return Node({str(k): from_python(v, line) for k, v in value.items()}, line)
-    if isinstance(value, list):
-        return Node([from_python(v, line) for v in value], line)
+    same line number. It does not recurse, because JSON can be nested more deeply than calls."""
+    root = _shallow_node(value, line)
+    pending = [(root, value)]
+    while pending:
+        node, data = pending.pop()
+        if isinstance(data, dict):
+            node.value = {str(k): _shallow_node(v, line) for k, v in data.items()}
+            pending += [(node.value[str(k)], v) for k, v in data.items()]
+        elif isinstance(data, list):
+            node.value = [_shallow_node(v, line) for v in data]
+            pending += zip(node.value, data, strict=True)
+    return root
+
+
+def _shallow_node(value: object, line: int) -> Node:
+    """Return the node of a scalar, or an empty node for a dict or a list."""
+    if isinstance(value, dict | list):
+        return Node(None, line)
     if isinstance(value, bool):
         value = str(value).lower()
         return Node(value, line)

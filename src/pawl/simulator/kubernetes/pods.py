@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import heapq
-import itertools
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -13,6 +12,7 @@ from typing import TYPE_CHECKING
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint, Unread
 from pawl.core.ports.kube import EvictionResult
+from pawl.simulator.virtual import count_from
 
 if TYPE_CHECKING:
     from pawl.simulator.machine import SimHost
@@ -168,7 +168,7 @@ class SimPods:
     workloads."""
     unread_in: dict[str, str] = field(default_factory=dict)
     webhook_denials: dict[str, int] = field(default_factory=dict)
-    numbers: itertools.count[int] = field(default_factory=lambda: itertools.count(1))
+    numbers: Iterator[int] = field(default_factory=lambda: count_from(1))
     _by_owner: dict[tuple[str, str], list[SimPod]] | None = None
 
     @contextmanager
