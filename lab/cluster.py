@@ -117,9 +117,9 @@ class Lab:
             monitoring=known is not None and known.scrape > 0,
             cri_o=known is not None and known.cri_o > 0,
         )
-        host.raise_limits()
         with self.dir.locked(exclusive=True):
             lab = self._load_or_create_spec(requested)
+            host.raise_limits()
             self.dir.make_disks()
             progress = Progress(self._log)
             progress.enter("image", f"lab {lab.name}, Kubernetes {lab.versions['kubernetes']}")
@@ -484,6 +484,8 @@ class Lab:
                 forget(self.name, machine)
             network.remove_bridges(self.name)
             self.dir.remove()
+        if not labs(self.dir.path.parent):
+            host.restore_limits()
 
 
 def _node_ready(prober: Prober, address: str, name: str) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+from contextlib import suppress
 from pathlib import Path
 
 from lab.shell import run
@@ -40,6 +41,10 @@ _LIMITS = {
     "kernel/pid_max": 4194304,
 }
 
+_SYSCTLS = Path("/proc/sys")
+_ORIGINAL_LIMITS = Path("/run/pawl-lab-limits")
+"""The host's values of the raised limits. Like the raised values, they last until a reboot."""
+
 
 def check(*, monitoring: bool = False, cri_o: bool = False) -> None:
     """Raise `Refused` with a list of all prerequisites that the host is missing."""
@@ -66,12 +71,21 @@ def containerd_version() -> str:
     return printed_version("containerd", run(["/usr/bin/containerd", "--version"]))
 
 
-def raise_limits() -> None:
-    """Raise host-wide limits that several labs would hit; never lowers one."""
+def raise_limits(sysctls: Path = _SYSCTLS, originals: Path = _ORIGINAL_LIMITS) -> None:
+    """Raise host-wide limits that several labs would hit, and save their values in `originals`."""
     for name, minimum in _LIMITS.items():
-        path = Path("/proc/sys") / name
-        try:
-            if int(path.read_text()) < minimum:
-                path.write_text(str(minimum))
-        except OSError:
-            continue
+        with suppress(OSError):
+            current = (sysctls / name).read_text()
+            if int(current) < minimum:
+                (originals / name).parent.mkdir(parents=True, exist_ok=True)
+                (originals / name).write_text(current)
+                (sysctls / name).write_text(str(minimum))
+
+
+def restore_limits(sysctls: Path = _SYSCTLS, originals: Path = _ORIGINAL_LIMITS) -> None:
+    """Revert `raise_limits`, except for limits that someone else has changed since."""
+    for name, minimum in _LIMITS.items():
+        with suppress(OSError):
+            if int((sysctls / name).read_text()) == minimum:
+                (sysctls / name).write_text((originals / name).read_text())
+    shutil.rmtree(originals, ignore_errors=True)

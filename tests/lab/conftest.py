@@ -64,6 +64,15 @@ def created_labs() -> dict[str, Lab]:
     return {}
 
 
+@pytest.fixture(scope="session", autouse=True)
+def check_host_kernel_parameters() -> Iterator[None]:
+    """Fail if a lab's kubelet changed the kernel parameters of the test host."""
+    names = ("kernel/panic", "kernel/panic_on_oops", "vm/overcommit_memory")
+    before = {name: Path("/proc/sys", name).read_text() for name in names}
+    yield
+    assert {name: Path("/proc/sys", name).read_text() for name in names} == before
+
+
 @pytest.fixture(autouse=True)
 def check_journals_after_test() -> Iterator[None]:
     """After each test, kill any remaining runs and check the journals for unexpected events.

@@ -8,6 +8,8 @@ import subprocess
 import tomllib
 from pathlib import Path
 
+import pytest
+
 from support.paths import ROOT
 
 SETUP = ROOT / "tools" / "setup"
@@ -61,6 +63,7 @@ def _functions(script: str, directory: Path) -> subprocess.CompletedProcess[str]
     text = SETUP.read_text().split("# -- entry")[0]
     text = text.replace("POLICY=/usr/sbin/policy-rc.d", f"POLICY={directory}/policy-rc.d")
     text = text.replace("SAVED=/usr/sbin/", f"SAVED={directory}/")
+    text = text.replace("UNITS=/etc/systemd/system", f"UNITS={directory}/units")
     script_path = directory / "setup"
     script_path.write_text(f"{text}\n{script}\n")
     return subprocess.run(["bash", str(script_path)], capture_output=True, text=True, check=False)
@@ -85,3 +88,37 @@ def test_host_policy_is_restored_after_success_failure_and_kill(tmp_path: Path) 
 def test_no_policy_file_is_left_on_a_host_that_had_none(tmp_path: Path) -> None:
     assert _functions("forbid_services", tmp_path).returncode == 0
     assert not (tmp_path / "policy-rc.d").exists()
+
+
+FAKE_APT = """
+PACKAGES=(database)
+dpkg() { :; }
+dpkg-query() { [ "$1" != -L ] || echo "/lib/systemd/system/$2.service"; }
+apt-get() {
+  case $* in
+  *--simulate*) printf 'Inst database (1)\\nInst dependency (1)\\nInst own [1] (2)\\n' ;;
+  *install*)
+    echo INSTALLING >&2
+    ln -s /lib/systemd/system/{database,dependency}.service "$UNITS/multi-user.target.wants"
+    ${AFTERWARD:-true}
+    ;;
+  esac
+}
+"""
+
+
+@pytest.mark.parametrize("afterward", ["true", "false", "kill -KILL $$"])
+def test_new_packages_are_announced_and_their_services_disabled(
+    tmp_path: Path, afterward: str
+) -> None:
+    enabled = tmp_path / "units/multi-user.target.wants"
+    enabled.mkdir(parents=True)
+    (enabled / "own.service").symlink_to("/lib/systemd/system/own.service")
+    script = f'{FAKE_APT}\nAFTERWARD="{afterward}" install_packages </dev/null'
+    announcement, installed, _ = _functions(script, tmp_path).stderr.partition("INSTALLING")
+    assert installed
+    assert ": database dependency\n" in announcement
+    assert "upgraded: own\n" in announcement
+    if afterward.startswith("kill"):
+        _functions(f"{FAKE_APT}\nrestore_services", tmp_path)
+    assert [link.name for link in enabled.iterdir()] == ["own.service"]
