@@ -1,14 +1,13 @@
 # Each target installs its prerequisites first (tools/setup), and may be interrupted and run again.
 
-.PHONY: help setup demo demo-gitops test test-faults test-full fast docs dist pages golden pictures bench clean
+.PHONY: help setup demo demo-gitops test test-cluster test-extended docs dist pages golden pictures bench clean
 
 help:
 	@echo "make demo    create a real cluster, rehearse and run its upgrade, print the report (FROM=1.36 TO=1.37)"
 	@echo "make demo-gitops  upgrade dev and prod through pull requests, then roll back with a revert"
-	@echo "make test    install the prerequisites and run the tests (needs root on Debian or Ubuntu)"
-	@echo "make test-faults  run the fault injection suites on real clusters"
-	@echo "make test-full    run every test, including all lab suites"
-	@echo "make fast    lint, types, layers, ShellCheck, unit and simulator tests (no root)"
+	@echo "make test    run the static checks and the tests that need only Python"
+	@echo "make test-cluster  run the tests with real software and clusters (needs root and Go)"
+	@echo "make test-extended SHARD=NAME  run one shard of the remaining tests, or list the shards"
 	@echo "make docs    build the documentation site in site/"
 	@echo "make dist    build the wheel and the sdist in dist/"
 	@echo "make pages   regenerate docs/reference/commands.md, the completion scripts and other generated files"
@@ -27,16 +26,14 @@ demo-gitops:
 	tools/setup run sh -ec 'PYTHONPATH=$$PYTHONPATH:bench exec python tools/demo-gitops'
 
 test:
-	tools/setup test tools/check test
+	tools/setup python tools/check test
 
-test-faults:
-	tools/setup test tools/check faults
+test-cluster:
+	tools/setup test tools/check cluster
 
-test-full:
-	tools/setup full tools/check full
-
-fast:
-	tools/setup python tools/check fast
+test-extended:
+	@tools/setup python python tools/tiers.py $(SHARD)
+	tools/setup extended tools/check $(SHARD)
 
 docs:
 	tools/setup python mkdocs build

@@ -1,4 +1,4 @@
-# The documentation site. `make docs` builds it into site/, and `make test` checks that it builds.
+# The documentation site. `make docs` builds it into site/, and `make test-cluster` checks that it builds.
 site_name: pawl
 site_description: Upgrade self-hosted Kubernetes clusters on VMs, one verified step at a time
 strict: true

@@ -2,24 +2,24 @@
 
 An upgrade is "simulated" only if `simulated_upgrades` lists it, because
 tests/slow/test_support_matrix.py plans and runs each entry of that list. It is "tested on a real
-cluster" only if a lab test has recorded a result in tests/lab/results.
+cluster" only if the last passing run of a shard measured it (shard_records.py).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
-import msgspec
+from shard_records import RECORDS, Record, Result, read_records
+from tiers import SHARDS
 
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import EMULATION_FLOOR, OLDEST_SUPPORTED
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.release_data.store import default_release_data
 
-RESULTS = Path(__file__).resolve().parents[1] / "tests/lab/results"
 LAYOUTS = ("kubeadm", "kubespray", "systemd")
 REAL, SIMULATED, UNSUPPORTED = "**tested on a real cluster**", "simulated", "unsupported"
 
@@ -33,30 +33,14 @@ class Upgrade(NamedTuple):
     layout: str
 
 
-class Result(msgspec.Struct, forbid_unknown_fields=True):
-    """A file that tests/support/lab/version_results.py wrote. Version pairs are (before, after)."""
-
-    date: str
-    layout: str
-    kubernetes: tuple[str, str]
-    etcd: tuple[str, str]
-    control_planes: int
-    etcd_members: int
-    seconds: int
-    api_requests: int
-    failed_api_requests: int
-    etcd_writes: int
-    lost_writes: int
-    note: str
-
-    def upgrades(self) -> set[Upgrade]:
-        """Return the cells that this run has tested."""
-        pairs = {"kubernetes": self.kubernetes, "etcd": self.etcd}
-        return {
-            Upgrade(project, Minor.parse(before), Minor.parse(after), self.layout)
-            for project, (before, after) in pairs.items()
-            if before != after
-        }
+def tested_upgrades(result: Result) -> set[Upgrade]:
+    """Return the cells that a run has tested."""
+    pairs = {"kubernetes": result.kubernetes, "etcd": result.etcd}
+    return {
+        Upgrade(project, Minor.parse(before), Minor.parse(after), result.layout)
+        for project, (before, after) in pairs.items()
+        if before != after
+    }
 
 
 def minors(project: str) -> list[Minor]:
@@ -86,17 +70,18 @@ def simulated_upgrades() -> list[Upgrade]:
     ]
 
 
-def support_page(directory: Path = RESULTS) -> str:
-    """Return the Markdown of docs/reference/support.md for the lab results in `directory`."""
-    files = sorted(directory.glob("*.json"))
-    results = [msgspec.json.decode(file.read_bytes(), type=Result) for file in files]
+def support_page(directory: Path = RECORDS) -> str:
+    """Return the Markdown of docs/reference/support.md for the shard records in `directory`."""
+    records = read_records(directory)
+    results = [result for record in records.values() for result in record.results]
     status = dict.fromkeys(simulated_upgrades(), SIMULATED)
     passed = (r for r in results if r.failed_api_requests == r.lost_writes == 0)
-    status |= {upgrade: REAL for result in passed for upgrade in result.upgrades()}
+    status |= {upgrade: REAL for result in passed for upgrade in tested_upgrades(result)}
     return _PAGE.format(
         kubernetes=_matrix("kubernetes", status),
         etcd=_matrix("etcd", status),
-        results=_results(results),
+        results=_results(records.values()),
+        shards=_shards(records),
         first_emulating=EMULATION_FLOOR + 1,
     )
 
@@ -115,7 +100,7 @@ def _matrix(project: str, status: dict[Upgrade, str]) -> str:
     return _table(["Upgrade", *LAYOUTS], rows)
 
 
-def _results(results: Sequence[Result]) -> str:
+def _results(records: Iterable[Record]) -> str:
     header = ["Layout", "Kubernetes", "etcd", "API servers, etcd members", "Duration"]
     header += ["Failed API requests", "Lost etcd writes", "Date"]
     rows = (
@@ -126,11 +111,18 @@ def _results(results: Sequence[Result]) -> str:
             f"{r.seconds // 60} min {r.seconds % 60} s",
             f"{r.failed_api_requests} of {r.api_requests:,}",
             f"{r.lost_writes} of {r.etcd_writes:,}",
-            r.date,
+            record.date,
         ]
-        for r in results
+        for record in records
+        for r in record.results
     )
     return _table(header, rows)
+
+
+def _shards(records: dict[str, Record]) -> str:
+    passed = {name: f"{record.date}, commit `{record.commit}`" for name, record in records.items()}
+    rows = ([f"`{name}`", t.summary, passed.get(name, "No record")] for name, t in SHARDS.items())
+    return _table(["Shard", "Contents", "Last passed"], rows)
 
 
 def _table(header: list[str], rows: Iterable[list[str]]) -> str:
@@ -172,8 +164,14 @@ unit otherwise.
 
 ## Results on real clusters
 
-All machines of a test cluster share one host, and the tests shorten the soaks to a few seconds. \
-To record a result, run `make test-full` with `PAWL_RECORD_RESULTS=1`, and then `make pages`.
+All machines of a test cluster share one host, and the tests shorten the soaks to a few seconds.
 
 {results}
+
+## Extended tests
+
+CI does not run these tests. `make test-extended SHARD=NAME` runs one shard, and updates this page \
+if the shard passes.
+
+{shards}
 """

@@ -25,6 +25,8 @@ from support.sim.gitops import NEW, OLD, Repo, simulated_terraform_plan
 from support.sim.harness import Crash, virtual
 from support.terraform_plans import plan_file
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture
 def repo(tmp_path: Path) -> Repo:

@@ -30,6 +30,8 @@ from pawl.simulator.world import World
 from support.sim.gitops import NEW, OLD, Repo, simulated_terraform_plan
 from support.sim.harness import Crash, virtual
 
+pytestmark = pytest.mark.system
+
 
 class FakeTerraform:
     """A fake Terraform with pending changes to resources other than machines. Crashes at `at`."""

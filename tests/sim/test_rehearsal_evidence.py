@@ -397,6 +397,7 @@ async def test_earlier_snapshot_remains_available_after_a_failed_rollback_rehear
 
 
 @virtual
+@pytest.mark.system
 async def test_pull_request_comment_shows_the_rehearsal(tmp_path: Path) -> None:
     repo = Repo(tmp_path)
     repo.write(dev={"kubernetes": "1.37.0"})
@@ -421,6 +422,7 @@ async def test_pull_request_comment_shows_the_rehearsal(tmp_path: Path) -> None:
 
 
 @virtual
+@pytest.mark.system
 async def test_merge_is_applied_only_after_its_rehearsal(tmp_path: Path) -> None:
     repo, cluster = Repo(tmp_path), SimCluster(policy=REQUIRED)
     repo.commit("dev: 1.37.0", dev={"kubernetes": "1.37.0"})

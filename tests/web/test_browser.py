@@ -21,8 +21,10 @@ from support.browser import HAS_CHROMEDRIVER, Browser, driver, wait_for_url
 from support.fleet import ROLES, Site, fleet_yaml
 from support.ports import free_port
 
-if not HAS_CHROMEDRIVER and not os.environ.get("CI"):
-    pytest.skip("needs chromedriver: tools/setup installs it", allow_module_level=True)
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.skipif(not HAS_CHROMEDRIVER, reason="needs Chromium and chromedriver in PATH"),
+]
 
 PHONE = {"width": 390, "height": 800}
 PICTURE_HEIGHTS = {"fleet": 695, "run": 1036, "plan": 930}

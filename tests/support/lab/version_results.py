@@ -1,21 +1,19 @@
 """Check the prober's measurements of a real upgrade, and record them for the support matrix.
 
-With PAWL_RECORD_RESULTS=1, a passing test writes tests/lab/results/NAME.json. Commit that file and
-run `make pages`.
+A passing test writes its result to the directory TEST_RESULTS. If the whole shard passes,
+tools/check adds the result to the shard's record.
 """
 
 from __future__ import annotations
 
 import json
 import os
-from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
 from pawl.core.model.version import Version
 from pawl.core.report.measured import ProbeResults
-from support.paths import TESTS
 
-RESULTS = TESTS / "lab" / "results"
 API_PROBES = ("api new", "api reused")
 
 
@@ -44,12 +42,12 @@ def record(
         measured: The prober's measurements of the run.
         note: Anything else that the test verified, for the support matrix.
     """
-    if not os.environ.get("PAWL_RECORD_RESULTS"):
+    directory = os.environ.get("TEST_RESULTS")
+    if not directory:
         return
     assert measured.etcd is not None
     probes = [probe for probe in measured.probes if probe.name in API_PROBES]
     result = {
-        "date": datetime.now(UTC).date().isoformat(),
         "layout": layout,
         "kubernetes": [_oldest(state["api_servers"]) for state in (before, after)],
         "etcd": [_oldest(state["members"]) for state in (before, after)],
@@ -62,8 +60,7 @@ def record(
         "lost_writes": measured.etcd.lost,
         "note": note,
     }
-    RESULTS.mkdir(exist_ok=True)
-    (RESULTS / f"{name}.json").write_text(json.dumps(result, indent=2) + "\n")
+    Path(directory, f"{name}.json").write_text(json.dumps(result, indent=2) + "\n")
 
 
 def _oldest(components: list[dict[str, Any]]) -> str:

@@ -10,6 +10,8 @@ import pytest
 from pawl.core.model.errors import Refused
 from pawl.infra.git import Git
 
+pytestmark = pytest.mark.system
+
 
 def git(at: Path, *words: str, by: str = "ana") -> None:
     named = ["-c", f"user.name={by}", "-c", f"user.email={by}@example.org"]

@@ -35,6 +35,7 @@ def git(at: Path, *words: str) -> str:
 
 
 @pytest.mark.parametrize("named", ["prod", "prod/pawl.yaml"])
+@pytest.mark.system
 def test_all_files_of_an_environment_must_be_merged_for_either_path_form(
     tmp_path: Path, named: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -51,6 +52,7 @@ def test_all_files_of_an_environment_must_be_merged_for_either_path_form(
     assert f"{site.at} differs from commit" in capsys.readouterr().err
 
 
+@pytest.mark.system
 def test_delayed_github_job_sees_the_newer_merge(tmp_path: Path) -> None:
     origin, runner = tmp_path / "forge", tmp_path / "runner"
     for place in (origin, runner):
@@ -88,6 +90,7 @@ def test_delayed_github_job_sees_the_newer_merge(tmp_path: Path) -> None:
         require_merged(Git(runner), runner / "prod", "main")
 
 
+@pytest.mark.system
 def test_gitlab_plans_the_reviewed_commit_rather_than_a_branch(tmp_path: Path) -> None:
     git(tmp_path, "init", "-q", "-b", "main")
     git(tmp_path, "commit", "-q", "--allow-empty", "-m", "read")

@@ -12,6 +12,7 @@ import msgspec
 import pytest
 from command_reference import leaves, reference
 from cyclopts import App, MissingArgumentError
+from shard_records import write_record
 from support_matrix import REAL, support_page
 
 from pawl.cli.application import app
@@ -45,12 +46,17 @@ def test_support_matrix_is_up_to_date() -> None:
 def test_support_matrix_marks_only_recorded_clean_runs_as_real(
     tmp_path: Path, failed: int, real_cells: int
 ) -> None:
-    result: dict[str, object] = {"date": "2026-12-26", "layout": "kubespray", "note": ""}
+    result: dict[str, object] = {"layout": "kubespray", "note": ""}
     result |= {"kubernetes": ["1.27.1", "1.28.2"], "etcd": ["3.5.9", "3.5.9"], "seconds": 61}
     result |= {"control_planes": 3, "etcd_members": 3, "etcd_writes": 9, "lost_writes": 0}
     result |= {"api_requests": 9, "failed_api_requests": failed}
     (tmp_path / "run.json").write_bytes(msgspec.json.encode(result))
-    rows = [row for row in support_page(tmp_path).splitlines() if f"{REAL} | simulated" in row]
+    (records := tmp_path / "records").mkdir()
+    write_record("layouts", "0123abcd", tmp_path, records)
+    page = support_page(records)
+    assert re.search(r"(?m)^\| `layouts` .* commit `0123abcd` \|$", page)
+    assert re.search(r"(?m)^\| `faults` .* No record \|$", page)
+    rows = [row for row in page.splitlines() if f"{REAL} | simulated" in row]
     assert rows == [f"| 1.27 → 1.28 | simulated | {REAL} | simulated |"] * real_cells
 
 

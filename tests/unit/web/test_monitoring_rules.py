@@ -146,6 +146,7 @@ def test_time_waiting_for_approvals_and_windows_is_not_counted() -> None:
     assert worked_seconds(replace(state, ended_at=90_030.0), 99_999.0) == 40.0 + 30.0
 
 
+@pytest.mark.system
 def test_promtool_loads_the_rules_and_each_fires(tmp_path: Path) -> None:
     promtool = shutil.which("promtool")
     if promtool is None:

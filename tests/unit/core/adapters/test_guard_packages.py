@@ -17,6 +17,8 @@ import pytest
 from pawl.core.adapters.hosts import reader
 from pawl.core.adapters.hosts.ssh import INSTALLING
 
+pytestmark = pytest.mark.system
+
 GUARD = str(resources.files("pawl.core.adapters.hosts").joinpath("guard.sh"))
 CONTROL = """\
 Package: {}

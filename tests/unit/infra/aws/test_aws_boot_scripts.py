@@ -158,6 +158,7 @@ def test_service_does_not_start_if_tags_cannot_be_read(tmp_path: Path) -> None:
     assert flags.read_text().endswith("\nFLAGS=--v=2 --emulated-version=1.36\n")
 
 
+@pytest.mark.system
 def test_etcd_waits_for_disk_attached_after_boot(tmp_path: Path) -> None:
     result = Machine(tmp_path).boots("disk.sh", "/var/lib/etcd")
     assert (result.returncode, result.stdout) == (0, "start var-lib-etcd.mount\n" * 2), (

@@ -1,0 +1,65 @@
+"""Every test belongs to a tier, and tools/check repeats a part only after a host stall."""
+
+from __future__ import annotations
+
+import re
+import runpy
+from pathlib import Path
+
+import pytest
+from shard_records import read_records
+from tiers import SHARDS, TIERS
+
+from support.paths import ROOT, TESTS
+
+SUITES = [s for t in TIERS.values() for s in (*t.suites, *t.exclusive_labs, *t.parallel_labs)]
+
+
+def marker_expressions(module: Path) -> set[str]:
+    """Return the marker expressions of the suites that include a test module."""
+    return {
+        suite.markers
+        for suite in SUITES
+        if any(module.is_relative_to(ROOT / path.partition("::")[0]) for path in suite.paths)
+    }
+
+
+def is_covered(module: Path) -> bool:
+    expressions = marker_expressions(module)
+    excluded = {e.removeprefix("not ") for e in expressions if e.startswith("not ")}
+    return "" in expressions or any(
+        marker in expressions or f"mark.{marker}" not in module.read_text() for marker in excluded
+    )
+
+
+def test_every_test_module_belongs_to_a_tier() -> None:
+    assert [str(m) for m in TESTS.rglob("test_*.py") if not is_covered(m)] == []
+
+
+def test_every_path_of_a_tier_exists() -> None:
+    for path in (path for suite in SUITES for path in suite.paths):
+        file, _, test = path.partition("::")
+        assert (ROOT / file).exists()
+        assert not test or f"def {test.partition('[')[0]}(" in (ROOT / file).read_text()
+
+
+def test_every_kubeadm_version_pair_and_every_record_has_a_shard() -> None:
+    pairs = re.findall(r'Upgrade\("(.+?)", "(.+?)"', (TESTS / "lab/test_versions.py").read_text())
+    assert {f"kubeadm-{a}-{b}" for a, b in pairs} == {s for s in SHARDS if s.startswith("kubeadm-")}
+    assert read_records().keys() <= SHARDS.keys()
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "runs", "passes"),
+    [(0, 1, 1, True), (1, 0, 1, False), (75, 0, 2, True), (75, 75, 2, False), (75, 1, 2, False)],
+)
+def test_part_is_repeated_once_and_only_after_a_stall(
+    tmp_path: Path, first: int, second: int, runs: int, passes: bool
+) -> None:
+    log = tmp_path / "runs"
+    script = f'[ -e "$0" ] && code={second} || code={first}; echo run >>"$0"; exit $code'
+    check = runpy.run_path(str(ROOT / "tools/check"))["Check"]()
+    check.run([("part", ("sh", "-c", script, str(log)))])
+    assert log.read_text() == "run\n" * runs
+    assert check.failed == ([] if passes else ["part"])
+    assert check.repeated == ["part"] * (runs - 1)

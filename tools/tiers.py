@@ -1,0 +1,155 @@
+"""Which tests `make test`, `make test-cluster` and each shard of `make test-extended` run.
+
+tools/check runs a tier. tests/unit/tools/test_tiers.py checks that every test belongs to one.
+As a script, this module validates a shard's name, so that a typo installs nothing.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import NamedTuple
+
+
+class Suite(NamedTuple):
+    """The arguments of one pytest process: paths or test IDs, and a marker expression."""
+
+    name: str
+    paths: tuple[str, ...]
+    markers: str = ""
+
+
+class Tier(NamedTuple):
+    """The contents of one test command. The three groups of suites run in this order.
+
+    Attributes:
+        summary: What the tier tests, for the list of shards and the support matrix.
+        suites: Tests that create no lab. Each suite is distributed over all CPUs.
+        exclusive_labs: Lab tests that measure user impact, and therefore run one at a time.
+        parallel_labs: Lab tests that mostly wait, slowest first. Several run at once.
+        artifacts: The argument of tools/artifacts, or "" if the tier needs no binaries.
+        newest: Whether to use the newest Kubernetes releases (tests/support/versions.py).
+    """
+
+    summary: str
+    suites: tuple[Suite, ...] = ()
+    exclusive_labs: tuple[Suite, ...] = ()
+    parallel_labs: tuple[Suite, ...] = ()
+    artifacts: str = "lab"
+    newest: bool = True
+
+
+def _labs(*names: str) -> tuple[Suite, ...]:
+    """Return one suite per name. Modules joined with "+" share a process, and therefore a lab."""
+    return tuple(
+        Suite(name, tuple(f"tests/lab/test_{module}.py" for module in name.split("+")))
+        for name in names
+    )
+
+
+def _kubeadm_upgrade(source: str, target: str, artifacts: str = "cluster") -> dict[str, Tier]:
+    name = f"kubeadm-{source}-{target}"
+    test = "tests/lab/test_versions.py::test_upgrade_under_load_loses_no_write_and_fails_no_request"
+    tier = Tier(
+        f"A kubeadm upgrade from {source} to {target}",
+        exclusive_labs=(Suite(name, (f"{test}[{name}]",)),),
+        artifacts=artifacts,
+        newest=False,  # the test selects its own releases
+    )
+    return {name: tier}
+
+
+_PYTHON_ONLY = ("tests/sim", "tests/property", "tests/unit", "tests/web")
+_REAL_SOFTWARE = ("tests/conformance", "tests/security")
+_REHEARSAL_INCIDENTS = "tests/slow/test_rehearsal_incidents.py"
+_FAULTS = _labs("faults_control_plane", "faults_operator", "faults_etcd", "faults_replace")
+
+TEST = Tier(
+    "Static checks, and the tests that need only Python",
+    suites=(Suite("python", _PYTHON_ONLY, "not system"),),
+    artifacts="",
+    newest=False,
+)
+CLUSTER = Tier(
+    "Conformance, security and browser tests, a killed kubeadm upgrade, and the fault suites",
+    suites=(
+        Suite("system", _PYTHON_ONLY, "system"),
+        Suite("conformance", ("tests/slow", *_REAL_SOFTWARE), "not full"),
+    ),
+    exclusive_labs=_labs("kubeadm_resume"),
+    parallel_labs=_FAULTS,
+    artifacts="cluster",
+    newest=False,
+)
+SHARDS = {
+    "etcd-3.4-3.5": Tier(
+        "An etcd upgrade from 3.4 to 3.5",
+        exclusive_labs=_labs("versions_etcd"),
+        artifacts="cluster",
+        newest=False,
+    ),
+    **_kubeadm_upgrade("1.24", "1.25"),
+    **_kubeadm_upgrade("1.30", "1.31"),
+    **_kubeadm_upgrade("1.31", "1.34"),
+    **_kubeadm_upgrade("1.36", "1.37", artifacts="lab"),
+    "kubeadm": Tier(
+        "`pawl init`, and a killed kubeadm upgrade with containerd and CRI-O",
+        exclusive_labs=_labs("init+kubeadm_cluster"),
+        artifacts="runtimes",
+    ),
+    "maintenance": Tier(
+        "Hooks, reboots and containerd upgrades",
+        exclusive_labs=_labs("node_maintenance"),
+        artifacts="runtimes",
+    ),
+    "layouts": Tier(
+        "The systemd and Kubespray layouts, virtual IPs, and the lab itself",
+        parallel_labs=_labs("upgrade", "kubespray", "chaos+lab+virtual_ip+workloads"),
+    ),
+    "recovery": Tier(
+        "etcd restores, downgrades and replacement with Terraform, and fleet failover",
+        exclusive_labs=_labs("two_workers"),
+        parallel_labs=_labs("restore", "terraform", "etcd_downgrade"),
+    ),
+    "monitoring": Tier(
+        "Probes, pod moves and metric checks",
+        exclusive_labs=_labs("probes", "pod_moves", "metric_checks"),
+        parallel_labs=_labs("prometheus", "recorded_upgrade_metrics", "workload_rules"),
+    ),
+    "compatibility": Tier(
+        "Scans, findings and release data, compared with real API servers",
+        parallel_labs=_labs(
+            *("scan", "fix_against_api_servers", "findings", "flag_validation"),
+            *("inventory_and_watch", "release_data_against_binaries"),
+        ),
+    ),
+    "rehearsal": Tier(
+        "Rehearsals of known incidents and of a kubeadm cluster",
+        suites=(Suite("incidents", (_REHEARSAL_INCIDENTS,), "full"),),
+        exclusive_labs=_labs("rehearsal"),
+        artifacts="rehearsal",
+    ),
+    "adapters": Tier(
+        "The conformance and security tests with the newest releases",
+        suites=(Suite("conformance", _REAL_SOFTWARE),),
+        artifacts="runtimes",
+    ),
+    "faults": Tier("The fault suites with the newest releases", parallel_labs=_FAULTS),
+    "builds": Tier(
+        "Building etcd and regenerating the release data from source",
+        suites=(
+            Suite("etcd", ("tests/slow/test_artifact_build.py",)),
+            Suite("release data", ("tests/slow/test_release_data_regeneration.py",)),
+        ),
+        artifacts="",
+    ),
+    "simulator": Tier(
+        "Every simulated upgrade in the support matrix",
+        suites=(Suite("simulator", ("tests/slow/test_support_matrix.py",)),),
+        artifacts="",
+    ),
+}
+TIERS = {"test": TEST, "cluster": CLUSTER, **SHARDS}
+
+if __name__ == "__main__" and " ".join(sys.argv[1:]) not in SHARDS:
+    shards = "".join(f"\n  {name:19}{tier.summary}" for name, tier in SHARDS.items())
+    sys.exit(f"Run `make test-extended SHARD=NAME` with one of these shards:{shards}")
