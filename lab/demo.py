@@ -272,11 +272,15 @@ def _upgrade(
     narrator.run("approve", digest[:12], "plan", *dict.fromkeys(approvals), "--config", config)
     narrator.title("Run the upgrade while the prober measures user impact")
     in_place = node_strategy == "in-place"  # otherwise the command starts machines
-    narrator.run("run", digest[:12], "--config", config, high_priority=in_place)
+    code, _ = narrator.run(
+        "run", digest[:12], "--config", config, high_priority=in_place, may_fail=True
+    )
     narrator.title("Print the report")
     # The report's exit code depends on this machine's performance, not on whether the demo worked.
     out = str(Path.cwd() / f"pawl-report-{name}")
     narrator.run("report", "--config", config, "--out", out, may_fail=True)
     sections = (Path(out) / "report.md").read_text().split("\n## ")
-    shown = ("Incidents", "Indicators", "Predicted and actual durations")
+    shown = ("Affected applications", "Incidents", "Indicators", "Predicted and actual durations")
     print("".join(f"\n## {section}" for section in sections if section.startswith(shown)))
+    if code:
+        raise DemoStopped(code)

@@ -10,14 +10,18 @@ import subprocess
 import sys
 from pathlib import Path
 
+import anyio
 import pytest
 
 from pawl.app.demo import create
 from pawl.app.session.complete import Session
 from pawl.app.simulation import SIMULATED_ATTRIBUTES
+from pawl.app.wiring import open_session
 from pawl.cli.commands.demo import NEW, OLD, SCENARIOS
 from pawl.core.adapters.config import find_config
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.events import Evidence
+from pawl.core.model.outages import Outage
 from pawl.core.verify.prober.process import start_time
 from pawl.simulator.storage import FILE_NAME
 
@@ -90,6 +94,8 @@ def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Pa
     assert f"kubelets      3 on {NEW}, 3 on {OLD}\n" in preview
     pawl(tmp_path, "rollback", "--yes")
     assert versions(tmp_path) == ({NEW}, {OLD, NEW})
+    title = f"partial rollback to Kubernetes {OLD} (the API servers stay at {NEW})"
+    assert title in pawl(tmp_path, "report", code=3)
     assert "Nodes" in pawl(tmp_path, "plan", "--to", NEW)
 
 
@@ -113,12 +119,48 @@ def test_crash_scenario_resumes_the_killed_run(tmp_path: Path) -> None:
 def test_bad_release_scenario_ends_on_the_previous_version(tmp_path: Path) -> None:
     assert "failed: " in demo(tmp_path, "bad-release")
     assert versions(tmp_path) == ({OLD}, {OLD})
+    assert f"# demo: rollback to Kubernetes {OLD}\n" in pawl(tmp_path, "report", code=3)
+
+
+def test_maintenance_is_not_mistaken_for_the_upgrade_before_it(sandbox: Path) -> None:
+    assert "PAWL-P001" in pawl(sandbox, "maintain", "--renew-certificates", code=2)
+    upgrade = pawl(sandbox, "upgrade", "--to", NEW, "--yes").partition("pawl report ")[2].split()[0]
+    digest = json.loads(pawl(sandbox, "maintain", "--defragment-etcd", "-o", "json"))["digest"]
+    pawl(sandbox, "approve", digest)
+    pawl(sandbox, "run")
+    report = pawl(sandbox, "report", code=3)
+    assert "maintenance (etcd defragmentation)" in report
+    assert "The maintenance completed" in report
+    refusal = pawl(sandbox, "rollback", code=2)
+    assert f"pawl rollback {upgrade}" in refusal
+    assert "pawl abort" not in refusal
 
 
 def test_blocked_drain_scenario_reports_the_pdb_before_the_run(tmp_path: Path) -> None:
     plan, _, _ = demo(tmp_path, "blocked-drain").partition("> preflight")
     assert "PodDisruptionBudget shop/checkout" in plan
     assert versions(tmp_path) == ({NEW}, {NEW})
+
+
+def test_unannounced_outage_sets_the_exit_code_of_a_completed_run(sandbox: Path) -> None:
+    plan = json.loads(pawl(sandbox, "plan", "--to", NEW, "-o", "json"))
+    pawl(sandbox, "approve", plan["digest"])
+    pawl(sandbox, "run", "--no-wait", code=1)
+
+    async def record_outage() -> None:
+        async with open_session(sandbox / "pawl.yaml", offline=True) as session:
+            last = session.journal.events(session.journal.runs()[0])[-1]
+            data = json.dumps({"subject": "a/Rollout/b", "started": last.at - 20, "ended": last.at})
+            session.journal.append(
+                Evidence(
+                    at=last.at, run=last.run, epoch=last.epoch, name=Outage.EVIDENCE, data=data
+                )
+            )
+
+    anyio.run(record_outage)
+    pawl(sandbox, "approve", plan["digest"], *{s["approval"] for s in plan["steps"]} - {""})
+    assert "unannounced downtime: a/Rollout/b (20 s)" in pawl(sandbox, "run", code=1)
+    assert "completed with 1 incident (1 outage)" in pawl(sandbox, "report", code=1)
 
 
 def test_upgrade_without_a_terminal_approves_nothing(sandbox: Path) -> None:

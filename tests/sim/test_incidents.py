@@ -13,6 +13,7 @@ from pawl.core.model.events import Paused, Resumed, StepFailed, StepStarted, Wai
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.report import evidence, html, markdown
+from pawl.core.report.applications import API
 from pawl.core.report.incidents import incidents
 from pawl.core.report.measured import measure
 from pawl.core.report.report import Report, build, measurement_window
@@ -220,3 +221,21 @@ def test_wait_for_a_window_does_not_extend_a_health_wait(
         StepStarted(at=3600.0, run=RUN, step="a", attempt=1),
     ]
     assert [incident.until for incident in incidents(events)] == expected
+
+
+@virtual
+async def test_only_api_server_has_announced_downtime_only_in_plans_that_restart_it() -> None:
+    cluster = simulated(control_planes=1, etcd=1, kubeadm=True)
+    plan = build_plan(cluster, FULL_UPGRADE)
+    await run_plan(cluster, plan)
+    report = report_of(cluster, plan)
+    assert "PAWL-C003" in {f.code for f in plan.findings}
+    assert (
+        {r.steps[0]: r.predicted for r in report.applications if r.application == API}
+        == plan.api_downtime
+        != {}
+    )
+    assert (report.incidents, report.verdict.failed) == ((), ())
+    assert not {"PAWL-C003", "PAWL-E009"} & {
+        f.code for f in build_plan(cluster, FULL_UPGRADE).findings
+    }

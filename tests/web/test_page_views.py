@@ -33,7 +33,8 @@ from pawl.core.adapters.store import SqliteJournal
 from pawl.core.engine.identity import holder_identity
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.events import Approved, Evidence
+from pawl.core.model.events import Approved, Evidence, RunEnded, RunStarted
+from pawl.core.model.outages import Outage
 from pawl.core.report.indicators import Indicator
 from pawl.fleet.scheduler import StartDecision, StartNow, Wait
 from pawl.web import pages
@@ -635,5 +636,33 @@ def test_replaced_journal_file_is_reopened(tmp_path: Path) -> None:
         await seen.poll(2.0)
         assert (seen.status.kind, seen.status.run) == ("approval", "")
         await seen.aclose()
+
+    anyio.run(run)
+
+
+def test_rollback_and_outages_are_not_shown_as_a_success(tmp_path: Path) -> None:
+    site, now = Site(tmp_path, "dev").planned().approved(), time.time()
+    outage = Outage(subject="shop/StatefulSet/<store>", started=now - 50, ended=now - 15)
+    for event in (
+        RunStarted(
+            at=now - 60, run=site.run, plan=site.plan.digest, operator="a", is_rollback=True
+        ),
+        Evidence(
+            at=now, run=site.run, name=Outage.EVIDENCE, data=msgspec.json.encode(outage).decode()
+        ),
+        RunEnded(at=now, run=site.run, outcome="done"),
+    ):
+        site.journal.append(event)
+    board = make_board(tmp_path, ["dev"])
+
+    async def run() -> None:
+        async with client_with_running_board(board) as client:
+            with anyio.fail_after(60):
+                while board.clusters["dev"].status.kind != "rolled-back":
+                    await anyio.sleep(0.01)
+            assert "1 cluster needs attention" in (await client.get("/")).text
+            page = (await client.get("/cluster/dev")).text
+            assert "Unannounced downtime: shop/StatefulSet/&lt;store&gt; (35 s)" in page
+            assert "Affected applications" in page
 
     anyio.run(run)

@@ -7,6 +7,7 @@ import msgspec
 from pawl.core.engine.run_journal import RunListener
 from pawl.core.model.events import RunEnded
 from pawl.core.model.plan import Plan
+from pawl.core.report.applications import Downtime
 from pawl.core.verify.analysis.pack import Outcome
 
 
@@ -20,6 +21,7 @@ class RunResult(msgspec.Struct, frozen=True, kw_only=True):
         checks: The outcomes of the verification packs that ran after the run completed.
         rollback: The automatic node rollback (`policy.metric_checks.on_fail`).
         until: For the outcome "waiting", the Unix time at which the maintenance window opens.
+        outages: The unannounced application outages of a completed run.
     """
 
     run: str
@@ -28,6 +30,7 @@ class RunResult(msgspec.Struct, frozen=True, kw_only=True):
     checks: tuple[Outcome, ...] = ()
     rollback: RunResult | None = None
     until: float | None = None
+    outages: tuple[Downtime, ...] = ()
 
     @property
     def done(self) -> bool:

@@ -4,6 +4,7 @@ availability probes."""
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING
 
@@ -17,6 +18,7 @@ from pawl.core.model.errors import PawlError
 from pawl.core.model.events import Approved, Evidence, RunStarted, decode_evidence
 from pawl.core.model.replay import fold
 from pawl.core.ports.journal import Journal
+from pawl.core.report.applications import Downtime, RunOutages
 from pawl.core.report.indicators import Indicator
 from pawl.core.report.measured import measure
 from pawl.core.report.report import Report, baseline_interval, build, measurement_window
@@ -112,6 +114,13 @@ async def record_user_impact(cluster: Cluster, run: str) -> None:
     )
 
 
+async def unannounced_outages(cluster: Cluster, run: str) -> tuple[Downtime, ...]:
+    """Return the outages of a run that are incidents. Prober records are read in a thread."""
+    read = partial(report_on, cluster, run)
+    report = await to_thread.run_sync(read) if cluster.prober else read()
+    return tuple(row for row in report.applications if row.is_incident)
+
+
 def report_on(cluster: Cluster, run: str = "") -> Report:
     """Return the report on a run (default: the latest). Raises PawlError if there is no such
     run."""
@@ -138,4 +147,5 @@ def report_on(cluster: Cluster, run: str = "") -> Report:
     earlier = (journal.events(r)[-1].at for r in runs[runs.index(chosen) + 1 :][:1])
     before = baseline_interval(events, max(earlier, default=0.0))
     records = cluster.prober.records(min(start, before.start), end)
-    return build(plan, relevant_events, measure(records, start, end, before), layout, rehearsal)
+    measured = measure(records, start, end, before, RunOutages(plan, events).announced_windows())
+    return build(plan, relevant_events, measured, layout, rehearsal)

@@ -18,6 +18,7 @@ from pawl.app.execution import (
 from pawl.app.monitoring import monitored
 from pawl.app.operator_commands import approve
 from pawl.app.progress import SILENT, Progress, RunResult
+from pawl.app.report import installing_runs
 from pawl.app.rollback_paths import (
     RollbackProcedure,
     find_rollback_options,
@@ -76,6 +77,7 @@ async def find_rollback(cluster: Cluster, run: str = "", to_step: str = "") -> R
                 *refused.reasons,
                 *found.missing_snapshots,
                 *describe_rollback_paths(found.paths, run_id),
+                *([] if run else _earlier_upgrade_hint(cluster, run_id)),
             ]
         ) from None
     if selected.plan is not None:
@@ -84,6 +86,15 @@ async def find_rollback(cluster: Cluster, run: str = "", to_step: str = "") -> R
     return RollbackSelection(
         run=run_id, state=found.state, selected=selected, alternatives=alternatives
     )
+
+
+def _earlier_upgrade_hint(cluster: Cluster, latest: str) -> list[str]:
+    """Return the command that rolls back the last upgrade, if the latest run was not an upgrade."""
+    journal = cluster.journal
+    run = next(iter(installing_runs(journal).values()), latest)
+    if run == latest or read_run_state(journal, run).is_rollback:
+        return []
+    return [f"The latest run was not an upgrade. To roll back the last one: pawl rollback {run}"]
 
 
 async def run_rollback(

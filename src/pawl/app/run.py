@@ -19,7 +19,7 @@ from pawl.app.execution import (
 from pawl.app.fleet.launch import has_live_runner
 from pawl.app.monitoring import monitored, with_heartbeat
 from pawl.app.progress import SILENT, Progress, RunResult
-from pawl.app.report import record_user_impact
+from pawl.app.report import record_user_impact, unannounced_outages
 from pawl.app.rollback import roll_back_if_checks_failed
 from pawl.app.selection import require_same_cluster, require_unfinished, select_run
 from pawl.core.decision import approvals
@@ -33,6 +33,7 @@ from pawl.core.model.events import RunEnded
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, WAITING, RunState
 from pawl.core.ports.lock import check_free
+from pawl.core.report.verdict import total_downtime
 from pawl.core.scheduling import scheduling
 
 SCHEDULE_RELOAD_SECONDS = 2.0
@@ -161,6 +162,11 @@ async def _run(
     result = await monitored(cluster, run, progress, execute)
     if result.ended and cluster.config.store:
         await record_user_impact(cluster, run)
+    if result.done and (outages := await unannounced_outages(cluster, run)):
+        progress.on_message(
+            f"unannounced downtime: {total_downtime(outages)}; see pawl report {run}"
+        )
+        return replace(result, outages=outages)
     if result.ended is not None and result.ended.outcome == WAITING:
         hold = _schedule_hold(cluster, plan, read_run_state(cluster.journal, run))
         # If there is no hold, the window has opened in the meantime.

@@ -35,7 +35,7 @@ run."""
 
 def exit_code(result: RunResult) -> int:
     """Return the exit code of a run."""
-    if result.rollback is not None:
+    if result.rollback is not None or result.outages:
         return exit_codes.FINDINGS
     if result.ended is None:
         return exit_codes.INTERRUPTED

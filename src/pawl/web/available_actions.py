@@ -104,7 +104,7 @@ class ActionButton(msgspec.Struct, frozen=True, kw_only=True):
 
 def action_buttons(context: ActionContext) -> tuple[ActionButton, ...]:
     """Return the operator actions that are currently available, most likely action first."""
-    if context.status.kind in ("done", "idle"):
+    if context.status.kind in ("done", "rolled-back", "idle"):
         return ()
     buttons = (
         [_pause_button(context)]

@@ -290,7 +290,7 @@ class Dashboard:
                 ):
                     continue
                 if (
-                    cluster.status.kind == "done"
+                    cluster.status.kind in ("done", "rolled-back")
                     and now - (cluster.view.ended_at or 0.0) > MAX_NOTIFY_AGE
                 ):
                     continue

@@ -94,11 +94,11 @@ class DashboardCluster(TrackedCluster):
             self._full_run_state = read_run_state(self.session.journal, self.view.run)
         return self._full_run_state
 
-    def log_lines(self) -> list[tuple[str, str]]:
-        """Return the most recent log lines of the latest run, as (time, text)."""
+    def run_log(self) -> RunLog | None:
+        """Return the current log of the latest run, or None if there is no run."""
         if not self.view.run:
-            return []
+            return None
         if self._log is None or self._log.run != self.view.run:
             self._log = RunLog(self.view.run, self.summary.plan(self.view.plan), self.zone)
         self._log.read(self.session.journal)
-        return list(self._log.entries)
+        return self._log

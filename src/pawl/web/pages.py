@@ -37,6 +37,8 @@ from pawl.core.planning.render import concurrency, describe_target
 from pawl.core.planning.rollback.paths import without_failed_rollbacks
 from pawl.core.report import rehearsal
 from pawl.core.report.plan_comparison import compare
+from pawl.core.report.tables import MAX_SIMILAR_ROWS, application_table
+from pawl.core.report.verdict import describe_goal, total_downtime
 from pawl.core.scheduling.predict import wall_seconds
 from pawl.core.scheduling.windows import format_time_short
 from pawl.fleet.scheduler import Wait
@@ -60,6 +62,7 @@ STATUS_LABELS: dict[Kind, tuple[str, str]] = {
     "stopped": ("!", "stopped"),
     "paused": ("II", "paused"),
     "approval": ("?", "needs approval"),
+    "rolled-back": ("↩", "rolled back"),
     "running": ("▶", "running"),
     "waiting": ("○", "waiting"),
     "idle": ("\N{EN DASH}", "nothing planned"),
@@ -226,14 +229,19 @@ def cluster_page(
     update, is_finished = alert_for(tracked.status, view), not tracked.status.steps
     planned, state = (context.plan, context.view) if context else (plan, view)
     groups = progress.node_groups(planned, state, alive=tracked.alive) if planned else ()
+    describe = describe_goal if planned and planned.is_rollback else describe_target
+    log = tracked.run_log()
+    downtime = log.downtime if log else ()
     values = {
+        "applications": application_table(downtime, view.started_at or 0.0, MAX_SIMILAR_ROWS),
+        "unannounced": total_downtime([row for row in downtime if row.is_incident]),
         "options": {"--config": str(tracked.path)},
         "name": tracked.name,
         "status": tracked.status,
         "resumes": view.resumes,
         "message": dashboard.status_message(tracked.name),
         "estimate": _completion_estimate(dashboard, tracked, time.time()),
-        "target": describe_target(planned) if planned else "",
+        "target": describe(planned) if planned else "",
         "version": tracked.kubernetes_version(),
         "phases": progress.phases(planned, state) if planned else (),
         "running": running[:MAX_NODE_TILES],
@@ -262,7 +270,7 @@ def cluster_page(
             "user-impact": render("user_impact.html", **values),
             "run-log": render(
                 "run_log.html",
-                lines=tracked.log_lines(),
+                lines=list(log.entries) if log else [],
                 zone=tracked.zone,
                 options=values["options"],
             ),

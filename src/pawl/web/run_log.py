@@ -6,9 +6,21 @@ import sys
 from collections import deque
 from datetime import datetime
 
-from pawl.core.model.events import StepDone
+from pawl.core.model.events import (
+    AnyEvent,
+    EffectDone,
+    EffectIntended,
+    Evidence,
+    Rollback,
+    RunEnded,
+    StepDone,
+    StepFailed,
+    StepStarted,
+)
+from pawl.core.model.outages import Outage
 from pawl.core.model.plan import Plan
 from pawl.core.ports.journal import Journal
+from pawl.core.report.applications import Downtime, RunOutages
 from pawl.core.scheduling.windows import zone_of
 from pawl.output.live import PlainLines
 
@@ -18,18 +30,25 @@ exists because formatting each event recomputes the remaining work."""
 
 
 class RunLog:
-    """The most recent log lines of one run, as (time, text)."""
+    """The most recent log lines of one run, as (time, text), and its application downtime."""
 
     def __init__(self, run: str, plan: Plan, zone: str) -> None:
         self.run = run
         self.entries: deque[tuple[str, str]] = deque(maxlen=MAX_EVENTS)
         self._plan, self._zone = plan, zone_of(zone)
+        self.downtime: tuple[Downtime, ...] = ()
+        self._outage_events: list[AnyEvent] = []
         self._cursor = 0
         self._printer: PlainLines | None = None
 
     def read(self, journal: Journal) -> None:
         """Add the journal events that were written since the last call."""
         events, self._cursor = journal.since(self._cursor, self.run)
+        if events:
+            self._outage_events += filter(self._affects_downtime, events)
+            # The last event advances the duration of ongoing outages.
+            observed = RunOutages(self._plan, [*self._outage_events, events[-1]])
+            self.downtime = observed.downtime(None)
         if self._printer is None:
             done = {e.step for e in events[:-MAX_EVENTS] if isinstance(e, StepDone)}
             self._printer = PlainLines(self._plan, done, sys.stdout)
@@ -37,3 +56,10 @@ class RunLog:
             if text := self._printer.line(event):
                 at = datetime.fromtimestamp(event.at, self._zone)
                 self.entries.appendleft((f"{at:%a %H:%M:%S}", text.strip()))
+
+    def _affects_downtime(self, event: AnyEvent) -> bool:
+        if isinstance(event, Evidence):
+            return event.name in (Outage.EVIDENCE, Rollback.EVIDENCE)
+        if isinstance(event, EffectIntended | EffectDone):
+            return event.step in self._plan.api_downtime
+        return isinstance(event, StepStarted | StepDone | StepFailed | RunEnded)

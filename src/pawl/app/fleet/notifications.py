@@ -67,8 +67,6 @@ async def notify_status(
     ]:
         from pawl.check.adapters.notify import build_notifiers
 
-        if current_status.kind == "done" and journal_summary.plan(current_status.plan).is_rollback:
-            due = [replace(pending, status="was rolled back") for pending in due]
         senders = build_notifiers(config.watch.notifiers, agent=f"pawl/{__version__}")
         for pending in due:
             with anyio.CancelScope(shield=True):  # A delivered notification must be recorded.

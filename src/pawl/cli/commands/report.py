@@ -30,8 +30,8 @@ def report(
 ) -> int:
     """Report on a run: its steps, versions, user impact and reverted temporary changes.
 
-    Exit codes: 0 success, 1 the run failed or a metric missed its target, 3 something was not
-    measured, a metric check failed, or the run is unfinished.
+    Exit codes: 0 success, 1 the run failed, had an unannounced outage or missed a target,
+    3 something was not measured, a metric check failed, or the run is unfinished.
 
     For example:
 
@@ -46,7 +46,7 @@ def report(
     run
         The ID of the run (see `pawl runs`). Defaults to the latest run.
     summary
-        In the Markdown output, show only the result, the incidents and the follow-up tasks.
+        In the Markdown output, show only the result, outages, incidents and follow-up tasks.
     out
         Write report.md, .json, .html and .svg to this directory instead of printing the report.
     """

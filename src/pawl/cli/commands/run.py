@@ -133,9 +133,9 @@ async def run(
     the run immediately, and you can still resume it. `-o table` shows a live view, or plain lines
     without a terminal. `-o json` prints one event per line (with --dry-run, one change per line).
 
-    Exit codes: 0 done, 1 paused or waiting for a window or an approval, 2 refused or aborted,
-    3 done but a verification pack could not run afterward, 4 failed, 75 another pawl process is
-    running on this cluster, 130 stopped by a signal.
+    Exit codes: 0 done, 1 paused, waiting for a window or an approval, or done with an unannounced
+    outage, 2 refused or aborted, 3 done but a verification pack could not run afterward, 4 failed,
+    75 another pawl process is running on this cluster, 130 stopped by a signal.
 
     For example:
 

@@ -19,11 +19,13 @@ from pawl.core.model.run_state import WAITING, RunState, resume_command
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.scheduling import scheduling
 
-Kind = Literal["failed", "stopped", "paused", "approval", "running", "waiting", "idle", "done"]
+Kind = Literal[
+    "failed", "stopped", "paused", "approval", "rolled-back", "running", "waiting", "idle", "done"
+]
 KINDS: tuple[Kind, ...] = get_args(Kind)
 """The status categories, most urgent first."""
-NEEDS_OPERATOR = KINDS[:4]
-"""The status categories in which a run cannot continue without an operator."""
+NEEDS_OPERATOR = KINDS[:5]
+"""The status categories in which an upgrade cannot continue without an operator."""
 
 
 class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -68,6 +70,9 @@ def status_of_plan(
 
 def status_after_run(view: RunState) -> ClusterStatus:
     """Return a cluster's status after its run has ended, without loading the plan or its steps."""
+    if view.outcome == "done" and view.is_rollback:
+        why = "The upgrade was rolled back. To upgrade again, create a new plan."
+        return ClusterStatus(kind="rolled-back", why=why, plan=view.plan, run=view.run)
     kind: Kind = "done" if view.outcome == "done" else "idle"
     return ClusterStatus(kind=kind, why=view.outcome_why, plan=view.plan, run=view.run)
 

@@ -58,8 +58,9 @@ def alert_for(status: ClusterStatus, view: RunState) -> RunAlert | None:
         return RunAlert(
             key=f"{plan} {name}", status=f"waits for the approval {name}", command=command
         )
-    if status.kind == "done":
-        return RunAlert(key=f"{run} done", status="is upgraded", command=f"pawl report {run}")
+    if status.kind in ("done", "rolled-back"):
+        what = "is upgraded" if status.kind == "done" else "was rolled back"
+        return RunAlert(key=f"{run} done", status=what, command=f"pawl report {run}")
     if not (run or plan) or status.kind not in ("paused", "failed", "stopped"):
         return None
     if not run:

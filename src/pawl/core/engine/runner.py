@@ -168,6 +168,7 @@ class Runner:
                 plan=self._plan.digest,
                 operator=self._fence.holder,
                 resumed=bool(initial_view.run),
+                is_rollback=self._plan.is_rollback,
                 waits=self._wait_for_approval,
                 **self._journal.stamp(),
             )

@@ -29,6 +29,7 @@ class RunStarted(Event, frozen=True, kw_only=True, tag="run-started"):
     """The digest of the plan."""
     operator: str
     resumed: bool = False
+    is_rollback: bool = False
     waits: bool = True
     """Whether the runner process keeps running while it waits for the next maintenance window. If
     not, it exits, and its caller (such as cron) starts it again."""

@@ -241,6 +241,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     api_outages: int = 0
     """The number of brief Kubernetes API outages that the plan causes. It is 0 if there are several
     control plane nodes."""
+    api_downtime: dict[str, float] = {}
+    """The predicted seconds of API downtime, by the ID of the step that causes it."""
     steps: tuple[Step, ...] = ()
     digest: str = ""
 

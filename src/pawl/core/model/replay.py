@@ -125,6 +125,7 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 resumed=view.ends,
                 resumed_at=event.at,
                 waits=event.waits,
+                is_rollback=event.is_rollback,
                 started_at=view.started_at if view.started_at is not None else event.at,
                 ended_at=None,
                 outcome="",

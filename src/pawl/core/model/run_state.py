@@ -135,6 +135,7 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     pawl process."""
     resumed_at: float | None = None
     """The Unix time at which the most recent runner process started, by its own clock."""
+    is_rollback: bool = False
     waits: bool = True
     """Whether the most recent runner process waits for the next maintenance window instead of
     exiting."""

@@ -272,7 +272,7 @@ def _disruption(draft: Draft, member: EtcdMember) -> str:
     if len(state.voters) == 2:
         return QUORUM_LOST
     if len(state.voters) == 1:
-        return "etcd and all API servers are down for a few seconds during the restart"
+        return "etcd and all API servers are down during the restart"
     impact = "clients of this endpoint reconnect; writes pause for at most 150 ms"
     if minor_of(member.version or "") == ABORTS_REQUESTS_ON_STOP:
         impact += f"; etcd {ABORTS_REQUESTS_ON_STOP} can fail API writes that are in flight"

@@ -81,6 +81,13 @@ def _validate(draft: Draft) -> None:
             "pawl renews only certificates that kubeadm manages. Renew them with the tool that "
             "issued them, for example in a hook."
         )
+    elif target.renew_certificates and not any(
+        renewal.due(host, draft.state, target, draft.config) for host in draft.state.hosts
+    ):
+        draft.refuse(
+            "No control plane host has a certificate that pawl can renew. Check them with "
+            "`kubeadm certs check-expiration`, or omit --renew-certificates."
+        )
 
 
 def _is_due(draft: Draft, host: Host, node: Node | None) -> bool:

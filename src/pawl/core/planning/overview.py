@@ -46,10 +46,9 @@ def text(plan: Plan) -> str:
 
 
 def _key_facts(plan: Plan) -> list[tuple[str, str]]:
-    downtime = f"{counted(plan.api_outages, 'outage')}, each as long as one restart"
     facts = [
         ("Duration", render.duration(plan)),
-        ("API downtime", downtime if plan.api_outages else "none expected"),
+        ("API downtime", render.api_downtime(plan) if plan.api_outages else "none expected"),
     ]
     restarts = [s for s in plan.steps if s.phase == "control-plane" and _has_impact(s)]
     restarts.sort(key=lambda s: not isinstance(s.action, ApiServerAction))

@@ -161,10 +161,9 @@ def plan(
         binaries=facts.binaries,
         restarts=restarts.count_pod_restarts(steps, state),
         graceful_stops=draft.graceful_stops,
-        api_outages=restarts.count_api_outages(steps, state)
-        + restarts.count_balancer_reboots(steps, state, config),
         steps=with_rollback_paths(steps, state),
-    ).with_digest()
+    )
+    sealed = restarts.with_api_downtime(sealed, state, config).with_digest()
     try:
         return decode(msgspec.json.encode(sealed))
     except ValueError as error:

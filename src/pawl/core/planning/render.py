@@ -95,6 +95,12 @@ def describe_target(plan: Plan) -> str:
     return ", ".join(parts) or "no changes requested"
 
 
+def api_downtime(plan: Plan) -> str:
+    """Describe the number and the predicted total duration of a plan's API outages."""
+    total = format_duration(sum(plan.api_downtime.values()))
+    return f"{counted(plan.api_outages, 'outage')}, about {total} in total"
+
+
 def title(plan: Plan) -> str:
     return f"Plan {plan.digest[:12]} for {plan.cluster}: {describe_target(plan)}"
 
@@ -128,9 +134,7 @@ def summary(plan: Plan) -> list[str]:
             f"{settings_text}."
         )
     if plan.api_outages:
-        lines.append(
-            f"API downtime: {counted(plan.api_outages, 'outage')}, each as long as one restart."
-        )
+        lines.append(f"API downtime: {api_downtime(plan)}.")
     lines += (f"Concurrency: {line}." for line in concurrency(plan))
     return lines + points_of_no_return(plan)
 

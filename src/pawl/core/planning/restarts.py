@@ -9,9 +9,13 @@ from msgspec.structs import replace
 
 from pawl.core.model.actions import NodeAction, UpgradeNode
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.plan import Step
+from pawl.core.model.plan import Plan, Step
 from pawl.core.model.settings.config import Config
 from pawl.core.preflight import quorum
+
+RESTART_SECONDS = 25.0
+"""The predicted API downtime for one restart of the only API server or etcd member. With kubeadm,
+restarts took 11 to 25 seconds on average, depending on the component and the cluster's load."""
 
 
 def count_pod_restarts(steps: Iterable[Step], state: ClusterState) -> dict[str, int]:
@@ -44,28 +48,28 @@ def count_pod_restarts(steps: Iterable[Step], state: ClusterState) -> dict[str, 
     return most
 
 
-def count_api_outages(steps: Iterable[Step], state: ClusterState) -> int:
-    """Return the number of steps during which the Kubernetes API is unavailable.
+def with_api_downtime(plan: Plan, state: ClusterState, config: Config) -> Plan:
+    """Return the plan with its API outages and their predicted durations.
 
-    Such steps occur in clusters with a single API server or a single etcd member.
+    The API is unavailable while a step stops the only API server, breaks etcd's quorum, or reboots
+    the load balancer's host. `state` is the cluster before the first step.
     """
-    times, state = 0, _without_workers(state)
-    for step in steps:
+    balancer = config.load_balancer.host if config.load_balancer else ""
+    total, seconds, projected = 0, {}, _without_workers(state)
+    for step in plan.steps:
         action = step.action
-        if _is_api_available(state) and not _is_api_available(action.during(state)):
+        reboots = action.maintenance.reboot != "never"
+        times = int(isinstance(action, NodeAction) and reboots and action.on(state) == balancer)
+        if _is_api_available(projected) and not _is_api_available(action.during(projected)):
             upgrades_pods = isinstance(action, UpgradeNode) and action.restarts
             times += 2 if upgrades_pods and action.maintenance.components else 1
-        state = action.after(state)
-    return times
-
-
-def count_balancer_reboots(steps: Iterable[Step], state: ClusterState, config: Config) -> int:
-    """Return the number of steps that may reboot the host on which the API load balancer runs."""
-    host = config.load_balancer.host if config.load_balancer else ""
-    return sum(
-        isinstance(a, NodeAction) and a.maintenance.reboot != "never" and a.on(state) == host
-        for a in (step.action for step in steps)
-    )
+        if times:
+            total += times
+            seconds[step.id] = max(times * RESTART_SECONDS, action.maintenance.seconds)
+        projected = action.after(projected)
+    # Preflight checks run before the steps are known, so they cannot rule out a restart.
+    findings = tuple(f for f in plan.findings if total or f.code not in ("PAWL-C003", "PAWL-E009"))
+    return replace(plan, api_outages=total, api_downtime=seconds, findings=findings)
 
 
 def _without_workers(state: ClusterState) -> ClusterState:

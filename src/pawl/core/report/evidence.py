@@ -249,6 +249,12 @@ class Interval(msgspec.Struct, frozen=True):
     def seconds(self) -> float:
         return self.end - self.start
 
+    def contains(self, at: float) -> bool:
+        return self.start <= at <= self.end
+
+    def overlaps(self, other: Interval) -> bool:
+        return self.start <= other.end and other.start <= self.end
+
 
 def unmeasured_intervals(
     ticks: Iterable[float], start: float, end: float, slack: float = 3.0

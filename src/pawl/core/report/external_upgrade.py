@@ -18,8 +18,9 @@ from pawl.core.report.evidence import Interval
 from pawl.core.report.indicators import Indicator, evaluate_indicators
 from pawl.core.report.inventory import compare
 from pawl.core.report.measured import ProbeResults
-from pawl.core.report.report import BASELINE_SECONDS, Outcome, Report, StepRow, build_verdict
+from pawl.core.report.report import BASELINE_SECONDS, Report, StepRow
 from pawl.core.report.tracks import tracks_from_observations
+from pawl.core.report.verdict import Outcome, build_verdict
 from pawl.core.verify.analysis.results import MetricEvaluation
 
 _SECRET = re.compile(

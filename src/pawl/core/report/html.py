@@ -8,7 +8,14 @@ from pawl.core.model.page import render_template
 from pawl.core.model.plural import counted
 from pawl.core.report.report import Report
 from pawl.core.report.svg import timeline
-from pawl.core.report.tables import RESULT_LABELS, format_run_time, incident_heading, notes, tables
+from pawl.core.report.tables import (
+    RESULT_LABELS,
+    application_table,
+    format_run_time,
+    incident_heading,
+    notes,
+    tables,
+)
 from pawl.core.verify.analysis import charts
 from pawl.core.verify.analysis.results import WORST_FIRST
 
@@ -27,6 +34,7 @@ def render(report: Report) -> str:
         byline=_byline(report),
         verdict=report.verdict.summary,
         verdict_class=_RESULT_CLASSES[report.verdict.ok],
+        applications=application_table(report.applications, report.start),
         redundancy=redundancy.sentence() if redundancy else None,
         incidents=[
             (incident_heading(incident, report.start), incident.detail.splitlines())

@@ -15,6 +15,7 @@ from pawl.core.model.holder import describe_holder
 from pawl.core.model.plural import counted
 
 Kind = Literal[
+    "outage",
     "failed attempt",
     "rollback",
     "failed rollback",

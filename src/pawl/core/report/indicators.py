@@ -31,8 +31,6 @@ take."""
 LONG_OUTAGE = 60.0
 """Downtime of an etcd member, in seconds, above which the report shows the duration next to the
 number of members down."""
-MIN_BASELINE_FAILURES = 5
-"""Number of failed requests before the run at which a probe counts as already failing."""
 WRITES_LOST, ETCD_CONSISTENCY = "acknowledged etcd writes lost", "etcd member ids and HashKV"
 
 
@@ -173,13 +171,10 @@ def _watch(watch: WatchStats) -> Indicator:
 def _failed_requests(probe: ProbeStats, label: str) -> Indicator:
     """Return the service level indicator for the failed requests of a synthetic probe. It is
     inconclusive if the failure rate was at least as high before the run."""
-    value, name = f"{probe.failed} of {probe.requests:,}", f"{label}: requests failed"
+    failed = probe.failed - probe.announced_failures
+    value, name = f"{failed} of {probe.requests:,}", f"{label}: requests failed"
     baseline = probe.before
-    if (
-        baseline
-        and baseline.failed >= MIN_BASELINE_FAILURES
-        and baseline.failed * probe.requests >= probe.failed * baseline.requests
-    ):
+    if baseline and probe.was_already_failing:
         baseline_text = f"before the run {baseline.failed} of {baseline.requests:,}"
         description = f"{label}: {value} requests failed, {baseline_text}"
         return Indicator(
@@ -189,12 +184,14 @@ def _failed_requests(probe: ProbeStats, label: str) -> Indicator:
             ok=None,
             description=description,
         )
-    during = f" during {probe.lost_seconds} s" if probe.failed else ""
+    during = f" during {probe.lost_seconds} s" if failed else ""
+    if probe.announced_failures:
+        during += f", plus {probe.announced_failures:,} during announced downtime"
     result = _indicator(
         name,
         f"{value}{during}; {probe.retried:,} retried",
         "0",
-        probe.failed == 0 if probe.requests else None,
+        failed == 0 if probe.requests else None,
         f"{label}: {value} requests failed",
     )
     return _inconclusive_if_idle(result, probe.idle_seconds)

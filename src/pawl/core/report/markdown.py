@@ -7,7 +7,16 @@ import re
 from pawl.core.model.plural import counted
 from pawl.core.model.text import code, markdown
 from pawl.core.report.report import Report
-from pawl.core.report.tables import Table, format_run_time, incident_heading, notes, tables
+from pawl.core.report.tables import (
+    MAX_ROWS,
+    MAX_SIMILAR_ROWS,
+    Table,
+    application_table,
+    format_run_time,
+    incident_heading,
+    notes,
+    tables,
+)
 
 
 def table(t: Table) -> list[str]:
@@ -40,8 +49,8 @@ def _incidents(report: Report) -> list[str]:
 
 
 def render(report: Report, *, summary: bool = False) -> str:
-    """Return the report of a run as Markdown. With `summary`, it has only the verdict, incidents
-    and follow-up tasks."""
+    """Return the report of a run as Markdown. With `summary`, it has only the verdict, affected
+    applications, incidents, missed targets and follow-up tasks."""
     lines = [
         f"# {markdown(f'{report.cluster}: {report.goal}')}",
         "",
@@ -58,7 +67,13 @@ def render(report: Report, *, summary: bool = False) -> str:
     )
     by = f"by {markdown(report.operator)}; {format_run_time(report)}"
     lines += [f"Run `{report.run}`{plan}, {by}{effects}.", ""]
+    if report.applications:
+        limit = MAX_SIMILAR_ROWS if summary else MAX_ROWS
+        affected = application_table(report.applications, report.start, limit)
+        lines += [f"## {affected.title}", "", *table(affected)]
     lines += _incidents(report)
+    if summary and len(report.verdict.failed) > 1:
+        lines += ["## Missed targets", "", *(f"- {markdown(f)}" for f in report.verdict.failed), ""]
     if not summary:
         for t in tables(report):
             lines += [f"## {t.title}", "", *table(t)]

@@ -10,7 +10,7 @@ from __future__ import annotations
 import itertools
 import math
 from array import array
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
 import msgspec
@@ -161,7 +161,14 @@ class _ProberRecords:
 class _RecordAggregator:
     """Aggregates the records of all prober processes in a single pass."""
 
-    def __init__(self, start: float, end: float, baseline: Interval | None) -> None:
+    def __init__(
+        self,
+        start: float,
+        end: float,
+        baseline: Interval | None,
+        announced: Mapping[str, Sequence[Interval]],
+    ) -> None:
+        self.announced = announced
         self.start, self.end = start, end
         self.baseline = baseline or Interval(math.inf, -math.inf)
         self.probers: list[_ProberRecords] = []
@@ -185,18 +192,23 @@ class _RecordAggregator:
                 self._write(record, prober, inside)
             case WatchSeen():
                 if inside and record.missed:
-                    self.missed += 1
+                    self.missed += not self.is_announced("watch", record.at)
                 elif inside:
                     self.delivered += 1
                     self.lag = max(self.lag or 0.0, record.lag_ms)
             case _:
                 prober.by_type.setdefault(type(record), []).append(record)
 
+    def is_announced(self, probe: str, at: float) -> bool:
+        return any(window.contains(at) for window in self.announced.get(probe, ()))
+
     def _request(self, r: Request, prober: _ProberRecords, inside: bool) -> None:
         if r.probe in INTERNAL_PROBES:
             return
         if r.probe not in self.probes:
-            self.probes[r.probe] = ProbeAggregator(self.start, self.end)
+            self.probes[r.probe] = ProbeAggregator(
+                self.start, self.end, self.announced.get(r.probe, ())
+            )
         if inside:
             self.probes[r.probe].add(r)
         if (
@@ -210,7 +222,7 @@ class _RecordAggregator:
         if inside:
             self.write_activity.add(w.at, w.ms)
             self.stalled += w.ms > STALL_MS
-            self.failed += not w.ok
+            self.failed += not (w.ok or self.is_announced("etcd", w.at))
         if not w.ok:
             return
         prober.has_writes = True
@@ -231,14 +243,20 @@ class _RecordAggregator:
 
 
 def measure(
-    records: Iterable[AnyRecord], start: float, end: float, baseline: Interval | None = None
+    records: Iterable[AnyRecord],
+    start: float,
+    end: float,
+    baseline: Interval | None = None,
+    announced: Mapping[str, Sequence[Interval]] | None = None,
 ) -> ProbeResults | None:
     """Compute the probe results for [start, end], or return None if the interval contains no
     records.
 
     `baseline` is the period before the run changed anything, which serves as the baseline.
+    `announced` maps probe names to the periods of announced downtime. Failures, stalls and leader
+    changes in these periods do not count against the targets. Lost writes always count.
     """
-    aggregator = _RecordAggregator(start, end, baseline)
+    aggregator = _RecordAggregator(start, end, baseline, announced or {})
     for record in records:
         aggregator.add(record)
     probers = [p for p in aggregator.probers if p.overlaps_interval]
@@ -315,7 +333,7 @@ def _etcd(
     statuses = sorted((s for s in aggregator.all(MemberStatus) if s.at <= end), key=lambda s: s.at)
     if not aggregator.acks and not aggregator.failed and not statuses:
         return None
-    gaps = write_gaps(aggregator.acks, holes)
+    gaps = write_gaps(aggregator.acks, (*holes, *aggregator.announced.get("etcd", ())))
     read_backs = [_read_back(p, aggregator.all(OrphanedWrites)) for p in probers if p.has_writes]
     successful = [[b for b in results if not b.error] for results in read_backs]
     names = {s.member_id: s.host for s in statuses}
@@ -325,6 +343,7 @@ def _etcd(
     # If no leader was observed before the interval, the first observed leader is not a change.
     initial = [before[-1]] if before else within[:1]
     changes = within if before else within[1:]
+    elections = sum(not aggregator.is_announced("etcd", at) for at, _, _ in changes)
     members = [m for m in aggregator.all(MemberSeen) if m.at <= end]
     spans = down_intervals(members, start, end)
     last = {s.host: s.member_id for s in statuses}
@@ -347,7 +366,7 @@ def _etcd(
             Leader(at=max(at, start), member_id=member, host=names.get(member, ""), term=term)
             for at, member, term in initial + changes
         ),
-        leader_changes=len(changes) if initial else None,
+        leader_changes=elections if initial else None,
         max_members_down=max_concurrently_down(spans) if members else None,
         down=tuple(
             MemberDowntime(host=host, at=i.start, seconds=round(i.seconds, 3))

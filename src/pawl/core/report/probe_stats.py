@@ -8,7 +8,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 
 import msgspec
@@ -24,6 +24,11 @@ SLOW_MS = 2000.0
 Retry-After that an API server normally returns while it shuts down."""
 MAX_SAMPLES = 12
 """Number of sample requests to keep per probe: failed requests first, then the slowest."""
+MIN_BASELINE_FAILURES = 5
+"""Number of failed requests before the run at which a probe counts as already failing."""
+MIN_OUTAGE_SECONDS = 2.0
+"""Seconds for which requests must keep failing to count as an outage. Shorter failures only miss
+the target for failed requests."""
 IDLE_THRESHOLD = 30.0
 """Seconds without a request after which a probe counts as idle. Probes with a low request rate
 get a longer threshold."""
@@ -71,9 +76,13 @@ class ProbeStats(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         retried: Requests that succeeded only after a retry.
         over_threshold: Requests that took more than `SLOW_MS` longer than the baseline's p90.
-        lost_seconds: Wall-clock seconds in which at least one request failed.
+        lost_seconds: Wall-clock seconds in which a request failed, outside announced downtime.
         idle_seconds: Seconds in which the prober was running but this probe sent no requests.
         before: The baseline, or None if there were too few requests before the run.
+        announced_failures: The part of `failed` that occurred during announced downtime. The
+            latency statistics exclude failed and delayed requests during that time.
+        outages: The unannounced periods in which requests kept failing, in whole seconds.
+        announced_outages: The periods of announced downtime in which requests failed or waited.
     """
 
     name: str
@@ -92,6 +101,29 @@ class ProbeStats(msgspec.Struct, frozen=True, kw_only=True):
     errors: dict[str, int] = {}
     buckets: tuple[Bucket, ...] = ()
     before: ProbeBaseline | None = None
+    announced_failures: int = 0
+    outages: tuple[Interval, ...] = ()
+    announced_outages: tuple[Interval, ...] = ()
+
+    @property
+    def was_already_failing(self) -> bool:
+        """Return whether the failure rate was at least as high before the run."""
+        return (
+            self.before is not None
+            and self.before.failed >= MIN_BASELINE_FAILURES
+            and self.before.failed * self.requests >= self.failed * self.before.requests
+        )
+
+
+def merge_intervals(intervals: Iterable[Interval], gap: float = 0.0) -> tuple[Interval, ...]:
+    """Merge intervals that are at most `gap` seconds apart, and return them oldest first."""
+    merged: list[Interval] = []
+    for each in sorted(intervals, key=lambda i: i.start):
+        if merged and each.start <= merged[-1].end + gap:
+            merged[-1] = Interval(merged[-1].start, max(merged[-1].end, each.end))
+        else:
+            merged.append(each)
+    return tuple(merged)
 
 
 class LatencyBuckets:
@@ -161,8 +193,11 @@ class ProbeActivity:
 class ProbeAggregator:
     """Aggregates one probe's requests during the run (`start` to `end`) and before it."""
 
-    def __init__(self, start: float, end: float) -> None:
+    def __init__(self, start: float, end: float, announced: Sequence[Interval] = ()) -> None:
         self._start, self._end = start, end
+        self._announced, self._announced_failures = announced, 0
+        self._announced_ms: list[float] = []
+        self._announced_seconds = set[int]()
         self._buckets, self._activity = LatencyBuckets(start, end), ProbeActivity()
         self._stalled = self._failed = self._retried = 0
         self._failed_seconds = set[int]()
@@ -177,9 +212,16 @@ class ProbeAggregator:
         self._retried += r.ok and (r.tries > 1 or bool(r.rules))
         if r.rules:
             self._rules.update(r.rules)
+        if (r.error or r.ms > SLOW_MS / 2) and any(w.contains(r.at) for w in self._announced):
+            self._announced_ms.append(r.ms)
+            self._announced_failures += bool(r.error)
+            # A failed request may have waited for its timeout long after the recovery.
+            until = r.at if r.error else r.at + r.ms / 1000
+            self._announced_seconds.update(range(int(r.at), int(until) + 1))
+        elif r.error:
+            self._failed_seconds.add(int(r.at))
         if r.error:
             self._failed += 1
-            self._failed_seconds.add(int(r.at))
             self._errors[r.error] += 1
         if r.error or r.ms > STALL_MS:
             self._stalled += r.ms > STALL_MS
@@ -201,9 +243,18 @@ class ProbeAggregator:
         delay inside the probing process itself, in milliseconds."""
         times, before = self._buckets.all_ms(), self._baseline()
         threshold = SLOW_MS + ((before and before.p90_ms) or 0.0)
+        for ms in sorted(self._announced_ms, reverse=True):
+            del times[bisect_right(times, ms) - 1]
+        outages, announced = (
+            merge_intervals((Interval(s, s + 1) for s in seconds), gap=1 / (rate or 1))
+            for seconds in (self._failed_seconds, self._announced_seconds)
+        )
         return ProbeStats(
             name=name,
-            requests=len(times),
+            requests=len(times) + len(self._announced_ms),
+            announced_failures=self._announced_failures,
+            outages=tuple(o for o in outages if o.seconds > MIN_OUTAGE_SECONDS),
+            announced_outages=announced,
             failed=self._failed,
             retried=self._retried,
             stalled=self._stalled,

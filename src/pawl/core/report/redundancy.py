@@ -75,7 +75,7 @@ def redundancy(
         hosts: The names of the hosts that run each component.
     """
     end = max(event.at for event in events)
-    outages = [*_planned_outages(events, end)]
+    outages = [*planned_outages(events, end)]
     outages += [
         Outage(component=component, host=i.subject, at=i.at, seconds=(i.until or end) - i.at)
         for i in lost_hosts
@@ -98,7 +98,7 @@ def unplanned_etcd_outages(
     events: Sequence[AnyEvent], down: Sequence[MemberDowntime]
 ) -> Iterator[Incident]:
     """Yield an incident for each measured outage of an etcd member that the run had not stopped."""
-    stops = [o for o in _planned_outages(events, max(e.at for e in events)) if o.component == ETCD]
+    stops = [o for o in planned_outages(events, max(e.at for e in events)) if o.component == ETCD]
     for outage in down:
         if not any(o.host == outage.host and o.at <= outage.at <= o.until for o in stops):
             yield Incident(
@@ -110,7 +110,7 @@ def unplanned_etcd_outages(
             )
 
 
-def _planned_outages(events: Sequence[AnyEvent], end: float) -> Iterator[Outage]:
+def planned_outages(events: Sequence[AnyEvent], end: float) -> Iterator[Outage]:
     """Yield the intervals from when a run took a component out of service until it verified that
     the component was back."""
     out: dict[tuple[str, str], journal.EffectIntended] = {}

@@ -31,14 +31,14 @@ from pawl.core.model.events import (
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.holder import describe_holder
 from pawl.core.model.plan import Plan
-from pawl.core.model.plural import abbreviate
 from pawl.core.model.rehearsal import Rehearsal
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.planning.rollback import paths
+from pawl.core.report.applications import Downtime, RunOutages
 from pawl.core.report.drain_times import DrainTimes, drain_times, summarize_drains
 from pawl.core.report.evidence import Interval
 from pawl.core.report.follow_ups import follow_ups
-from pawl.core.report.incidents import Incident, incidents, summary
+from pawl.core.report.incidents import Incident, incidents
 from pawl.core.report.indicators import Indicator, evaluate_indicators
 from pawl.core.report.inventory import InventoryRow, compare
 from pawl.core.report.measured import ProbeResults
@@ -51,12 +51,20 @@ from pawl.core.report.redundancy import (
 )
 from pawl.core.report.temporary_changes import TemporaryChangeRow, list_temporary_changes
 from pawl.core.report.tracks import Track, tracks_from_actions
+from pawl.core.report.verdict import (
+    Outcome,
+    Verdict,
+    availability_indicator,
+    build_verdict,
+    describe_goal,
+    describe_outcome,
+    outage_incidents,
+)
 from pawl.core.scheduling.predict import busy_seconds, schedule
 from pawl.core.verify.analysis.pack import Outcome as PackOutcome
 from pawl.core.verify.analysis.pack import final_outcomes
 from pawl.core.verify.analysis.results import MetricEvaluation
 
-Outcome = Literal["done", "failed", "not finished", "waiting"]
 ROLLBACK_LIMITS = ("PAWL-C005", "PAWL-C029")
 """The codes of the plan warnings that a rollback is only best-effort. The report of the run repeats
 these warnings."""
@@ -116,16 +124,6 @@ class ApprovalRow(msgspec.Struct, frozen=True, kw_only=True):
     by: str
 
 
-class Verdict(msgspec.Struct, frozen=True, kw_only=True):
-    """The overall result of a run, with the indicators that passed, failed or were inconclusive."""
-
-    ok: bool | None
-    summary: str
-    passed: tuple[str, ...]
-    failed: tuple[str, ...]
-    unmeasured: tuple[str, ...]
-
-
 class Report(msgspec.Struct, frozen=True, kw_only=True):
     """All data that the report of one run contains."""
 
@@ -141,6 +139,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     outcome_why: str
     resumed: int
     verdict: Verdict
+    applications: tuple[Downtime, ...] = ()
     indicators: tuple[Indicator, ...]
     phases: tuple[PhaseRow, ...]
     steps: tuple[StepRow, ...]
@@ -218,27 +217,36 @@ def build(
     gates = _metric_evaluation(events)
     failed = gates.why if gates and gates.verdict == "fail" else ""
     run_events = [e for e in events if e.run == started.run]
-    down = measured.etcd.down if measured and measured.etcd else ()
-    unplanned = sorted(
-        [*incidents(run_events), *unplanned_etcd_outages(run_events, down)], key=lambda i: i.at
-    )
+    observed = RunOutages(plan, run_events)
+    applications, windows = observed.downtime(measured), observed.announced_windows()
+    availability = []
+    if applications or plan.source.versions.get(API_SERVER):  # not a standalone etcd cluster
+        availability.append(availability_indicator(applications, run_events, windows["watch"]))
+    down = [
+        d
+        for d in (measured.etcd.down if measured and measured.etcd else ())
+        if not any(window.contains(d.at) for window in windows.get("etcd", ()))
+    ]
+    unplanned = [*incidents(run_events), *unplanned_etcd_outages(run_events, down)]
+    unplanned = sorted([*unplanned, *outage_incidents(applications)], key=lambda i: i.at)
     lost_hosts = [incident for incident in unplanned if incident.kind == "lost host"]
     hosts = {ETCD: set(plan.source.members)}
     hosts[API_SERVER] = {server.host for server in before.api_servers} if before else set()
-    opening = _opening(plan, outcome, why, unplanned)
+    opening = describe_outcome(plan, outcome, why, unplanned)
     return Report(
         cluster=plan.cluster,
         run=started.run,
         plan=plan.digest,
-        goal=_goal(plan),
+        goal=describe_goal(plan),
         operator=describe_holder(started.operator),
         start=start,
         end=end,
         outcome=outcome,
         outcome_why=why,
         resumed=sum(isinstance(e, RunStarted) and e.resumed for e in events),
-        verdict=build_verdict(outcome, opening, figures, measured, failed),
-        indicators=figures,
+        verdict=build_verdict(outcome, opening, figures, measured, failed, availability),
+        applications=applications,
+        indicators=(*availability, *figures),
         phases=_phases(plan, steps),
         steps=steps,
         approvals=tuple(
@@ -288,15 +296,6 @@ def _packs(events: Sequence[AnyEvent]) -> tuple[PackOutcome, ...]:
     return final_outcomes(
         chain.from_iterable(decode_evidence(events, "packs", tuple[PackOutcome, ...]))
     )
-
-
-def _goal(plan: Plan) -> str:
-    t = plan.target
-    parts = [
-        f"Kubernetes {t.kubernetes}" if t.kubernetes else "",
-        f"etcd {t.etcd}" if t.etcd else "",
-    ]
-    return " and ".join(p for p in parts if p) or "nothing"
 
 
 def _outcome(ended: RunEnded | None, all_steps_done: bool) -> tuple[Outcome, str]:
@@ -427,68 +426,3 @@ def _completed_actions(
         if row.state == "done" and row.end is not None
     ]
     return sorted(completed, key=lambda pair: pair[0])
-
-
-def _opening(plan: Plan, outcome: Outcome, why: str, unplanned: Sequence[Incident]) -> str:
-    """Return how the run ended and how many incidents it had."""
-    why = why.partition("\n")[0]  # the incidents contain the log excerpts
-    match outcome:
-        case "done":
-            subject = "The rollback" if plan.is_rollback else "The upgrade"
-            detail = f"with {summary(unplanned)}" if unplanned else "without incidents"
-            return f"{subject} completed {detail}."
-        case "waiting":
-            ending = f"The run is waiting ({why.rstrip('.') or 'paused'})."
-        case "not finished":
-            ending = f"The run has not finished. {why}"
-        case "failed":
-            ending = f"The run stopped: {why.rstrip('.') or 'no reason was recorded'}."
-    return f"{ending} It had {summary(unplanned)}. So far:" if unplanned else f"{ending} So far:"
-
-
-def build_verdict(
-    outcome: Outcome,
-    opening: str,
-    figures: Sequence[Indicator],
-    measured: ProbeResults | None,
-    metric_failure: str = "",
-) -> Verdict:
-    """Return the overall verdict for a run.
-
-    Args:
-        outcome: How the run ended.
-        opening: The first sentence of the verdict, which describes the outcome.
-        figures: The evaluated indicators.
-        measured: The prober's results, or None if it did not run.
-        metric_failure: The failure that a metric check reported, or "". The upgrade may not have
-            caused it, but it makes the verdict inconclusive.
-    """
-    passed = tuple(f.description for f in figures if f.ok is True)
-    missed = tuple(f.description for f in figures if f.ok is False)
-    missing = tuple(f.description for f in figures if f.ok is None)
-    if measured is None:
-        conclusion = "No prober was running, so the user impact is unknown."
-    elif missed:
-        conclusion = "Targets were missed: " + "; ".join(missed) + "."
-    elif metric_failure:
-        conclusion = "The prober detected no failures."
-    elif missing:
-        conclusion = (
-            f"No failures were detected, but not everything was measured: {abbreviate(missing)}."
-        )
-    else:
-        conclusion = "No data was lost, and the user impact stayed within the targets."
-    if metric_failure:
-        conclusion += f" A metric check failed: {metric_failure}"
-    good: bool | None = True
-    if outcome == "failed" or missed:
-        good = False
-    elif outcome != "done" or missing or measured is None or metric_failure:
-        good = None
-    return Verdict(
-        ok=good,
-        summary=f"{opening} {conclusion}",
-        passed=passed,
-        failed=missed,
-        unmeasured=missing,
-    )

@@ -10,15 +10,19 @@ import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from pawl.core.report.applications import Downtime
 from pawl.core.report.evidence import STALL_MS
 from pawl.core.report.probe_stats import BUCKETS, Bucket
 from pawl.core.report.report import Report
 from pawl.core.report.tables import MAX_SIMILAR_ROWS, format_time
 from pawl.core.report.tracks import Track
+from pawl.core.report.verdict import format_observed
 
 LEFT, RIGHT, WIDTH = 190.0, 30.0, 1100.0
 ROW, PROBE = 18.0, 54.0
 FLOOR_MS, CEILING_MS = 1.0, 10_000.0
+MAX_LABEL = 28
+"""The number of characters that fit to the left of a row."""
 MAX_STEPS_WITH_WAITS = 100
 """A row with more steps than this omits their waits, which would be too narrow to see."""
 
@@ -96,6 +100,7 @@ def timeline(r: Report) -> dict[str, object]:
         if a.at >= r.start:
             line = f"M{c.x(a.at):.1f} 30v{c.y - 30:.1f}"
             c.path("ap", line, f"{a.name} approved by {a.by}")
+    _applications(c, r.applications)
     if r.tracks:
         tracks = _sample(r.tracks)
         shown = (
@@ -152,6 +157,21 @@ def timeline(r: Report) -> dict[str, object]:
             middle = (c.x(hole.start) + c.x(hole.end)) / 2
             c.text("t", middle, 28, "not measured")
     return {"width": f"{WIDTH:.0f}", "height": f"{c.y + 8:.0f}", "elements": _axis(c) + c.parts}
+
+
+def _applications(c: Canvas, rows: Sequence[Downtime]) -> None:
+    """Draw a row of outages for each of the most affected applications."""
+    names = list(dict.fromkeys(row.application for row in rows if row.at is not None))
+    if names:
+        c.title("Application downtime; red bars are incidents")
+    for name in names[:MAX_SIMILAR_ROWS]:
+        c.label(name if len(name) <= MAX_LABEL else f"…{name[1 - MAX_LABEL :]}", ROW)
+        for row in rows:
+            if row.application == name and row.at is not None:
+                tooltip = f"{name}: {format_observed([row])}, {row.result}"
+                css = "bad" if row.is_incident else "slow"
+                c.bar(row.at, row.at + row.observed, c.y + 3, ROW - 6, css, tooltip)
+        c.y += ROW
 
 
 def _sample(tracks: Sequence[Track]) -> list[Track]:

@@ -11,9 +11,11 @@ from typing import NamedTuple, TypeVar
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.report import rehearsal
+from pawl.core.report.applications import Downtime
 from pawl.core.report.incidents import Incident
 from pawl.core.report.report import Report, StepRow
 from pawl.core.report.temporary_changes import TemporaryChangeRow
+from pawl.core.report.verdict import format_observed
 
 T = TypeVar("T")
 Row = tuple[str, ...]
@@ -111,6 +113,25 @@ def incident_heading(incident: Incident, start: float) -> str:
         return f"{heading} (not resolved)"
     seconds = incident.until - incident.at
     return f"{heading} (resolved after {format_duration(seconds)})" if seconds > 0 else heading
+
+
+def application_table(rows: Sequence[Downtime], start: float, limit: int = MAX_ROWS) -> Table:
+    """Return the table of the first `limit` outages. `start` is the run's start in Unix time."""
+    cells = [
+        (
+            row.application,
+            "none" if row.predicted is None else format_duration(row.predicted),
+            "" if row.at is None else format_observed([row]),
+            "" if row.at is None else format_time(row.at, start),
+            "" if row.at is None else abbreviate(row.steps, limit=2) or "between steps",
+            f"{row.result} ({row.note})" if row.note else row.result,
+        )
+        for row in rows[:limit]
+    ]
+    if omitted := len(rows[limit:]):
+        cells.append((f"{omitted} more in the JSON report", "", "", "", "", ""))
+    head = ("application", "predicted", "observed", "at", "step", "result")
+    return Table("Affected applications", head, cells)
 
 
 def tables(report: Report) -> list[Table]:
@@ -257,6 +278,8 @@ def tables(report: Report) -> list[Table]:
 def notes(report: Report) -> list[str]:
     """Return the report's notes, including caveats about the measurement."""
     lines, at = list(report.notes), partial(format_time, start=report.start)
+    if report.resumed:
+        lines.append("Pod readiness was not observed while no pawl process was running.")
     if m := report.measured:
         lines += m.notes
         if not m.exited_cleanly and (m.etcd is None or m.etcd.lost is None):

@@ -147,7 +147,7 @@ def test_service_that_already_failed_is_inconclusive() -> None:
     assert already_failing.verdict.failed == ()
     assert already_failing.verdict.ok is None
     assert (
-        "not everything was measured: acknowledged etcd writes lost"
+        "Not everything was measured: acknowledged etcd writes lost"
         in already_failing.verdict.summary
     )
     assert any(

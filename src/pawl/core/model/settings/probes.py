@@ -18,7 +18,8 @@ class ServiceProbe(Section, frozen=True, kw_only=True):
     """
 
     name: str
-    """Name of the service in the report."""
+    """Name of the service in the report. Use the workload's name, so that the report can match
+    failed requests with announced downtime."""
     urls: tuple[str, ...] = ()
     """URLs to request in rotation. HTTPS certificates must be trusted by the system that runs
     pawl."""

@@ -39,7 +39,7 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.plan import Origin, Plan, Step, Target
-from pawl.core.model.run_state import RunState
+from pawl.core.model.run_state import ENDED, RunState
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Version
 from pawl.core.planning import add_ons as plan_add_ons
@@ -51,6 +51,7 @@ from pawl.core.planning.draft import Draft
 from pawl.core.planning.maintenance import used_hooks
 from pawl.core.planning.maintenance_steps import roll_back_containerd
 from pawl.core.planning.planner import source_of
+from pawl.core.planning.restarts import with_api_downtime
 from pawl.core.planning.rollback.paths import NOTHING, steps_to_undo
 from pawl.core.planning.rollback.undo import StepRollback, old_and_new_machine
 from pawl.core.preflight import canary
@@ -89,11 +90,11 @@ def plan_rollback(
         plan, Origin(run=view.run, to_step=kept), actions, state, config, warnings=warnings
     )
     if rollback_plan is None:
+        abort = " Run `pawl abort` to end the run and revert its temporary changes."
         raise Refused(
             [
                 f"PAWL-P008 There is nothing to roll back: nothing was changed after "
-                f"{kept or 'the start'}. Run `pawl abort` to end the run and revert its temporary "
-                "changes."
+                f"{kept or 'the start'}.{'' if view.outcome in ENDED else abort}"
             ]
         )
     return rollback_plan
@@ -209,7 +210,7 @@ def _plan(
     draft.add(
         "verify", VerifyUpgrade(), why="Verifies that every component runs its previous version."
     )
-    return Plan(
+    rollback = Plan(
         cluster=plan.cluster,
         target=draft.target,
         source=source_of(state),
@@ -220,7 +221,9 @@ def _plan(
         binaries=plan.binaries,
         graceful_stops=draft.graceful_stops,
         steps=tuple(_as_rollback_step(s) for s in draft.steps),
-    ).with_digest()
+        downtime=plan.downtime if any(s.action.node for s in draft.steps) else (),
+    )
+    return with_api_downtime(rollback, state, config).with_digest()
 
 
 def _as_rollback_step(step: Step) -> Step:

@@ -77,8 +77,9 @@ def balanced(facts: Facts) -> Iterator[Finding]:
         yield finding(
             "C003",
             "control plane",
-            "has a single API server, so its restart causes a few seconds of API downtime.",
-            "Announce the downtime. Workloads keep running.",
+            "has a single API server, so each restart causes about 25 s of API downtime.",
+            "Announce the downtime. Workloads keep running, but operators and controllers that "
+            "use leader election can restart.",
             warn=True,
         )
         return

@@ -177,8 +177,7 @@ def size(facts: Facts) -> Iterator[Finding]:
         yield finding(
             "E009",
             "etcd",
-            "has a single member, so its restart causes a few seconds of downtime (about 25 s with "
-            "kubeadm).",
+            "has a single member, so each restart causes about 25 s of API downtime.",
             "Announce the downtime. pawl takes and verifies a snapshot first.",
             warn=True,
         )

@@ -1,0 +1,221 @@
+"""Compare the outages that a run observed with the downtime that its plan announced.
+
+The journal records when a workload had no Ready pod or a Service had no ready endpoint. The prober
+adds the periods in which requests to the Kubernetes API or to a probed service failed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Literal, get_args
+
+import msgspec
+from msgspec.structs import replace
+
+from pawl.core.model import events as journal
+from pawl.core.model.downtime import AnnouncedDowntime
+from pawl.core.model.events import AnyEvent
+from pawl.core.model.outages import Outage, outages
+from pawl.core.model.plan import Plan
+from pawl.core.report.evidence import Interval
+from pawl.core.report.measured import ProbeResults
+from pawl.core.report.probe_stats import merge_intervals
+from pawl.core.report.redundancy import planned_outages
+
+API = "Kubernetes API"
+API_PROBES = ("api new", "api reused")
+PROPAGATION_SECONDS = 5.0
+"""Seconds by which clients may notice an outage earlier or later than pawl does, because readiness
+probes, kube-proxy and load balancer health checks each add a delay."""
+OVERRUN_FACTOR = 2.0
+"""The multiple of its prediction above which an announced outage is marked as too long."""
+Result = Literal["unannounced", "longer than predicted", "announced", "expected", "not observed"]
+"""How an outage compares with the plan, worst first. "expected" means `Outage.expected`."""
+
+
+class Downtime(msgspec.Struct, frozen=True, kw_only=True):
+    """One outage of an application, or an announced outage that was not observed.
+
+    Attributes:
+        application: "namespace/Kind/name", "APIService/name", a probe's name, or `API`.
+        predicted: The announced duration in seconds, or None if the outage was not announced.
+        observed: The duration in seconds. For an ongoing outage, the duration so far.
+        at: The Unix time at which the outage started, or None if it was not observed.
+        is_ongoing: Whether pawl has not observed a recovery.
+        is_upper_bound: Whether `observed` is the duration of a restart, because no prober ran.
+        steps: The IDs of the steps that were running when the outage started.
+        note: Why the outage is expected, or the workload whose announced downtime caused it.
+    """
+
+    application: str
+    result: Result
+    predicted: float | None = None
+    observed: float = 0.0
+    at: float | None = None
+    is_ongoing: bool = False
+    is_upper_bound: bool = False
+    steps: tuple[str, ...] = ()
+    note: str = ""
+
+    @property
+    def is_incident(self) -> bool:
+        """Return whether the outage was unannounced, or overran its prediction and never ended."""
+        overran = self.result == "longer than predicted"
+        return self.result == "unannounced" or (overran and self.is_ongoing)
+
+
+class RunOutages:
+    """The outages of one run, given its plan and its journal events (at least one)."""
+
+    def __init__(self, plan: Plan, events: Sequence[AnyEvent]) -> None:
+        self._plan, self._events = plan, events
+        self._end = max(event.at for event in events)
+        self._attempts = list(_attempts(events, self._end))
+        self._outages = _by_application(outages(events))
+        self._api_steps = [(s, span) for s, span in self._attempts if s in plan.api_downtime]
+        nodes = {step.id: step.action.node for step in plan.steps}
+        self._drains = [(nodes[s], span) for s, span in self._attempts if nodes.get(s)]
+        self._windows = {a: self._windows_of(a) for a in plan.downtime}
+
+    def announced_windows(self) -> dict[str, list[Interval]]:
+        """Return, by probe name, the periods in which the plan explains failed or slow requests."""
+        api = [Interval(span.start, span.end + PROPAGATION_SECONDS) for _, span in self._api_steps]
+        windows = dict.fromkeys((*API_PROBES, "watch"), api)
+        if len(self._plan.source.members) < 3:  # Larger etcd clusters must keep their quorum.
+            windows["etcd"] = api
+        for announcement, spans in self._windows.items():
+            for name in _probe_names(announcement):
+                windows.setdefault(name, []).extend(spans)
+        return windows
+
+    def downtime(self, measured: ProbeResults | None) -> tuple[Downtime, ...]:
+        """Return every observed or announced outage, worst result first, then longest first.
+
+        `measured` must have been computed with `announced_windows`.
+        """
+        rows = [*map(self._workload_row, self._outages), *self._api_rows(measured)]
+        for probe in measured.probes if measured else ():
+            if probe.name in API_PROBES or probe.was_already_failing:
+                continue
+            causes = [a for a in self._windows if probe.name in _probe_names(a)]
+            rows += [self._row(probe.name, span) for span in probe.outages]
+            rows += [self._explained(probe.name, s, causes) for s in probe.announced_outages]
+        seen = {row.application for row in rows}
+        predictions = {a.workload: a.seconds for a in self._plan.downtime}
+        if self._plan.api_downtime:
+            predictions[API] = sum(self._plan.api_downtime.values())
+        rows += [
+            Downtime(application=name, result="not observed", predicted=seconds)
+            for name, seconds in predictions.items()
+            if name not in seen
+        ]
+        return tuple(sorted(rows, key=lambda r: (get_args(Result).index(r.result), -r.observed)))
+
+    def _span(self, outage: Outage) -> Interval:
+        return Interval(outage.started, max(outage.started, outage.ended or self._end))
+
+    def _windows_of(self, announced: AnnouncedDowntime) -> list[Interval]:
+        """Return the periods in which an announced outage took place. It must start in a drain."""
+        names = (announced.workload, *announced.services)
+        windows = []
+        for outage in (o for o in self._outages if o.subject in names):
+            drains = [span for _, span in self._drains if _widened(span).contains(outage.started)]
+            windows += [self._span(outage)] if drains else []
+            windows += drains if announced.cause == "switchover" else []
+        if announced.cause == "switchover":  # Writes fail even if all endpoints stay ready.
+            windows += [span for node, span in self._drains if node in announced.nodes]
+        return [_widened(window) for window in windows]
+
+    def _workload_row(self, outage: Outage) -> Downtime:
+        names = (outage.subject, *outage.workloads)
+        causes = [a for a in self._windows if any(map(a.covers, names))]
+        causes.sort(key=lambda a: a.workload != outage.subject)
+        row = self._explained(outage.subject, self._span(outage), causes)
+        if row.predicted is None and outage.expected:
+            row = replace(row, result="expected", note=outage.expected)
+        return replace(row, is_ongoing=outage.ended is None)
+
+    def _explained(
+        self, name: str, span: Interval, causes: Iterable[AnnouncedDowntime]
+    ) -> Downtime:
+        """Compare an outage with the first of `causes` that was in progress when it started."""
+        onset = Interval(span.start, span.start + 1)  # Probe outages start on whole seconds.
+        for cause in causes:
+            if any(window.overlaps(onset) for window in self._windows[cause]):
+                note = "" if cause.workload == name else f"depends on {cause.workload}"
+                return replace(self._row(name, span, cause.seconds), note=note)
+        return self._row(name, span)
+
+    def _api_rows(self, measured: ProbeResults | None) -> Iterator[Downtime]:
+        """Yield each unannounced API outage, and the total for each step that announced one."""
+        probes = [p for p in (measured.probes if measured else ()) if p.name in API_PROBES]
+        unannounced = (s for p in probes if not p.was_already_failing for s in p.outages)
+        yield from (self._row(API, span) for span in merge_intervals(unannounced))
+        is_probed = any(probe.requests for probe in probes)
+        spans = merge_intervals(
+            [span for probe in probes for span in probe.announced_outages]
+            if is_probed or not self._api_steps
+            else [Interval(o.at, o.until) for o in planned_outages(self._events, self._end)]
+        )
+        for step, attempt in self._api_steps:
+            parts = [Interval(max(s.start, attempt.start), min(s.end, attempt.end)) for s in spans]
+            if parts := [part for part in parts if part.seconds > 0]:
+                total = Interval(parts[0].start, parts[0].start + sum(p.seconds for p in parts))
+                row = replace(self._row(API, total, self._plan.api_downtime[step]), steps=(step,))
+                yield row if is_probed else replace(row, result="announced", is_upper_bound=True)
+
+    def _row(self, name: str, span: Interval, predicted: float | None = None) -> Downtime:
+        result: Result = "unannounced"
+        if predicted is not None:
+            overran = span.seconds > OVERRUN_FACTOR * predicted + PROPAGATION_SECONDS
+            result = "longer than predicted" if overran else "announced"
+        return Downtime(
+            application=name,
+            result=result,
+            predicted=predicted,
+            observed=round(span.seconds, 3),
+            at=span.start,
+            steps=tuple(s for s, a in self._attempts if a.start <= span.start < a.end),
+        )
+
+
+def _widened(span: Interval) -> Interval:
+    return Interval(span.start - PROPAGATION_SECONDS, span.end + PROPAGATION_SECONDS)
+
+
+def _probe_names(announced: AnnouncedDowntime) -> set[str]:
+    """Return the names of the service probes that an announcement covers. A probe is matched by
+    the name of a Service or workload, with or without its namespace."""
+    keys = [k.split("/") for k in (announced.workload, *announced.services, *announced.dependents)]
+    return {f"service {name}" for key in keys for name in (key[-1], f"{key[0]}/{key[-1]}")}
+
+
+def _attempts(events: Sequence[AnyEvent], end: float) -> Iterator[tuple[str, Interval]]:
+    """Yield the step ID and the period of each attempt. An attempt outlasts a crash of pawl."""
+    running: dict[str, float] = {}
+    for event in events:
+        if isinstance(event, journal.StepStarted):
+            running.setdefault(event.step, event.at)
+        elif isinstance(event, journal.StepDone | journal.StepFailed) and event.step in running:
+            yield event.step, Interval(running.pop(event.step), event.at)
+        elif isinstance(event, journal.RunEnded):
+            yield from ((step, Interval(at, event.at)) for step, at in running.items())
+            running.clear()
+    yield from ((step, Interval(at, end + 1)) for step, at in running.items())
+
+
+def _by_application(records: Iterable[Outage]) -> list[Outage]:
+    """Merge the overlapping outages of a workload and of the Services that only it serves.
+
+    `records` must be ordered by start time.
+    """
+    merged: dict[str, list[Outage]] = {}
+    for record in records:
+        name = record.workloads[0] if len(record.workloads) == 1 else record.subject
+        earlier = merged.setdefault(name, [])
+        if earlier and ((last := earlier[-1]).ended is None or record.started <= last.ended):
+            ended = last.ended and record.ended and max(last.ended, record.ended)
+            earlier[-1] = replace(last, ended=ended, expected=record.expected and last.expected)
+        else:
+            earlier.append(replace(record, subject=name))
+    return [outage for each in merged.values() for outage in each]

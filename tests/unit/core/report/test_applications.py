@@ -1,0 +1,162 @@
+"""The report lists every outage, and compares it with the plan's announcement."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from pawl.core.model import events as e
+from pawl.core.model.actions import MaintainNode, Preflight
+from pawl.core.model.actions.maintenance import Maintenance
+from pawl.core.model.downtime import AnnouncedDowntime
+from pawl.core.model.outages import Coverage, Outage
+from pawl.core.model.plan import Plan, Source, Step, Target
+from pawl.core.report import evidence as ev
+from pawl.core.report import html, markdown
+from pawl.core.report.applications import API, RunOutages
+from pawl.core.report.measured import measure
+from pawl.core.report.report import Report, build
+
+REDIS, BACKEND, STORE = "a/StatefulSet/redis", "a/Deployment/backend", "a/StatefulSet/store"
+PLAN = Plan(
+    cluster="small",
+    target=Target(kubernetes="1.37.0"),
+    source=Source(taken_at=0.0, fingerprint="", versions={"kube-apiserver": ("1.36.0",)}),
+    steps=(
+        Step(id="restart", phase="control-plane", action=Preflight()),
+        Step(
+            id="drain",
+            phase="nodes",
+            action=MaintainNode(host="w", node="w", maintenance=Maintenance()),
+        ),
+        Step(id="verify", phase="verify", action=Preflight()),
+    ),
+    api_downtime={"restart": 25.0},
+    downtime=(
+        AnnouncedDowntime(workload=REDIS, cause="eviction", seconds=8.0, dependents=(BACKEND,)),
+    ),
+)
+
+
+def report(
+    *records: Outage | Coverage, probed: Sequence[ev.AnyRecord] = (), plan: Plan = PLAN
+) -> Report:
+    """Return the report of a run whose three steps start at 100, 200 and 300 seconds."""
+    events: list[e.AnyEvent] = [e.RunStarted(at=100.0, run="r", plan="p", operator="ada")]
+    for record in (Coverage(since=100.0), *records):
+        data = msgspec.json.encode(record).decode()
+        events.append(e.Evidence(at=100.0, run="r", name=record.EVIDENCE, data=data))
+    for at, step in zip((100.0, 200.0, 300.0), plan.steps, strict=True):
+        events.append(e.StepStarted(at=at, run="r", step=step.id, attempt=1))
+        events.append(e.StepDone(at=at + 100, run="r", step=step.id))
+    events.append(e.RunEnded(at=400.0, run="r", outcome="done"))
+    ticks = [ev.Tick(at=float(at), control_ms=1, loop_ms=1, cpu=0) for at in range(100, 401)]
+    windows = RunOutages(plan, events).announced_windows()
+    return build(plan, events, measure([*ticks, *probed], 100.0, 400.0, announced=windows))
+
+
+def requests(probe: str, down: range) -> Iterator[ev.Request]:
+    for at in range(100, 400):
+        ok = ev.Request(at=at, probe=probe, op="get", ms=5.0, status=200)
+        yield replace(ok, ms=5000.0, status=0, error="refused") if at in down else ok
+
+
+def control_plane(down: range) -> list[ev.AnyRecord]:
+    """Return the prober's records of a single control plane node that restarts etcd twice."""
+    records: list[ev.AnyRecord] = [*requests("api new", down), *requests("api reused", down)]
+    for at in range(100, 400):
+        write = ev.EtcdWrite(at=at, writer=0, seq=at, ms=2.0, revision=at, endpoint="a")
+        records.append(replace(write, revision=0, error="refused") if at in down else write)
+    records.append(ev.WatchSeen(at=down.start, name="x", version="1", lag_ms=9e3, missed=True))
+    return records + [
+        ev.MemberStatus(at=at, host="a", member_id="a", version="3.6.8", leader_id="a", term=term)
+        for term, at in enumerate((100, down.start + 5, down.stop), 2)
+    ]
+
+
+def observed(result: Report) -> list[tuple[object, ...]]:
+    return [
+        (row.application, row.predicted, row.observed, *row.steps, row.result)
+        for row in result.applications
+        if row.at
+    ]
+
+
+def test_workload_outages_lead_the_report_instead_of_the_announced_api_restart() -> None:
+    result = report(
+        Outage(subject=STORE, started=210.0, ended=244.0),
+        Outage(subject="a/Service/store", started=210.5, ended=245.0, workloads=(STORE,)),
+        Outage(subject="a/Service/pg-rw", started=250.0, ended=269.0, workloads=("a/Cluster/pg",)),
+        Outage(subject="a/Rollout/<b>", started=310.0, ended=321.0),
+        probed=control_plane(range(120, 143)),
+    )
+    assert observed(result) == [
+        (STORE, None, 35.0, "drain", "unannounced"),
+        ("a/Cluster/pg", None, 19.0, "drain", "unannounced"),
+        ("a/Rollout/<b>", None, 11.0, "verify", "unannounced"),
+        (API, 25.0, 23.0, "restart", "announced"),
+    ]
+    assert [i.kind for i in result.incidents] == ["outage"] * 3
+    assert [i.name for i in result.indicators if i.ok is False] == ["unannounced outages"]
+    assert result.verdict.ok is False
+    assert f"{STORE} (35 s)" in result.verdict.summary
+    for text in (markdown.render(result, summary=True), html.render(result), html.svg(result)):
+        assert "a/Rollout/" in text
+        assert "Rollout/<b>" not in text
+
+
+def test_api_outage_in_another_step_is_an_incident() -> None:
+    result = report(probed=control_plane(range(220, 243)))
+    assert observed(result) == [(API, None, 23.0, "drain", "unannounced")]
+    assert len(result.verdict.failed) > 5
+
+
+def test_single_api_server_does_not_excuse_an_outage_of_three_etcd_members() -> None:
+    plan = replace(PLAN, source=replace(PLAN.source, members=dict.fromkeys("abc", "id")))
+    assert report(probed=control_plane(range(120, 143)), plan=plan).verdict.ok is False
+
+
+@pytest.mark.parametrize(
+    ("probe", "down", "is_announced"),
+    [
+        ("service backend", range(210, 218), True),
+        ("service backend", range(260, 268), False),
+        ("service backend", range(210, 268), False),
+        ("service backend", range(120, 128), False),
+        ("service web", range(210, 218), False),
+    ],
+)
+def test_announcement_covers_only_dependents_and_only_during_the_outage(
+    probe: str, down: range, is_announced: bool
+) -> None:
+    outage = Outage(subject=REDIS, started=210.0, ended=217.0)
+    result = report(outage, probed=list(requests(probe, down)))
+    assert (REDIS, 8.0, 7.0, "drain", "announced") in observed(result)
+    assert probe in {row.application for row in result.applications}
+    assert (not result.verdict.failed, not result.incidents) == (is_announced, is_announced)
+
+
+@pytest.mark.parametrize(
+    ("outage", "expected", "is_incident"),
+    [
+        (Outage(subject=REDIS, started=210.0, ended=270.0), "longer than predicted", False),
+        (Outage(subject=REDIS, started=210.0), "longer than predicted", True),
+        (Outage(subject=REDIS, started=350.0, ended=355.0), "unannounced", True),
+        (Outage(subject=BACKEND, started=210.0, ended=215.0), "unannounced", True),
+        (Outage(subject=STORE, started=210.0, ended=215.0, expected="rollout"), "expected", False),
+    ],
+)
+def test_outage_is_compared_with_the_plan(outage: Outage, expected: str, is_incident: bool) -> None:
+    result = report(outage)
+    assert (result.applications[0].result, bool(result.verdict.failed)) == (expected, is_incident)
+
+
+@pytest.mark.parametrize(("since", "ok"), [(120.0, True), (220.0, None)])
+def test_unreadable_availability_is_inconclusive_unless_announced(
+    since: float, ok: bool | None
+) -> None:
+    result = report(Coverage(since=since, error="refused"), Coverage(since=since + 60))
+    assert result.indicators[0].ok is ok
