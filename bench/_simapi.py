@@ -21,7 +21,6 @@ from status import certificate, kubeconfig_of
 from pawl.core.adapters.kube import ApiKube, KubeClient, KubeReader
 from pawl.core.adapters.kube.pods import CORDONED_BY
 from pawl.core.adapters.kube.workloads import ApiWorkloads
-from pawl.core.model.facts.markers import DETACHED, DETACHED_BY, DETACHED_FROM
 from pawl.core.ports.kube import Pod, ReplicaStatus
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.kube import SimKube
@@ -125,8 +124,7 @@ class WorldTransport(httpx2.AsyncBaseTransport):
         self._uids = {f"{p.namespace}/{p.name}": p.uid for p in world.pods.pods.values()}
         return {
             f"{p.namespace}/{p.name}": (
-                p.uid, "" if p.released else p.owner, p.node, p.ready_at <= now, p.ends_at is None,
-                p.victim,
+                p.uid, p.owner, p.node, p.ready_at <= now, p.ends_at is None,
             )
             for p in world.pods.pods.values()
         }  # fmt: skip
@@ -161,18 +159,13 @@ class WorldTransport(httpx2.AsyncBaseTransport):
 
     def _pod(self, p: SimPod) -> dict[str, Any]:
         app = p.owner.partition("/")[2].removesuffix(f"-{TEMPLATE}")
-        marks: dict[str, str] = {}
         labels, owners = {"app": app, HASH: TEMPLATE}, [_owner(p.owner)]
-        if p.released:
-            labels, owners = {"app": app, DETACHED: TEMPLATE}, []
-            marks = {DETACHED_BY: p.marked_by, DETACHED_FROM: p.owner}
         ready = "True" if p.ready_at <= self._world.now else "False"
         meta = {
             "name": p.name,
             "namespace": p.namespace,
             "uid": p.uid,
             "labels": labels,
-            "annotations": marks,
             "ownerReferences": owners,
             **({"deletionTimestamp": "2027-01-15T08:00:00Z"} if p.ends_at is not None else {}),
         }
@@ -279,9 +272,9 @@ class ApiBackedKube(SimKube):
         await self._call_api()
         return await self._api_kube.pods_on(node)
 
-    async def replica_status(self, namespace: str, owner: str) -> ReplicaStatus:
+    async def replica_status(self, workload: str) -> ReplicaStatus:
         await self._call_api()
-        return await self._api_kube.replica_status(namespace, owner)
+        return await self._api_kube.replica_status(workload)
 
     async def volumes_attached(self, node: str) -> int:
         await self._call_api()

@@ -47,12 +47,13 @@ from pawl.core.model.settings.pace import Pace
 
 PAWL = (sys.executable, "-m", "pawl")
 OLD, NEW, ETCD = resolve("kubernetes", "1.36"), resolve("kubernetes", "1.37"), "3.6"
-SURGING = ("web", "backend", "solo")
+SURGING = ("solo",)
+"""The apps that pawl moves by a rolling restart. It evicts the pods of the others."""
 COOLDOWN_SECONDS = 8.0
 """Seconds to keep measuring after the last old machine is removed."""
 TARGETS: dict[str, str] = {
     "starts per moved pod": "1.00",
-    "lost pod-seconds, apps that can surge": "0",
+    "lost pod-seconds, single replica": "0",
     "failed requests, web": "0",
     "failed requests, backend": "0",
     "failed requests, single replica": "0",
@@ -225,7 +226,7 @@ def metrics_of(replacement: NodeReplacement, m: Measurement) -> dict[str, Any]:
     actual = replacement.ended_at - replacement.started_at - _soak_seconds(replacement.events)
     return {
         "starts per moved pod": round(pods.amplification, 2),
-        "lost pod-seconds, apps that can surge": round(pods.lost_pod_seconds, 1),
+        "lost pod-seconds, single replica": round(pods.lost_pod_seconds, 1),
         "failed requests, web": probes["web"].failed,
         "failed requests, backend": probes["backend"].failed,
         "failed requests, single replica": probes["solo"].failed,

@@ -249,7 +249,7 @@ def test_drain_blocked_by_a_pdb_times_out_and_uncordons_the_node(
     cluster: Cluster, api: Callable[..., Any]
 ) -> None:
     """The PDB is tightened after preflight, which would otherwise reject the plan. The Deployment
-    allows no surge, because a surge move does not need the PDB to allow a disruption."""
+    allows no surge, because a rolling restart does not need the PDB to allow a disruption."""
     web = spread_out(api)
     no_surge = {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}, "type": "RollingUpdate"}
     api("PATCH", workloads.api_path(web), {**web, "spec": {**web["spec"], "strategy": no_surge}})
@@ -266,7 +266,7 @@ def test_drain_blocked_by_a_pdb_times_out_and_uncordons_the_node(
         assert run.finish() == 1, run.diagnostics()
         assert f"drain of {node} timed out after 40 s" in run.why(), run.why()
         assert "budget web needs" in run.why()
-        assert "relax their PodDisruptionBudget, then run `pawl resume`." in run.why()
+        assert "Fix the cause, then run `pawl resume`." in run.why()
         nodes = cluster.complete_status()["nodes"]
         assert not [n["name"] for n in nodes if n["unschedulable"] or n["cordoned_by"]]
         assert {n["kubelet"] for n in nodes} == {OLD}

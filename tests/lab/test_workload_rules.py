@@ -13,21 +13,16 @@ from typing import Any
 
 import pytest
 
-from pawl.core.adapters.clock import SystemClock
 from pawl.core.adapters.kube import ApiKube
-from pawl.core.adapters.kube.temporary_changes import DELETION_COST, ApiTemporaryChanges
 from pawl.core.adapters.kube.workloads import gather_workloads
-from pawl.core.drain.execution.drain_order import workload_of
 from pawl.core.drain.inventory.api_objects import BudgetPart
-from pawl.core.drain.inventory.collector import KIND_SCHEMAS
 from pawl.core.drain.inventory.facts import Workloads
-from pawl.core.drain.inventory.owners import HASH
 from pawl.core.drain.inventory.pdb_analysis import analyze_pdbs
 from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.scenario import Scenario
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts import markers as marks
-from pawl.core.ports.kube import Pod, ReplicaStatus
+from pawl.core.ports.kube import Pod
 from support.lab.scheduling_environment import Cluster, control_plane
 
 pytestmark = pytest.mark.anyio
@@ -163,96 +158,8 @@ async def test_allowed_disruptions_match_the_prediction(cluster: Cluster) -> Non
     ]  # fmt: skip
 
 
-async def test_released_pod_serves_until_its_replacement_is_ready(cluster: Cluster) -> None:
-    """With `surge`, a single replica with `minAvailable: 1` moves without downtime and without a
-    change to its Deployment."""
-    await cluster.apply(workload("Deployment", "s", 1) + "---" + budget("s", ", minAvailable: 1"))
-    (old,) = await running(cluster, "s", 1)
-    kube = ApiKube(cluster.client)
-    (target,) = [p for p in await kube.pods_on(old.spec.node_name) if p.uid == old.metadata.uid]
-    before = await kube.evict(target)
-    assert not before.ok
-    assert before.budget == "s"
-    assert target.owner.startswith("ReplicaSet/s-")
-    assert await kube.replica_status("default", target.owner) == ReplicaStatus(ready=1, desired=1)
-    for _ in range(2):
-        assert await kube.release(target, "pawl:r1")
-    now = await kube.replica_status("default", target.owner)
-    assert (now.desired, now.ready) in ((1, 0), (1, 1))
-
-    async def released_pod() -> Pod | None:
-        """Return the pod once the ReplicaSet controller has removed its owner reference."""
-        (found,) = await kube.released()
-        return found if not found.owner else None
-
-    released = await cluster.until("the ReplicaSet releases the pod", released_pod)
-    assert (released.uid, released.owner, released.released) == (target.uid, "", target.owner)
-    assert workload_of(released) == workload_of(target) == "default/Deployment/s"
-    both = await running(cluster, "s", 2)
-    await cluster.until("the successor is Ready", lambda: full(kube, target.owner))
-
-    async def evicted() -> bool:
-        return (await kube.evict(target)).ok
-
-    await cluster.until("the budget lets the old pod go", evicted)
-    (new,) = await running(cluster, "s", 1)
-    assert new.metadata.uid != old.metadata.uid
-    await cluster.until("the old pod is gone", lambda: none_released(kube))
-    assert not await kube.release(target, "pawl:r1")
-    assert {p.metadata.uid for p in both} <= cluster.started
-    sets = await cluster.client.list_all(
-        "/apis/apps/v1/namespaces/default/replicasets", KIND_SCHEMAS["ReplicaSet"],
-        {"labelSelector": "app=s"},
-    )  # fmt: skip
-    assert [s.spec.replicas for s in sets] == [1]
-
-
 async def gone(kube: ApiKube, pod: Pod) -> bool:
     return (await kube.evict(pod)).ok
-
-
-async def none_released(kube: ApiKube) -> bool:
-    return await kube.released() == ()
-
-
-async def full(kube: ApiKube, owner: str) -> bool:
-    status = await kube.replica_status("default", owner)
-    return status.ready >= status.desired
-
-
-async def test_reattaching_a_released_pod_removes_the_surplus_pod(cluster: Cluster) -> None:
-    """This is how pawl reverts a surge that it no longer needs."""
-    await cluster.apply(workload("Deployment", "g", 2))
-    before = await running(cluster, "g", 2)
-    first = before[0]
-    kube = ApiKube(cluster.client)
-    (target,) = [p for p in await kube.pods_on(first.spec.node_name) if p.uid == first.metadata.uid]
-    assert await kube.release(target, "pawl:r1")
-    three = await running(cluster, "g", 3)
-    # The ReplicaSet could delete any pod of similar age, so make it choose the replacement.
-    known = {p.metadata.uid for p in before}
-    (successor,) = [p for p in three if p.metadata.uid not in known]
-    await mark_for_deletion(cluster, successor.metadata.name)
-    (released,) = await kube.released()
-    await kube.reattach(released)
-    left = await running(cluster, "g", 2)
-    assert await kube.released() == ()
-    (again,) = [p for p in left if p.metadata.uid == target.uid]
-    assert again.metadata.labels[HASH] == target.template
-    assert not [k for k in again.metadata.annotations or {} if k.startswith("pawl.dev/")]
-
-
-async def mark_for_deletion(cluster: Cluster, pod: str) -> None:
-    """Make the ReplicaSet delete this pod first, and wait for its controller to see that."""
-    path = f"/api/v1/namespaces/default/pods/{pod}"
-    body = {"metadata": {"annotations": {DELETION_COST: "-100"}}}
-    await cluster.client.send("PATCH", path, body, dict[str, Any], patch=True)
-    await wait_for_controllers()
-
-
-async def wait_for_controllers() -> None:
-    """Wait for controllers to observe a change, because no signal shows when they have."""
-    await asyncio.sleep(2.0)
 
 
 def spread(app: str, more: str = "") -> str:
@@ -355,63 +262,50 @@ async def test_eviction_of_a_pod_with_two_pdbs_is_never_retried(cluster: Cluster
     assert not response.retry
 
 
-async def test_scale_up_move_removes_the_old_pod(cluster: Cluster) -> None:
-    """Scale up by one, mark the old pod with a deletion cost and scale down again. Only one pod
-    starts, and availability never drops."""
-    await cluster.apply(
-        workload("Deployment", "one", 2) + "---" + budget("one", ", minAvailable: 2")
-    )
-    old, other = await running(cluster, "one", 2)
-    kube, temporary_changes = (
-        ApiKube(cluster.client),
-        ApiTemporaryChanges(cluster.client, SystemClock()),
-    )
+async def test_restart_replaces_a_pod_that_its_pdb_protects(cluster: Cluster) -> None:
+    """Every pod keeps its owner and the replica count never changes, so Argo CD, admission policies
+    and autoscalers have nothing to react to."""
+    await cluster.apply(workload("Deployment", "s", 1) + "---" + budget("s", ", minAvailable: 1"))
+    (old,) = await running(cluster, "s", 1)
+    kube = ApiKube(cluster.client)
     (target,) = [p for p in await kube.pods_on(old.spec.node_name) if p.uid == old.metadata.uid]
-    assert not (await kube.evict(target)).ok
-    await temporary_changes.scale("default", "Deployment/one", "pawl:r1")
-    three = await running(cluster, "one", 3)
+    assert (await kube.evict(target)).budget == "s"
+    assert await kube.restart(target.workload, "now") is None
 
-    async def allows() -> bool:
-        return (await kube.allowed_disruptions(target)) == {"one": 1}
+    async def is_replaced() -> bool:
+        status = await kube.replica_status("default/Deployment/s")
+        assert (status.desired, status.restarted_at) == (1, "now")
+        assert status.ready >= 1
+        assert status.rolling or target.uid not in status.ready_uids
+        return not status.rolling
 
-    await cluster.until("the budget has one to spare", allows)
-    await temporary_changes.mark_for_scale_down(target, "pawl:r1")
-    await wait_for_controllers()
-    (change,) = [x for x in await temporary_changes.active() if x.kind == "scale"]
-    await temporary_changes.revert(change)
-    left = await running(cluster, "one", 2)
-    gone = {p.metadata.uid for p in three} - {p.metadata.uid for p in left}
-    assert gone == {target.uid}
-    assert other.metadata.uid in {p.metadata.uid for p in left}
-    assert await temporary_changes.active() == ()
-    assert await kube.replica_status("default", "Deployment/one") == ReplicaStatus(
-        ready=2, desired=2
-    )
-    for kind in ("deployments", "replicasets"):
-        path = f"/apis/apps/v1/namespaces/default/{kind}"
-        for o in (await cluster.client.get(path, dict[str, Any]))["items"]:
-            marks = {**o["metadata"].get("labels", {}), **o["metadata"].get("annotations", {})}
-            assert not [k for k in marks if k.startswith("pawl.dev/")], o["metadata"]["name"]
+    await cluster.until("the rolling update is complete", is_replaced)
 
 
-async def test_rollout_restart_is_triggered_only_once(cluster: Cluster) -> None:
-    await cluster.apply(workload("Deployment", "r", 2))
-    before = {p.metadata.uid for p in await running(cluster, "r", 2)}
-    temporary_changes = ApiTemporaryChanges(cluster.client, SystemClock())
-    for _ in range(3):
-        await temporary_changes.restart("default", "Deployment/r", "pawl:r1")
+async def test_restart_that_cannot_create_a_pod_reports_the_admission_error(
+    cluster: Cluster,
+) -> None:
+    await cluster.apply(workload("Deployment", "r", 1))
+    await running(cluster, "r", 1)
+    kube, key = ApiKube(cluster.client), "default/Deployment/r"
 
-    async def done() -> bool:
-        return not await temporary_changes.rollout_blocker("default", "Deployment/r")
+    async def enforce(level: str) -> None:
+        body = {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": level}}}
+        await cluster.client.done("PATCH", "/api/v1/namespaces/default", body, patch=True)
 
-    await cluster.until("the rolling update is complete", done)
-    (change,) = [x for x in await temporary_changes.active() if x.kind == "restart"]
-    await temporary_changes.revert(change)
-    await wait_for_controllers()
-    now = {p.metadata.uid for p in await running(cluster, "r", 2)}
-    assert not now & before
-    sets = await cluster.client.list_all(
-        "/apis/apps/v1/namespaces/default/replicasets", KIND_SCHEMAS["ReplicaSet"],
-        {"labelSelector": "app=r"},
-    )  # fmt: skip
-    assert sorted(s.spec.replicas for s in sets) == [0, 2], "one restart, not three"
+    async def is_enforced() -> bool:
+        body = {"metadata": {"name": "x"}, "spec": {"containers": [{"name": "c", "image": "none"}]}}
+        return not await cluster.client.done(
+            "POST", "/api/v1/namespaces/default/pods?dryRun=All", body, 403
+        )
+
+    async def failure() -> str:
+        return (await kube.replica_status(key)).failure
+
+    await enforce("restricted")
+    await cluster.until("pods are denied", is_enforced)
+    await kube.restart(key, "now")
+    assert "violates PodSecurity" in await cluster.until("the rollout fails", failure)
+    status = await kube.replica_status(key)
+    assert (status.rolling, status.ready) == (True, 1)
+    await enforce("privileged")

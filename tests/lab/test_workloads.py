@@ -22,8 +22,8 @@ def test_the_labs_workloads_are_classified_and_their_edge_is_found(small_lab: La
     wait("a complete list of the workloads", seen, RECOVERY_TIMEOUT_SECONDS)
     found = {w["key"].partition("/")[2]: w for w in inventory["workloads"]}
     assert {k: (w["kind"], w["method"]) for k, w in found.items()} == {
-        "Deployment/web": ("Deployment", "surge"),
-        "Deployment/backend": ("Deployment", "surge"),
+        "Deployment/web": ("Deployment", "evict"),
+        "Deployment/backend": ("Deployment", "evict"),
         "StatefulSet/redis": ("StatefulSet", "evict"),
     }
     assert found["Deployment/web"]["budgets"] == ["pawl-lab/web"]

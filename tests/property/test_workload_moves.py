@@ -203,7 +203,6 @@ def jobs(draw: st.DrawFn) -> list[MoveBatch]:
                 pulls=draw(st.integers(0, moves)),
                 max_concurrent=draw(st.integers(1, 5)),
                 seconds=seconds,
-                handover_seconds=hold,
                 gone=seconds + hold + 5 if hold else draw(st.sampled_from([0, 7, seconds])),
                 after=tuple(sorted(after)),
                 dependencies=tuple(sorted(after[:1])),
@@ -248,9 +247,9 @@ def test_schedule_respects_every_concurrency_cap(made: list[MoveBatch], cap: int
     for start, _, j in spans:
         for before in made:
             if before.workload in j.after or before.rank < j.rank:
-                assert start >= ends[before.workload] + before.handover_seconds
+                assert start >= ends[before.workload]
             if before.workload in j.after and before.workload in j.dependencies:
-                assert start >= ends[before.workload] + before.handover_seconds + pace.settle
+                assert start >= ends[before.workload] + pace.settle
     assert timeline.seconds == max(s[0] + max(s[2].seconds, s[2].gone) for s in spans)
 
 
@@ -310,7 +309,7 @@ def assert_each_pod_starts_once(facts: Workloads, made: MovePlan) -> None:
     moved = Counter(m.pod for m in made.moves)
     assert all(count == 1 for count in moved.values())
     for p in facts.pods:
-        if methods[p.owner] in ("surge", "surge-restart", "evict", "operator"):
+        if methods[p.owner] in ("restart", "evict", "operator"):
             assert moved[p.key] == (p.node in old) or p.owner in refused
         else:
             assert not moved[p.key]

@@ -24,7 +24,6 @@ from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.predicted_times import predict_move_times
 from pawl.core.drain.planning.scenario import Scenario
 from pawl.core.model import go_build_info
-from pawl.core.model.settings.pace import Pace
 from pawl.core.release_data.store import default_release_data
 from pawl.core.scheduling.windows import format_local_time
 from pawl.core.verify.analysis.series import finite
@@ -48,12 +47,12 @@ def test_owner_must_be_one_address_in_an_allowed_domain(owner: str) -> None:
     assert contacts_for(owner, Ownership(), mail) == ()
 
 
-@pytest.mark.parametrize("method", ["evict", "surge"])
+@pytest.mark.parametrize("method", ["evict", "restart"])
 def test_huge_grace_period_gives_a_bounded_prediction(method: Method) -> None:
     """Otherwise neither the plan nor the fleet page could format the completion date."""
     shape = PodShape(grace=2.0**63, pre_stop=2.0**63, probe_delay_seconds=2.0**31)
     pod = Controller(kind="Deployment", namespace="ns", name="web", shape=shape, min_ready=2.0**31)
-    times = predict_move_times(pod, method, (), 0, Pace())
+    times = predict_move_times(pod, method, (), 0)
     assert "1970-01" in format_local_time(times.seconds + times.gone, "UTC")
 
 

@@ -61,22 +61,10 @@ async def test_workload_that_breaks_during_the_run_pauses_it() -> None:
     )
     result = await run_plan(cluster, plan)
     assert result.outcome == "paused"
-    assert "dev/app" in result.why
+    assert "dev/Deployment/app" in result.why
 
 
-@virtual
-async def test_degraded_workload_surges_when_its_pdb_allows_no_eviction() -> None:
-    app = Deployment("dev", "app", replicas=3, minimum=2)
-    cluster = with_workloads(app)
-    break_pod(cluster.world, app, "worker-3")
-    result = await run_plan(
-        cluster, plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
-    )
-    assert result.outcome == "done", result.why
-    assert cluster.world.pods.lowest["app"] == 2
-
-
-@pytest.mark.parametrize(("minimum", "surges"), [(2, False), (3, True)])
+@pytest.mark.parametrize(("minimum", "surges"), [(2, False), (2, True), (3, True)])
 @virtual
 async def test_broken_pod_that_exhausts_a_pdb_is_one_blocker(minimum: int, surges: bool) -> None:
     app = Deployment("dev", "app", replicas=3, minimum=minimum, surges=surges)

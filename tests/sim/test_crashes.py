@@ -84,10 +84,7 @@ def test_run_survives_a_crash_around_every_effect(
         assert not repeated, "effects were repeated more often than in a run without crashes"
         evicted = Counter(c.target for c in crashing.world.changes if c.verb == "evict")
         assert not [uid for uid, n in evicted.items() if n > 1]
-        released = Counter(c.target for c in crashing.world.changes if c.verb == "detach")
-        assert released
-        assert not [uid for uid, n in released.items() if n > 1]
-        assert not [p for p in crashing.world.pods.pods.values() if p.released]
+        assert evicted
         assert not [n for n in crashing.state().nodes if n.unschedulable or n.taints]
         assert {b.admin for b in crashing.state().balancer} == {"ready"}
         unreverted = [

@@ -33,7 +33,7 @@ def with_daemons(*daemons: DaemonSet, deadline: float = DEADLINE) -> tuple[SimCl
 
 
 def moved_pods(cluster: SimCluster) -> list[str]:
-    return [c.target for c in cluster.world.changes if c.verb in ("evict", "detach")]
+    return [c.target for c in cluster.world.changes if c.verb in ("evict", "restart")]
 
 
 def notes(cluster: SimCluster) -> list[str]:

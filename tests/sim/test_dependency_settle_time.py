@@ -27,20 +27,18 @@ async def test_dependency_settles_even_with_tiers_in_between() -> None:
         Deployment(namespace="shop", name="mid", replicas=1, after="zero"),
         Deployment(namespace="shop", name="other", replicas=1, after="zero"),
         Deployment(namespace="shop", name="last", replicas=1, after="first,mid"),
-        pace=Pace(settle=10.0, handover=0.0),
+        pace=Pace(settle=10.0),
     )
     pods = cluster.world.pods
     on_worker_1 = ("first", "other", "last")
     for pod in pods.pods.values():
         pod.node = "worker-1" if pod.name.startswith(on_worker_1) else "worker-2"
     await upgrade_nodes(cluster, "replace")
-    released = {
-        pods.names[c.target].rpartition("-")[0]: c.at
-        for c in reversed(cluster.world.changes)
-        if c.verb == "detach"
+    restarted = {
+        c.target.split()[0]: c.at for c in reversed(cluster.world.changes) if c.verb == "restart"
     }
-    assert released["first"] <= released["other"] < released["first"] + 10
-    assert released["last"] >= released["first"] + POD_START + 10
+    assert restarted["first"] <= restarted["other"] < restarted["first"] + 10
+    assert restarted["last"] >= restarted["first"] + POD_START + 10
 
 
 @virtual
@@ -49,15 +47,13 @@ async def test_dependency_settles_while_others_in_its_tier_are_still_moving() ->
         Deployment(namespace="shop", name="data", replicas=1, starts=1.0),
         Deployment(namespace="shop", name="slow", replicas=1, starts=8.0),
         Deployment(namespace="shop", name="user", replicas=1, after="data"),
-        pace=Pace(settle=10.0, handover=0.0),
+        pace=Pace(settle=10.0),
     )
     pods = cluster.world.pods
     for pod in pods.pods.values():
         pod.node = "worker-1"
     await upgrade_nodes(cluster, "replace")
-    released = {
-        pods.names[c.target].rpartition("-")[0]: c.at
-        for c in reversed(cluster.world.changes)
-        if c.verb == "detach"
+    restarted = {
+        c.target.split()[0]: c.at for c in reversed(cluster.world.changes) if c.verb == "restart"
     }
-    assert 11 <= released["user"] - released["data"] < 14
+    assert 11 <= restarted["user"] - restarted["data"] < 14

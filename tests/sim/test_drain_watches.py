@@ -31,13 +31,13 @@ from support.sim.clusters import (
 from support.sim.harness import RUN, build_plan, plan_with_drain_forecast, resume, run_plan, virtual
 
 
-def after_first_release(cluster: SimCluster, then: Callable[[World], None]) -> None:
-    """Call `then` immediately after the first pod is released from its controller."""
+def after_first_eviction(cluster: SimCluster, then: Callable[[World], None]) -> None:
+    """Call `then` immediately after the first pod is evicted."""
     settle = cluster.world.changed
 
     def changed(verb: str, target: str) -> None:
         settle(verb, target)
-        if verb == "detach":
+        if verb == "evict":
             cluster.world.changed = settle  # type: ignore[method-assign]
             then(cluster.world)
 
@@ -50,37 +50,37 @@ def paused_at(cluster: SimCluster) -> float:
 
 
 @virtual
-async def test_workload_that_loses_another_pod_during_a_surge_pauses_the_run() -> None:
+async def test_workload_that_loses_another_pod_during_a_drain_pauses_the_run() -> None:
     cluster = with_dependency_chain()
     at: list[float] = []
 
     def lose(world: World) -> None:
-        released = next(p for p in world.pods.pods.values() if p.released)
+        evicted = next(p for p in world.pods.pods.values() if p.ends_at)
         other = next(
             p
             for p in world.pods.pods.values()
-            if p.owner == released.owner and not p.released and p.ready_at <= world.now
+            if p.owner == evicted.owner and not p.ends_at and p.ready_at <= world.now
         )
         other.ready_at = world.now + 500.0
         at.append(world.now)
 
-    after_first_release(cluster, lose)
+    after_first_eviction(cluster, lose)
     result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
     assert result.outcome == "paused"
-    assert "are Ready during its surge: a pod that pawl was not moving" in result.why
-    assert paused_at(cluster) - at[0] < 0.5
+    assert "shop/Deployment/store" in result.why
+    assert [c.at for c in cluster.world.changes if c.verb == "evict"] == at
     assert not [n for n in cluster.state().nodes if n.unschedulable]
 
 
 @virtual
-async def test_scale_down_during_a_surge_does_not_pause_the_run() -> None:
-    """An autoscaler reduces the replica count during a surge."""
+async def test_scale_down_during_a_drain_does_not_pause_the_run() -> None:
+    """An autoscaler reduces the replica count during a drain."""
     cluster = with_dependency_chain()
 
     def scale_down(world: World) -> None:
-        world.pods.deployments[1].replicas -= 1
+        world.pods.deployments[2].replicas -= 1
 
-    after_first_release(cluster, scale_down)
+    after_first_eviction(cluster, scale_down)
     result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
     assert result.outcome == "done", result.why
 
@@ -101,7 +101,7 @@ async def test_pod_scheduled_on_a_cordoned_node_pauses_the_run() -> None:
 
         world.later(3.0, bind)
 
-    after_first_release(cluster, schedule_stray_pod)
+    after_first_eviction(cluster, schedule_stray_pod)
     result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
     assert result.outcome == "paused"
     assert "Pod shop/stray was scheduled on cordoned node worker-" in result.why
@@ -162,7 +162,7 @@ async def test_pod_scheduled_on_a_just_uncordoned_node_is_not_a_violation() -> N
 
         world.later(3.0, bind)
 
-    after_first_release(cluster, schedule_stray_pod)
+    after_first_eviction(cluster, schedule_stray_pod)
     result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
     assert "was scheduled on cordoned" not in result.why
 
@@ -183,9 +183,9 @@ async def test_no_pod_moves_while_another_node_is_not_ready(back: bool) -> None:
         if back:
             world.later(40.0, lambda: setattr(unit, "ready_at", was))
 
-    after_first_release(cluster, fail_node)
+    after_first_eviction(cluster, fail_node)
     result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
-    moved = [c.at - at[0] for c in cluster.world.changes if c.verb in ("detach", "evict")]
+    moved = [c.at - at[0] for c in cluster.world.changes if c.verb == "evict"]
     assert not [after for after in moved if 1.0 < after < 40.0]
     if back:
         assert (result.outcome, cluster.world.violations) == ("done", []), result.why
@@ -212,9 +212,9 @@ async def test_resume_while_a_node_is_not_ready_lets_pods_move_again() -> None:
         world.later(timeout + 1.0, lambda: cluster.journal.append(resumed))
         world.later(timeout + 200.0, lambda: setattr(unit, "ready_at", was))
 
-    after_first_release(cluster, fail_node)
+    after_first_eviction(cluster, fail_node)
     await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
-    moved = [c.at - at[0] for c in cluster.world.changes if c.verb in ("detach", "evict")]
+    moved = [c.at - at[0] for c in cluster.world.changes if c.verb == "evict"]
     assert [after for after in moved if 0.0 < after < 100.0]
 
 
@@ -281,7 +281,7 @@ async def test_replacement_pod_that_stays_unschedulable_pauses_the_run(seconds: 
         world.pods.full = True
         at.append(world.now)
 
-    after_first_release(cluster, fill_cluster)
+    after_first_eviction(cluster, fill_cluster)
     set_pace(cluster, Pace(unschedulable_timeout=seconds), eviction=600.0)
     result = await run_plan(cluster, build_plan(cluster, prepare_node_replacement(cluster)))
     assert result.outcome == "paused"
@@ -333,7 +333,10 @@ async def test_rejected_eviction_is_retried_after_a_bounded_delay() -> None:
 async def test_clients_of_a_busy_dependency_move_more_slowly(load: float, slower: bool) -> None:
     cluster = with_dependency_chain()
     set_pace(cluster, Pace())
-    cluster.world.pods.loads = {f"back-{number}": load for number in range(99)}
+    cluster.world.pods.deployments[0].replicas = 12  # Several of its pods may move at once.
+    cluster.world.settle()
+    await anyio.sleep(5.0)
+    cluster.world.pods.loads = {f"back-{number}": load for number in range(199)}
     result = await run_plan(
         cluster, plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     )
@@ -367,7 +370,7 @@ async def test_loss_of_capacity_pauses_the_run_immediately() -> None:
         cluster = with_dependency_chain()
         at: list[float] = []
 
-        after_first_release(cluster, partial(consume_capacity, cluster, cpu, at))
+        after_first_eviction(cluster, partial(consume_capacity, cluster, cpu, at))
         result = await run_plan(cluster, build_plan(cluster, prepare_node_replacement(cluster)))
         assert result.outcome == outcome, result.why
         if outcome == "paused":
@@ -390,7 +393,7 @@ async def test_removed_cordon_is_restored_once_and_then_pauses_the_run() -> None
             world.later(seconds, relax)
 
     opened_at = [0.2]
-    after_first_release(cluster, opened)
+    after_first_eviction(cluster, opened)
     result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
     assert result.outcome == "done", result.why
     cordons = [c.target for c in cluster.world.changes if c.verb == "cordon"]
@@ -398,7 +401,7 @@ async def test_removed_cordon_is_restored_once_and_then_pauses_the_run() -> None
 
     cluster = with_dependency_chain()
     opened_at = [0.2, 0.8]
-    after_first_release(cluster, opened)
+    after_first_eviction(cluster, opened)
     result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
     assert result.outcome == "paused"
     assert "pawl's cordon was removed from node worker-1 again" in result.why

@@ -6,10 +6,8 @@ from msgspec.structs import replace
 
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.plan import Plan
-from pawl.core.ports.kube import Pod
 from pawl.core.ports.temporary_changes import TemporaryChange
 from pawl.simulator.cluster import SimCluster, SimSession
-from pawl.simulator.kubernetes.kube import SimKube
 from pawl.simulator.kubernetes.pods import SimPod
 from pawl.simulator.kubernetes.temporary_changes import SimTemporaryChanges
 from pawl.simulator.world import World
@@ -19,36 +17,20 @@ from support.sim.harness import RUN, build_plan, run_plan, virtual
 OWNER = f"pawl:{RUN}"
 
 
-class ForgedPods(SimKube):
-    """Labels every pod as released by this run from a controller that does not exist."""
-
-    async def pods_on(self, node: str) -> tuple[Pod, ...]:
-        return tuple(_forged(p) for p in await super().pods_on(node))
-
-    async def released(self) -> tuple[Pod, ...]:
-        pods_by_node = [
-            await self.pods_on(node.name) for node in self._process.world.nodes.values()
-        ]
-        return tuple(p for pods in pods_by_node for p in pods)
-
-
-def _forged(pod: Pod) -> Pod:
-    if pod.released:
-        return pod
-    return replace(pod, released="Foo/bar", victim=True, marked_by=OWNER)
-
-
 class ForgedChanges(SimTemporaryChanges):
     async def active(self) -> tuple[TemporaryChange, ...]:
         mark = TemporaryChange(
-            kind="scale", namespace="x", object="Deployment/mine", previous="9" * 60, owner=OWNER
+            kind="always-allow",
+            namespace="x",
+            object="PodDisruptionBudget/mine",
+            previous="9" * 60,
+            owner=OWNER,
         )
         return (*await super().active(), mark)
 
 
 def forged_session(cluster: SimCluster) -> SimSession:
     session = cluster.session()
-    session.kube = ForgedPods(session.process)
     session.temporary_changes = ForgedChanges(session.process)
     return session
 
@@ -60,7 +42,6 @@ async def test_run_completes_despite_forged_labels() -> None:
         cluster, build_plan(cluster, prepare_node_upgrade(cluster)), session=forged_session(cluster)
     )
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why
-    assert not [p for p in cluster.world.pods.pods.values() if p.released or p.victim]
 
 
 BARE = "uid-bare"
@@ -89,7 +70,7 @@ def with_waiver(plan: Plan, **fields: str) -> Plan:
 
 
 @virtual
-async def test_forged_label_does_not_waive_the_deletion_of_a_bare_pod() -> None:
+async def test_bare_pod_is_not_deleted_without_a_waiver() -> None:
     cluster = fast_cluster()
     with_bare_pod(cluster)
     result = await run_plan(

@@ -1,4 +1,4 @@
-"""Tests of node drains: dependency order, surge before eviction, and cleanup of pod labels."""
+"""Tests of node drains: dependency order, pace, and incomplete workload data."""
 
 from __future__ import annotations
 
@@ -9,18 +9,16 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from pawl.core.engine.effects import Effect
 from pawl.core.model.actions import AddNode, RetireNode, TaintNodes
-from pawl.core.model.events import Aborted, StepDone, Waiting
+from pawl.core.model.events import StepDone, Waiting
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.plan import digest_of
 from pawl.core.model.settings.pace import Pace
 from pawl.core.report.drain_times import drain_times
 from pawl.simulator.cluster import SimCluster
-from pawl.simulator.kubernetes.pods import POD_START, Deployment
 from pawl.simulator.world import PROXY_HEALTH, World
 from support.sim.clusters import FAST_POLICY, prepare_node_upgrade, with_dependency_chain
-from support.sim.harness import RUN, Crash, build_plan, plan_with_drain_forecast, run_plan, virtual
+from support.sim.harness import RUN, build_plan, plan_with_drain_forecast, run_plan, virtual
 
 
 @virtual
@@ -34,7 +32,7 @@ async def test_workload_that_is_never_fully_ready_moves_without_a_waiver() -> No
 
 
 @virtual
-async def test_pdb_that_allows_no_disruption_is_satisfied_by_surging() -> None:
+async def test_pdb_that_allows_no_disruption_is_satisfied_by_a_rolling_restart() -> None:
     cluster = with_dependency_chain()
     plan = build_plan(cluster, prepare_node_upgrade(cluster))
 
@@ -46,9 +44,8 @@ async def test_pdb_that_allows_no_disruption_is_satisfied_by_surging() -> None:
     assert result.outcome == "done", result.why
     assert cluster.world.violations == []
     assert cluster.world.pods.lowest["front"] == 6
-    assert cluster.world.pods.lowest["back"] == 3
+    assert cluster.world.pods.lowest["back"] == 2
     assert cluster.world.pods.lowest["store"] < 3
-    assert not [p for p in cluster.world.pods.pods.values() if p.released]
 
 
 @virtual
@@ -63,7 +60,7 @@ async def test_providers_leave_a_node_before_their_consumers() -> None:
         if change.verb == "cordon":
             order = []
             rounds.append(order)
-        elif change.verb in ("evict", "detach"):
+        elif change.verb == "evict":
             order.append(cluster.world.pods.names[change.target].rpartition("-")[0])
     assert len(rounds) == 3
     for moved in rounds:
@@ -88,50 +85,14 @@ async def test_slow_terminating_pod_does_not_block_other_moves() -> None:
 
 
 @virtual
-async def test_single_replica_is_evicted_only_after_the_handover_delay() -> None:
-    cluster = with_dependency_chain()
-    pods = cluster.world.pods
-    pods.deployments.append(Deployment(namespace="shop", name="solo", replicas=1))
-    cluster.world.settle()
-    for pod in pods.pods.values():
-        pod.ready_at = 0.0
-    assert (
-        await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
-    ).outcome == "done"
-    released = {
-        c.target: c.at
-        for c in cluster.world.changes
-        if c.verb == "detach" and pods.names[c.target].startswith("solo")
-    }
-    assert released
-    for c in cluster.world.changes:
-        if c.verb == "evict" and c.target in released:
-            assert c.at - released[c.target] >= POD_START + Pace().handover
-    assert pods.lowest["solo"] == 1
-
-
-@virtual
-async def test_no_pod_is_released_when_workload_data_is_incomplete() -> None:
+async def test_pods_are_evicted_one_at_a_time_when_workload_data_is_incomplete() -> None:
     cluster = with_dependency_chain()
     for deployment in cluster.world.pods.deployments:
         deployment.minimum = None
     cluster.world.pods.unread = (Unread(source="Service", why="forbidden"),)
     result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
     assert result.outcome == "done", result.why
-    assert not [c for c in cluster.world.changes if c.verb == "detach"]
-
-
-@pytest.mark.parametrize(("namespace", "released"), [("eve", True), ("shop", False)])
-@virtual
-async def test_unreadable_object_disables_surging_only_in_its_namespace(
-    namespace: str, released: bool
-) -> None:
-    cluster = with_dependency_chain()
-    pods, source = cluster.world.pods, f"PodDisruptionBudget {namespace}/odd"
-    pods.unread, pods.unread_in = (Unread(source=source, why="no number"),), {source: namespace}
-    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
-    assert result.outcome == "done", result.why
-    assert any(c.verb == "detach" for c in cluster.world.changes) == released
+    assert cluster.world.pods.lowest == {"front": 5, "back": 2, "store": 2}
 
 
 def wait_reasons(cluster: SimCluster) -> list[str]:
@@ -162,49 +123,6 @@ async def test_pace_is_part_of_the_plan_digest() -> None:
     other = replace(plan, pace=Pace(settle=0.0))
     assert plan.pace == Pace()
     assert digest_of(other) != plan.digest == digest_of(plan)
-
-
-class CrashAfterRelease:
-    async def before(self, effect: Effect) -> None:
-        return
-
-    async def after(self, effect: Effect) -> None:
-        if effect.name == "detach":
-            raise Crash
-
-
-@virtual
-async def test_abort_returns_a_released_pod_to_its_controller() -> None:
-    cluster = with_dependency_chain()
-    plan = build_plan(cluster, prepare_node_upgrade(cluster))
-    with pytest.raises(Crash):
-        await run_plan(cluster, plan, hook=CrashAfterRelease())
-    (released_pod,) = [p for p in cluster.world.pods.pods.values() if p.released]
-    cluster.journal.append(Aborted(at=0.0, run=RUN, why="changed our minds.", by="test"))
-    result = await run_plan(cluster, plan, holder="aborting")
-    assert result.outcome == "aborted"
-    assert "again" in result.why
-    world = cluster.world
-    assert not [p for p in world.pods.pods.values() if p.released]
-    assert released_pod.uid in world.pods.pods
-    for deployment in world.pods.deployments:
-        assert len(world.pods.pods_of(deployment)) == deployment.replicas
-
-
-@virtual
-async def test_unschedulable_replacement_is_reported_and_the_old_pod_is_restored() -> None:
-    cluster = with_dependency_chain()
-    plan = build_plan(cluster, prepare_node_upgrade(cluster))
-
-    def fill_cluster(world: World) -> None:
-        world.pods.full = True
-
-    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", fill_cluster)
-    result = await run_plan(cluster, plan)
-    assert result.outcome == "paused"
-    assert "waiting for its replacement" in result.why or "to be Ready before moving" in result.why
-    assert not [p for p in cluster.world.pods.pods.values() if p.released]
-    assert not [n for n in cluster.state().nodes if n.unschedulable]
 
 
 def test_unreadable_nodes_count_as_neither_tainted_nor_removed() -> None:

@@ -185,7 +185,7 @@ def test_parallel_drains_share_the_limits_of_a_workload(
         moved = drain_times(cluster.journal.events(RUN))
         assert len(moved) == 5
         assert [m.node for m in moved if m.peak > m.cap] == []
-        assert pods.lowest["store"] >= (replicas if surges else least)
+        assert pods.lowest["store"] >= least
         assert max(m.seconds for m in moved) < watch_cache.RECHECK, (
             "a waiting drain should be notified when a slot is free"
         )

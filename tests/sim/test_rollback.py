@@ -90,7 +90,6 @@ async def test_api_servers_can_be_rolled_back_before_finalization() -> None:
         ("control-plane/1.37.0/upgrade/cp-2", "switch"),
         ("control-plane/1.37.0/kube-scheduler/cp-2", "stop"),
         ("nodes/1.37.0/upgrade/worker-2", "cordon"),
-        ("nodes/1.37.0/upgrade/worker-2", "detach"),
         ("nodes/1.37.0/upgrade/worker-2", "evict"),
         ("nodes/1.37.0/upgrade/worker-2", "stop"),
         ("add-ons/1.37.0/kube-proxy/worker-2", "stop"),

@@ -1,4 +1,4 @@
-"""Tests of temporary changes that unblock a drain: surging, scaling up and AlwaysAllow.
+"""Tests of the ways to unblock a drain: rolling restarts and AlwaysAllow.
 
 Each method must move every pod, cause no unannounced loss of availability, and be reverted, even if
 the process crashes at any point.
@@ -56,7 +56,6 @@ def assert_reverted(cluster: SimCluster) -> None:
     for d in pods.deployments:
         assert (d.temporary_changes, d.always_allow) == ({}, False)
         assert pods.serving(d) == d.replicas == 3
-    assert not [p for p in pods.pods.values() if p.released or p.victim]
     assert not [n for n in cluster.state().nodes if n.unschedulable or markers.has_upgrade_taint(n)]
 
 
@@ -65,17 +64,9 @@ def change_count(cluster: SimCluster, verb: str) -> int:
 
 
 METHODS: dict[str, tuple[dict[str, object], str]] = {
-    "surge": ({}, "detach"),
-    "scale": ({"stiff": True}, "scale"),
-    "restart": ({"by_hash": True, "replicas": 3}, "restart"),
-    "two budgets": ({"budgets": 2, "minimum": 2}, "delete"),
+    "strict": ({}, "restart"),
+    "two budgets": ({"budgets": 2, "minimum": 2}, "restart"),
 }
-
-
-def on_one_node(cluster: SimCluster) -> None:
-    """Put all pods on one node, so that a rolling restart moves only pods that must move."""
-    for pod in cluster.world.pods.pods.values():
-        pod.node = "worker-1"
 
 
 @pytest.mark.parametrize("way", METHODS)
@@ -83,8 +74,6 @@ def on_one_node(cluster: SimCluster) -> None:
 async def test_blocked_workload_moves_without_losing_availability(way: str) -> None:
     fields, verb = METHODS[way]
     cluster = with_strict_pdb(**fields)
-    if way == "restart":
-        on_one_node(cluster)
     plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     result = await run_plan(cluster, plan)
     assert result.outcome == "done", result.why
@@ -95,32 +84,14 @@ async def test_blocked_workload_moves_without_losing_availability(way: str) -> N
 
 
 @virtual
-async def test_scaling_up_starts_no_pod_twice() -> None:
-    """Scaling back down removes the old pod, not the new one."""
+async def test_strict_pdb_without_max_surge_blocks_the_plan() -> None:
     cluster = with_strict_pdb(stiff=True)
-    before = set(cluster.world.pods.names)
-    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
-    assert plan.temporary_changes == (PlannedChange(kind="scale", workload=WEB),)
-    assert (await run_plan(cluster, plan)).outcome == "done"
-    started = set(cluster.world.pods.names) - before
-    assert len(started) == change_count(cluster, "scale")
-    assert change_count(cluster, "evict") == 0
-
-
-@virtual
-async def test_autoscaler_at_max_replicas_blocks_the_plan() -> None:
-    cluster = with_strict_pdb(stiff=True, max_replicas=3)
     with pytest.raises(Refused) as refused:
         plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     (reason,) = [r for r in refused.value.reasons if r.startswith("PAWL-W001")]
     assert "requires 3 of 3 pods" in reason
     for way in ("Set maxUnavailable: 1", "run more replicas", "delete it"):
         assert way in reason
-    cluster = with_strict_pdb(stiff=True, max_replicas=4)
-    assert (
-        await run_plan(cluster, plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster)))
-    ).outcome == "done"
-    assert_reverted(cluster)
 
 
 def with_unhealthy_pods() -> SimCluster:
@@ -179,15 +150,14 @@ async def test_temporary_change_is_not_made_unless_it_was_planned() -> None:
     result = await run_plan(cluster, plan)
     assert result.outcome == "paused"
     assert "needs 3 healthy pods and has 3 currently" in result.why
-    assert change_count(cluster, "scale") == 0
+    assert change_count(cluster, "restart") == 0
     assert_reverted(cluster)
 
 
-@pytest.mark.parametrize("way", ["scale", "unhealthy"])
 @virtual
-async def test_temporary_change_is_reverted_after_an_api_error(way: str) -> None:
+async def test_temporary_change_is_reverted_after_an_api_error() -> None:
     """The drain restarts and recomputes the changes that it needs."""
-    cluster = with_unhealthy_pods() if way == "unhealthy" else with_strict_pdb(**METHODS[way][0])
+    cluster = with_unhealthy_pods()
     plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     session = cluster.session()
     pods_on, lost = session.kube.pods_on, []
@@ -212,56 +182,19 @@ def remove_marker(what: str, cluster: SimCluster) -> None:
     cluster.world.pods.deployments[0].temporary_changes.pop(what, None)
 
 
-@pytest.mark.parametrize(
-    ("way", "what", "verb", "fix"),
-    [
-        ("scale", "scale", "scale", "restore its replica count"),
-        ("restart", "restart", "restart", "its rolling update completes"),
-        ("unhealthy", "always-allow", "allow-unhealthy", "restore its unhealthyPodEvictionPolicy"),
-    ],
-)
 @virtual
-async def test_missing_marker_fails_the_run_with_manual_instructions(
-    way: str, what: str, verb: str, fix: str
-) -> None:
-    cluster = with_unhealthy_pods() if way == "unhealthy" else with_strict_pdb(**METHODS[way][0])
-    if way == "restart":
-        on_one_node(cluster)
+async def test_missing_marker_fails_the_run_with_manual_instructions() -> None:
+    what, verb = "always-allow", "allow-unhealthy"
+    cluster = with_unhealthy_pods()
     plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     cluster.world.on("after", verb, "web", lambda world: remove_marker(what, cluster))
     result = await run_plan(cluster, plan)
     assert result.outcome == "failed"
     assert "cannot revert its temporary change to shop/" in result.why
     assert f"marker (pawl.dev/temporary-change: {what})" in result.why
-    assert fix in result.why
+    assert "restore its unhealthyPodEvictionPolicy" in result.why
     assert "then run `pawl resume`." in result.why
-    assert (
-        change_count(cluster, verb),
-        change_count(cluster, "set-deletion-cost"),
-        change_count(cluster, "evict"),
-    ) == (
-        1,
-        0,
-        0,
-    )
-
-
-@virtual
-async def test_marker_removed_later_does_not_cause_repeated_scaling() -> None:
-    cluster = with_strict_pdb(**METHODS["scale"][0])
-    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
-    cluster.world.on(
-        "after",
-        "scale",
-        "web",
-        lambda world: world.later(1.0, lambda: remove_marker("scale", cluster)),
-    )
-    result = await run_plan(cluster, plan)
-    assert result.outcome == "failed"
-    assert "cannot revert its temporary change to shop/Deployment/web" in result.why
-    assert "marker (pawl.dev/temporary-change: scale)" in result.why
-    assert (change_count(cluster, "scale"), cluster.world.pods.deployments[0].replicas) == (1, 4)
-    assert not [p for p in cluster.world.pods.pods.values() if p.victim]
+    assert (change_count(cluster, verb), change_count(cluster, "evict")) == (1, 0)
 
 
 @virtual
@@ -279,13 +212,11 @@ async def test_change_that_cannot_be_reverted_pauses_the_run() -> None:
     assert "restore its unhealthyPodEvictionPolicy" in result.why
 
 
-@pytest.mark.parametrize("way", ["scale", "restart", "two budgets"])
+@pytest.mark.parametrize("way", METHODS)
 def test_crash_around_every_effect_leaves_no_temporary_change(way: str) -> None:
     @virtual
     async def scenario() -> None:
         cluster = with_strict_pdb(**METHODS[way][0])
-        if way == "restart":
-            on_one_node(cluster)
         plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
         before = set(cluster.world.pods.names)
         hook, crashes = CrashAtEachEffect(), 0
@@ -302,9 +233,8 @@ def test_crash_around_every_effect_leaves_no_temporary_change(way: str) -> None:
             c.identity for c in cluster.world.changes if c.verb in ("evict", "delete")
         )
         assert not [k for k, n in removals.items() if n > 1]
-        if way == "restart":
-            assert change_count(cluster, "restart") == 1
-            assert len(set(cluster.world.pods.names) - before) == 3 + change_count(cluster, "scale")
+        assert change_count(cluster, "restart") <= 3, "at most one restart per node"
+        assert len(set(cluster.world.pods.names) - before) == 3 * change_count(cluster, "restart")
         assert_reverted(cluster)
 
     scenario()
@@ -355,16 +285,16 @@ class CrashAfter:
             raise Crash
 
 
-@pytest.mark.parametrize(("way", "effect"), [("scale", "scale"), ("scale", "set-deletion-cost")])
 @virtual
-async def test_abort_reverts_temporary_changes(way: str, effect: str) -> None:
-    cluster = with_strict_pdb(**METHODS[way][0])
+async def test_abort_reverts_temporary_changes() -> None:
+    cluster = with_unhealthy_pods()
     plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     with pytest.raises(Crash):
-        await run_plan(cluster, plan, hook=CrashAfter(effect))
+        await run_plan(cluster, plan, hook=CrashAfter("always-allow"))
     assert cluster.world.pods.deployments[0].temporary_changes
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="changed our minds.", by="test"))
     result = await run_plan(cluster, plan, holder="aborting")
     assert result.outcome == "aborted"
     assert "was reverted" in result.why
-    assert_reverted(cluster)
+    (web,) = cluster.world.pods.deployments
+    assert (web.temporary_changes, web.always_allow) == ({}, False)

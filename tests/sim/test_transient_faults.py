@@ -110,10 +110,10 @@ async def test_downgrade_is_canceled_despite_a_briefly_unreadable_member_list() 
 
 
 @virtual
-async def test_briefly_missing_workload_data_does_not_disable_surging() -> None:
+async def test_briefly_missing_workload_data_does_not_prevent_a_rolling_restart() -> None:
     cluster = with_dependency_chain()
     pods = cluster.world.pods
-    lowest = {"front": 6, "back": 3}  # both can surge, so neither may lose a replica
+    pods.deployments[1].annotations["pawl.dev/move"] = "restart"
 
     def noise(world: World) -> None:
         pods.unread = (Unread(source="Service", why="etcdserver: leader changed"),)
@@ -122,7 +122,7 @@ async def test_briefly_missing_workload_data_does_not_disable_surging() -> None:
     await assert_completes_despite(
         cluster, prepare_node_upgrade(cluster), "/upgrade/worker-1", noise
     )
-    assert {name: pods.lowest[name] for name in lowest} == lowest
+    assert pods.lowest["back"] == 3
 
 
 # -- transient health problems -----------------------------------------------------------------

@@ -27,7 +27,7 @@ def _meta(name: str, text: str, **more: object) -> dict[str, Any]:
         "annotations": {
             "pawl.dev/owner": text,
             "pawl.dev/depends-on": text,
-            "pawl.dev/detached-from": text,
+            "pawl.dev/move": text,
             "meta.helm.sh/release-name": text,
             "kubectl.kubernetes.io/last-applied-configuration": text,
             text or "x": text,

@@ -1,6 +1,6 @@
 # The dependency refers to a workload that does not exist.
 # expect: W116 warning
-# expect: method web surge
+# expect: method web evict
 ---
 apiVersion: apps/v1
 kind: Deployment

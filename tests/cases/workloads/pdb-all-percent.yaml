@@ -1,6 +1,6 @@
 # minAvailable: 100% requires every pod to be available.
-# expect: W101 forever surge
-# expect: method web surge
+# expect: W101 forever restart
+# expect: method web restart
 ---
 apiVersion: apps/v1
 kind: Deployment

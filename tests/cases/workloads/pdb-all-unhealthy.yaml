@@ -1,7 +1,7 @@
 # No pod is healthy, so allowing the eviction of unhealthy pods does not reduce availability.
 # expect: W103 forever always-allow
 # expect: W117 warning
-# expect: method web surge
+# expect: method web evict
 ---
 apiVersion: v1
 kind: Node

@@ -1,6 +1,6 @@
 # Unhealthy pods may always be evicted: no deadlock.
 # expect: W117 warning
-# expect: method web surge
+# expect: method web evict
 ---
 apiVersion: v1
 kind: Node

@@ -1,5 +1,5 @@
-# The autoscaler is below its maximum, so a replica can be added.
-# expect: W101 forever scale
+# The autoscaler is below its maximum, but it would remove an added replica.
+# expect: W101 forever blocker
 # expect: method db evict
 ---
 apiVersion: apps/v1

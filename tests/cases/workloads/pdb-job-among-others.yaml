@@ -1,8 +1,8 @@
 # One Job pod makes the disruption controller fail for all pods that the PDB selects.
-# expect: W101 forever surge
+# expect: W101 forever restart
 # expect: W101 forever wait
 # expect: W108 wait
-# expect: method web surge-restart
+# expect: method web restart
 # expect: method batch wait
 ---
 apiVersion: apps/v1

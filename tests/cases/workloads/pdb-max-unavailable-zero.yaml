@@ -1,6 +1,6 @@
 # maxUnavailable: 0 deliberately blocks every eviction.
-# expect: W101 forever surge
-# expect: method web surge
+# expect: W101 forever restart
+# expect: method web restart
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -1,6 +1,6 @@
 # minAvailable exceeds the replica count. One extra pod is not enough, so a rolling update is required.
-# expect: W101 forever surge
-# expect: method web surge-restart
+# expect: W101 forever restart
+# expect: method web restart
 ---
 apiVersion: apps/v1
 kind: Deployment

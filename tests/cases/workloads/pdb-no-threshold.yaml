@@ -1,6 +1,6 @@
 # A PDB with neither minAvailable nor maxUnavailable blocks every eviction.
-# expect: W101 forever surge
-# expect: method web surge-restart
+# expect: W101 forever restart
+# expect: method web restart
 ---
 apiVersion: apps/v1
 kind: Deployment

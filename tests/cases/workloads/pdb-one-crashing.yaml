@@ -1,7 +1,7 @@
-# One of three pods is crashing, which exhausts the PDB. One extra pod allows a disruption.
-# expect: W103 forever surge
+# One of three pods is crashing, which exhausts the PDB. A rolling restart might never complete.
+# expect: W103 forever blocker
 # expect: W117 warning
-# expect: method web surge
+# expect: method web evict
 ---
 apiVersion: v1
 kind: Node

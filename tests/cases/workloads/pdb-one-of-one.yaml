@@ -1,6 +1,6 @@
 # The PDB requires the only replica, so a drain hangs (kubernetes#66811).
-# expect: W101 forever surge
-# expect: method web surge
+# expect: W101 forever restart
+# expect: method web restart
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -1,4 +1,4 @@
-# A paused Deployment that is selected by template hash cannot surge, and its PDB blocks evictions.
+# A paused Deployment cannot be restarted, and its PDB blocks evictions.
 # expect: W101 forever blocker
 # expect: method web evict
 ---

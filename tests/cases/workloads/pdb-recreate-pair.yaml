@@ -1,5 +1,5 @@
-# The strategy is Recreate and the PDB requires both pods, so pawl temporarily adds a third.
-# expect: W101 forever scale
+# The strategy is Recreate, and the PDB requires both pods.
+# expect: W101 forever blocker
 # expect: method web evict
 ---
 apiVersion: apps/v1

@@ -1,5 +1,5 @@
-# A standalone ReplicaSet has no template hash label that pawl could use to detach a pod.
-# expect: W101 forever scale
+# A standalone ReplicaSet has no rolling update.
+# expect: W101 forever blocker
 # expect: method web evict
 ---
 apiVersion: apps/v1

@@ -1,5 +1,5 @@
 # 1% of three pods rounds up to one, so the PDB allows one eviction at a time.
-# expect: method web surge
+# expect: method web evict
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -1,6 +1,6 @@
-# A Service selects by template hash, so pawl uses a rolling update instead of detaching pods.
-# expect: W101 forever surge
-# expect: method web surge-restart
+# A Service selects by template hash, so it would not select the pods of a rolling restart.
+# expect: W101 forever blocker
+# expect: method web evict
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -1,5 +1,5 @@
-# A StatefulSet without volume claims can be scaled up temporarily.
-# expect: W101 forever scale
+# The PDB requires every pod of a StatefulSet. pawl never changes a replica count.
+# expect: W101 forever blocker
 # expect: method db evict
 ---
 apiVersion: apps/v1

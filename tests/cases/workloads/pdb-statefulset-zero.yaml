@@ -1,4 +1,4 @@
-# A StatefulSet cannot surge, and scaling up does not help with maxUnavailable: 0.
+# A StatefulSet cannot start a replacement pod first, and its PDB blocks evictions.
 # expect: W101 forever blocker
 # expect: method db evict
 ---

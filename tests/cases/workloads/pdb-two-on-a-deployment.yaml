@@ -1,6 +1,6 @@
 # Two PDBs select the same pod, so the Eviction API returns 500 (kubernetes#75957).
-# expect: W102 forever surge
-# expect: method web surge
+# expect: W102 forever restart
+# expect: method web restart
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -1,6 +1,6 @@
 # Hubble Relay requires a Cilium agent on its node, and every new node will run one.
 # exit: 0
-# expect: method relay surge
+# expect: method relay restart
 ---
 apiVersion: apps/v1
 kind: DaemonSet

@@ -1,4 +1,5 @@
 # With one pod per zone, a surge pod is unschedulable, so the old pod is evicted first (kubernetes#116891).
+# expect: W123 warning
 # expect: method web evict
 ---
 apiVersion: v1
@@ -33,7 +34,7 @@ status:
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: web, namespace: shop}
+metadata: {name: web, namespace: shop, annotations: {pawl.dev/move: restart}}
 spec:
   replicas: 3
   selector: {matchLabels: {app: web}}

@@ -1,5 +1,5 @@
 # Three pods with a host port, three new nodes.
-# expect: method web surge
+# expect: method web restart
 ---
 apiVersion: v1
 kind: Node
@@ -33,7 +33,7 @@ status:
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: web, namespace: shop}
+metadata: {name: web, namespace: shop, annotations: {pawl.dev/move: restart}}
 spec:
   replicas: 3
   selector: {matchLabels: {app: web}}

@@ -1,6 +1,6 @@
 # spec.nodeName in the template bypasses the scheduler and binds the pod to a removed node.
 # expect: W104 forever blocker
-# expect: method web surge
+# expect: method web restart
 ---
 apiVersion: apps/v1
 kind: Deployment

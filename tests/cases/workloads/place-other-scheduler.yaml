@@ -1,6 +1,6 @@
 # The pod uses a custom scheduler, which pawl cannot simulate.
 # expect: W120 warning
-# expect: method web surge
+# expect: method web evict
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -1,9 +1,9 @@
 # The pods have zone affinity to each other, and the new nodes are in the same zone.
-# expect: method web surge
+# expect: method web restart
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: web, namespace: shop}
+metadata: {name: web, namespace: shop, annotations: {pawl.dev/move: restart}}
 spec:
   replicas: 3
   selector: {matchLabels: {app: web}}

@@ -1,9 +1,9 @@
 # nodeTaintsPolicy: Honor excludes cordoned nodes.
-# expect: method web surge
+# expect: method web restart
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: web, namespace: shop}
+metadata: {name: web, namespace: shop, annotations: {pawl.dev/move: restart}}
 spec:
   replicas: 6
   selector: {matchLabels: {app: web}}

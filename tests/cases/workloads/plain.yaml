@@ -1,5 +1,5 @@
 # Three replicas with a PDB and a Service. Nothing blocks the drain.
-# expect: method web surge
+# expect: method web evict
 ---
 apiVersion: apps/v1
 kind: Deployment

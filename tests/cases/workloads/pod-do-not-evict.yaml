@@ -1,6 +1,6 @@
 # The pod is marked as not safe to evict.
 # expect: W111 blocker
-# expect: method web surge
+# expect: method web evict
 ---
 apiVersion: v1
 kind: Node

@@ -1,6 +1,6 @@
 # The pod has a finalizer that must be removed after the eviction.
 # expect: W110 warning
-# expect: method web surge
+# expect: method web evict
 ---
 apiVersion: v1
 kind: Node

@@ -1,6 +1,6 @@
 # A finalizer keeps a deleted pod in Terminating, so a drain waits indefinitely.
 # expect: W110 forever blocker
-# expect: method web surge
+# expect: method web evict
 ---
 apiVersion: v1
 kind: Node

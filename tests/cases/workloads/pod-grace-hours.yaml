@@ -1,6 +1,6 @@
 # The six-hour grace period exceeds the 15-minute drain timeout.
 # expect: W112 warning
-# expect: method web surge
+# expect: method web evict
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -1,5 +1,5 @@
 # The ten-minute grace period is within the drain timeout.
-# expect: method web surge
+# expect: method web evict
 ---
 apiVersion: apps/v1
 kind: Deployment

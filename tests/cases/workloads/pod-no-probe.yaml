@@ -1,10 +1,10 @@
 # Without a readiness probe, pawl cannot determine when the pod is ready for traffic.
 # expect: W119 info
-# expect: method web surge
+# expect: method web restart
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: web, namespace: shop}
+metadata: {name: web, namespace: shop, annotations: {pawl.dev/move: restart}}
 spec:
   replicas: 3
   selector: {matchLabels: {app: web}}

@@ -2,7 +2,7 @@
 # exit: 3
 # expect: not read Node worker-2
 # expect: not read CSINode worker-1
-# expect: method web surge-restart
+# expect: method web restart
 # contains: '-1' is a negative amount of memory
 apiVersion: v1
 kind: Node

@@ -1,7 +1,7 @@
 # A numeric ConfigMap key is a string (ingress-nginx TCP services). Only the keys that a pod template
 # references are considered (argocd-dex-server does not read the Redis address).
 # exit: 0
-# expect: method dex surge
+# expect: method dex restart
 # excludes: ConfigMap params
 ---
 apiVersion: v1

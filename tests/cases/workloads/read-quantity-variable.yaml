@@ -1,7 +1,7 @@
 # An object with an envsubst or Flux variable is reported as unread. The other objects are analyzed.
 # exit: 3
 # expect: not read Deployment shop/gpu
-# expect: method web surge
+# expect: method web restart
 # contains: '${CPU}' is not a Kubernetes quantity
 apiVersion: apps/v1
 kind: Deployment

@@ -1,6 +1,6 @@
 # The hostPath directory might not exist on the new node.
 # expect: W106 warning
-# expect: method web surge
+# expect: method web evict
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -1,6 +1,6 @@
 # The PVC does not exist. The old pod keeps running, but a new pod cannot start.
 # expect: W107 forever blocker
-# expect: method web surge
+# expect: method web restart
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -1,6 +1,6 @@
 # The data in a large emptyDir would be lost, so the user must decide.
 # expect: W106 blocker
-# expect: method web surge
+# expect: method web evict
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -1,6 +1,6 @@
 # A surge does not prevent the deadlock, because a drain can fall back to eviction.
 # expect: W109 forever blocker
-# expect: method web surge
+# expect: method web restart
 ---
 apiVersion: apps/v1
 kind: Deployment

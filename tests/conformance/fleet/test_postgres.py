@@ -48,7 +48,7 @@ def test_nul_byte_in_a_pod_annotation_does_not_break_the_journal(
     """An annotation can contain any text. A NUL in a run ID once made the run lose its journal."""
     unused: Any = None
     record = RunJournal(journal_in(postgres, str(tmp_path)), unused, unused, "a", RunListener())
-    assert not record.intended("a\0", "detach", "eve/p")
+    assert not record.intended("a\0", "evict", "eve/p")
 
 
 def test_worker_releases_its_clusters_when_it_disconnects(postgres: Postgres) -> None:

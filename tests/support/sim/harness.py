@@ -59,7 +59,7 @@ class CrashAtEachEffect:
             return  # one eviction and one release per drain are representative
         if (when, effect) not in self.cut:
             self.cut.add((when, effect))
-            if when == "after" and effect.name in ("evict", "detach"):
+            if when == "after" and effect.name in ("evict", "restart"):
                 self.cut.add((effect.name, effect.step))  # type: ignore[arg-type]
             raise Crash
 

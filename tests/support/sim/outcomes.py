@@ -15,7 +15,7 @@ UPGRADED_VERSIONS = {
     "kube-proxy": {"1.37.0"},
 }
 
-NONDETERMINISTIC_VERBS = ("evict", "detach", "snapshot")
+NONDETERMINISTIC_VERBS = ("evict", "restart", "snapshot")
 """Changes that can differ between runs. Releases and evictions depend on pod placement, and a
 snapshot that was not verified before a crash is taken again."""
 

@@ -135,7 +135,7 @@ class ApiSession(HostSession):
     def temporary_changes(self) -> TemporaryChanges:
         from pawl.core.adapters.kube.temporary_changes import ApiTemporaryChanges
 
-        return ApiTemporaryChanges(self.kube_client, self.clock)
+        return ApiTemporaryChanges(self.kube_client)
 
     @cached_property
     def workloads(self) -> WorkloadReader:

@@ -122,7 +122,7 @@ class Context:
         """Read all workloads, and raise `Unreachable` if that is not possible.
 
         An incomplete read is retried, so that a transient error does not cause a pod to be evicted
-        without a surge replica.
+        out of order.
         """
         for attempts_left in reversed(range(READ_ATTEMPTS)):
             try:
@@ -200,8 +200,8 @@ class Context:
         this change to the cluster."""
         return self._record.intended(owner.removeprefix(OWNER_PREFIX), effect, target)
 
-    def unhealthy_before(self) -> tuple[str, ...]:
-        """Return the workloads that were already unhealthy at this run's preflight."""
+    def unhealthy_before(self) -> dict[str, int]:
+        """Return the Ready pods of each workload that was unhealthy at this run's preflight."""
         return self._record.view().unhealthy_before
 
     def pods_moved(self) -> int:

@@ -223,6 +223,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     skipped_checks: tuple[SkippedCheck, ...] = ()
     temporary_changes: tuple[PlannedChange, ...] = ()
     """All temporary changes that the run may make to workloads while it moves their pods."""
+    rolling_restarts: tuple[str, ...] = ()
+    """The Deployments ("namespace/Kind/name") that move by a rolling restart, not by eviction."""
     downtime: tuple[AnnouncedDowntime, ...] = ()
     """The application outages that the drains are expected to cause."""
     hooks: tuple[HookConfig, ...] = ()

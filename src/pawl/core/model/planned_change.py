@@ -11,9 +11,8 @@ class PlannedChange(msgspec.Struct, frozen=True, kw_only=True, order=True):
     """A temporary change to a workload such as "shop/Deployment/web", which pawl reverts after the
     workload's pods have moved to other nodes.
 
-    "scale" adds one replica, "restart" triggers a rolling restart, and "always-allow" lets the
-    workload's PDB allow the eviction of unhealthy pods.
+    "always-allow" lets the workload's PDB allow the eviction of unhealthy pods.
     """
 
-    kind: Literal["scale", "restart", "always-allow"]
+    kind: Literal["always-allow"]
     workload: str

@@ -16,7 +16,7 @@ ENDED = ("done", "aborted")
 """The final outcomes, after which a run cannot be resumed."""
 WAITING = "waiting"
 """The outcome of a run that has stopped and will resume in its next maintenance window."""
-MOVES = ("evict", "delete")
+MOVES = ("evict", "restart")
 """The names under which the journal records operations that remove a pod from its node."""
 GATES = "metric-checks"
 """The value that is recorded as the initiator of a pause (`paused_by`) when a metric check paused
@@ -149,7 +149,7 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     aborted: str = ""
     aborted_by: str = ""
     interrupted: tuple[str, ...] = ()
-    unhealthy_before: tuple[str, ...] = ()
+    unhealthy_before: dict[str, int] = {}
     """The workloads ("namespace/Kind/name") that were unhealthy at preflight."""
     waiting: str = ""
     waiting_since: float | None = None

@@ -1,5 +1,4 @@
-"""Predicts the downtime of pods that cannot move to another node, and so stay down while their node
-is upgraded in place."""
+"""Predicts the application downtime that a plan announces."""
 
 from __future__ import annotations
 
@@ -8,29 +7,39 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from pawl.core.drain.planning.forecast import DrainForecast
+from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.durations import format_duration
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Step
 
+FINDING_CODES = {"eviction": "PAWL-W113", "switchover": "PAWL-W114", "node-bound": "PAWL-W121"}
+
+
+def announce_downtime(
+    steps: Sequence[Step], moves: DrainForecast | None
+) -> tuple[AnnouncedDowntime, ...]:
+    """Return the expected outages. A pod that must wait for its own node is also down for the
+    duration of the longest step that drains one of its nodes."""
+
+    def complete(d: AnnouncedDowntime) -> AnnouncedDowntime:
+        waits = (
+            [s.seconds for s in steps if s.action.node in d.nodes]
+            if d.cause == "node-bound"
+            else []
+        )
+        return replace(d, seconds=round(d.seconds + max(waits, default=0.0), 1))
+
+    return tuple(map(complete, moves.downtime if moves else ()))
+
 
 def with_downtime(
-    findings: Iterable[Finding], steps: Sequence[Step], moves: DrainForecast | None
+    findings: Iterable[Finding], downtime: Iterable[AnnouncedDowntime]
 ) -> tuple[Finding, ...]:
-    """Add the predicted downtime to each finding about a pod that stays down while its node is
-    upgraded (PAWL-W121).
-
-    The prediction is the duration of the longest step that drains one of the pod's nodes, plus the
-    time that the pod needs to become Ready.
-    """
-
-    def annotate(finding: Finding) -> Finding:
-        bound = moves.node_bound.get(finding.subject) if moves else None
-        if bound is None or finding.code != "PAWL-W121":
-            return finding
-        drains = [s.seconds for s in steps if s.action.node in bound.nodes]
-        downtime = format_duration(max(drains, default=0.0) + bound.restart_seconds)
-        return replace(
-            finding, message=f"{finding.message} Predicted downtime: {downtime} per drain."
-        )
-
-    return tuple(map(annotate, findings))
+    """Add the predicted duration to each finding that announces downtime."""
+    durations = {(FINDING_CODES[d.cause], d.workload): format_duration(d.seconds) for d in downtime}
+    return tuple(
+        replace(f, message=f"{f.message} Predicted downtime: {duration} per drain.")
+        if (duration := durations.get((f.code, f.subject)))
+        else f
+        for f in findings
+    )

@@ -44,7 +44,8 @@ def _comparable(plan: Plan) -> Plan:
     Descriptions, estimates and findings are only displayed. `binaries` and waivers have their own
     comparisons below. `temporary_changes` depends on where pods run, and it only narrows what the
     drain itself finds necessary. `Slot.workloads` depends on replica counts, and it only lowers the
-    concurrency that pawl.yaml allows.
+    concurrency that pawl.yaml allows. `rolling_restarts` and `downtime` also depend on where pods
+    run. Neither can override a PDB or a Deployment's strategy.
     """
     no_rollback = RollbackPath(name="", description="")
     steps = tuple(
@@ -79,6 +80,7 @@ def _comparable(plan: Plan) -> Plan:
         validated_by=(),
         skipped_checks=(),
         temporary_changes=(),
+        rolling_restarts=(),
         downtime=(),
         concurrency=(),
         binaries=(),

@@ -37,7 +37,7 @@ from pawl.core.model.version import Minor, Version
 from pawl.core.planning import add_ons, kubeadm, maintenance, restarts
 from pawl.core.planning.as_planned import as_planned, leaders, with_lost_workers
 from pawl.core.planning.control_plane import plan_control_plane
-from pawl.core.planning.downtime import with_downtime
+from pawl.core.planning.downtime import announce_downtime, with_downtime
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.etcd import complete_etcd, plan_etcd
 from pawl.core.planning.maintenance_steps import plan_maintenance
@@ -144,12 +144,15 @@ def plan(
         reasons += [*expired_waivers, *(p.sentence() for p in problems)]
         raise Refused(reasons, [*without_undecided_notes(blockers, notes), *problems])
     steps = _with_unique_approvals(_with_preflight(draft.steps))
+    downtime = announce_downtime(steps, facts.moves)
     sealed = Plan(
         cluster=state.cluster,
         target=target,
         source=source_of(state),
         data_version=bundle.version(),
-        findings=with_downtime(findings, steps, facts.moves),
+        findings=with_downtime(findings, downtime),
+        downtime=downtime,
+        rolling_restarts=facts.moves.rolling_restarts if facts.moves else (),
         waivers=used,
         notes=tuple(j for j in evidence.notes if j.item.category in URGENT) if evidence else (),
         validated_by=evidence.validated_by if evidence else (),

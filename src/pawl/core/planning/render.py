@@ -50,12 +50,6 @@ MAX_SIMILAR_STEPS, SHOWN_SIMILAR_STEPS = 12, 4
 """If a plan has more than `MAX_SIMILAR_STEPS` similar steps in a row, its text output shows only
 the first `SHOWN_SIMILAR_STEPS` of them."""
 
-TEMPORARY_CHANGES = {
-    "scale": RESOLUTIONS["scale"],
-    "restart": "one rolling restart",
-    "always-allow": RESOLUTIONS["always-allow"],
-}
-
 
 def describe_target(plan: Plan) -> str:
     """Describe a plan's version changes, such as "Kubernetes 1.36.0 -> 1.37.0, etcd 3.5.33 ->
@@ -352,9 +346,12 @@ def review_sections(plan: Plan) -> list[str]:
         lines += ["", "Findings", *(f"  {line}" for line in findings(plan.findings))]
     if work := maintenance(plan):
         lines += ["", "Node maintenance", *(f"  {line}" for line in work)]
+    if plan.rolling_restarts:
+        lines += ["", "Rolling restarts (instead of evictions)"]
+        lines += [f"  {workload}" for workload in plan.rolling_restarts]
     if plan.temporary_changes:
         lines += ["", "Temporary changes (reverted after the pods have moved)"]
-        lines += [f"  {x.workload}: {TEMPORARY_CHANGES[x.kind]}" for x in plan.temporary_changes]
+        lines += [f"  {x.workload}: {RESOLUTIONS[x.kind]}" for x in plan.temporary_changes]
     if overrides := pace_overrides(plan):
         lines += ["", f"Custom eviction pace: {', '.join(overrides)} (policy.pace)"]
     return lines

@@ -21,9 +21,8 @@ if TYPE_CHECKING:
 class Pod(msgspec.Struct, frozen=True, kw_only=True):
     """The fields of a pod that a drain needs.
 
-    `owner` is the "Kind/name" of the controller, or "" for an unmanaged pod. `released` is the
-    controller from which pawl detached the pod so that its replacement starts first, or "".
-    `template` is the pod template hash, if the ReplicaSet selects by it.
+    `owner` is the "Kind/name" of the controller, or "" for an unmanaged pod. `workload` is its
+    top-level owner, as "namespace/Kind/name".
     """
 
     namespace: str
@@ -39,13 +38,9 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     finished: bool = False
     grace_seconds: float = 30.0
     priority: int = 0
-    released: str = ""
-    template: str = ""
-    victim: bool = False
-    """Whether pawl marked this pod to be deleted first when its ReplicaSet scales down."""
-    marked_by: str = ""
-    """The upgrade run that labeled this pod, in the form "pawl:<run>", as recorded in the pod's own
-    metadata."""
+    workload: str = ""
+    primary: bool = False
+    """Whether the pod is labeled as a database primary."""
     finalizers: tuple[str, ...] = ()
     tolerates_cordon: bool = False
     """Whether the pod tolerates a cordon, as the operators of many network plugins do. The
@@ -56,26 +51,39 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     """The memory request in bytes."""
 
     @property
-    def controller(self) -> str:
-        """Return the controller that owns the pod. If pawl has temporarily detached the pod from
-        its ReplicaSet, return that ReplicaSet."""
-        return self.released or self.owner
-
-    @property
     def stays_on_node(self) -> bool:
         """Return whether a drain skips the pod: it is a static, DaemonSet or terminated pod."""
         return self.mirror or self.finished or self.owner.startswith("DaemonSet/")
 
 
 class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """The ready and desired replicas of a Deployment, ReplicaSet or StatefulSet.
+    """The current state of a workload's pods.
 
-    A deleted workload has no desired replicas. `pending` names an unscheduled pod and the reason.
+    Attributes:
+        ready_uids: The pods that are Ready and not terminating.
+        desired: The replica count.
+        has_scale: Whether pawl can read the replica count. If not, `desired` counts existing pods.
+        pending: A pod that the scheduler found unschedulable, with the reason.
+        starting: The names of the other pods that are not Ready.
+        initializing: Whether a pod is pulling images or running init containers without an error.
+        failure: Why a pod cannot be created or a container cannot run.
+        rolling: Whether a Deployment's rollout is in progress.
+        restarted_at: The value of the restart annotation in the pod template.
     """
 
-    ready: int
-    desired: int
+    ready_uids: frozenset[str] = frozenset()
+    desired: int = 0
+    has_scale: bool = True
     pending: str = ""
+    starting: tuple[str, ...] = ()
+    initializing: bool = False
+    failure: str = ""
+    rolling: bool = False
+    restarted_at: str = ""
+
+    @property
+    def ready(self) -> int:
+        return len(self.ready_uids)
 
 
 class EvictionResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -87,7 +95,6 @@ class EvictionResult(msgspec.Struct, frozen=True, kw_only=True):
         retry: Whether a retry can succeed, as after a 429, a webhook error or a server error.
         budget: The PDB that blocked the eviction.
         busy: The API server is rate limiting requests.
-        overlapping: More than one PDB selects the pod, so the API never evicts it.
     """
 
     ok: bool
@@ -95,7 +102,6 @@ class EvictionResult(msgspec.Struct, frozen=True, kw_only=True):
     retry: bool = True
     budget: str = ""
     busy: bool = False
-    overlapping: bool = False
 
 
 class Kube(Protocol):
@@ -147,37 +153,14 @@ class Kube(Protocol):
         """Evict the pod with a UID precondition, which protects a new pod with the same name."""
         ...
 
-    async def delete(self, pod: Pod) -> None:
-        """Delete the pod by UID, bypassing the Eviction API.
-
-        The Eviction API always rejects a pod that two PDBs select. The caller must check both PDBs.
-        """
+    async def restart(self, workload: str, at: str) -> str | None:
+        """Start a rolling restart of a Deployment ("namespace/Kind/name") by setting its restart
+        annotation to the timestamp `at`. Return the API server's error if it rejects that."""
         ...
 
-    async def allowed_disruptions(self, pod: Pod) -> dict[str, int]:
-        """Return the currently allowed disruptions of each PDB that selects the pod, by PDB
-        name."""
-        ...
-
-    async def release(self, pod: Pod, owner: str) -> bool:
-        """Detach the pod from its ReplicaSet, which then creates a replacement immediately.
-
-        The pod keeps serving, and is labeled with `owner`. Returns False if it no longer exists.
-        """
-        ...
-
-    async def reattach(self, pod: Pod) -> None:
-        """Return a detached pod to its ReplicaSet, which then deletes the surplus pod."""
-        ...
-
-    async def released(self) -> tuple[Pod, ...]:
-        """Return all pods that pawl has detached from their ReplicaSets and that still exist, on
-        any node."""
-        ...
-
-    async def replica_status(self, namespace: str, owner: str) -> ReplicaStatus:
-        """Return the ready and desired replica counts of a workload, given as "Kind/name". Only the
-        pods that the workload owns are counted."""
+    async def replica_status(self, workload: str) -> ReplicaStatus:
+        """Return the state of the pods that a workload ("namespace/Kind/name") of any kind owns.
+        The pods are read after the workload, and never from a cache."""
         ...
 
     async def cpu_utilization(self, namespace: str) -> dict[str, float]:

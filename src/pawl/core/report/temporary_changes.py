@@ -30,8 +30,6 @@ REVERTING_EFFECTS: dict[str, tuple[str, ...]] = {
     "taint": ("untaint", "delete-node"),
     "stop": ("start", "recover", "replace-machine", "remove-machine"),
     "enable-downgrade": ("cancel-downgrade",),
-    "scale": ("revert-scale",),
-    "restart": ("revert-restart",),
     "always-allow": ("revert-always-allow",),
 }
 """Maps each operation that makes a temporary change, such as a cordon, to the operations that

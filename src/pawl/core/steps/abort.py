@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from pawl.core.drain.execution import surge, temporary_changes
+from pawl.core.drain.execution import temporary_changes
 from pawl.core.engine.context import Context
 from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.binaries import checksums_for
@@ -61,7 +61,6 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
             notes.append(f"Removed pawl's taint from node {node.name}.")
     notes += await cordons.restore_scale_down(ctx)
     notes += await resume_provider(ctx)
-    notes += await surge.reattach_pods(ctx)
     notes += await temporary_changes.revert_changes(ctx, include_in_use=True)
     for host in _drained_hosts(state):
         if host in {*view.drained, *completed_hosts}:

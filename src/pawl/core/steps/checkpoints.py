@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import msgspec
 
 from pawl.core.decision import dead_workers, gate_condition
-from pawl.core.drain.execution import surge, temporary_changes
+from pawl.core.drain.execution import temporary_changes
 from pawl.core.drain.planning.forecast import (
     DrainForecast,
     forecast_drains,
@@ -149,10 +149,12 @@ async def _run_preflight_checks(ctx: Context) -> tuple[list[str], bool, str]:
         for x in (unplanned_changes(ctx.plan.temporary_changes, moves) if moves else ())
     ]
     reasons += expired
-    unhealthy = {f"{w.namespace}/{w.kind}/{w.name}" for w in state.workloads if w.ready < w.desired}
-    unhealthy.update(moves.unhealthy if moves else ())
+    unhealthy = {
+        f"{w.namespace}/{w.kind}/{w.name}": w.ready for w in state.workloads if w.ready < w.desired
+    }
+    unhealthy.update(moves.unhealthy_ready if moves else {})
     if unhealthy and not reasons:
-        ctx.evidence(UNHEALTHY, sorted(unhealthy))
+        ctx.evidence(UNHEALTHY, unhealthy)
     warnings = sum(f.severity is Severity.WARNING for f in findings)
     note = f"preflight checks passed; {counted(warnings, 'warning')}."
     return reasons, is_recoverable, note
@@ -357,7 +359,6 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
     A rollback plan first reverts the original run's temporary changes to workloads.
     """
     if ctx.plan.is_rollback:
-        await surge.reattach_pods(ctx)
         await temporary_changes.revert_changes(ctx, include_in_use=True)
     await cordons.restore_scale_down(ctx)
 
@@ -440,11 +441,6 @@ async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | No
     ]
     if marked:
         return f"node {', '.join(marked)} is still cordoned or tainted by pawl."
-    # A terminated pod's object can remain long after its node is deleted.
-    detached = [p for p in await ownership.released_pods(ctx) if not (p.terminating or p.finished)]
-    if detached:
-        pods = ", ".join(f"{p.namespace}/{p.name}" for p in detached)
-        return f"pod {pods} was detached by pawl and still exists."
     if changes := await ownership.temporary_changes(ctx):
         changed = ", ".join(x.name for x in changes)
         return f"{changed} still has a temporary change. Run `pawl resume` to revert it."

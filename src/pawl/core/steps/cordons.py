@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from pawl.core.drain.execution.drain import DrainTimeout, drain
+from pawl.core.drain.execution.drain import drain
+from pawl.core.drain.execution.drain_messages import DrainTimeout
 from pawl.core.drain.execution.node_markers import leave_load_balancers, observe_nodes
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable

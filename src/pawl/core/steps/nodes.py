@@ -20,7 +20,7 @@ from functools import partial
 
 from pawl.core.drain.execution.drain import is_deletion_waived
 from pawl.core.drain.execution.node_markers import NODES, observe_nodes
-from pawl.core.engine import ownership
+from pawl.core.drain.execution.unavailable_pods import wait_for_node_bound_pods
 from pawl.core.engine.context import Context, Interrupted, WaitTimeout
 from pawl.core.model.actions import (
     AddNode,
@@ -188,6 +188,7 @@ async def return_to_service(ctx: Context, action: NodeAction) -> None:
     if action.node:
         await uncordon(ctx, action.node)
     await hooks.run(ctx, action, "after_uncordon")
+    await wait_for_node_bound_pods(ctx, action.node)
 
 
 async def _uncordon_after_failure(ctx: Context, name: str) -> None:
@@ -361,11 +362,9 @@ async def _require_no_pods(ctx: Context, name: str) -> None:
 
     Unmanaged pods are allowed if the plan has a waiver for them.
     """
-    pods = [ownership.without_foreign_labels(ctx, p) for p in await ctx.tools.kube.pods_on(name)]
+    pods = await ctx.tools.kube.pods_on(name)
     moving = [
-        p
-        for p in pods
-        if not (p.stays_on_node or p.released) and (p.owner or not is_deletion_waived(p, ctx))
+        p for p in pods if not p.stays_on_node and (p.owner or not is_deletion_waived(p, ctx))
     ]
     if moving:
         raise StepFailed(

@@ -22,7 +22,7 @@ from pawl.core.ports.watch import (
     WatchKind,
     WatchLost,
 )
-from pawl.simulator.kubernetes.pods import TEMPLATE, SimPod
+from pawl.simulator.kubernetes.pods import SimPod
 from pawl.simulator.process import SimPort
 from pawl.simulator.world import World
 
@@ -39,34 +39,17 @@ class SimKube(SimPort):
         world.settle()
         return tuple(_pod(p, world) for p in world.pods.pods.values() if p.node == node)
 
-    async def release(self, pod: Pod, owner: str) -> bool:
+    async def restart(self, workload: str, at: str) -> str | None:
         world = await self._call_api()
-        found = world.pods.pods.get(pod.uid)
-        if found is None or found.ends_at is not None:
-            return False
-        if not found.released:
-            found.released, found.marked_by = True, owner
-            world.changed("detach", pod.uid)
-        world.settle()
-        return True
+        for d in world.pods.deployments:
+            if d.key == workload:
+                d.revision += 1
+                world.changed("restart", f"{d.name} {d.revision}")
+                world.trigger("after", "restart", d.name)
+        return None
 
-    async def reattach(self, pod: Pod) -> None:
-        world = await self._call_api()
-        found = world.pods.pods.get(pod.uid)
-        if found is not None and found.released:
-            found.released = False
-            world.changed("reattach", pod.uid)
-        world.settle()
-
-    async def released(self) -> tuple[Pod, ...]:
-        world = await self._call_api()
-        return tuple(_pod(p, world) for p in world.pods.pods.values() if p.released)
-
-    async def replica_status(self, namespace: str, owner: str) -> ReplicaStatus:
-        world = await self._call_api()
-        ready, wanted = world.pods.replica_status(namespace, owner)
-        pending = world.pods.scheduling_failure(namespace, owner) or ""
-        return ReplicaStatus(ready=ready, desired=wanted, pending=pending)
+    async def replica_status(self, workload: str) -> ReplicaStatus:
+        return (await self._call_api()).pods.replica_status(workload)
 
     async def kubeadm_config(self) -> str:
         world = await self._call_api()
@@ -172,15 +155,6 @@ class SimKube(SimPort):
     async def cpu_utilization(self, namespace: str) -> dict[str, float]:
         return dict((await self._call_api()).pods.loads)
 
-    async def delete(self, pod: Pod) -> None:
-        world = await self._call_api()
-        if world.pods.end(pod.uid):
-            world.changed("delete", pod.uid)
-
-    async def allowed_disruptions(self, pod: Pod) -> dict[str, int]:
-        world = await self._call_api()
-        return world.pods.allowances(pod.uid)
-
     async def delete_node(self, node: str) -> None:
         world = await self._call_api()
         if world.nodes.pop(node, None) is not None:
@@ -198,15 +172,13 @@ def _pod(p: SimPod, world: World) -> Pod:
         name=p.name,
         uid=p.uid,
         node=p.node,
-        owner="" if p.released else p.owner,
+        owner=p.owner,
         ready=p.ready_at <= world.now,
         pending=p.ready_at > world.now and not p.running,
         terminating=p.ends_at is not None,
         priority=p.priority,
-        released=p.owner if p.released else "",
-        template=TEMPLATE if p.owner.startswith("ReplicaSet/") else "",
-        victim=p.victim,
-        marked_by=p.marked_by,
+        workload=world.pods.workload_of(p),
+        primary=p.primary,
         tolerates_cordon=p.tolerant,
         cpu=p.cpu,
     )

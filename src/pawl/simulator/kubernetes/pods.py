@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint, Unread
-from pawl.core.ports.kube import EvictionResult
+from pawl.core.ports.kube import EvictionResult, ReplicaStatus
 from pawl.simulator.virtual import count_from
 
 if TYPE_CHECKING:
@@ -67,9 +67,7 @@ class SimPod:
     ready_at: float
     ends_at: float | None = None
     priority: int = 0
-    released: bool = False
-    victim: bool = False
-    marked_by: str = ""
+    primary: bool = False
     revision: int = 0
     cpu: int = 100
     tolerant: bool = False
@@ -78,6 +76,7 @@ class SimPod:
     waiting: str = ""
     """The reason why its container cannot start, such as ImagePullBackOff."""
     budget: OperatorBudget | None = None
+    workload: str = ""
 
 
 @dataclass
@@ -89,9 +88,7 @@ class Deployment:
         after: The Deployment in the same namespace that it depends on.
         surges: Whether its strategy is RollingUpdate rather than Recreate.
         stiff: Whether its rolling update has maxSurge 0.
-        by_hash: Whether a Service selects it by pod template hash, so no pod can be detached.
         budgets: The number of identical PDBs that select its pods.
-        max_replicas: The maxReplicas of its autoscaler, or 0 if it has none.
         starts: The seconds that a pod takes to start.
         ends: The seconds that a pod takes to terminate.
         tolerant: Whether its pods tolerate cordons and pawl's taint.
@@ -110,9 +107,7 @@ class Deployment:
     after: str = ""
     surges: bool = True
     stiff: bool = False
-    by_hash: bool = False
     budgets: int = 1
-    max_replicas: int = 0
     always_allow: bool = False
     starts: float = POD_START
     ends: float = POD_END
@@ -283,13 +278,12 @@ class SimPods:
     def _surplus(self, deployment: Deployment, existing: list[SimPod]) -> list[SimPod]:
         """Return the surplus pods in the order in which a ReplicaSet deletes them.
 
-        Pods that are not Ready come first, then those with the lowest deletion cost, then the
-        youngest.
+        Pods that are not Ready come first, then the youngest.
         """
         if len(existing) <= deployment.replicas:
             return []
         now = self.world.now
-        order = sorted(existing, key=lambda p: (p.ready_at <= now, not p.victim, -p.ready_at))
+        order = sorted(existing, key=lambda p: (p.ready_at <= now, -p.ready_at))
         return order[: len(existing) - deployment.replicas]
 
     def _roll(self, deployment: Deployment) -> None:
@@ -302,6 +296,7 @@ class SimPods:
         if len(own) > deployment.replicas:
             if all(p.ready_at <= self.world.now for p in new):
                 self.end(old[0].uid)
+                self._roll(deployment)
         elif all(p.ready_at <= self.world.now for p in new):
             self._create_pods(deployment, 1)
 
@@ -334,6 +329,7 @@ class SimPods:
             name = f"{deployment.name}-{next(self.numbers)}"
             pod = self._add(deployment.namespace, name, node, deployment.owner, deployment.starts)
             pod.revision, pod.tolerant = deployment.revision, deployment.tolerant
+            pod.workload = deployment.key
             pod.name = self.names[pod.uid] = fixed_name or name
 
     def _add(self, namespace: str, name: str, node: str, owner: str, starts: float) -> SimPod:
@@ -382,7 +378,7 @@ class SimPods:
         if d is not None and d.minimum is not None:
             if d.budgets > 1:
                 message = "This pod has more than one PodDisruptionBudget, which is not supported."
-                return EvictionResult(ok=False, why=message, retry=False, overlapping=True)
+                return EvictionResult(ok=False, why=message, retry=False)
             healthy = pod.ready_at <= self.world.now
             spares = self.serving(d) >= d.minimum
             if (healthy or not (d.always_allow or spares)) and self.allowed(d) < 1:
@@ -416,45 +412,41 @@ class SimPods:
     def allowed(self, d: Deployment) -> int:
         return max(0, self.serving(d) - (d.minimum or 0))
 
-    def allowances(self, uid: str) -> dict[str, int]:
-        pod = self.pods.get(uid)
-        d = self._of_pod(pod) if pod else None
-        if d is None or d.minimum is None:
-            return {}
-        return {f"{d.name}-budget-{i}": self.allowed(d) for i in range(d.budgets)}
+    def workload_of(self, pod: SimPod) -> str:
+        """Return the pod's top-level owner as "namespace/Kind/name"."""
+        if not pod.workload:
+            d = self._of_pod(pod)
+            pod.workload = d.key if d else f"{pod.namespace}/{pod.owner or 'Pod/' + pod.name}"
+        return pod.workload
 
-    def replica_status(self, namespace: str, owner: str) -> tuple[int, int]:
-        """Return the number of Ready pods that the workload owns, and its desired replicas."""
-        d = self._named(namespace, owner)
-        if d is None:
-            return 0, 0
-        now = self.world.now
-        ready = sum(p.ready_at <= now and p.node in self.nodes for p in self._own(d))
-        return ready, d.replicas
-
-    def scheduling_failure(self, namespace: str, owner: str) -> str | None:
-        """Return the scheduler's message for a pod that cannot be placed, or None.
-
-        The simulator does not create an object for such a pod.
-        """
-        d = self._named(namespace, owner)
-        if d is None or len(self.pods_of(d) if d.has_ordinals else self._own(d)) >= d.replicas:
-            return None
-        return f"{d.name}-new is Pending: 0/{len(self.nodes)} nodes are available."
-
-    def _named(self, namespace: str, owner: str) -> Deployment | None:
-        return next(
-            (
-                d
-                for d in self.deployments
-                if d.namespace == namespace and owner in (d.owner, f"{d.kind}/{d.name}")
-            ),
-            None,
+    def replica_status(self, workload: str) -> ReplicaStatus:
+        """Return the state of a workload's pods. An unschedulable pod has no object."""
+        d = next((d for d in self.deployments if d.key == workload), None)
+        pods = (
+            self.pods_of(d)
+            if d
+            else [p for p in self.pods.values() if self.workload_of(p) == workload]
+        )
+        live = [p for p in pods if p.ends_at is None and p.node in self.nodes]
+        starting = [p for p in live if p.ready_at > self.world.now]
+        rolling = d is not None and any(p.revision < d.revision for p in live)
+        pending = ""
+        if d and len(pods if d.has_ordinals else live) < d.replicas + (rolling and not starting):
+            pending = f"{d.name}-new is Pending: 0/{len(self.nodes)} nodes are available."
+        return ReplicaStatus(
+            ready_uids=frozenset(p.uid for p in live if p.ready_at <= self.world.now),
+            desired=d.replicas if d else len(pods),
+            has_scale=d is not None,
+            pending=pending,
+            starting=tuple(p.name for p in starting),
+            failure=next((f"pod {p.name}: {p.waiting}" for p in starting if p.waiting), ""),
+            rolling=rolling,
+            restarted_at=str(d.revision) if d else "",
         )
 
     def _own(self, d: Deployment) -> list[SimPod]:
-        """Return the Deployment's pods that are neither terminating nor detached."""
-        return [p for p in self.pods_of(d) if p.ends_at is None and not p.released]
+        """Return the Deployment's pods that are not terminating."""
+        return [p for p in self.pods_of(d) if p.ends_at is None]
 
     def violations(self) -> list[str]:
         """Return a message for each PDB that is violated although it can be satisfied."""

@@ -8,7 +8,6 @@ from pawl.core.drain.inventory.collector import BARE
 from pawl.core.drain.inventory.dependency_graph import DEPENDS_ON
 from pawl.core.drain.inventory.facts import (
     HOSTNAME,
-    Autoscaler,
     Budget,
     Claim,
     Controller,
@@ -23,7 +22,7 @@ from pawl.core.drain.inventory.facts import (
     Workloads,
 )
 from pawl.core.drain.inventory.owners import HASH
-from pawl.core.model.facts.markers import CORDON, DETACHED
+from pawl.core.model.facts.markers import CORDON
 from pawl.simulator.kubernetes.pods import TEMPLATE
 
 if TYPE_CHECKING:
@@ -47,6 +46,7 @@ def workload_facts(world: World) -> Workloads:
             pod_labels={"app": d.name},
             strategy="RollingUpdate" if d.surges else "Recreate",
             max_surge="0" if d.stiff else "",
+            max_unavailable="0" if d.minimum == d.replicas else "",
             claims=(d.name,) if d.volume_node else (),
             pinned=d.node_name,
             shape=shape,
@@ -84,7 +84,7 @@ def workload_facts(world: World) -> Workloads:
     for p in pods.pods.values():
         key = owners.get((p.namespace, p.owner), f"{p.namespace}/Pod/{p.name}")
         app = key.rpartition("/")[2]
-        labels = {"app": app, DETACHED if p.released else HASH: TEMPLATE}
+        labels = {"app": app, HASH: TEMPLATE} | ({"role": "primary"} if p.primary else {})
         found.append(
             Pod(
                 namespace=p.namespace,
@@ -149,24 +149,5 @@ def workload_facts(world: World) -> Workloads:
             Service(namespace=d.namespace, name=d.name, selector=(("app", d.name),))
             for d in pods.deployments
             if d.service
-        )
-        + tuple(
-            Service(
-                namespace=d.namespace,
-                name=f"{d.name}-canary",
-                selector=(("app", d.name), (HASH, TEMPLATE)),
-            )
-            for d in pods.deployments
-            if d.by_hash
-        ),
-        autoscalers=tuple(
-            Autoscaler(
-                namespace=d.namespace,
-                name=d.name,
-                target=d.key,
-                maximum=d.max_replicas,
-            )
-            for d in pods.deployments
-            if d.max_replicas
         ),
     )

@@ -189,9 +189,8 @@ def test_invalid_pace_settings_are_reported(valid_config: dict[str, Any], tmp_pa
         "pace": {
             "min_starts": 0,
             "max_starts_ratio": 1.5,
-            "settle": -1,
+            "settle": float("nan"),
             "unschedulable_timeout": float("inf"),
-            "handover": float("nan"),
             "min_start": 4,
         }
     }
@@ -201,10 +200,8 @@ def test_invalid_pace_settings_are_reported(valid_config: dict[str, Any], tmp_pa
         "(default: 0.05)",
         "policy.pace.min_starts: invalid value `0`; expected an integer ≥ 1 and ≤ 100000 "
         "(default: 2)",
-        "policy.pace.settle: invalid value `-1`; expected a duration ≥ 0s and ≤ 1d, such as 90s, "
+        "policy.pace.settle: invalid value `nan`; expected a duration ≥ 0s and ≤ 1d, such as 90s, "
         "15m or 1h30m (default: 10s)",
-        "policy.pace.handover: invalid value `nan`; expected a duration ≥ 0s and ≤ 1d, such as "
-        "90s, 15m or 1h30m (default: 2s)",
         "policy.pace.unschedulable_timeout: invalid value `inf`; expected a duration ≥ 0s and "
         "≤ 1d, such as 90s, 15m or 1h30m (default: 1m)",
     )

@@ -30,7 +30,7 @@ def test_eviction_response_is_classified_by_its_own_message(
     result = _eviction_result(
         KubeRefused(response_text, code, Failure(message=response_text, code=code))
     )
-    assert (result.ok, result.overlapping) == (ok, overlapping)
+    assert (result.ok, not result.retry) == (ok, overlapping)
 
 
 def test_pod_in_terminating_namespace_is_waited_for() -> None:

@@ -52,14 +52,13 @@ def test_pod_slots_count_as_capacity() -> None:
 
 
 def test_replacement_pod_is_counted_once() -> None:
-    """A released or terminating pod is not counted in addition to its replacement."""
-    for gone in ({"released": "ReplicaSet/web-1", "owner": ""}, {"terminating": True}):
-        bound = make_tracker(OLD, node("new", 400), pod("a", "old", **gone), pod("b", "new"))
-        assert not bound.shortage({"old"})
-        waits = make_tracker(OLD, node("new", 400), pod("a", "old", **gone), pod("b", ""))
-        assert not waits.shortage({"old"})
-        lost = make_tracker(OLD, node("new", 300), pod("a", "old", **gone), pod("b", ""))
-        assert "request 400m CPU" in lost.shortage({"old"})
+    """A terminating pod is not counted in addition to its replacement."""
+    bound = make_tracker(OLD, node("new", 400), pod("a", "old", terminating=True), pod("b", "new"))
+    assert not bound.shortage({"old"})
+    waits = make_tracker(OLD, node("new", 400), pod("a", "old", terminating=True), pod("b", ""))
+    assert not waits.shortage({"old"})
+    lost = make_tracker(OLD, node("new", 300), pod("a", "old", terminating=True), pod("b", ""))
+    assert "request 400m CPU" in lost.shortage({"old"})
 
 
 def test_unrelated_pending_pods_are_ignored() -> None:
@@ -88,7 +87,7 @@ def test_irrelevant_events_do_not_trigger_a_recheck() -> None:
     assert not seen.apply(
         Upserted(what="budgets", item=WatchedBudget(namespace="a", name="b", allowed=1))
     )
-    for matters in ({"terminating": True}, {"finished": True}, {"released": "x/y", "owner": ""}):
+    for matters in ({"terminating": True}, {"finished": True}):
         assert make_tracker(OLD, pod("a", "old")).apply(
             Upserted(what="pods", item=pod("a", "old", **matters))
         )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 from msgspec.structs import replace
 
@@ -16,11 +18,14 @@ from pawl.core.drain.inventory.facts import (
     Pod,
     PodShape,
     PodTerm,
+    Quota,
     Requirement,
     Selector,
+    SpreadConstraint,
     Volume,
     Workloads,
 )
+from pawl.core.drain.inventory.owners import HASH
 from pawl.core.drain.planning import planner
 from pawl.core.drain.planning.forecast import (
     DrainForecast,
@@ -28,7 +33,6 @@ from pawl.core.drain.planning.forecast import (
     nodes_to_drain,
     unplanned_changes,
 )
-from pawl.core.drain.planning.methods import HASH
 from pawl.core.drain.planning.scenario import Scenario
 from pawl.core.model.actions import RetireNode
 from pawl.core.model.errors import Refused
@@ -108,18 +112,13 @@ ALL = {"min_available": "3"}
 @pytest.mark.parametrize(
     ("given", "severity", "message", "temporary_changes"),
     [
-        (facts(ALL), "warning", "a replacement pod is Ready before the old pod is evicted", ()),
-        (facts({"max_unavailable": "0"}), "warning", "a replacement pod is Ready before", ()),
-        (
-            facts(ALL, max_surge="0"),
-            "warning",
-            "adds one replica during the drain",
-            (PlannedChange(kind="scale", workload=KEY),),
-        ),
+        (facts(ALL), "warning", "a rolling restart", ()),
+        (facts({"max_unavailable": "0"}), "warning", "a rolling restart", ()),
+        (facts(ALL, max_unavailable="1"), "blocker", "stop 1 of 3 pods first", ()),
         (facts({"max_unavailable": "0"}, max_surge="0"), "blocker", "Set maxUnavailable: 1", ()),
         (facts(ALL, strategy="Recreate", claims=("data",)), "blocker", "run more replicas", ()),
     ],
-    ids=["surge", "surge-max-unavailable", "scale", "no-count", "volume"],
+    ids=["restart", "restart-max-unavailable", "exceeds-pdb", "no-count", "volume"],
 )
 def test_pdb_that_allows_no_disruption_is_resolved_by_the_first_viable_method(
     given: Workloads, severity: str, message: str, temporary_changes: tuple[PlannedChange, ...]
@@ -224,7 +223,7 @@ def test_pod_without_another_eligible_node_is_evicted_without_surge(others: str)
     """The pod returns with its node, such as a per-node ingress or a pod on the only worker."""
     apart = PodTerm(selector=Selector(labels=(("app", "web"),)), key=HOSTNAME, namespaces=("shop",))
     shape = PodShape(has_readiness_probe=True, anti_affinity=(apart,) if others == "taken" else ())
-    given = facts(pod={"shape": shape}, shape=shape)
+    given = facts(ALL, pod={"shape": shape}, shape=shape)
     if others == "closed":
         open_one, *rest = given.nodes
         closed = (replace(n, unschedulable=True) for n in rest)
@@ -234,11 +233,11 @@ def test_pod_without_another_eligible_node_is_evicted_without_surge(others: str)
 
 
 def test_workload_surges_from_one_node_although_it_cannot_from_a_concurrent_one() -> None:
-    given = facts()
+    given = facts(ALL)
     large = replace(given.pods[0], shape=PodShape(cpu=8000))
     given = replace(given, pods=(large, *given.pods[1:]))
     drains = planner.DrainPlanner(given, NODES[:2], pace=Pace(), eviction_timeout=900.0)
-    assert [drains.plan(node).workloads[0].method for node in NODES[:2]] == ["evict", "surge"]
+    assert [drains.plan(node).workloads[0].method for node in NODES[:2]] == ["evict", "restart"]
 
 
 def test_long_grace_period_is_only_a_warning() -> None:
@@ -271,7 +270,7 @@ def test_data_loss_on_eviction_blocks_unless_waived() -> None:
 
 def test_plan_lists_temporary_changes_and_digest_covers_them() -> None:
     s = state()
-    moves = forecast_drains(facts(ALL, max_surge="0"), s, IN_PLACE, eviction_timeout=900.0)
+    moves = forecast_drains(facts(ALL, ready=False), s, IN_PLACE, eviction_timeout=900.0)
     made = plan(s, IN_PLACE, config(s), evidence=PlanEvidence(moves=moves))
     assert made.temporary_changes == moves.temporary_changes != ()
     assert unplanned_changes(made.temporary_changes, moves) == ()
@@ -316,3 +315,68 @@ def test_drain_time_is_estimated_from_pods_unless_policy_overrides_it() -> None:
         n: s + RetireNode.SECONDS_WITHOUT_DRAIN for n, s in found.drain_seconds.items()
     }
     assert set(retire_seconds(**{"retire-node": 7.0}).values()) == {7.0}
+
+
+@pytest.mark.parametrize(
+    ("fields", "cause"),
+    [
+        ({"paused": True}, "paused"),
+        ({"max_unavailable": "1"}, "stop 1 of 1 pods"),
+        ({"max_surge": "0%", "max_unavailable": "25%"}, "stop 1 of 1 pods"),
+        ({"owner": "Pooler/pg"}, "may revert"),
+        ({"annotations": {"pawl.dev/move": "evict"}}, "requests eviction"),
+        ({"pod": {"shape": PodShape(memory_limit=2)}}, "leaves no memory limit"),
+    ],
+)
+def test_single_replica_that_cannot_be_restarted_is_announced(
+    fields: dict[str, Any], cause: str
+) -> None:
+    quota = Quota(namespace="shop", name="q", memory_limit=1)
+    given = replace(facts(nodes=NODES[:1], **fields), quotas=(quota,))
+    moves = forecast_drains(given, state(), IN_PLACE, eviction_timeout=900.0)
+    assert moves.rolling_restarts == ()
+    assert [(d.workload, d.cause, d.nodes) for d in moves.downtime] == [
+        (KEY, "eviction", NODES[:1])
+    ]
+    (obstacle,) = planner.plan_pod_moves(given, Scenario(old=NODES[:1], new=())).obstacles
+    assert cause in obstacle.message
+
+
+def spread(*, honors_taints: bool = False) -> PodShape:
+    rule = SpreadConstraint(
+        key=HOSTNAME,
+        max_skew=1,
+        selector=Selector(),
+        label_keys=(HASH,),
+        honors_taints=honors_taints,
+    )
+    return PodShape(spread=(rule,))
+
+
+@pytest.mark.parametrize(
+    ("shape", "fits"),
+    [
+        (PodShape(host_ports=(("TCP", 80),)), False),
+        (
+            PodShape(
+                anti_affinity=(PodTerm(selector=Selector(), key=HOSTNAME, namespaces=("shop",)),)
+            ),
+            False,
+        ),
+        (PodShape(cpu=3000), False),
+        (spread(), False),
+        (spread(honors_taints=True), True),
+    ],
+)
+def test_in_place_restart_is_planned_only_if_its_pods_fit_on_other_nodes(
+    shape: PodShape, fits: bool
+) -> None:
+    given = facts(pod={"shape": shape}, shape=shape, annotations={"pawl.dev/move": "restart"})
+    moves = forecast_drains(given, state(), IN_PLACE, eviction_timeout=900.0)
+    assert (moves.rolling_restarts, moves.downtime) == ((KEY,) if fits else (), ())
+
+
+def test_workload_with_one_pod_per_topology_domain_is_evicted() -> None:
+    given = facts(pod={"shape": spread()}, shape=spread())
+    drains = planner.DrainPlanner(given, NODES[:1], pace=Pace(), eviction_timeout=900.0)
+    assert drains.plan(NODES[0]).workloads[0].method == "evict"

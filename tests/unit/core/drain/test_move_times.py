@@ -39,24 +39,19 @@ def deployment(kind: str = "Deployment", replicas: int = 3, **fields: object) ->
 
 
 def move_times(c: Controller, method: Method, *ready: float | None, claims: int = 0) -> MoveTimes:
-    return predict_move_times(c, method, pods(*ready), claims, PACE)
+    return predict_move_times(c, method, pods(*ready), claims)
 
 
 def test_start_time_is_a_low_quartile_of_the_current_pods() -> None:
-    times = move_times(deployment(), "surge", 4.0, 2.0, 3.0, 5.0, None)
+    times = move_times(deployment(replicas=1), "restart", 4.0, 2.0, 3.0, 5.0, None)
     assert times.seconds == SCHEDULE_SECONDS + 3.0
-    assert (times.handover_seconds, times.gone) == (0.0, times.seconds + STOP_SECONDS)
-    assumed = move_times(deployment(probe_delay_seconds=7.0), "surge")
+    assert times.gone == times.seconds + STOP_SECONDS
+    assumed = move_times(deployment(replicas=1, probe_delay_seconds=7.0), "restart")
     assert assumed.seconds == SCHEDULE_SECONDS + PULL_SECONDS + READY_SECONDS + 7
 
 
-def test_handover_applies_only_to_a_single_surged_replica() -> None:
-    assert move_times(deployment(replicas=1), "surge", 2.0).handover_seconds == PACE.handover
-    assert move_times(deployment(replicas=1), "surge-restart", 2.0).handover_seconds == 0
-    assert (
-        move_times(deployment(replicas=1), "surge", 2.0).gone
-        == SCHEDULE_SECONDS + 2.0 + PACE.handover + STOP_SECONDS
-    )
+def test_restart_replaces_every_replica() -> None:
+    assert move_times(deployment(), "restart", 2.0).seconds == 3 * (SCHEDULE_SECONDS + 2.0)
 
 
 def test_evicted_pod_stops_and_moves_volumes_before_its_replacement_starts() -> None:

@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
+import sys
+
+from pawl.core.drain.inventory.api_common import MetaPart
 from pawl.core.drain.inventory.api_objects import NodePart
 from pawl.core.drain.inventory.api_pods import MovingPod
-from pawl.core.drain.inventory.owners import HASH
+from pawl.core.drain.inventory.facts import has_primary_label
+from pawl.core.drain.inventory.owners import top_level_owner
 from pawl.core.drain.inventory.pod_spec import pod_requests
 from pawl.core.drain.inventory.quantity import MILLI, parse
 from pawl.core.model.facts.markers import (
     CORDON,
-    DELETION_COST_CHANGE,
     DELETION_TAINT,
-    DETACHED,
-    DETACHED_BY,
-    DETACHED_FROM,
-    OWNER_PREFIX,
-    TEMPORARY_CHANGE,
-    TEMPORARY_CHANGE_BY,
     UPGRADE_TAINT,
 )
 from pawl.core.ports.kube import Pod
@@ -24,6 +21,13 @@ from pawl.core.ports.watch import WatchedNode
 
 CORDONED_BY = "pawl.dev/cordoned-by"
 MIRROR = "kubernetes.io/config.mirror"
+
+
+def workload_of(meta: MetaPart) -> str:
+    """Return a pod's top-level owner as "namespace/Kind/name", or the pod itself if it has none."""
+    by = meta.controller
+    kind, name = top_level_owner(by.kind, by.name, meta.labels) if by else ("Pod", meta.name)
+    return sys.intern(f"{meta.namespace}/{kind}/{name}")
 
 
 def pod_of(pod: MovingPod) -> Pod:
@@ -43,11 +47,8 @@ def pod_of(pod: MovingPod) -> Pod:
         finished=pod.status.finished,
         grace_seconds=30.0 if pod.spec.grace is None else pod.spec.grace,
         priority=pod.spec.priority or 0,
-        released=annotations.get(DETACHED_FROM, "") if DETACHED in labels else "",
-        template=labels.get(HASH) or labels.get(DETACHED, ""),
-        victim=labels.get(TEMPORARY_CHANGE) == DELETION_COST_CHANGE,
-        marked_by=annotations.get(DETACHED_BY)
-        or f"{OWNER_PREFIX}{labels.get(TEMPORARY_CHANGE_BY, '')}",
+        workload=workload_of(pod.metadata),
+        primary=has_primary_label(labels),
         finalizers=pod.metadata.finalizers or (),
         tolerates_cordon=any(t.tolerates(CORDON) for t in pod.spec.tolerations or ()),
         cpu=cpu,

@@ -9,22 +9,20 @@ from typing import Any
 
 from pawl.core.adapters.kube.client import KubeClient, KubeDenied, KubeRefused
 from pawl.core.adapters.kube.kubeadm_config import for_version, with_api_server_flags
-from pawl.core.adapters.kube.objects import Attachment, IgnoredResponse, PodMetrics, WorkloadObject
+from pawl.core.adapters.kube.objects import Attachment, IgnoredResponse, PodMetrics
 from pawl.core.adapters.kube.paths import namespaced_path, object_path, segment
 from pawl.core.adapters.kube.pods import CORDONED_BY, pod_of
+from pawl.core.adapters.kube.replicas import RESTARTED_AT, replica_status
 from pawl.core.adapters.kube.watch import LAST_WAIT, OnChange, watch
-from pawl.core.drain.inventory.api_objects import BudgetPart, ConfigMapPart, NodePart
+from pawl.core.drain.inventory.api_objects import ConfigMapPart, NodePart
 from pawl.core.drain.inventory.api_pods import MovingPod
 from pawl.core.drain.inventory.kinds import PATHS
-from pawl.core.drain.inventory.owners import HASH, top_level_owner
 from pawl.core.drain.inventory.quantity import MILLI, parse
 from pawl.core.model.errors import Temporary, Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint
-from pawl.core.model.facts.markers import DETACHED, DETACHED_BY, DETACHED_FROM
 from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
 
-_SCALED = ("Deployment", "ReplicaSet", "StatefulSet")
 _CONFIG = object_path("kube-system", "ConfigMap", "kubeadm-config")
 CLUSTER_CONFIGURATION_KEY = "ClusterConfiguration"
 """The key in the kubeadm-config ConfigMap that holds the ClusterConfiguration as YAML."""
@@ -157,78 +155,19 @@ class ApiKube:
             return _eviction_result(error)
         return EvictionResult(ok=True)
 
-    async def delete(self, pod: Pod) -> None:
-        path = object_path(pod.namespace, "Pod", pod.name)
-        body = {"preconditions": {"uid": pod.uid}}
-        await self._client.done("DELETE", path, body, 404, 409)
-
-    async def allowed_disruptions(self, pod: Pod) -> dict[str, int]:
-        """Return the number of allowed disruptions for each PDB that selects the pod.
-
-        A PDB with an outdated status allows none. The result is empty if the pod no longer exists.
-        """
-        live_pod = await self._client.find(object_path(pod.namespace, "Pod", pod.name), MovingPod)
-        if live_pod is None:
-            return {}
-        labels = live_pod.metadata.labels or {}
-        budgets = namespaced_path(pod.namespace, "PodDisruptionBudget")
-        return {
-            b.metadata.name: b.allowed
-            for b in await self._client.list_all(budgets, BudgetPart)
-            if b.spec.selector is not None and b.spec.selector.matches(labels)
-        }
-
-    async def release(self, pod: Pod, owner: str) -> bool:
-        """Detach a pod from its ReplicaSet by removing its template hash label in one patch."""
-        annotations = {DETACHED_BY: owner, DETACHED_FROM: pod.owner}
-        return await self._relabel(pod, {HASH: None, DETACHED: pod.template}, annotations)
-
-    async def reattach(self, pod: Pod) -> None:
-        cleared = {DETACHED_BY: None, DETACHED_FROM: None}
-        await self._relabel(pod, {HASH: pod.template, DETACHED: None}, cleared)
-
-    async def _relabel(
-        self, pod: Pod, labels: dict[str, str | None], annotations: dict[str, Any]
-    ) -> bool:
-        body = {"metadata": {"uid": pod.uid, "labels": labels, "annotations": annotations}}
-        path = object_path(pod.namespace, "Pod", pod.name)
+    async def restart(self, workload: str, at: str) -> str | None:
+        body = {"spec": {"template": {"metadata": {"annotations": {RESTARTED_AT: at}}}}}
+        path = object_path(*workload.split("/", 2))
         try:
-            await self._client.send("PATCH", path, body, IgnoredResponse, patch=True)
-        except KubeRefused as error:
-            if error.code == 404 or _is_uid_mismatch(error):
-                return False
+            await self._client.done("PATCH", path, body, 404, patch=True)
+        except Unreachable:
             raise
-        return True
+        except KubeRefused as error:
+            return error.failure.message or str(error)
+        return None
 
-    async def released(self) -> tuple[Pod, ...]:
-        found = await self._client.list_all(PATHS["Pod"], MovingPod, {"labelSelector": DETACHED})
-        return tuple(pod_of(p) for p in found)
-
-    async def replica_status(self, namespace: str, owner: str) -> ReplicaStatus:
-        """Return a workload's ready and desired replica counts. Ready pods are counted from a new
-        pod list, because the workload's own status can be out of date."""
-        kind, _, name = owner.partition("/")
-        if kind not in _SCALED:  # the annotation of a detached pod was overwritten
-            return ReplicaStatus(ready=0, desired=0)
-        found = await self._client.find(object_path(namespace, kind, name), WorkloadObject)
-        if found is None:
-            return ReplicaStatus(ready=0, desired=0)
-        labels = (found.spec.selector.match_labels if found.spec.selector else None) or {}
-        selector = {"labelSelector": ",".join(f"{k}={v}" for k, v in labels.items())}
-        pods = await self._client.list_all(namespaced_path(namespace, "Pod"), MovingPod, selector)
-        owned_pods = [
-            p
-            for p in pods
-            if p.metadata.deleted is None
-            and (by := p.metadata.controller) is not None
-            and (kind, name)
-            in ((by.kind, by.name), top_level_owner(by.kind, by.name, p.metadata.labels))
-        ]
-        return ReplicaStatus(
-            ready=sum(p.status.ready for p in owned_pods),
-            desired=found.spec.desired_replicas,
-            pending=next((_pending_reason(p) for p in owned_pods if not p.spec.node_name), ""),
-        )
+    async def replica_status(self, workload: str) -> ReplicaStatus:
+        return await replica_status(self._client, workload)
 
     async def kubeadm_config(self) -> str:
         current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
@@ -324,12 +263,7 @@ def _eviction_result(error: KubeRefused) -> EvictionResult:
                 return EvictionResult(ok=False, why=cause.message, budget=named[1] if named else "")
         return EvictionResult(ok=False, why=message, busy=True)
     if error.code == 500 and message.startswith(OVERLAPPING):
-        return EvictionResult(ok=False, why=message, retry=False, overlapping=True)
+        return EvictionResult(ok=False, why=message, retry=False)
     is_terminating = any(cause.reason == "NamespaceTerminating" for cause in causes)
     retryable = is_terminating or error.code in (408, 409) or error.code >= 500
     return EvictionResult(ok=False, why=message, retry=retryable)
-
-
-def _pending_reason(pod: MovingPod) -> str:
-    messages = (c.message for c in pod.status.conditions or () if c.type == "PodScheduled")
-    return f"{pod.metadata.name} is Pending: {next(messages, '') or 'not scheduled yet'}"

@@ -6,7 +6,7 @@ Each client that starts opens new connections to its dependencies, which costs t
 
 from __future__ import annotations
 
-from pawl.core.drain.execution.drain_order import WorkloadDrain, workload_of
+from pawl.core.drain.execution.drain_order import WorkloadDrain
 from pawl.core.engine.context import Context
 
 POLL_INTERVAL_SECONDS = 10.0
@@ -35,7 +35,7 @@ class DependencyLoad:
         dependency_pods = {
             f"{p.namespace}/{p.name}"
             for p in drains.cache.pods.values()
-            if p.owner and workload_of(p) in settings.dependencies
+            if p.owner and p.workload in settings.dependencies
         }
         for namespace in {name.partition("/")[0] for name in dependency_pods}:
             for pod, load in (await self._ctx.tools.kube.cpu_utilization(namespace)).items():
@@ -54,6 +54,6 @@ def dependency_blocker(ctx: Context, settings: WorkloadDrain, node_returns: bool
         if node_returns and not p.node:
             continue  # The pod is Pending until this node is uncordoned.
         starting = p.owner and not (p.terminating or p.finished)
-        if starting and (workload := workload_of(p)) in settings.dependencies:
-            return f"{p.namespace}/{p.name} of {workload} is not Ready"
+        if starting and p.workload in settings.dependencies:
+            return f"{p.namespace}/{p.name} of {p.workload} is not Ready"
     return None

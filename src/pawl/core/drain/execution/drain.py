@@ -1,23 +1,31 @@
-"""Drains one node, workload by workload, starting replacement pods first where possible.
+"""Drains one node, workload by workload.
 
 Pods move in dependency order: only the lowest tier on the node moves, and the next tier waits until
-the replacement pods are Ready. A pod that can surge is first detached from its ReplicaSet, which
-creates a replacement immediately. The old pod keeps serving until the replacement is Ready.
+the replacement pods are Ready. Some Deployments move by a rolling restart (`RollingRestarts`).
 
-Pods are removed through the Eviction API, which enforces PodDisruptionBudgets (PDBs). On a 429
+Other pods leave through the Eviction API, which enforces PodDisruptionBudgets (PDBs). On a 429
 response, pawl reports which PDB blocks the pod and waits for that PDB to change. Webhook denials
 and server errors are also retried; only a permanent rejection fails the step. DaemonSet pods and
-mirror pods stay on the node, and Jobs run to completion. Temporary changes to workloads are in
+mirror pods stay on the node, and Jobs run to completion. Temporary changes to PDBs are in
 `DrainChanges`.
 
-Each iteration reads the cluster, acts, and sleeps until a relevant watch event arrives. A detached
-pod carries a marker, so a resumed run continues the surge instead of detaching another pod.
+Each iteration reads the cluster, acts, and sleeps until a relevant watch event arrives.
 """
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
+from pawl.core.drain.execution import unavailable_pods
 from pawl.core.drain.execution.dependency_load import DependencyLoad, dependency_blocker
-from pawl.core.drain.execution.drain_messages import pod_names, termination_reason, timeout_message
+from pawl.core.drain.execution.drain_messages import (
+    EVICT_REMEDY,
+    DrainTimeout,
+    format_readiness,
+    pod_names,
+    termination_reason,
+    timeout_message,
+)
 from pawl.core.drain.execution.drain_order import (
     DrainOrder,
     WorkloadDrain,
@@ -25,12 +33,13 @@ from pawl.core.drain.execution.drain_order import (
 )
 from pawl.core.drain.execution.eviction import MAX_CONCURRENT_EVICTIONS, evict, next_retry_delay
 from pawl.core.drain.execution.node_markers import restore_markers
-from pawl.core.drain.execution.surge import can_surge, reattach_pods
+from pawl.core.drain.execution.rolling_restart import RollingRestarts
+from pawl.core.drain.execution.switchovers import Switchovers
 from pawl.core.drain.execution.temporary_changes import DrainChanges
-from pawl.core.drain.execution.tier_progress import COUNTABLE_OWNERS, TierProgress, format_readiness
+from pawl.core.drain.execution.tier_progress import TierProgress
+from pawl.core.drain.execution.unavailable_pods import MIN_READY_TIMEOUT_SECONDS
 from pawl.core.drain.planning.throttle import PodStart
 from pawl.core.drain.state.watch_cache import RECHECK, Subscription
-from pawl.core.engine import ownership
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.plural import counted
@@ -38,14 +47,17 @@ from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
 from pawl.core.ports.watch import WatchedBudget, WatchedNode, WatchEvent
 from pawl.core.report.drain_times import EVIDENCE, DrainTimes
 
-MIN_READY_TIMEOUT_SECONDS = 60.0
-"""The minimum time in seconds that a drain waits for the last replacement pods to become Ready,
-even if the drain timeout is shorter."""
+RECREATE_SECONDS = 30.0
+"""How long a drain waits for a custom controller to recreate a pod. Some never do."""
 
 
-class DrainTimeout(StepFailed):
-    """The drain made no progress within its timeout. The message names the blocked pods and
-    PDBs."""
+@dataclass
+class _Move:
+    """A pod that is moving, and the number of its workload's pods that must be Ready afterward."""
+
+    pod: Pod
+    ready: int
+    gone_at: float | None = None
 
 
 def is_deletion_waived(pod: Pod, ctx: Context) -> bool:
@@ -63,8 +75,7 @@ async def drain(ctx: Context, node: str, *, node_returns: bool) -> None:
             on no other node may stay Pending until then.
 
     Raises:
-        StepFailed: Some pods could not be moved. Detached pods are reattached and temporary changes
-            are reverted first.
+        StepFailed: Some pods could not be moved. Temporary changes are reverted first.
     """
     await ctx.drains.begin()
     node_drain = _Drain(ctx, node, await drain_order(ctx, node), node_returns)
@@ -73,7 +84,6 @@ async def drain(ctx: Context, node: str, *, node_returns: bool) -> None:
     except (Temporary, Unreachable):
         raise  # The step is retried and continues from the current state.
     except StepFailed:
-        await reattach_pods(ctx, node)
         await node_drain.changes.end()
         raise
     finally:
@@ -92,17 +102,15 @@ class _Drain:
         self.blocking_pdbs: dict[str, str] = {}
         """Pod UID -> the PDB ("namespace/name") that rejected its eviction."""
         self.reasons: dict[str, str] = {}
-        self.moves: dict[str, tuple[str, str, int]] = {}
-        """Maps the UID of each pod that is moving to its namespace, its controller, and the number
-        of that controller's pods that must be Ready for the move to finish."""
-        self.unschedulable_since: dict[str, float] = {}
-        self.replacement_ready_at: dict[str, float] = {}
-        """UID of a single-replica pod -> the time at which its replacement became Ready."""
+        self.moves: dict[str, _Move] = {}
+        self.blocked_since: dict[str, float] = {}
+        self.restarts, self.switchovers = RollingRestarts(ctx), Switchovers(ctx, order.databases)
+        self.holds_operator = False
         self.tiers = TierProgress(ctx, order, self._is_moving, node_returns)
-        self.namespaces: set[str] = set()
-        self.last = (-1, -1)
+        self.namespaces: set[str] = {key.partition("/")[0] for key in order.databases}
+        self.last = (-1, -1, -1)
         self.dependency_load = DependencyLoad(ctx)
-        self.changes = DrainChanges(ctx, node)
+        self.changes = DrainChanges(ctx)
         self.subscription: Subscription | None = None
 
     async def run(self) -> None:
@@ -114,11 +122,7 @@ class _Drain:
                 ctx.safe_point()
                 await restore_markers(ctx, self.node)
                 on_node = await ctx.tools.kube.pods_on(self.node)
-                pods = [
-                    ownership.without_foreign_labels(ctx, p)
-                    for p in on_node
-                    if not self._stays_on_node(p)
-                ]
+                pods = [p for p in on_node if not self._stays_on_node(p)]
                 self.namespaces |= {p.namespace for p in pods}
                 self.seen_uids |= {p.uid for p in pods}
                 self._reject_bare_pods(pods)
@@ -129,12 +133,14 @@ class _Drain:
                     return
                 invariant_blocker = ctx.drains.invariants.move_blocker() if pods else None
                 blocker = invariant_blocker or (await self.tiers.blocker(pods) if pods else None)
+                self.holds_operator = False
                 if pods and not blocker:
                     await self._move_due_pods(pods)
-                progress = (len(pods), len(self.moves))
+                progress = (len(pods), len(self.moves), len(self.restarts.ready_uids))
                 is_expected_wait = (
                     self._is_throttled_by_other_drains(pods)
                     or self.tiers.settling
+                    or self.holds_operator
                     or self._has_only_running_jobs(pods)
                 )
                 if progress != self.last or is_expected_wait or invariant_blocker:
@@ -162,13 +168,12 @@ class _Drain:
         )
 
     def close(self) -> None:
-        """Clean up after a drain: free its share of the limit on concurrent pod starts, mark its
-        temporary changes as unused, and stop monitoring the workloads that it was surging."""
+        """Clean up after a drain: free its share of the limit on concurrent pod starts, and mark
+        its temporary changes as unused."""
         self.ctx.drains.throttle.forget(self.moves)
         self._wake_waiting_drains()
         self.changes.release()
-        for namespace, owner, _ in self.moves.values():
-            self.ctx.drains.invariants.surge_ended(namespace, owner)
+        self.ctx.drains.restarting.difference_update(self.moves)
 
     def _record_evidence(self, started_at: float) -> None:
         """Record the duration of the drain in the journal."""
@@ -209,17 +214,10 @@ class _Drain:
 
     def _sleep_seconds(self, pods: list[Pod], deadline: float) -> float:
         """Return the seconds that the drain may sleep before it must retry an eviction, end a wait
-        for pods to stay Ready (`handover` or `settle`), or time out."""
+        for pods to stay Ready (`settle`), or time out."""
         now = self.ctx.now()
         remaining = {p.uid for p in pods}
         due = [at for uid, at in self.next_try.items() if uid in remaining and at > now]
-        pace = self.ctx.drains.pace
-        handovers = [
-            since + pace.handover
-            for uid, since in self.replacement_ready_at.items()
-            if uid in remaining
-        ]
-        due += [at for at in handovers if at > now]
         if self.tiers.settling:
             due.append(self.tiers.settling[1])
         return max(0.02, min([deadline, now + RECHECK, *due]) - now)
@@ -259,10 +257,7 @@ class _Drain:
         bare = [
             p
             for p in pods
-            if not p.owner
-            and not p.released
-            and not p.terminating
-            and not is_deletion_waived(p, self.ctx)
+            if not p.owner and not p.terminating and not is_deletion_waived(p, self.ctx)
         ]
         if bare:
             raise StepFailed(
@@ -272,9 +267,8 @@ class _Drain:
 
     # -- selecting pods ----------------------------------------------------------------------
 
-    def _is_moving(self, namespace: str, owner: str) -> bool:
-        starting = self.ctx.drains.throttle.starting
-        return any(f[:2] == (namespace, owner) and u in starting for u, f in self.moves.items())
+    def _is_moving(self, workload: str) -> bool:
+        return any(m.pod.workload == workload for m in self.moves.values())
 
     async def _move_due_pods(self, pods: list[Pod]) -> None:
         """Start or continue moving each pod whose turn has come in the drain order."""
@@ -284,82 +278,97 @@ class _Drain:
             if not p.terminating
             and (self.order.runs_to_completion(p) or self.order.of(p).tier <= self.tiers.current)
         ]
-        candidates.sort(key=lambda p: (p.priority, p.namespace, p.name))
+        candidates.sort(key=lambda p: (p.priority, p.primary, p.ready, p.namespace, p.name))
         due: list[Pod] = []
         for p in candidates:
             settings = self.order.of(p)
-            if p.released:
-                self._track_detached(p, settings)
-                if await self._is_replacement_ready(p) and self._is_due(p):
-                    due.append(p)
-            elif self.order.runs_to_completion(p):
+            if self.order.runs_to_completion(p):
                 stuck = "belongs to a Job and has not started; delete the pod if it cannot start"
                 status = stuck if p.pending else "is running to completion"
                 self.reasons[p.uid] = f"pod {p.namespace}/{p.name} {status}"
-            elif can_surge(p, settings.method):
-                await self.dependency_load.slow_down(settings)
-                await self._detach(p, settings)
-            elif self._is_due(p) and await self._prepare_eviction(p, settings):
-                due.append(p)
-        await self._evict(due[:MAX_CONCURRENT_EVICTIONS])
+            elif len(due) < MAX_CONCURRENT_EVICTIONS and await self._begin_move(p, settings):
+                if p.uid in self.ctx.drains.restarting:
+                    self.reasons[p.uid] = await self.restarts.advance(p, settings)
+                else:
+                    await self.changes.apply(p, settings)
+                    due.append(p)
+        await self._evict(due)
 
-    def _is_due(self, p: Pod) -> bool:
-        return self.next_try.get(p.uid, 0.0) <= self.ctx.now()
-
-    async def _prepare_eviction(self, p: Pod, settings: WorkloadDrain) -> bool:
-        """Prepare a pod's eviction and return whether to evict it now. This reserves a slot in the
-        limit on concurrent pod starts, and applies any temporary changes to its workload or PDB.
-
-        The slot is reserved first because concurrent drains compete for slots.
-        """
-        if p.uid not in self.moves:
-            if not self._throttle_allows(p, settings):
-                return False
-            self._start_move(p, settings, "", 0)
-            if p.owner.startswith(COUNTABLE_OWNERS):
-                status = await self.ctx.tools.kube.replica_status(p.namespace, p.owner)
-                self.moves[p.uid] = (p.namespace, p.owner, min(status.ready, settings.ready))
-        why = await self.changes.eviction_blocker(p, settings)
-        if why:
+    async def _begin_move(self, p: Pod, settings: WorkloadDrain) -> bool:
+        """Return whether a pod may move now. If so, reserve its slot in the limit on concurrent pod
+        starts. Otherwise, record why the pod is waiting."""
+        ctx = self.ctx
+        if p.uid in self.moves:
+            return True
+        if settings.is_operator and (why := self.switchovers.operator_blocker()):
+            self.reasons[p.uid], self.holds_operator = why, True
+            return False
+        await self.dependency_load.slow_down(settings)
+        if self.next_try.get(p.uid, 0.0) > ctx.now() or not self._throttle_allows(p, settings):
+            return False
+        status = await ctx.tools.kube.replica_status(p.workload)
+        # Another drain may have taken the slot during the request. Nothing is awaited after this.
+        if not self._throttle_allows(p, settings):
+            return False
+        is_ready = p.uid in status.ready_uids
+        if is_ready and settings.method == "restart":
+            ctx.drains.restarting.add(p.uid)
+        elif is_ready and (why := self._availability_blocker(p, settings, status)):
             self.reasons[p.uid] = why
-        return not why
+            return False
+        if is_ready and (settings.method == "restart") != (p.workload in ctx.plan.rolling_restarts):
+            method = "a rolling restart" if settings.method == "restart" else "eviction"
+            ctx.waiting(
+                f"{p.workload} moves by {method}, which differs from the plan. {settings.why}"
+            )
+        self._start_move(p, settings, min(status.ready, settings.ready))
+        if settings.node_bound and self.node_returns and status.ready:
+            # A former primary is not Ready at its eviction, but is expected to recover.
+            ready = min(status.ready + (not is_ready), settings.ready)
+            unavailable_pods.record_node_bound(ctx, p.workload, ready)
+        return True
+
+    def _availability_blocker(
+        self, p: Pod, settings: WorkloadDrain, status: ReplicaStatus
+    ) -> str | None:
+        """Return why the workload cannot lose this Ready pod now, or None."""
+        if unavailable_pods.is_at_limit(self.ctx, p, settings, status):
+            self.blocked_since.pop(p.uid, None)
+            return f"{p.workload} cannot lose pod {p.name} yet: {format_readiness(status)}"
+        if settings.must_stay_up and unavailable_pods.remaining_ready(self.ctx, status) <= 1:
+            why = (
+                f"{p.name} is the last Ready pod of {p.workload}, and the plan announces no "
+                f"downtime for it. {status.pending or settings.why}"
+            )
+            self._limit_wait(p.uid, f"Pod {why} {EVICT_REMEDY}")
+            return f"pod {why}"
+        self.blocked_since.pop(p.uid, None)
+        return None
+
+    def _limit_wait(self, uid: str, message: str) -> None:
+        """End the drain if a pod has been blocked for `policy.pace.unschedulable_timeout`."""
+        now = self.ctx.now()
+        if (
+            now - self.blocked_since.setdefault(uid, now)
+            >= self.ctx.drains.pace.unschedulable_timeout
+        ):
+            raise DrainTimeout(message)
 
     # -- evicting ----------------------------------------------------------------------------
 
     async def _evict(self, due: list[Pod]) -> None:
-        self.ctx.drains.invariants.evicted.update(p.uid for p in due if not p.released)
         for pod, response in await evict(self.ctx, due):
             if response.ok:
                 for by_uid in (self.reasons, self.blocking_pdbs, self.retry_delays, self.next_try):
                     by_uid.pop(pod.uid, None)
                 continue
-            if not pod.released:  # The pod was not evicted, so no replacement is starting.
-                self._cancel_move(pod.uid)
-            if response.overlapping and pod.released:
-                await self._delete_within_budgets(pod)
-            elif not response.retry:
+            self._cancel_move(pod.uid)
+            if not response.retry:
                 raise StepFailed(
                     f"pod {pod.namespace}/{pod.name} on {self.node} cannot be evicted: "
                     f"{response.why}"
                 )
-            else:
-                self._retry_later(pod, response)
-
-    async def _delete_within_budgets(self, pod: Pod) -> None:
-        """Delete a pod that several PDBs select, if all of them allow a disruption.
-
-        The Eviction API always rejects such a pod. Its replacement is already Ready, so pawl checks
-        the PDBs itself.
-        """
-        allowed = await self.ctx.tools.kube.allowed_disruptions(pod)
-        if not allowed or min(allowed.values()) < 1:
-            exhausted = min(allowed, key=lambda b: allowed[b], default="")
-            reason = f"PDB {exhausted}, one of {len(allowed)} matching PDBs, allows no disruption"
-            self._retry_later(pod, EvictionResult(ok=False, why=reason))
-            return
-        async with self.ctx.effect("delete", f"{pod.namespace}/{pod.name}", on_host=False):
-            await self.ctx.tools.kube.delete(pod)
-        self.reasons.pop(pod.uid, None)
+            self._retry_later(pod, response)
 
     def _retry_later(self, pod: Pod, response: EvictionResult) -> None:
         wait = next_retry_delay(self.retry_delays.get(pod.uid, 0.0))
@@ -388,10 +397,10 @@ class _Drain:
             self.reasons[p.uid] = f"pod {p.namespace}/{p.name} is waiting: {why}"
         return not why
 
-    def _start_move(self, p: Pod, settings: WorkloadDrain, owner: str, ready: int) -> None:
-        self.moves[p.uid] = (p.namespace, owner, ready)
+    def _start_move(self, p: Pod, settings: WorkloadDrain, ready: int) -> None:
+        self.moves[p.uid] = _Move(p, ready)
         if settings.pinned and self.node_returns:
-            self.ctx.drains.invariants.pinned.add((p.namespace, p.controller))
+            self.ctx.drains.invariants.pinned.add(p.workload)
         self.ctx.drains.throttle.begin(
             p.uid,
             PodStart(
@@ -411,81 +420,36 @@ class _Drain:
         if self.subscription is not None:
             self.subscription.wake_others()
 
-    def _finish_move(self, uid: str) -> None:
-        if self.ctx.drains.throttle.finish(uid, self.ctx.now()) is not None:
-            self._wake_waiting_drains()
-
-    def _track_detached(self, p: Pod, settings: WorkloadDrain) -> None:
-        """Track the move of a pod that an earlier pawl process detached from its ReplicaSet."""
-        if p.uid not in self.moves:
-            self.ctx.drains.invariants.surge_began(p.namespace, p.released)
-            self._start_move(p, settings, p.released, settings.ready)
-
-    async def _detach(self, p: Pod, settings: WorkloadDrain) -> None:
-        if not self._throttle_allows(p, settings):
-            return
-        name = f"{p.namespace}/{p.name}"
-        self._start_move(p, settings, p.owner, settings.ready)
-        self.ctx.drains.invariants.surge_began(p.namespace, p.owner)
-        async with self.ctx.effect("detach", name, on_host=False):
-            await self.ctx.tools.kube.release(p, self.ctx.owner)
-
-    async def _is_replacement_ready(self, p: Pod) -> bool:
-        status = await self.ctx.tools.kube.replica_status(p.namespace, p.released)
-        name = f"{p.namespace}/{p.name}"
-        if status.ready >= min(status.desired, self.order.of(p).ready):
-            self.unschedulable_since.pop(p.uid, None)
-            self._finish_move(p.uid)
-            if status.desired != 1 or self._is_handover_complete(p.uid):
-                return True
-            self.reasons[p.uid] = f"pod {name} keeps serving until traffic reaches its replacement"
-            return False
-        self.replacement_ready_at.pop(p.uid, None)
-        self.reasons[p.uid] = (
-            f"pod {name} is waiting for its replacement: {format_readiness(status)}"
-        )
-        self._check_unschedulable(p.uid, status)
-        return False
-
-    def _is_handover_complete(self, uid: str) -> bool:
-        since = self.replacement_ready_at.setdefault(uid, self.ctx.now())
-        return self.ctx.now() - since >= self.ctx.drains.pace.handover - 0.001
-
-    def _check_unschedulable(self, uid: str, status: ReplicaStatus) -> None:
-        """Pause the run if a replacement pod has been unschedulable for too long."""
-        timeout = self.ctx.drains.pace.unschedulable_timeout
-        if not status.pending or self.node_returns:
-            self.unschedulable_since.pop(uid, None)
-        elif self.ctx.now() - self.unschedulable_since.setdefault(uid, self.ctx.now()) > timeout:
-            self.unschedulable_since.pop(uid)
-            self.ctx.pause(
-                f"Pod {status.pending} It has been unschedulable for {timeout:.0f} s. Add "
-                "capacity, "
-                "then run `pawl resume`.",
-                by="pawl",
-            )
-
     async def _finish_completed_moves(self, pods: dict[str, Pod]) -> None:
         """Mark a pod's move to another node as finished once its workload has the expected number
-        of Ready pods again."""
-        for uid, (namespace, owner, ready) in list(self.moves.items()):
-            pod = pods.get(uid)
+        of Ready pods again, or its replacement waits for this node."""
+        ctx = self.ctx
+        for uid, move in list(self.moves.items()):
+            pod, workload = pods.get(uid), move.pod.workload
             if pod is not None and not pod.terminating:
                 continue
-            if not owner:
-                self._finish_move(uid)
-                del self.moves[uid]
-                continue
-            status = await self.ctx.tools.kube.replica_status(namespace, owner)
-            waits_for_node = self.node_returns and bool(status.pending)
-            if status.ready >= min(ready, status.desired) or waits_for_node:
-                del self.moves[uid]
-                self.reasons.pop(uid, None)
-                self._finish_move(uid)
-                if not any(f[:2] == (namespace, owner) for f in self.moves.values()):
-                    self.ctx.drains.invariants.surge_ended(namespace, owner)
-            else:
-                self.reasons[uid] = (
-                    f"{namespace}/{owner} is not fully Ready yet: {format_readiness(status)}"
-                )
-                self._check_unschedulable(uid, status)
+            ctx.drains.restarting.discard(uid)
+            if pod is None and move.gone_at is None:
+                move.gone_at = ctx.now()
+            status = await ctx.tools.kube.replica_status(workload)
+            is_recent = move.gone_at is None or ctx.now() - move.gone_at < RECREATE_SECONDS
+            may_return = not status.has_scale and move.pod.owner and is_recent
+            if status.ready < (move.ready if may_return else min(move.ready, status.desired)):
+                self.reasons[uid] = f"{workload} is not fully Ready yet: {format_readiness(status)}"
+                # A terminating pod can be the reason why its replacement is Pending.
+                if pod is not None or not status.pending:
+                    self.blocked_since.pop(uid, None)
+                    continue
+                if not self.node_returns:
+                    self._limit_wait(
+                        uid,
+                        f"Pod {status.pending} It has been unschedulable for "
+                        f"{ctx.drains.pace.unschedulable_timeout:.0f} s. Add capacity, then run "
+                        "`pawl resume`.",
+                    )
+                    continue
+                unavailable_pods.record_node_bound(ctx, workload, move.ready)
+            del self.moves[uid]
+            self.reasons.pop(uid, None)
+            ctx.drains.throttle.finish(uid, ctx.now())
+            self._wake_waiting_drains()

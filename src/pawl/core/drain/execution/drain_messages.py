@@ -3,8 +3,19 @@
 from __future__ import annotations
 
 from pawl.core.drain.execution.drain_order import DrainOrder
+from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION
+from pawl.core.model.errors import StepFailed
 from pawl.core.model.plural import abbreviate
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.kube import Pod, ReplicaStatus
+
+EVICT_REMEDY = (
+    f"Fix the cause, or accept downtime by annotating the workload with {MOVE_ANNOTATION}=evict. "
+    "Then run `pawl resume`."
+)
+
+
+class DrainTimeout(StepFailed):
+    """The drain cannot make progress. The message names the blocked pods and the cause."""
 
 
 def timeout_message(
@@ -19,10 +30,7 @@ def timeout_message(
             f"{abbreviate(sorted(budgets))}, then run `pawl resume`."
         )
     if pods:
-        return (
-            f"{timed_out} Add capacity for these pods or relax their PodDisruptionBudget, then run "
-            "`pawl resume`."
-        )
+        return f"{timed_out} Fix the cause, then run `pawl resume`."
     return (
         f"{node} is drained, but the replacement pods are not Ready after {timeout:.0f} s: "
         f"{reasons}. Check these pods, then run `pawl resume`."
@@ -38,3 +46,10 @@ def termination_reason(pod: Pod) -> str:
 
 def pod_names(pods: list[Pod]) -> str:
     return "pod " + abbreviate([f"{p.namespace}/{p.name}" for p in pods])
+
+
+def format_readiness(status: ReplicaStatus) -> str:
+    """Describe a workload's readiness, such as "2 of 3 are Ready", and why a pod is not Ready."""
+    starting = f"pod {status.starting[0]} is not Ready" if status.starting else ""
+    cause = status.failure or status.pending or starting
+    return f"{status.ready} of {status.desired} are Ready" + (f"; {cause}" if cause else "")

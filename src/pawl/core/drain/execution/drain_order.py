@@ -1,32 +1,30 @@
-"""Decides the order in which workloads leave a draining node, and which of them may surge (start a
-replacement pod before the old pod is evicted).
+"""Decides the order in which workloads leave a draining node, and how each of them moves.
 
 The workloads are read after the node is cordoned, and passed to the same planner that `pawl
 workloads` uses. Drains that begin together share the read, but each has its own plan.
 
-A surge removes a label from the pod, so pawl must know every object that selects by that label. If
-a resource list cannot be read, pods are therefore evicted in no particular order and without
-surging. If a single object cannot be read, surging is disabled only in its namespace.
+If a resource list cannot be read, pods are evicted in no particular order. The journal records
+every method that differs from the approved plan.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Sequence
 from functools import partial
 
 import msgspec
 
-from pawl.core.drain.inventory.constraints import Method
+from pawl.core.drain.inventory.classify import may_be_operator
+from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method
 from pawl.core.drain.inventory.facts import Workloads
-from pawl.core.drain.inventory.owners import HASH, top_level_owner
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.obstacles import Resolution
 from pawl.core.drain.planning.planner import DrainPlanner
-from pawl.core.drain.planning.schedule import MoveBatch, dependency_levels
+from pawl.core.drain.planning.schedule import dependency_levels
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import PawlError
 from pawl.core.model.plan import Plan
-from pawl.core.model.settings.pace import Pace
 from pawl.core.ports.kube import Pod
 
 LAST_TIER = 1 << 30
@@ -47,6 +45,10 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
         budgets: The names of the PDBs that select its pods.
         ready: The maximum number of Ready pods that a drain waits for. It is lower than the replica
             count for a workload that was unhealthy before the run.
+        why: The reason for the method.
+        must_stay_up: Whether evicting its last Ready pod would cause unannounced downtime.
+        node_bound: Whether a replacement pod is predicted to fit on no other node.
+        is_operator: Whether it may be a Kubernetes operator.
     """
 
     workload: str
@@ -60,30 +62,34 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
     budgets: tuple[str, ...] = ()
     ready: int = ALL_READY
     pinned: bool = False
-
-    @property
-    def kind_and_name(self) -> str:
-        """Return the workload's kind and name without its namespace, such as "Deployment/web" for
-        "shop/Deployment/web"."""
-        return self.workload.partition("/")[2]
+    why: str = "The workload is new, or the cluster's workloads could not be read."
+    must_stay_up: bool = False
+    node_bound: bool = False
+    is_operator: bool = False
 
 
 class DrainOrder:
     """The order in which the workloads on one node are drained, and the method for moving each
-    one. `default_limit` is the number of pods of an unknown workload that may move at once."""
+    one. `databases` are the workloads in the cluster that can switch their primary."""
 
-    def __init__(self, workloads: dict[str, WorkloadDrain], default_limit: int = LAST_TIER) -> None:
-        self._workloads, self._default_limit = workloads, default_limit
+    def __init__(
+        self, plan: Plan, workloads: dict[str, WorkloadDrain], databases: Collection[str] = ()
+    ) -> None:
+        self._plan, self._workloads, self.databases = plan, workloads, databases
 
     def of(self, pod: Pod) -> WorkloadDrain:
         """Return the drain settings of the pod's workload.
 
         Pods of an unknown workload are evicted last, except that Job pods run to completion.
         """
-        key = workload_of(pod)
+        key = pod.workload
         method: Method = "wait" if pod.owner.startswith("Job/") else "evict"
         return self._workloads.get(key) or WorkloadDrain(
-            workload=key, tier=LAST_TIER, method=method, max_concurrent=self._default_limit
+            workload=key,
+            tier=LAST_TIER,
+            method=method,
+            max_concurrent=1,
+            must_stay_up=key in self._plan.rolling_restarts,
         )
 
     def runs_to_completion(self, pod: Pod) -> bool:
@@ -96,19 +102,20 @@ class DrainOrder:
         return "retry" in self.of(pod).resolutions
 
 
-def workload_of(pod: Pod) -> str:
-    """Return the key of the pod's workload, with the Deployment in place of its ReplicaSet."""
-    kind, _, name = (pod.controller or f"Pod/{pod.name}").partition("/")
-    return "/".join((pod.namespace, *top_level_owner(kind, name, {HASH: pod.template})))
-
-
 async def drain_order(ctx: Context, node: str) -> DrainOrder:
     """Read the workloads and plan the drain of one node.
 
     If the workloads cannot be read, log the reason and evict all pods without ordering.
     """
-    # Without a limit, concurrent drains could evict every replica of a workload that has no PDB.
-    unordered = DrainOrder({}, default_limit=1 if ctx.step.slot else LAST_TIER)
+    unordered = DrainOrder(
+        ctx.plan,
+        {
+            key: WorkloadDrain(
+                workload=key, tier=LAST_TIER, method="evict", max_concurrent=1, ready=n
+            )
+            for key, n in ctx.unhealthy_before().items()
+        },
+    )
     try:
         facts, planner = await ctx.drains.planning.call(partial(_read_workloads, ctx), node)
     except PawlError as error:
@@ -116,17 +123,17 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
         return unordered
     if planner is None:
         ctx.waiting(
-            f"evicting the pods on {node} without ordering or surging: "
+            f"evicting the pods on {node} without ordering: "
             f"{facts.gaps[0].source} could not be read ({facts.gaps[0].why})"
         )
         return unordered
     move_plan = planner.plan(node)
-    jobs = [job for wave in move_plan.jobs for job in wave]
-    incomplete_namespaces = set(facts.unread_in.values())
-    broken = _already_broken(move_plan, ctx.plan, ctx.unhealthy_before())
-    return DrainOrder(
-        _workload_drains(move_plan, jobs, ctx.drains.pace, broken, incomplete_namespaces)
-    )
+    broken = _already_broken(move_plan, ctx)
+    # No pod may have the primary label at this moment, so the plan's databases are included.
+    databases = {d.workload for d in ctx.plan.downtime if d.cause == "switchover"}
+    databases |= {w.key for w in move_plan.workloads if w.has_switchover}
+    drains = _workload_drains(move_plan, facts, ctx.plan, broken)
+    return DrainOrder(ctx.plan, drains, {key for key in databases if broken.get(key, 2) > 1})
 
 
 async def _read_workloads(
@@ -142,46 +149,56 @@ async def _read_workloads(
     return facts, DrainPlanner(facts, nodes, pace=pace, eviction_timeout=timeout)
 
 
-def _already_broken(move_plan: MovePlan, approved: Plan, at_preflight: Collection[str]) -> set[str]:
-    """Return the workloads that were unhealthy before the run and still are.
+def _already_broken(move_plan: MovePlan, ctx: Context) -> dict[str, int]:
+    """Return the workloads that were unhealthy before the run and still are, each with the number
+    of pods that were Ready.
 
-    A workload that fails during the run is not included, because the upgrade may be the cause.
+    A workload that fails during the run is not included, because the upgrade may be the cause. A
+    rollback tolerates every unhealthy workload.
     """
-    planned = {f.subject for f in approved.findings if f.code == "PAWL-W003"}
     failing = {o.workload for o in move_plan.obstacles if o.code == "W117"}
-
-    def is_broken(w: WorkloadPlan) -> bool:
-        namespace, kind, name = w.key.split("/", 2)
-        before = w.key in at_preflight or f"{kind} {namespace}/{name}" in planned
-        return before and (w.key in failing or (w.method != "wait" and w.ready < w.replicas))
-
-    return {w.key for w in move_plan.workloads if is_broken(w)}
+    before = ctx.unhealthy_before()
+    return {
+        w.key: before.get(w.key, w.ready)
+        for w in move_plan.workloads
+        if (w.key in before or ctx.plan.is_rollback)
+        and (w.key in failing or (w.method != "wait" and w.ready < w.replicas))
+    }
 
 
 def _workload_drains(
     move_plan: MovePlan,
-    jobs: Sequence[MoveBatch],
-    pace: Pace,
-    broken: Collection[str],
-    incomplete_namespaces: Collection[str],
+    facts: Workloads,
+    plan: Plan,
+    broken: dict[str, int],
 ) -> dict[str, WorkloadDrain]:
     """Return, for each workload on a node, its position in the drain order and the method for
     moving its pods.
 
     A workload waits only for dependencies that leave the same node, and moves last if it fits on no
-    other node. Clients do not wait for a `broken` workload. Such a workload surges only if its PDB
-    requires that, and a broken Job is evicted because it cannot complete. Surging is disabled in
-    the `incomplete_namespaces` namespaces, in which an object could not be read.
+    other node. Clients do not wait for a `broken` workload. A broken Job is evicted because it
+    cannot complete.
     """
-    tiers = dependency_levels(jobs)
+    tiers, pace = dependency_levels([job for wave in move_plan.jobs for job in wave]), plan.pace
+    controllers, backends = {c.key: c for c in facts.controllers}, move_plan.graph.backends
+    placed = Counter(m.workload for m in move_plan.moves)
+    served = {key for keys in backends.values() for key in keys}
+    webhooks = {key for hook in facts.hooks for key in backends.get(hook.service, ())}
+    restarts = set(plan.rolling_restarts)
+    announced = {d.workload for d in plan.downtime if d.cause != "switchover"}
 
     def method(w: WorkloadPlan) -> Method:
-        if w.key in broken and w.method in ("surge", "wait") and "surge" not in w.resolutions:
-            return "evict"
-        return (
-            "evict"
-            if w.method == "surge" and w.key.partition("/")[0] in incomplete_namespaces
-            else w.method
+        # The extra pod of a restart in progress uses quota and capacity, and is not Ready.
+        if w.prefers_restart and (w.key in restarts or must_stay_up(w)):
+            return "restart"
+        return "evict" if w.key in broken and w.method == "wait" else w.method
+
+    def must_stay_up(w: WorkloadPlan) -> bool:
+        # Single pods without a Service, such as CI runners, appear at any time after planning.
+        has_users = w.key in served or w.key in restarts or w.replicas > 1
+        accepts = controllers[w.key].annotations.get(MOVE_ANNOTATION) == "evict"
+        return has_users and not (
+            w.key in announced or accepts or w.kind == "bare" or plan.is_rollback
         )
 
     return {
@@ -189,8 +206,8 @@ def _workload_drains(
             workload=w.key,
             tier=tiers.get(w.key, len(tiers) + w.tier),
             method=method(w),
-            ready=w.ready if w.key in broken else ALL_READY,
-            max_concurrent=w.max_concurrent,
+            ready=broken.get(w.key, ALL_READY),
+            max_concurrent=1 if w.prefers_restart else w.max_concurrent,
             seconds=w.seconds,
             dependencies=tuple(p for p in w.dependencies if p not in broken),
             needs=(
@@ -199,6 +216,10 @@ def _workload_drains(
             ),
             resolutions=w.resolutions,
             pinned=w.pinned,
+            why=w.why,
+            must_stay_up=must_stay_up(w),
+            node_bound=placed[w.key] < w.moving,
+            is_operator=w.moving > 0 and may_be_operator(controllers[w.key], w.key in webhooks),
             budgets=tuple(b.partition("/")[2] for b in w.budgets),
         )
         for w in move_plan.workloads

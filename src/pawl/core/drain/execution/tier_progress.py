@@ -11,12 +11,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from pawl.core.drain.execution.drain_messages import format_readiness
 from pawl.core.drain.execution.drain_order import DrainOrder
 from pawl.core.engine.context import Context
-from pawl.core.ports.kube import Pod, ReplicaStatus
-
-COUNTABLE_OWNERS = ("ReplicaSet/", "StatefulSet/")
-"""The "Kind/" prefixes of the pod controllers whose Ready pods a drain can count."""
+from pawl.core.ports.kube import Pod
 
 
 class TierProgress:
@@ -24,7 +22,7 @@ class TierProgress:
     same position in the drain order.
 
     Args:
-        is_moving: Returns whether a (namespace, owner) still has a replacement pod starting.
+        is_moving: Returns whether a workload still has a replacement pod starting.
         node_returns: Whether the node is uncordoned after the drain, so that pods may wait for it.
     """
 
@@ -32,7 +30,7 @@ class TierProgress:
         self,
         ctx: Context,
         order: DrainOrder,
-        is_moving: Callable[[str, str], bool],
+        is_moving: Callable[[str], bool],
         node_returns: bool,
     ) -> None:
         self.ctx, self.order, self.is_moving = ctx, order, is_moving
@@ -46,11 +44,8 @@ class TierProgress:
         self.settling: tuple[float, float] | None = None
         """The start and end time of the drain's current wait for a moved workload to stay Ready
         before its clients move."""
-        self._moving_owners: dict[tuple[str, str], tuple[str, int]] = {}
-        """Maps each pod controller that the drain is currently moving, as (namespace, controller),
-        to its workload and its number of Ready pods before the move."""
-        self._moving_workloads: set[str] = set()
-        """The workloads that the drain is currently moving off the node."""
+        self._moving: dict[str, int] = {}
+        """The workloads that the drain is currently moving, each with its Ready pods before."""
         self._ready_since: dict[str, float] = {}
         """Moved workload -> the time at which its replacement pods were all Ready."""
 
@@ -58,15 +53,15 @@ class TierProgress:
         """Advance the drain to the next group of workloads if possible. Return why the drain must
         wait, or None if pods may move.
 
-        The next group does not wait for terminating pods whose controller reports its ready
-        replicas, for pods that run to completion, or for pods whose PDB is managed by a Kubernetes
-        operator. A storage operator allows evictions only after the pods that use its volumes have
+        The next group does not wait for terminating pods, for pods that run to completion, or for
+        pods whose PDB is managed by a Kubernetes operator.
+        A storage operator allows evictions only after the pods that use its volumes have
         left the node.
         """
         blocking = [
             p
             for p in pods
-            if not (p.terminating and p.controller.startswith(COUNTABLE_OWNERS))
+            if not p.terminating
             and not self.order.runs_to_completion(p)
             and not (self.order.waits_for_operator(p) and self.order.of(p).tier <= self.current)
         ]
@@ -74,7 +69,7 @@ class TierProgress:
         if tier <= self.current:
             await self._readiness_blocker(self._moved_dependencies(blocking))
             return None
-        unready = await self._readiness_blocker(self._moving_workloads)
+        unready = await self._readiness_blocker(set(self._moving))
         if unready:
             self.settling = None
             return unready
@@ -88,23 +83,23 @@ class TierProgress:
         which pods that are still on the node depend."""
         found = [self.order.of(p) for p in blocking]
         needed = {provider for settings in found for provider in settings.dependencies}
-        return (self._moving_workloads & needed) - {settings.workload for settings in found}
+        return (self._moving.keys() & needed) - {settings.workload for settings in found}
 
     async def _readiness_blocker(self, workloads: set[str]) -> str | None:
         """Record when each moved workload became Ready again. Return why one is not Ready, or
         None."""
         not_ready = set[str]()
         reason = None
-        for (namespace, owner), (workload, before) in self._moving_owners.items():
+        for workload, before in self._moving.items():
             if workload not in workloads:
                 continue
-            status = await self.ctx.tools.kube.replica_status(namespace, owner)
+            status = await self.ctx.tools.kube.replica_status(workload)
             if self.node_returns and status.pending:
                 continue  # The pod is Pending until this node is uncordoned.
-            if status.ready < min(before, status.desired) or self.is_moving(namespace, owner):
+            if status.ready < min(before, status.desired) or self.is_moving(workload):
                 not_ready.add(workload)
                 reason = reason or (
-                    f"waiting for {namespace}/{owner} to be Ready before moving its clients: "
+                    f"waiting for {workload} to be Ready before moving its clients: "
                     f"{format_readiness(status)}"
                 )
         for workload in workloads:
@@ -133,19 +128,10 @@ class TierProgress:
 
     async def _start_tier(self, pods: list[Pod], tier: int) -> None:
         self.current, self.settling = tier, None
-        self._moving_owners, self._moving_workloads = {}, set()
+        self._moving = {}
         for p in pods:
-            if self.order.of(p).tier != tier:
-                continue
-            workload, key = self.order.of(p).workload, (p.namespace, p.controller)
-            self._moving_workloads.add(workload)
-            if p.controller.startswith(COUNTABLE_OWNERS) and key not in self._moving_owners:
-                ready = (await self.ctx.tools.kube.replica_status(*key)).ready
-                self._moving_owners[key] = (workload, min(ready, self.order.of(p).ready))
-
-
-def format_readiness(status: ReplicaStatus) -> str:
-    """Describe a workload's readiness, such as "2 of 3 are Ready", and mention any unschedulable
-    pod."""
-    pending = f"; {status.pending}" if status.pending else ""
-    return f"{status.ready} of {status.desired} are Ready{pending}"
+            settings = self.order.of(p)
+            moves = settings.tier == tier and not self.order.runs_to_completion(p)
+            if moves and p.workload not in self._moving:
+                ready = (await self.ctx.tools.kube.replica_status(p.workload)).ready
+                self._moving[p.workload] = min(ready, settings.ready)

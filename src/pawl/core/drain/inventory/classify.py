@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Literal
 
 from pawl.core.drain.inventory.collector import BARE, STATIC
-from pawl.core.drain.inventory.facts import AdmissionWebhook, Controller
+from pawl.core.drain.inventory.facts import AdmissionWebhook, Controller, Pod, has_primary_label
 from pawl.core.drain.inventory.owners import BUILT_IN
 
 WorkloadClass = Literal[
@@ -111,6 +111,21 @@ def operator_of(controller: Controller) -> str:
         return f"{controller.kind}/{controller.name}"
     kind = controller.owner.partition("/")[0]
     return controller.owner if kind and kind not in (*BUILT_IN, "Node") else ""
+
+
+def may_be_operator(controller: Controller, serves_webhook: bool) -> bool:
+    """Return whether a workload looks like a Kubernetes operator. Kubebuilder names the Deployment
+    of an operator "controller-manager"."""
+    names = " ".join((controller.name, *controller.shape.images))
+    is_named = "operator" in names or "controller-manager" in names
+    return controller.kind == "Deployment" and (serves_webhook or is_named)
+
+
+def can_switch_over(controller: Controller, pods: Sequence[Pod]) -> bool:
+    """Return whether a workload has a primary and replicas. A primary label in the pod template
+    never moves to another pod."""
+    is_fixed = controller.kind in BUILT_IN and has_primary_label(controller.pod_labels)
+    return len(pods) > 1 and not is_fixed and any(p.primary for p in pods)
 
 
 def category_of(

@@ -322,7 +322,7 @@ class WorkloadCollector:
                 phase=sys.intern(status.phase or "Pending"),
                 terminating=meta.deleted is not None,
                 finalizers=meta.finalizers or (),
-                waiting=_waiting_reason(status),
+                waiting=waiting_reason(status),
                 startup_seconds=_startup_seconds(
                     _parse_time(status.start_time), ready, self._ready_since.get(spec.node_name)
                 ),
@@ -397,7 +397,8 @@ def _claims(spec: PodSpecPart, pod: str) -> tuple[str, ...]:
     )
 
 
-def _waiting_reason(status: PodStatusPart) -> str:
+def waiting_reason(status: PodStatusPart) -> str:
+    """Return why a container cannot run, such as "CrashLoopBackOff", or "" if there is no error."""
     for c in (*(status.inits or ()), *(status.containers or ())):
         if c.state and c.state.waiting and c.state.waiting.reason not in (
             "", "ContainerCreating", "PodInitializing",

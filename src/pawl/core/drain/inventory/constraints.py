@@ -12,17 +12,15 @@ from pawl.core.drain.inventory.facts import (
     Budget,
     Claim,
     FrozenStruct,
-    NetworkPolicy,
     Quota,
     Service,
     Volume,
 )
 from pawl.core.drain.inventory.pdb_analysis import PdbIndex
 
-Method = Literal["surge", "surge-restart", "evict", "operator", "wait", "manual", "stay"]
-SURGE_METHODS: tuple[Method, ...] = ("surge", "surge-restart")
-"""The methods of moving a workload in which a replacement pod is Ready before the old pod
-terminates."""
+Method = Literal["evict", "restart", "operator", "wait", "manual", "stay"]
+MOVE_ANNOTATION = "pawl.dev/move"
+"""The annotation with which a workload chooses its method: "restart" or "evict"."""
 PASSIVE_METHODS: tuple[Method, ...] = ("stay", "wait", "manual")
 """The methods of handling a workload during a drain in which pawl does not move any of its pods."""
 
@@ -35,9 +33,8 @@ class MoveConstraints(FrozenStruct, frozen=True, kw_only=True):
     claims: Mapping[str, Claim]
     volumes: Mapping[str, Volume]
     autoscalers: Mapping[str, Autoscaler]
-    services: Mapping[str, Sequence[Service]]
-    """The Services in each namespace. `policies` and `quotas` are also keyed by namespace."""
-    policies: Mapping[str, Sequence[NetworkPolicy]]
+    hash_selectors: Sequence[Service]
+    """The Services that select pods by their template hash."""
     quotas: Mapping[str, Sequence[Quota]]
     hooks: Sequence[AdmissionWebhook]
     eviction_timeout: float

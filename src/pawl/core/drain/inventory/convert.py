@@ -186,6 +186,9 @@ def quota(item: o.QuotaPart) -> Quota | None:
         pods=left(("pods", "count/pods")),
         cpu=left(("cpu", "requests.cpu"), 1e-3),
         memory=left(("memory", "requests.memory")),
+        cpu_limit=left(("limits.cpu",), 1e-3),
+        memory_limit=left(("limits.memory",)),
+        replica_sets=left(("count/replicasets.apps",)),
     )
 
 

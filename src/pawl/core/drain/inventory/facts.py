@@ -98,9 +98,6 @@ class Selector(FrozenStruct, frozen=True, kw_only=True):
                 return False
         return all(e.matches(labels) for e in self.expressions)
 
-    def uses_label(self, key: str) -> bool:
-        return any(k == key for k, _ in self.labels) or any(e.key == key for e in self.expressions)
-
 
 class NodeTerm(FrozenStruct, frozen=True, kw_only=True):
     """One term of a required node affinity. `fields` can only match `metadata.name`."""
@@ -167,6 +164,8 @@ class PodShape(FrozenStruct, frozen=True, kw_only=True, cache_hash=True):
 
     cpu: int = 0
     memory: int = 0
+    cpu_limit: int = 0
+    memory_limit: int = 0
     disk: int = 0
     extended: tuple[tuple[str, int], ...] = ()
     node_selector: tuple[tuple[str, str], ...] = ()
@@ -416,6 +415,9 @@ class Quota(Namespaced, frozen=True, kw_only=True):
     pods: int | None = None
     cpu: int | None = None
     memory: int | None = None
+    cpu_limit: int | None = None
+    memory_limit: int | None = None
+    replica_sets: int | None = None
 
 
 class Node(FrozenStruct, frozen=True, kw_only=True):

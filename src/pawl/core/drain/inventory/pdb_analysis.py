@@ -13,7 +13,7 @@ result, a PDB never allows a disruption in these cases:
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Literal
 
@@ -39,8 +39,6 @@ class PdbAnalysis(FrozenStruct, frozen=True, kw_only=True):
     budget: str
     max_allowed: int
     now: int
-    max_healthy: int
-    """The number of healthy pods when the workloads are fully available."""
     desired: int
     healthy: int
     pods: int
@@ -50,11 +48,6 @@ class PdbAnalysis(FrozenStruct, frozen=True, kw_only=True):
     always_allow: bool = False
     counts_pods: bool = False
     """Whether `minAvailable` is an integer, so that each extra pod allows one more disruption."""
-
-    @property
-    def surplus_helps(self) -> bool:
-        """Whether one extra healthy pod would make the PDB allow a disruption."""
-        return self.cause == "all" and self.desired <= self.max_healthy
 
 
 def format_requirement(budget: Budget) -> str:
@@ -81,7 +74,11 @@ def analyze_pdb(
         and not budget.max_unavailable
         and not budget.min_available.endswith("%")
     )
-    possible = len(live)
+    # The extra pods of a rolling update are temporary.
+    counts = Counter(p.owner for p in live)
+    possible = len(live) - sum(
+        max(0, counts[c.key] - c.replicas) for c in scaled if c.kind == "Deployment"
+    )
     if counts_pods:
         expected, desired = len(live), int(budget.min_available)
     elif budget.max_unavailable or budget.min_available:
@@ -126,7 +123,6 @@ def analyze_pdb(
         budget=budget.key,
         max_allowed=best,
         now=0 if cause else max(0, healthy - desired),
-        max_healthy=possible,
         desired=desired,
         healthy=healthy,
         pods=len(live),

@@ -50,9 +50,17 @@ def pod_shape_of(
     anti_affinity = spec.affinity.anti.required if spec.affinity and spec.affinity.anti else None
     empty_dirs = [e for v in spec.volumes or () if (e := v.empty_dir) is not None and not e.medium]
     probes = [c.readiness_probe for c in containers if c.readiness_probe is not None]
+    limits: dict[str, int] = {}
+    for c in (
+        *containers,
+        *(c for c in spec.init_containers or () if c.restart_policy == "Always"),
+    ):
+        _add(limits, (c.resources.limits if c.resources else None) or {})
     return PodShape(
         cpu=cpu,
         memory=memory,
+        cpu_limit=limits.get("cpu", 0),
+        memory_limit=limits.get("memory", 0),
         disk=disk,
         extended=extended,
         node_selector=tuple(sorted((spec.node_selector or {}).items())),

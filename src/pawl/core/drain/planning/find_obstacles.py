@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from pawl.core.drain.inventory.classify import class_of, operator_of
+from pawl.core.drain.inventory.classify import can_switch_over, class_of, operator_of
 from pawl.core.drain.inventory.constraints import Method, MoveConstraints
-from pawl.core.drain.inventory.facts import Claim, Controller, Pod, PodShape, has_primary_label
+from pawl.core.drain.inventory.facts import Claim, Controller, Pod, PodShape
 from pawl.core.drain.inventory.pdb_analysis import PdbAnalysis
 from pawl.core.drain.inventory.quantity import format_bytes
 from pawl.core.drain.planning.obstacles import RETRY_REMEDY, Obstacle, Resolution
 from pawl.core.model.findings import Severity
+from pawl.core.model.plural import counted
 
 LARGE_EMPTY_DIR_BYTES = 10 << 30
 """The emptyDir size limit from which data loss needs a waiver. Smaller limits are common for
@@ -30,7 +31,7 @@ def pdb_obstacle(
     method: Method,
     all_pods: Sequence[Pod],
     constraints: MoveConstraints,
-    can_add_replica: bool = False,
+    restart_blocker: str = "",
 ) -> Obstacle | None:
     """Return a description of how a PDB blocks or affects the drain of a workload, or None if it
     does not.
@@ -41,18 +42,18 @@ def pdb_obstacle(
         method: The method chosen for the workload.
         all_pods: All pods of the workload.
         constraints: The cluster objects that constrain the move.
-        can_add_replica: Whether the cluster and the quota have capacity for an extra replica.
+        restart_blocker: Why a rolling restart cannot replace the evictions.
     """
     operator = budget_operator(controller, pdb, all_pods, constraints)
     all_down = bool(all_pods) and not any(p.ready for p in all_pods)
     if pdb.max_allowed > 0 or (all_down and method != "manual" and not operator):
         return _unhealthy_pods(controller, pdb, method, all_pods)
-    found = _resolution(controller, pdb, method, all_pods, constraints, can_add_replica) or (
-        "retry" if operator else ""
-    )
-    # One extra pod does not open a PDB that is already short of healthy pods.
-    needs_healthy = found == "scale" or (found == "surge" and method == "surge")
-    if needs_healthy and (unhealthy := _unhealthy_pods(controller, pdb, method, all_pods)):
+    found = _resolution(controller, pdb, method, all_pods) or ("retry" if operator else "")
+    if (
+        not found
+        and pdb.cause == "all"
+        and (unhealthy := _unhealthy_pods(controller, pdb, method, all_pods))
+    ):
         return unhealthy
     retry = found == "retry"
     verdict = (
@@ -66,6 +67,7 @@ def pdb_obstacle(
         blocks_forever=True,
         message=(
             f"{verdict if retry else f'never allows an eviction of {controller.key}'}: {pdb.why}"
+            + (f" {restart_blocker}" if restart_blocker and not found else "")
         ),
         remedy=RETRY_REMEDY if retry else "" if found else _remedy(pdb),
         resolution=found,
@@ -95,7 +97,7 @@ def _unhealthy_pods(
     """Return a drain obstacle if pods that are not Ready use up all the disruptions that a PDB
     allows."""
     unready = [p for p in all_pods if not p.ready and not p.terminating]
-    if pdb.now > 0 or not unready:
+    if pdb.now > 0 or not unready or method == "restart":
         return None
     resolution: Resolution = ""
     if not any(p.ready for p in all_pods):
@@ -103,8 +105,6 @@ def _unhealthy_pods(
         if pdb.always_allow or not any(p.phase == "Running" for p in unready):
             return None
         resolution = "" if method == "manual" else "always-allow"
-    elif method == "surge" and pdb.healthy >= pdb.desired:
-        resolution = "surge"
     elif pdb.always_allow or not any(p.phase == "Running" or p.waiting for p in unready):
         return None  # the pods may become Ready on another node, or are still starting
     reason = f" ({unready[0].waiting})" if unready[0].waiting else ""
@@ -128,42 +128,14 @@ def _unhealthy_pods(
 
 
 def _resolution(
-    controller: Controller,
-    pdb: PdbAnalysis,
-    method: Method,
-    all_pods: Sequence[Pod],
-    constraints: MoveConstraints,
-    can_add_replica: bool,
+    controller: Controller, pdb: PdbAnalysis, method: Method, all_pods: Sequence[Pod]
 ) -> Resolution:
     """Return the preferred way for pawl to drain a workload whose PDB blocks evictions, or "" if
     that needs manual action."""
-    if method == "surge-restart" or (method == "surge" and pdb.surplus_helps):
-        # A detached pod still counts as healthy while the expected scale is unchanged, so the PDB
-        # allows exactly as many disruptions as there are surplus pods.
-        return "surge"
-    # A PDB for the primary opens after a failover, which needs a second member. The StatefulSet may
-    # not reference its operator, but a primary label in the pod template can never fail over.
-    can_fail_over = method == "operator" or not has_primary_label(controller.pod_labels)
-    if can_fail_over and pdb.pods == 1 < len(all_pods) and any(p.primary for p in all_pods):
-        return "operator"
-    scaler = constraints.autoscalers.get(controller.key)
-    autoscaler_allows = scaler is None or scaler.maximum > max(controller.replicas, scaler.minimum)
-    allows_second_pod = controller.replicas > 1 or (
-        controller.strategy != "Recreate" and controller.kind != "StatefulSet"
-    )
-    own_claims = controller.claims or controller.claim_templates
-    if (
-        pdb.surplus_helps
-        and pdb.counts_pods
-        and can_add_replica
-        and controller.kind in ("Deployment", "StatefulSet", "ReplicaSet")
-        and not own_claims
-        and allows_second_pod
-        and autoscaler_allows
-        and len(pdb.workloads) == 1
-    ):
-        return "scale"
-    return ""
+    if method == "restart":
+        return "restart"
+    # A PDB for the primary allows the eviction after a switchover.
+    return "operator" if pdb.pods == 1 and can_switch_over(controller, all_pods) else ""
 
 
 def _remedy(pdb: PdbAnalysis) -> str:
@@ -177,12 +149,12 @@ def _remedy(pdb: PdbAnalysis) -> str:
 
 
 def overlapping_pdb_obstacles(
-    moving: Sequence[Pod], constraints: MoveConstraints, surging: bool = False
+    moving: Sequence[Pod], constraints: MoveConstraints, restarts: bool = False
 ) -> Iterable[Obstacle]:
     """Yield a drain obstacle if several PDBs select one of the pods that must be evicted.
 
-    The Eviction API returns 500 for such a pod even if all pods are healthy. After a surge, pawl
-    checks the PDBs itself and deletes the old pod.
+    The Eviction API returns 500 for such a pod even if all pods are healthy. A rolling restart
+    needs no eviction.
     """
     for p in moving:
         pdbs = constraints.budgets.by_pod.get(p.key, ())
@@ -194,34 +166,41 @@ def overlapping_pdb_obstacles(
                 message=f"has pods that {len(pdbs)} PodDisruptionBudgets select "
                 f"({', '.join(pdbs)}). The Eviction API always rejects such pods.",
                 remedy=""
-                if surging
+                if restarts
                 else "Change the selectors so that only one PDB selects these pods.",
-                resolution="surge" if surging else "",
-                severity=Severity.WARNING if surging else Severity.BLOCKER,
+                resolution="restart" if restarts else "",
+                severity=Severity.WARNING if restarts else Severity.BLOCKER,
             )
             return
 
 
-def reduced_capacity_obstacle(
-    controller: Controller, all_pods: Sequence[Pod], why: str
-) -> Obstacle:
-    """Return the finding that a workload loses capacity during a drain, because a replacement pod
-    cannot start before the old pod stops. `why` is the reason."""
-    single_replica = len(all_pods) <= 1
-    return Obstacle(
-        code="W113",
-        workload=controller.key,
-        message=(
-            "is down while its pod moves. "
-            if single_replica
-            else "has fewer pods during the drain. "
+def downtime_obstacles(
+    controller: Controller, moving: Sequence[Pod], all_pods: Sequence[Pod], why: str
+) -> Iterable[Obstacle]:
+    """Yield the downtime that evictions cause. `why` is the reason for evicting the pods."""
+    nodes = tuple(sorted({p.node for p in moving}))
+    ready = sum(p.ready and not p.terminating for p in all_pods)
+    if controller.replicas == 1 or (ready == 1 and any(p.ready for p in moving)):
+        yield Obstacle(
+            code="W113",
+            workload=controller.key,
+            message=f"is down while its only Ready pod moves. {why}",
+            remedy="Notify its users, or run a second replica.",
+            severity=Severity.WARNING,
+            nodes=nodes,
+            downtime="eviction",
         )
-        + why,
-        remedy="Announce the downtime, or allow the workload to surge."
-        if single_replica
-        else "No action is needed: the drain respects its PDB.",
-        severity=Severity.WARNING if single_replica else Severity.INFO,
-    )
+    elif can_switch_over(controller, all_pods) and any(p.primary for p in moving):
+        yield Obstacle(
+            code="W114",
+            workload=controller.key,
+            message="accepts no writes while its primary switches over to a replica. The drains "
+            f"cause up to {counted(len(nodes), 'switchover')}.",
+            remedy="Check that its clients reconnect and retry.",
+            severity=Severity.WARNING,
+            nodes=nodes,
+            downtime="switchover",
+        )
 
 
 def claims_of(
@@ -433,23 +412,10 @@ def _shape(controller: Controller, moving: Sequence[Pod]) -> PodShape:
     return moving[0].shape if moving else controller.shape
 
 
-def operator_obstacles(
-    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
-) -> Iterable[Obstacle]:
-    """Yield drain findings for a workload that a Kubernetes operator manages, if its primary pod
-    has to move or a webhook intercepts its evictions."""
+def operator_obstacles(controller: Controller, constraints: MoveConstraints) -> Iterable[Obstacle]:
+    """Yield drain findings for a workload that a Kubernetes operator manages, if a webhook
+    intercepts its evictions."""
     eviction_webhooks = [h for h in constraints.hooks if h.evictions and h.service]
-    primaries = [p for p in moving if p.primary]
-    if primaries:
-        yield Obstacle(
-            code="W114",
-            workload=controller.key,
-            message=f"{primaries[0].key} is the primary. Its operator must switch over to a member "
-            "on a schedulable node before the pod is evicted.",
-            remedy="No action is needed: replicas move first and the primary moves last.",
-            severity=Severity.INFO,
-            resolution="operator",
-        )
     if eviction_webhooks:
         yield Obstacle(
             code="W115",

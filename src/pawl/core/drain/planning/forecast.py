@@ -12,16 +12,18 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from pawl.core.drain.inventory.facts import ZONE, Workloads
-from pawl.core.drain.planning.move_plan import WorkloadPlan
+from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.node_groups import NodeGroup, node_groups
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.drain.planning.planner import plan_pod_moves
+from pawl.core.drain.planning.predicted_times import SWITCHOVER_SECONDS
 from pawl.core.drain.planning.scenario import Scenario, replace_all, replacement_node
+from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.planned_change import PlannedChange
@@ -40,14 +42,6 @@ OBSERVED_KINDS = ("Deployment", "StatefulSet", "DaemonSet")
 of other kinds are reported as PAWL-W117."""
 
 
-class NodeBound(NamedTuple):
-    """The nodes to which a workload's pods are bound during an in-place upgrade, and the seconds
-    that one pod needs to restart."""
-
-    nodes: tuple[str, ...]
-    restart_seconds: float
-
-
 class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
     """The predicted obstacles and durations of the drains in an upgrade.
 
@@ -59,7 +53,8 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
             Ready.
         unhealthy: The workloads with pods that are not Ready, each with the Services that select
             it.
-        node_bound: The workloads whose pods must wait for their own node.
+        unhealthy_ready: The number of Ready pods of each of those workloads.
+        downtime: The expected outages, without the time for which a pod waits for its node.
         node_groups: The groups of nodes that must not all be drained at once.
         others: The remaining obstacles, which become findings of the plan.
         unread: The resource lists that could not be read. If there are any, all other fields are
@@ -72,7 +67,9 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
     down: frozenset[str] = frozenset()
     drain_seconds: dict[str, float] = {}
     unhealthy: dict[str, tuple[str, ...]] = {}
-    node_bound: dict[str, NodeBound] = {}
+    unhealthy_ready: dict[str, int] = {}
+    downtime: tuple[AnnouncedDowntime, ...] = ()
+    rolling_restarts: tuple[str, ...] = ()
     node_groups: tuple[NodeGroup, ...] = ()
     others: tuple[Obstacle, ...] = ()
     temporary_changes: tuple[PlannedChange, ...] = ()
@@ -162,8 +159,7 @@ def forecast_drains(
             others.append(msgspec.structs.replace(o, **blocker))
         elif o.code not in REPORTED_ELSEWHERE:
             others.append(o)
-    restarts = {w.key: w.seconds for w in moving}
-    bound = {o.workload: o.nodes for o in others if o.nodes}
+    bound = {o.workload: o.nodes for o in others if o.code == "W121"}
     if replaced:
         others += _zone_obstacles(facts, state, nodes, moving)
     return DrainForecast(
@@ -174,12 +170,41 @@ def forecast_drains(
         ),
         drain_seconds={node: round(w.move_seconds, 1) for w in move_plan.waves for node in w.old},
         unhealthy=unhealthy,
-        node_bound={key: NodeBound(names, restarts[key]) for key, names in bound.items()},
+        unhealthy_ready={w.key: w.ready for w in move_plan.workloads if w.key in unhealthy},
+        downtime=_downtime(move_plan),
+        rolling_restarts=tuple(sorted(w.key for w in moving if w.method == "restart")),
         node_groups=() if replaced else node_groups(facts, moving, bound),
         others=tuple(others),
         temporary_changes=tuple(sorted(_changes_for(moving))),
         unread_objects=facts.unread,
     )
+
+
+def _downtime(move_plan: MovePlan) -> tuple[AnnouncedDowntime, ...]:
+    """Return one announcement for each workload that the drains take down."""
+    clients: dict[str, set[str]] = defaultdict(set)
+    for edge in (e for e in move_plan.graph.edges if e.requires_health):
+        clients[edge.dependency].add(edge.client)
+    seconds = {w.key: w.seconds for w in move_plan.workloads}
+    found = {}
+    # Waiting for a node takes longest, so that cause replaces any other.
+    for o in sorted(move_plan.obstacles, key=lambda o: o.downtime == "node-bound"):
+        if not o.downtime or not o.nodes:
+            continue
+        affected, queue = {o.workload}, [o.workload]
+        while queue:
+            queue += (new := clients[queue.pop()] - affected)
+            affected |= new
+        services = (s for s, keys in move_plan.graph.backends.items() if o.workload in keys)
+        found[o.workload] = AnnouncedDowntime(
+            workload=o.workload,
+            cause=o.downtime,
+            seconds=SWITCHOVER_SECONDS if o.downtime == "switchover" else seconds[o.workload],
+            nodes=o.nodes,
+            services=tuple(sorted(s.replace("/", "/Service/") for s in services)),
+            dependents=tuple(sorted(affected - {o.workload})),
+        )
+    return tuple(sorted(found.values()))
 
 
 def _can_evict_unhealthy_pods(state: ClusterState, target: Target) -> bool:
@@ -239,11 +264,5 @@ def _scenario(facts: Workloads, nodes: Sequence[str], target: Target) -> Scenari
 
 def _changes_for(moving: Sequence[WorkloadPlan]) -> Iterator[PlannedChange]:
     for w in moving:
-        restarts = w.method == "surge-restart"
-        if restarts:
-            yield PlannedChange(kind="restart", workload=w.key)
-        # If the pods are spread over several nodes by then, a restart would move too many.
-        if restarts or "scale" in w.resolutions:
-            yield PlannedChange(kind="scale", workload=w.key)
         if "always-allow" in w.resolutions:
             yield PlannedChange(kind="always-allow", workload=w.key)

@@ -16,9 +16,13 @@ from pawl.core.model.plural import abbreviate
 
 
 def node_bound_obstacles(
-    scope: MoveScope, decisions: Mapping[str, MethodChoice], constraints: MoveConstraints
+    scope: MoveScope,
+    decisions: Mapping[str, MethodChoice],
+    constraints: MoveConstraints,
+    unschedulable: Mapping[str, str],
 ) -> Iterator[Obstacle]:
-    """Yield a warning for each workload with Ready pods that can only run on their current node."""
+    """Yield a warning for each workload with Ready pods that can only run on their current node.
+    `unschedulable` maps the pods that fit on no other node to the reason."""
     for key, pods in scope.moving.items():
         controller = scope.controllers[key]
         if not pods or decisions[key].method in PASSIVE_METHODS:
@@ -36,8 +40,18 @@ def node_bound_obstacles(
         causes = {
             p.node: cause
             for p in pods
-            if p.ready and (cause := _node_binding(controller, p, scope.facts.nodes, constraints))
+            if p.ready
+            and p.key in unschedulable
+            and (cause := _node_binding(controller, p, scope.facts.nodes, constraints))
         }
+        ready = [p for p in scope.all_pods[key] if p.ready and not p.terminating]
+        is_down = len({p.node for p in ready}) == 1 and all(p.key in unschedulable for p in ready)
+        if is_down and not causes:
+            causes = {
+                ready[
+                    0
+                ].node: f"its scheduling requirements ({unschedulable[ready[0].key].rstrip('.')})"
+            }
         if causes:
             nodes = sorted(causes)
             yield Obstacle(
@@ -51,7 +65,10 @@ def node_bound_obstacles(
                     "and "
                     "uncordoned."
                 ),
-                remedy="Announce the downtime, or run a replica on another node.",
+                remedy="Notify its users, or run a replica on another node."
+                if is_down
+                else "No action is needed: its pods on other nodes keep serving.",
+                downtime="node-bound" if is_down else None,
                 severity=Severity.WARNING,
                 nodes=tuple(nodes),
             )

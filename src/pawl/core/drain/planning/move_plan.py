@@ -79,6 +79,10 @@ class WorkloadPlan(FrozenStruct, frozen=True, kw_only=True):
     dependencies: tuple[str, ...]
     registries: tuple[str, ...] = ()
     """The registries of the workload's container images."""
+    prefers_restart: bool = False
+    """Whether the workload needs a rolling restart and its specification allows one."""
+    has_switchover: bool = False
+    """Whether the workload has a primary and replicas."""
     pinned: bool = False
     """Whether the workload's pod template sets `nodeName`, which bypasses the scheduler and the
     cordon."""

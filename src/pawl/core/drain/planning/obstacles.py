@@ -12,12 +12,12 @@ from typing import Literal
 from msgspec.structs import force_setattr
 
 from pawl.core.drain.inventory.facts import FrozenStruct
+from pawl.core.model.downtime import DowntimeCause
 from pawl.core.model.findings import Finding, Severity
 
-Resolution = Literal["surge", "scale", "always-allow", "operator", "retry", "wait", ""]
+Resolution = Literal["restart", "always-allow", "operator", "retry", "wait", ""]
 RESOLUTIONS: dict[Resolution, str] = {
-    "surge": "a replacement pod is Ready before the old pod is evicted",
-    "scale": "pawl adds one replica during the drain and removes it afterward",
+    "restart": "a rolling restart replaces the pods without evicting them",
     "always-allow": "pawl sets unhealthyPodEvictionPolicy: AlwaysAllow during the drain",
     "operator": "the workload's operator moves the pod",
     "retry": "pawl cordons the node and retries the eviction until the operator allows it",
@@ -38,7 +38,7 @@ CODES: dict[str, str] = {
     "W110": "a finalizer delays the deletion of a pod",
     "W111": "a pod opts out of eviction",
     "W112": "a grace period exceeds the eviction timeout",
-    "W113": "a workload loses capacity during the drain",
+    "W113": "an eviction causes downtime",
     "W114": "an operator must switch over a primary",
     "W115": "a webhook can deny evictions",
     "W116": "a dependency annotation refers to an unknown object",
@@ -48,6 +48,7 @@ CODES: dict[str, str] = {
     "W120": "a workload uses a custom scheduler",
     "W121": "a pod is down until its node is upgraded",
     "W122": "a broken StatefulSet pod keeps later pods from restarting",
+    "W123": "a requested move method cannot be used",
 }
 """The title of each finding code that `pawl workloads` reports. The codes are described in
 docs/reference/findings.md."""
@@ -65,7 +66,8 @@ class Obstacle(FrozenStruct, frozen=True, kw_only=True):
         subject: The pod, PDB or webhook concerned. Defaults to the workload.
         blocks_forever: Whether the problem would block `kubectl drain` forever.
         resolution: How the plan resolves the problem, or "" if it does not.
-        nodes: The nodes that the workload's pods are bound to.
+        nodes: The nodes whose drains cause the problem.
+        downtime: The cause of the downtime that the plan announces for the problem, if any.
     """
 
     code: str
@@ -78,6 +80,7 @@ class Obstacle(FrozenStruct, frozen=True, kw_only=True):
     severity: Severity = Severity.BLOCKER
     uid: str = ""
     nodes: tuple[str, ...] = ()
+    downtime: DowntimeCause | None = None
 
     def __post_init__(self) -> None:
         if not self.subject:

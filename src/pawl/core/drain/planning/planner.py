@@ -22,6 +22,7 @@ from pawl.core.drain.planning.predicted_times import predict_move_times
 from pawl.core.drain.planning.scenario import Scenario
 from pawl.core.drain.planning.scheduler.place_pods import (
     place_pods,
+    place_pods_in_place,
     revert_placements,
     simulate_cluster,
 )
@@ -59,7 +60,7 @@ class DrainPlanner:
     cluster only once. The arguments are those of `plan_pod_moves`.
 
     One plan for all the nodes would choose one method per workload. A workload would then be
-    evicted from every node if it could not surge from one of them.
+    evicted from every node if it could not be restarted from one of them.
     """
 
     def __init__(
@@ -77,7 +78,10 @@ class DrainPlanner:
         """Return the plan for draining one of the nodes, without replacing it."""
         scope, unmoved = self._scope.restricted_to(node), self._unmoved
         plan = _plan(scope, list(scope.moving), self._constraints, self._sim, self._pace)
-        revert_placements(scope, {m.pod for m in plan.moves}, self._sim)
+        placed = {m.pod for m in plan.moves}
+        revert_placements(
+            (p for pods in scope.moving.values() for p in pods if p.key in placed), self._sim
+        )
         moved = {w.key: w for w in plan.workloads}
         others = (o for o in unmoved.obstacles if o.workload and o.workload not in moved)
         return replace(
@@ -98,27 +102,25 @@ def _plan(
 
     def choose(key: str, no_place: str = "") -> MethodChoice:
         moving = scope.moving[key]
-        together = len({scope.wave_of[p.node] for p in moving}) == 1
         all_pods = scope.all_pods[key]
-        return choose_method(
-            scope.controllers[key], moving, all_pods, constraints, no_place, single_wave=together
-        )
+        return choose_method(scope.controllers[key], moving, all_pods, constraints, no_place)
 
     decisions = {key: choose(key) for key in workloads}
-    placements = place_pods(scope, decisions, sim)
+    place = place_pods_in_place if scope.scenario.in_place else place_pods
+    placements = place(scope, decisions, sim)
     for key, why in placements.cannot_surge.items():
-        decisions[key] = choose(key, f"A surge pod cannot be scheduled: {why}")
+        decisions[key] = choose(key, f"A second pod cannot be scheduled: {why}")
     times = {}
     for key, d in decisions.items():
         moving = scope.moving[key]
         claims = len(moving[0].claims) if moving else 0
         c, all_pods = scope.controllers[key], scope.all_pods[key]
-        times[key] = predict_move_times(c, d.method, all_pods, claims, pace)
+        times[key] = predict_move_times(c, d.method, all_pods, claims)
     timetable = Timetable(scope, decisions, placements.nodes, times, pace)
     timetable.plan()
     obstacles = [o for d in decisions.values() for o in d.obstacles]
     if scope.scenario.in_place:
-        obstacles += node_bound_obstacles(scope, decisions, constraints)
+        obstacles += node_bound_obstacles(scope, decisions, constraints, placements.node_bound)
     else:
         obstacles += placements.obstacles
     obstacles += local_data_obstacles(scope.facts, scope.scenario.deleted)

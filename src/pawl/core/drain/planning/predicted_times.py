@@ -1,6 +1,6 @@
 """Predicts how long it takes to move one pod.
 
-    surge     |-- replacement starts --|-- handover --|-- old pod terminates --|
+    restart   |-- replacement starts --|-- old pod terminates --|
     eviction  |-- old pod terminates --|-- volumes move --|-- replacement starts --|
 
 The startup time is the lower quartile of the startup times of the workload's current pods.
@@ -10,9 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pawl.core.drain.inventory.constraints import SURGE_METHODS, Method
+from pawl.core.drain.inventory.constraints import Method
 from pawl.core.drain.inventory.facts import Controller, FrozenStruct, Pod
-from pawl.core.model.settings.pace import Pace
 
 MAX_STARTUP_SECONDS = 600.0
 """The longest measured pod startup, in seconds, that predictions use. Longer times are ignored,
@@ -34,6 +33,8 @@ DETACH_SECONDS = 10.0
 """The estimated seconds to detach a volume from its node."""
 ATTACH_SECONDS = 15.0
 """The estimated seconds to attach a volume to the new node."""
+SWITCHOVER_SECONDS = 15.0
+"""The estimated write outage of a database switchover. CloudNativePG 1.27 needed 9 to 13 s."""
 BOOT_SECONDS = 60.0
 """The estimated seconds for a new machine to become a Ready node."""
 MACHINE_REMOVAL_SECONDS = 15.0
@@ -45,17 +46,15 @@ class MoveTimes(FrozenStruct, frozen=True, kw_only=True):
 
     Attributes:
         seconds: From the start of the move until the replacement pod is Ready.
-        handover_seconds: How long the old pod keeps serving after that.
         gone: From the start of the move until the old pod has terminated.
     """
 
     seconds: float
-    handover_seconds: float = 0.0
     gone: float = 0.0
 
 
 def predict_move_times(
-    controller: Controller, method: Method, all_pods: Sequence[Pod], claims: int, pace: Pace
+    controller: Controller, method: Method, all_pods: Sequence[Pod], claims: int
 ) -> MoveTimes:
     """Predict the durations of moving one pod of a workload.
 
@@ -67,9 +66,10 @@ def predict_move_times(
     start = observed[len(observed) // 4] if observed else _assumed_startup_seconds(controller)
     startup = SCHEDULE_SECONDS + start + min(controller.min_ready, MAX_SPEC_SECONDS)
     termination = _termination_seconds(controller)
-    if method in SURGE_METHODS:
-        hold = _handover_seconds(controller, method, pace)
-        return MoveTimes(seconds=startup, handover_seconds=hold, gone=startup + hold + termination)
+    if method == "restart":
+        # The controller may replace the pod on the drained node last.
+        seconds = min(MAX_SPEC_SECONDS, startup * max(1, controller.replicas))
+        return MoveTimes(seconds=seconds, gone=seconds + termination)
     before_startup = termination + claims * (DETACH_SECONDS + ATTACH_SECONDS)
     return MoveTimes(seconds=before_startup + startup, gone=termination)
 
@@ -86,12 +86,6 @@ def _assumed_startup_seconds(controller: Controller) -> float:
     return (
         PULL_SECONDS + READY_SECONDS + min(controller.shape.probe_delay_seconds, MAX_SPEC_SECONDS)
     )
-
-
-def _handover_seconds(controller: Controller, method: Method, pace: Pace) -> float:
-    """Return the seconds that a replacement pod must be Ready before the old pod is removed. This
-    wait applies only to a single-replica workload whose replacement pod starts first (a surge)."""
-    return pace.handover if method == "surge" and controller.replicas == 1 else 0.0
 
 
 def _termination_seconds(controller: Controller) -> float:

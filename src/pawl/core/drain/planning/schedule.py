@@ -221,8 +221,8 @@ class _Simulator:
             self._free(p)
         self._enqueue(s.job.workload)
         if s.done == s.job.moves:
-            self._add_event(s.job.handover_seconds, "whole", s.job.workload)
-            self._add_event(s.job.handover_seconds + self.pace.settle, "settled", s.job.workload)
+            self._add_event(0.0, "whole", s.job.workload)
+            self._add_event(self.pace.settle, "settled", s.job.workload)
 
 
 def _wait_graph(states: Sequence[_BatchState]) -> tuple[dict[str, int], dict[str, list[str]]]:

@@ -6,22 +6,14 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 from copy import copy
-from typing import Protocol, TypeVar
 
 from pawl.core.drain.inventory import dependency_graph, pdb_analysis
 from pawl.core.drain.inventory.classify import category_of
 from pawl.core.drain.inventory.constraints import MoveConstraints
-from pawl.core.drain.inventory.facts import Pod, Workloads
+from pawl.core.drain.inventory.facts import Pod, Quota, Workloads
+from pawl.core.drain.inventory.owners import HASH
 from pawl.core.drain.planning.scenario import Scenario
 from pawl.core.drain.planning.workload_order import order_workloads
-
-
-class _Named(Protocol):
-    @property
-    def namespace(self) -> str: ...
-
-
-N = TypeVar("N", bound=_Named)
 
 
 class MoveScope:
@@ -104,8 +96,7 @@ class MoveScope:
             claims={c.key: c for c in f.claims},
             volumes={v.name: v for v in f.volumes},
             autoscalers={a.target: a for a in f.autoscalers},
-            services=_by_namespace(f.services),
-            policies=_by_namespace(f.policies),
+            hash_selectors=[s for s in f.services if HASH in dict(s.selector)],
             quotas=_by_namespace(f.quotas),
             hooks=f.hooks,
             eviction_timeout=eviction_timeout,
@@ -113,8 +104,8 @@ class MoveScope:
         )
 
 
-def _by_namespace(items: Iterable[N]) -> dict[str, list[N]]:
-    found: dict[str, list[N]] = defaultdict(list)
+def _by_namespace(items: Iterable[Quota]) -> dict[str, list[Quota]]:
+    found: dict[str, list[Quota]] = defaultdict(list)
     for item in items:
         found[item.namespace].append(item)
     return found

@@ -5,12 +5,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pawl.core.drain.inventory.classify import Category, class_of, operator_of
+from pawl.core.drain.inventory.classify import Category, can_switch_over, class_of, operator_of
 from pawl.core.drain.inventory.constraints import PASSIVE_METHODS, MoveConstraints
 from pawl.core.drain.inventory.facts import Controller
-from pawl.core.drain.planning.methods import MethodChoice, max_unavailable_pods
+from pawl.core.drain.planning.methods import MethodChoice
 from pawl.core.drain.planning.move_plan import WorkloadPlan
 from pawl.core.drain.planning.predicted_times import MoveTimes
+from pawl.core.drain.planning.restart_rules import max_unavailable_pods
 from pawl.core.drain.planning.scope import MoveScope
 from pawl.core.model.facts.images import registry_of
 
@@ -35,7 +36,7 @@ def summarize_workload(
         tier_name=Category(position.rank).title,
         cycle=position.group if len(position.group) > 1 else (),
         replicas=c.replicas,
-        ready=sum(p.ready for p in scope.all_pods[key]),
+        ready=sum(p.ready and not p.terminating for p in scope.all_pods[key]),
         moving=moving,
         method=decision.method if moving or decision.method == "stay" else "stay",
         why=decision.why
@@ -59,6 +60,8 @@ def summarize_workload(
         spread=tuple(f"{s.key} ±{s.max_skew}" for s in c.shape.spread),
         dependencies=tuple(scope.dependencies[key]),
         registries=tuple(sorted({registry_of(i) for i in c.shape.images})),
+        prefers_restart=decision.prefers_restart,
+        has_switchover=can_switch_over(c, scope.all_pods[key]),
         pinned=bool(c.pinned),
     )
 
@@ -67,7 +70,7 @@ def _lost_pod_seconds(c: Controller, d: MethodChoice, moving: int, seconds: floa
     """Return the capacity that a workload loses during its move, in pod-seconds."""
     if d.method in ("evict", "operator"):
         return moving * seconds
-    if d.method == "surge-restart" and (missing := max_unavailable_pods(c)):
+    if d.method == "restart" and (missing := max_unavailable_pods(c)):
         return min(missing, moving) * seconds * -(-moving // max(d.max_concurrent, 1))
     return 0.0
 

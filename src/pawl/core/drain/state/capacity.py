@@ -139,7 +139,7 @@ def _must_move(pod: Pod) -> bool:
 
     A pod that is already being replaced does not count, because its replacement is counted instead.
     """
-    return not (pod.stays_on_node or pod.terminating or pod.released)
+    return not (pod.stays_on_node or pod.terminating)
 
 
 def _tracked_fields(pod: Pod) -> object:
@@ -156,7 +156,7 @@ def _tracked_fields(pod: Pod) -> object:
 
 
 def _owner(pod: Pod) -> tuple[str, str]:
-    return pod.namespace, pod.controller
+    return pod.namespace, pod.owner
 
 
 def _requests_of(pod: Pod) -> dict[str, int]:

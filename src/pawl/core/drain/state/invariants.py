@@ -1,7 +1,6 @@
 """Checks safety invariants on every watch event during drains, and pauses the run on a violation.
 
 - No pod is scheduled on a cordoned node, unless it tolerates the cordon or sets `nodeName`.
-- A surging workload never has fewer Ready pods than when its surge began.
 - A Ready node stays Ready, unless pawl is working on it.
 - The remaining nodes have enough capacity for the pods that still have to move.
 
@@ -21,8 +20,7 @@ from anyio.abc import TaskGroup
 
 from pawl.core.drain.state.capacity import CapacityTracker
 from pawl.core.drain.state.watch_cache import WatchCache
-from pawl.core.model.errors import PawlError
-from pawl.core.ports.kube import Kube, Pod
+from pawl.core.ports.kube import Pod
 from pawl.core.ports.watch import Deleted, Listed, Upserted, WatchedNode, WatchEvent
 
 WATCH_SKEW_SECONDS = 2.0
@@ -30,8 +28,6 @@ WATCH_SKEW_SECONDS = 2.0
 reconnects periodically, and the TLS handshake can take a second on a busy API server."""
 CORDON_GRACE_SECONDS = 2.0
 """Seconds after a cordon during which a pod that was bound earlier may still appear on the node."""
-OwnerKey = tuple[str, str]
-"""Identifies a pod's controller as (namespace, "ReplicaSet/name")."""
 
 
 class DrainInvariants:
@@ -48,7 +44,6 @@ class DrainInvariants:
     def __init__(
         self,
         cache: WatchCache,
-        kube: Kube,
         group: TaskGroup,
         *,
         busy_nodes: Callable[[], frozenset[str]],
@@ -57,7 +52,7 @@ class DrainInvariants:
         pause: Callable[[str], None],
         recovery_seconds: float,
     ) -> None:
-        self._cache, self._kube, self._group = cache, kube, group
+        self._cache, self._group = cache, group
         self._recovery_seconds = recovery_seconds
         self._busy_nodes, self._leaving_nodes, self._skipped_nodes = (
             busy_nodes,
@@ -69,29 +64,16 @@ class DrainInvariants:
         self._confirming_shortage = False
         """Whether pawl has seen a shortage of cluster capacity and is waiting briefly to check that
         it persists."""
-        self._surging: dict[OwnerKey, int] = {}
-        self.evicted: set[str] = set()
-        """The UIDs of the pods that pawl evicts without a surge. One drain may have to do that,
-        for example because of a quota, while another drain surges the same workload."""
         self._cordoned_at: dict[str, float] = {}
         """Cordoned node -> the time at which the cordon was first observed."""
         self._known_uids: set[str] = set()
         """The UIDs of the pods whose assignment to a node has already been observed."""
-        self.pinned: set[OwnerKey] = set()
-        """Controllers whose pod template sets `nodeName`. Their pods bypass a cordon."""
+        self.pinned: set[str] = set()
+        """Workloads whose pod template sets `nodeName`. Their pods bypass a cordon."""
         self._ready: set[str] = set()
         self._not_ready_since: dict[str, float] = {}
         """Node that stopped being Ready -> the time at which that was observed."""
         cache.add_listener(self.apply)
-
-    def surge_began(self, namespace: str, owner: str) -> None:
-        """Start checking that the workload keeps at least its current number of Ready pods."""
-        self._surging.setdefault((namespace, owner), self._ready_count((namespace, owner)))
-
-    def surge_ended(self, namespace: str, owner: str) -> None:
-        """Stop checking that a workload keeps its number of Ready pods, because its replacement
-        pods have started."""
-        self._surging.pop((namespace, owner), None)
 
     def move_blocker(self) -> str | None:
         """Return a message if a node is unexpectedly NotReady, or None if pods may move."""
@@ -126,11 +108,8 @@ class DrainInvariants:
                 self._not_ready_since.pop(node.name, None)
             case Deleted(item=Pod() as gone):
                 self._known_uids.discard(gone.uid)
-                self._check_ready_count(gone)
-                self.evicted.discard(gone.uid)
             case _ if isinstance(pod := getattr(change, "item", None), Pod):
                 self._check_placement(pod)
-                self._check_ready_count(pod)
 
     def _track_node(self, node: WatchedNode) -> None:
         if node.closed or node.unschedulable:
@@ -156,7 +135,7 @@ class DrainInvariants:
             self._pause(f"Node {node} is no longer Ready. Check the node, then run `pawl resume`.")
 
     def _check_placement(self, pod: Pod) -> None:
-        bypasses = pod.tolerates_cordon or (pod.namespace, pod.controller) in self.pinned
+        bypasses = pod.tolerates_cordon or pod.workload in self.pinned
         if not pod.node or pod.uid in self._known_uids or bypasses:
             return
         since = self._cordoned_at.get(pod.node)
@@ -191,38 +170,3 @@ class DrainInvariants:
         self._confirming_shortage = False
         if short := self.capacity.shortage(self._leaving_nodes() - self._skipped_nodes()):
             self._pause(f"{short} Free up capacity or add a node, then run `pawl resume`.")
-
-    def _check_ready_count(self, pod: Pod) -> None:
-        key = (pod.namespace, pod.controller)
-        floor = self._surging.get(key)
-        if floor is None or self._ready_count(key) >= floor:
-            return
-        if pod.uid in self.evicted:
-            self._surging[key] = self._ready_count(key)
-        else:
-            self._group.start_soon(self._confirm_pod_loss, key, floor)
-
-    async def _confirm_pod_loss(self, key: OwnerKey, floor: int) -> None:
-        """Pause the run if a workload has lost a Ready pod although its replacement pods were meant
-        to start first (a surge).
-
-        A scale-down by an autoscaler or a user is not a violation.
-        """
-        try:
-            desired = (await self._kube.replica_status(*key)).desired
-        except PawlError:
-            return  # The next watch event repeats the check.
-        serving = self._ready_count(key)
-        if key not in self._surging or serving >= floor:
-            return
-        if serving >= desired:
-            self._surging[key] = desired
-            return
-        self._surging[key] = serving
-        self._pause(
-            f"Only {serving} of {desired} pods of {key[0]}/{key[1]} are Ready during its surge: a "
-            "pod that pawl was not moving has been lost. Check the workload's pods."
-        )
-
-    def _ready_count(self, key: OwnerKey) -> int:
-        return self._cache.ready_pods[key]

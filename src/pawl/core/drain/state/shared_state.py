@@ -21,12 +21,9 @@ from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import counted
 from pawl.core.ports.kube import Kube
 from pawl.core.ports.shared_call import SharedCall
-from pawl.core.ports.temporary_changes import TemporaryChange
 
 WATCH_START_SECONDS = 1.0
 """The maximum seconds that the control loop waits for the first watch event."""
-ChangeKey = tuple[str, str]
-"""The type of a temporary change and its object: ("scale", "namespace/Kind/name")."""
 
 
 class DrainState:
@@ -54,7 +51,6 @@ class DrainState:
         self.cache = WatchCache(kube)
         self.invariants = DrainInvariants(
             self.cache,
-            kube,
             group,
             busy_nodes=busy_nodes,
             leaving_nodes=self._leaving_nodes,
@@ -66,13 +62,12 @@ class DrainState:
         self.planning: SharedCall[tuple[Workloads, DrainPlanner | None]] = SharedCall()
         """Reads and analyzes the workloads, which takes seconds in a large cluster."""
         self.in_use: Counter[str] = Counter()
-        """Maps each workload or PDB that pawl has temporarily changed to the number of drains that
+        """Maps each PDB that pawl has temporarily changed to the number of drains that
         need the change."""
-        self.temporary_changes: dict[ChangeKey, TemporaryChange] | None = None
-        """The temporary changes that are in effect, or None until they are first read from the
-        cluster."""
+        self.restarting: set[str] = set()
+        """The UIDs of the pods that a rolling restart is replacing."""
         self.changes_lock = anyio.Lock()
-        """The lock that a drain holds from making a temporary change to a workload or PDB until it
+        """The lock that a drain holds from making a temporary change to a PDB until it
         has read the change back, so that no other drain reverts it in between."""
         self.reasserted: set[tuple[str, str]] = set()
         """The cordons, taints and load balancer drains that pawl has reapplied after another client
@@ -84,7 +79,7 @@ class DrainState:
             self.tainted_before[step.id] = tainted
             tainted += step.action.nodes if isinstance(step.action, TaintNodes) else ()
         self._plan, self._group = plan, group
-        self._busy_nodes = busy_nodes
+        self.busy_nodes = busy_nodes
         self._nodes_to_remove = {
             s.action.node for s in plan.steps if isinstance(s.action, RetireNode)
         }
@@ -107,7 +102,7 @@ class DrainState:
             return None
         pool = state.pool_of(node)
         peers = {n.name for n in state.nodes if n.zone == node.zone and state.pool_of(n) == pool}
-        draining = (peers & self._busy_nodes()) - {node.name}
+        draining = (peers & self.busy_nodes()) - {node.name}
         if not draining:
             return None
         # The nodes in progress may not have started the watches yet, or may be past their drain.
@@ -128,14 +123,14 @@ class DrainState:
 
         While new nodes are still to be added, these are only the nodes being drained; afterward,
         they are all nodes that will be removed. Nodes that are upgraded in place are excluded,
-        because their pods can return. The set is empty while a temporary change, such as an extra
-        replica, is in effect.
+        because their pods can return. The set is empty during a rolling restart, which counts a pod
+        and its replacement.
         """
-        if self.temporary_changes:
+        if self.restarting:
             return set()
         nodes = self.cache.nodes
         adds_nodes = any(name not in nodes or not nodes[name].ready for name in self._nodes_to_add)
-        return self._nodes_to_remove & self._busy_nodes() if adds_nodes else self._nodes_to_remove
+        return self._nodes_to_remove & self.busy_nodes() if adds_nodes else self._nodes_to_remove
 
     def cap(self, facts: Workloads) -> None:
         """Set the limit on concurrent pod starts from the number of pods that the plan moves.

@@ -6,7 +6,6 @@ only trigger a new query, so a late or duplicate event does no harm.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
@@ -80,8 +79,6 @@ class WatchCache:
         self._watch_errors: dict[WatchKind, str] = {}
         self._listed: set[WatchKind] = set()
         self.pods: dict[str, Pod] = {}
-        self.ready_pods: Counter[tuple[str, str]] = Counter()
-        """The number of Ready pods that are not terminating, by (namespace, controller)."""
         self.unready_pods: dict[str, Pod] = {}
         """The pods that are not Ready, by UID."""
         self.nodes: dict[str, WatchedNode] = {}
@@ -146,17 +143,15 @@ class WatchCache:
             subscription.notify(change)
 
     def _index_pods(self, change: WatchEvent) -> None:
-        """Update `ready_pods` and `unready_pods` from an event that `pods` does not reflect yet."""
+        """Update `unready_pods` from an event that `pods` does not reflect yet."""
         if isinstance(change, WatchLost) or change.what != "pods":
             return
         items = change.items if isinstance(change, Listed) else (change.item,)
         new = [item for item in items if isinstance(item, Pod)]
         uids = self.pods if isinstance(change, Listed) else [pod.uid for pod in new]
         for pod in filter(None, map(self.pods.get, uids)):
-            self.ready_pods[pod.namespace, pod.controller] -= pod.ready and not pod.terminating
             self.unready_pods.pop(pod.uid, None)
         for pod in () if isinstance(change, Deleted) else new:
-            self.ready_pods[pod.namespace, pod.controller] += pod.ready and not pod.terminating
             if not pod.ready:
                 self.unready_pods[pod.uid] = pod
 

@@ -33,23 +33,13 @@ SCALE_DOWN_DISABLED = "cluster-autoscaler.kubernetes.io/scale-down-disabled"
 SCALE_DOWN_PREVIOUS = "pawl.dev/scale-down-disabled-previous"
 """The node annotation that stores the previous value of `SCALE_DOWN_DISABLED`, or "" for none."""
 
-DETACHED = "pawl.dev/detached"
-"""The label on a pod that pawl detached from its ReplicaSet, so that its replacement is Ready
-before it is evicted. The value is the pod template hash, which is needed to reattach it."""
-DETACHED_BY = "pawl.dev/detached-by"
-DETACHED_FROM = "pawl.dev/detached-from"
-"""The annotations on a pod that pawl detached from its ReplicaSet. They record the run that
-detached the pod, and the ReplicaSet as "Kind/name"."""
-
 TEMPORARY_CHANGE = "pawl.dev/temporary-change"
-"""The label on an object that pawl changes temporarily while it moves pods. Its values are "scale"
-(one extra replica), "restart" (a rolling restart), "always-allow" (a PDB that allows evicting
-unhealthy pods) and "deletion-cost" (the pod to delete with the extra replica)."""
+"""The label on a PDB that temporarily allows evicting unhealthy pods, with the value
+"always-allow"."""
 TEMPORARY_CHANGE_BY = "pawl.dev/temporary-change-by"
 TEMPORARY_CHANGE_PREVIOUS = "pawl.dev/temporary-change-previous"
 """The labels on a temporarily changed object that record which run made the change and the value
 before the change."""
-DELETION_COST_CHANGE = "deletion-cost"
 
 _GENERATION = re.compile(r"-v1\d{3,}$")
 """Matches the Kubernetes 1.x version suffix in the name of a replacement machine, such as "-v1370".

@@ -38,12 +38,9 @@ class Pace(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
     settle: Time = 10.0
     """Time that a workload must stay Ready before pawl relocates the workloads that depend on
     it."""
-    handover: Time = 2.0
-    """For a single-replica workload, time that the replacement pod must be Ready before the old
-    pod is removed. kube-proxy picks up the new endpoint at its next sync, which happens at most
-    once per second (iptables.minSyncPeriod)."""
     unschedulable_timeout: Time = 60.0
-    """Time that a replacement pod may remain unschedulable before the run pauses."""
+    """Time that a replacement pod may remain unschedulable, or a rolling restart may keep failing,
+    before the run pauses. An evicted pod that waits for its own node to return is exempt."""
 
     def starts(self, pods: int) -> int:
         """Return the maximum concurrent pod starts for a plan that relocates `pods` pods."""

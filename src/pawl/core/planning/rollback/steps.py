@@ -180,6 +180,7 @@ def _plan(
         config=config,
         releases={},
         binaries=plan.binaries,
+        rolling_restarts=plan.rolling_restarts,
         previous_containerd={
             a.on(state): a.maintenance.previous_containerd
             for a in actions

@@ -50,7 +50,7 @@ def workloads_read(facts: Facts) -> Iterator[Finding]:
             "W000",
             f"workloads of {unread.source}",
             f"could not be read: {unread.why}",
-            "Ask its owner to correct it. Until then, pods in its namespace move without a surge."
+            "Ask its owner to correct it. Until then, the drain analysis ignores it."
             if moves.is_available
             else "Grant pawl read access, or waive this finding. With a waiver, pawl cannot detect "
             "node-local data and evicts pods in no particular order.",
@@ -166,7 +166,7 @@ def overlapping(facts: Facts) -> Iterator[Finding]:
                 f"pod {pod}",
                 f"is selected by {times} PodDisruptionBudgets ({', '.join(names)}), so it can "
                 "never be evicted."
-                + (f" The plan resolves it: {RESOLUTIONS['surge']}." if resolved else ""),
+                + (f" The plan resolves it: {RESOLUTIONS['restart']}." if resolved else ""),
                 "No action is required." if resolved else "Make only one PDB select this pod.",
                 warn=resolved,
             )
@@ -180,7 +180,7 @@ def workloads(facts: Facts) -> Iterator[Finding]:
         moves = facts.moves
         if moves is None or not moves.is_available:
             return True
-        return key in moves.down and key not in moves.node_bound  # PAWL-W121 reports the latter
+        return any(d.workload == key and d.cause == "eviction" for d in moves.downtime)
 
     # A node that is not Ready explains missing add-on pods, and PAWL-N001 reports it.
     nodes_ready = all(n.ready for n in facts.state.nodes) and not facts.excluded.unavailable

@@ -8,7 +8,6 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import AsyncIterator, Iterator
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +18,8 @@ from pawl.core.adapters.add_ons import LiveAddOns
 from pawl.core.adapters.clock import SystemClock
 from pawl.core.adapters.kube import ApiHolders, ApiKube, ApiLease, KubeClient, KubeReader
 from pawl.core.adapters.kube.apiserver import read_api_server
-from pawl.core.adapters.kube.objects import IgnoredResponse, LeaseObject
+from pawl.core.adapters.kube.objects import IgnoredResponse, LeaseObject, WorkloadObject
+from pawl.core.adapters.kube.rollouts import rollout_blocker
 from pawl.core.adapters.kube.temporary_changes import ApiTemporaryChanges
 from pawl.core.adapters.kube.workloads import ApiWorkloads
 from pawl.core.drain.inventory.api_objects import NodePart
@@ -256,9 +256,9 @@ async def test_watch_reports_pod_creation_and_deletion(client: KubeClient, node:
         await pod(client, "seen-1")
         created = await until(Upserted, "seen-1")
         assert (created.node, created.ready) == (node, False)
-        await kube.delete(created)
+        await kube.evict(created)
         assert (await until(Deleted, "seen-1")).uid == created.uid
-        await kube.delete(created)  # gone already
+        await kube.evict(created)  # gone already
         await kube.cordon(node, "pawl:r1")
         async with asyncio.timeout(10):
             while not any(isinstance(c, Upserted) and c.what == "nodes" for c in seen):
@@ -271,52 +271,33 @@ async def test_watch_reports_pod_creation_and_deletion(client: KubeClient, node:
 
 async def test_temporary_changes_are_marked_and_reverted(client: KubeClient) -> None:
     """No controllers run here, so only the stored objects are checked."""
-    temporary_changes = ApiTemporaryChanges(client, FixedClock())
+    temporary_changes = ApiTemporaryChanges(client)
     labels = {"app": "lent"}
-    deployment = {
-        "metadata": {"name": "lent"},
-        "spec": {
-            "replicas": 3,
-            "selector": {"matchLabels": labels},
-            "template": {
-                "metadata": {"labels": labels},
-                "spec": {"containers": [{"name": "c", "image": "none"}]},
-            },
-        },
-    }
-    sets = "/apis/apps/v1/namespaces/default/deployments"
     pdbs = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
-    await client.send("POST", sets, deployment, IgnoredResponse)
     pdb = {"metadata": {"name": "lent"}, "spec": {"selector": {"matchLabels": labels}}}
     await client.send("POST", pdbs, pdb, IgnoredResponse)
-    before = [await client.get(f"{p}/lent", dict[str, Any]) for p in (sets, pdbs)]
+    before = await client.get(f"{pdbs}/lent", dict[str, Any])
     assert await temporary_changes.active() == ()
     for _ in range(2):
-        await temporary_changes.scale("default", "Deployment/lent", "pawl:r-1")
         await temporary_changes.allow_unhealthy("default", "lent", "pawl:r-1")
-    now = await client.get(f"{sets}/lent", dict[str, Any])
-    assert now["spec"]["replicas"] == 4
-    assert not now["metadata"].get("annotations")
     now = await client.get(f"{pdbs}/lent", dict[str, Any])
     assert now["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow"
     change = await temporary_changes.active()
     assert {(x.kind, x.name, x.previous) for x in change} == {
-        ("scale", "default/Deployment/lent", "3"),
         ("always-allow", "default/PodDisruptionBudget/lent", ""),
     }
     for x in change * 2:
         await temporary_changes.revert(x)
     assert await temporary_changes.active() == ()
-    after = [await client.get(f"{p}/lent", dict[str, Any]) for p in (sets, pdbs)]
-    for old, new in zip(before, after, strict=True):
-        assert new["spec"] == old["spec"]
-        assert new["metadata"].get("labels") == old["metadata"].get("labels")
+    after = await client.get(f"{pdbs}/lent", dict[str, Any])
+    assert after["spec"] == before["spec"]
+    assert after["metadata"].get("labels") == before["metadata"].get("labels")
 
 
 async def test_tampered_marker_is_still_removed(client: KubeClient) -> None:
     """Every drain and `pawl abort` revert all marked changes, so a bad marker must not fail
     them."""
-    temporary_changes = ApiTemporaryChanges(client, FixedClock())
+    temporary_changes = ApiTemporaryChanges(client)
     pdbs = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
     await client.send("POST", pdbs, {"metadata": {"name": "over"}}, IgnoredResponse)
     await temporary_changes.allow_unhealthy("default", "over", "pawl:r-1")
@@ -339,9 +320,11 @@ async def test_daemonset_rollout_is_reported_until_it_completes(
     }
     spec = {"selector": {"matchLabels": labels}, "template": template}
     sets = "/apis/apps/v1/namespaces/default/daemonsets"
-    rolled_out = partial(
-        ApiTemporaryChanges(client, FixedClock()).rollout_blocker, "default", "DaemonSet/proxy"
-    )
+
+    async def rolled_out() -> str | None:
+        found = await client.find(f"{sets}/proxy", WorkloadObject)
+        return rollout_blocker("DaemonSet", found) if found else None
+
     assert await rolled_out() is None, "the DaemonSet does not exist"
     await client.send("POST", sets, {"metadata": {"name": "proxy"}, "spec": spec}, IgnoredResponse)
     assert "has not observed the change yet" in await rolled_out()
@@ -404,18 +387,24 @@ async def test_kubeadm_config_records_the_running_version(client: KubeClient) ->
 
 
 async def test_revert_preserves_a_later_change_by_another_client(client: KubeClient) -> None:
-    temporary_changes = ApiTemporaryChanges(client, FixedClock())
-    path = "/apis/apps/v1/namespaces/default/deployments/lent"
-    await temporary_changes.scale("default", "Deployment/lent", "pawl:r-1")
+    temporary_changes = ApiTemporaryChanges(client)
+    path = "/apis/policy/v1/namespaces/default/poddisruptionbudgets/lent"
+    await temporary_changes.allow_unhealthy("default", "lent", "pawl:r-1")
     (change,) = await temporary_changes.active()
-    assert (change.kind, change.previous, change.owner) == ("scale", "3", "pawl:r-1")
-    await client.send("PATCH", path, {"spec": {"replicas": 7}}, IgnoredResponse, patch=True)
+    assert (change.kind, change.previous, change.owner) == ("always-allow", "", "pawl:r-1")
+    await client.send(
+        "PATCH",
+        path,
+        {"spec": {"unhealthyPodEvictionPolicy": "IfHealthyBudget"}},
+        IgnoredResponse,
+        patch=True,
+    )
     await temporary_changes.revert(change)
     now = await client.get(path, dict[str, Any])
-    assert now["spec"]["replicas"] == 7
+    assert now["spec"]["unhealthyPodEvictionPolicy"] == "IfHealthyBudget"
     assert await temporary_changes.active() == ()
     await client.send("DELETE", path, None, IgnoredResponse)
-    await temporary_changes.revert(change)  # The Deployment is gone, so there is nothing to revert.
+    await temporary_changes.revert(change)  # The PDB is gone, so there is nothing to revert.
 
 
 def hook(name: str, resource: str, group: str = "", **more: object) -> dict[str, object]:
@@ -599,3 +588,28 @@ def test_fleet_manifests_are_accepted_in_a_restricted_namespace(api: Api, tmp_pa
         f"{created} created (server dry run)"
         for created in ("service/web-ui", "deployment.apps/web-ui", "deployment.apps/worker")
     ]
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "workload"),
+    [("ReplicaSet", "app-5d9c", "default/Rollout/app"), ("Cluster", "pg", "default/Cluster/pg")],
+)
+async def test_pod_of_any_controller_waits_for_a_node_only_once_it_is_unschedulable(
+    client: KubeClient, kind: str, name: str, workload: str
+) -> None:
+    """No scheduler runs here, which is like a slow scheduler."""
+    owner = {"apiVersion": "apps/v1", "kind": kind, "name": name, "uid": "1", "controller": True}
+    labels = {"rollouts-pod-template-hash": "5d9c"}
+    body = {
+        "metadata": {"name": name, "labels": labels, "ownerReferences": [owner]},
+        "spec": {"containers": [{"name": "c", "image": "none"}]},
+    }
+    pods, kube = "/api/v1/namespaces/default/pods", ApiKube(client)
+    await client.send("POST", pods, body, IgnoredResponse)
+    status = await kube.replica_status(workload)
+    assert (status.desired, status.starting, status.pending) == (1, (name,), "")
+    failed = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "no"}
+    patch = {"status": {"conditions": [failed]}}
+    await client.send("PATCH", f"{pods}/{name}/status", patch, IgnoredResponse, patch=True)
+    status = await kube.replica_status(workload)
+    assert (status.starting, status.pending) == ((), f"{name} is Pending: no")

@@ -230,14 +230,6 @@ async def test_node_fields_are_decoded(tmp_path: Path) -> None:
     )
 
 
-async def test_deleted_pod_has_no_pdb(tmp_path: Path) -> None:
-    gone = Pod(namespace="shop", name="web-1", uid="1", node="n1")
-    async with fake_api(tmp_path, {}) as (_, path):
-        client = KubeClient(path, "", 30.0)
-        assert await ApiKube(client).allowed_disruptions(gone) == {}
-        await client.aclose()
-
-
 async def test_cpu_utilization_is_read_when_metrics_are_available(tmp_path: Path) -> None:
     def limited(name: str, *limits: str) -> dict[str, object]:
         containers = [{"resources": {"limits": {"cpu": c}} if c else {}} for c in limits]

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from msgspec import structs
 
-from pawl.core.drain.inventory.constraints import PASSIVE_METHODS, SURGE_METHODS, MoveConstraints
+from pawl.core.drain.inventory.constraints import PASSIVE_METHODS, MoveConstraints
 from pawl.core.drain.inventory.facts import Pod
 from pawl.core.drain.inventory.node_filters import DAEMON_TOLERATIONS, node_mismatch
+from pawl.core.drain.inventory.owners import HASH
 from pawl.core.drain.planning.methods import MethodChoice
 from pawl.core.drain.planning.obstacles import Obstacle
+from pawl.core.drain.planning.scenario import replacement_node
 from pawl.core.drain.planning.scheduler.placement import SchedulerSimulation, Unschedulable
 from pawl.core.drain.planning.scope import MoveScope
 from pawl.core.model.facts import markers
@@ -26,6 +28,8 @@ class Placements:
     cannot_surge: dict[str, str] = field(default_factory=dict)
     """Maps each workload whose replacement pod cannot be scheduled while the old pod still runs to
     the reason."""
+    node_bound: dict[str, str] = field(default_factory=dict)
+    """Maps each pod that fits on no other node during an in-place upgrade to the reason."""
     obstacles: list[Obstacle] = field(default_factory=list)
 
 
@@ -50,7 +54,7 @@ def place_pods(
                 if before and not p.claims:
                     unschedulable[key] = (before, count + 1)
                     continue
-                surge = method in SURGE_METHODS and key not in placements.cannot_surge
+                surge = method == "restart" and key not in placements.cannot_surge
                 try:
                     placements.nodes[p.key], surge_problem = _place(sim, p, surge)
                 except Unschedulable as error:
@@ -70,9 +74,72 @@ def place_pods(
     return placements
 
 
-def revert_placements(scope: MoveScope, placed: Collection[str], sim: SchedulerSimulation) -> None:
-    """Undo `place_pods` for a scope with a single wave. `placed` has the keys of the moved pods."""
-    for pod in (p for pods in scope.moving.values() for p in pods if p.key in placed):
+def place_pods_in_place(
+    scope: MoveScope, decisions: Mapping[str, MethodChoice], sim: SchedulerSimulation
+) -> Placements:
+    """Simulate the drain of each node separately, while all other nodes are schedulable."""
+    placements = Placements()
+    usable = {n.name for n in scope.facts.nodes if n.ready and not n.unschedulable}
+    for node in usable:
+        sim.make_schedulable(node)
+    for node, wave in zip(scope.scenario.old, scope.waves, strict=True):
+        sim.cordon(node)
+        placed = []
+        for p in (
+            p for key in wave if decisions[key].method not in PASSIVE_METHODS for p in wave[key]
+        ):
+            placements.nodes[p.key] = node
+            returns = any(t.tolerates(markers.CORDON) for t in p.shape.tolerations)
+            if scope.controllers[p.owner].pinned or (
+                returns and not (p.shape.host_ports or p.shape.anti_affinity)
+            ):
+                continue
+            surge = decisions[p.owner].method == "restart"
+            try:
+                placements.nodes[p.key], problem = _place(sim, _without_honored_spread(p), surge)
+                placed.append(p)
+            except Unschedulable as error:
+                problem = error.why
+                if not returns:
+                    placements.node_bound[p.key] = problem
+            if surge and (problem := problem or _new_template_problem(sim, p, scope)):
+                placements.cannot_surge[p.owner] = problem
+        revert_placements(placed, sim)
+        if node in usable:
+            sim.make_schedulable(node)
+    return placements
+
+
+def _new_template_problem(sim: SchedulerSimulation, pod: Pod, scope: MoveScope) -> str:
+    """Return why the pods of a restart would violate their spread constraint, or "".
+
+    With `matchLabelKeys: [pod-template-hash]`, old pods do not count, so the cordoned node can be
+    an empty domain. That limits every other domain to `maxSkew` pods.
+    """
+    for rule in _without_honored_spread(pod).shape.spread:
+        if HASH in rule.label_keys:
+            eligible = [n for n in sim.nodes if not node_mismatch(n, pod.shape)]
+            others = {n.labels.get(rule.key) for n in eligible if n.name != pod.node}
+            has_empty_domain = any(n.labels.get(rule.key) not in others for n in eligible)
+            if has_empty_domain and scope.controllers[pod.owner].replicas > rule.max_skew * len(
+                others
+            ):
+                return f"its topology spread constraint on {rule.key} needs the cordoned node."
+    return ""
+
+
+def _without_honored_spread(pod: Pod) -> Pod:
+    """Drop the spread constraints that ignore cordoned nodes (`nodeTaintsPolicy: Honor`), because
+    `SchedulerSimulation.cordon` keeps the node's domain."""
+    spread = tuple(s for s in pod.shape.spread if not s.honors_taints)
+    if spread == pod.shape.spread:
+        return pod
+    return structs.replace(pod, shape=structs.replace(pod.shape, spread=spread))
+
+
+def revert_placements(placed: Iterable[Pod], sim: SchedulerSimulation) -> None:
+    """Return pods whose replacements were placed to their original nodes."""
+    for pod in placed:
         sim.remove(_replacement_key(pod))
         sim.count(pod.key, pod, pod.node)
 
@@ -129,13 +196,15 @@ def simulate_cluster(scope: MoveScope, constraints: MoveConstraints) -> Schedule
     """
     f, s = scope.facts, scope.scenario
     known = {n.name for n in f.nodes}
-    assumed = [n for n in s.new if n.name not in known]
+    assumed = [n for n in s.new if n.name not in known and not s.in_place]
     existing = [
         structs.replace(n, taints=(*n.taints, markers.UPGRADE_TAINT))
         if n.name in scope.wave_of
         else n
         for n in f.nodes
     ]
+    if s.in_place:
+        existing = [replacement_node(n, n.name) for n in f.nodes]
     sim = SchedulerSimulation(
         [*existing, *assumed],
         scope.remaining_nodes,

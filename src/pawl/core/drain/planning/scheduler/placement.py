@@ -83,13 +83,16 @@ class SchedulerSimulation:
             self._load[i] = self._utilization(i)
             insort(self._order, (self._load[i], i))
 
-    def remove_node(self, name: str) -> None:
-        """Remove a node from the simulation and from its topology domains."""
+    def cordon(self, name: str) -> None:
         i = self._index[name]
         if self._schedulable[i]:
             self._schedulable[i] = False
             self._order.remove((self._load[i], i))
-        self._topology.remove_node(i)
+
+    def remove_node(self, name: str) -> None:
+        """Remove a node from the simulation and from its topology domains."""
+        self.cordon(name)
+        self._topology.remove_node(self._index[name])
 
     def _utilization(self, i: int) -> float:
         node = self.nodes[i]

@@ -1,0 +1,37 @@
+"""Keeps Kubernetes operators running while a database switches its primary.
+
+CloudNativePG and Zalando's operator start a switchover when the primary's node is cordoned. Writes
+fail until the operator has labeled the new primary, so moving the operator prolongs the outage. The
+API does not link a database to its operator, so all operators wait.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from pawl.core.engine.context import Context
+
+MAX_WAIT_SECONDS = 120.0
+"""The longest wait for one switchover. Some databases switch only when the primary is evicted."""
+
+
+class Switchovers:
+    """The switchovers that one node's drain waits for. `databases` are the workloads that have a
+    primary and replicas."""
+
+    def __init__(self, ctx: Context, databases: Collection[str]) -> None:
+        self._ctx, self._databases = ctx, set(databases)
+        self._since: dict[str, float] = {}
+
+    def operator_blocker(self) -> str | None:
+        """Return why no operator may move now, or None."""
+        if not self._databases:
+            return None
+        drains, now = self._ctx.drains, self._ctx.now()
+        busy = drains.busy_nodes()
+        pods = [p for p in drains.cache.pods.values() if p.workload in self._databases]
+        settled = {p.workload for p in pods if p.primary and p.ready and p.node not in busy}
+        for database in sorted({p.workload for p in pods} - settled):
+            if now - self._since.setdefault(database, now) < MAX_WAIT_SECONDS:
+                return f"operators do not move until {database} has switched its primary"
+        return None

@@ -1,0 +1,70 @@
+"""Limits the unavailable pods of each workload, as counted in the cluster.
+
+A replacement pod that fits on no other node stays Pending until the drained node is uncordoned. The
+step records such workloads in the journal, and waits for them after the uncordon.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from pawl.core.drain.execution.drain_messages import format_readiness
+from pawl.core.drain.execution.drain_order import WorkloadDrain
+from pawl.core.engine.context import Context
+from pawl.core.ports.kube import Pod, ReplicaStatus
+
+NODE_BOUND = "node-bound"
+"""The milestone that maps each workload that waits for the node to its expected Ready pods."""
+MIN_READY_TIMEOUT_SECONDS = 60.0
+"""The minimum time in seconds that a drain waits for the last replacement pods to become Ready,
+even if the drain timeout is shorter."""
+
+
+def remaining_ready(ctx: Context, status: ReplicaStatus) -> int:
+    """Return the number of Ready pods that no drain of this run is about to evict."""
+    return len(status.ready_uids - ctx.drains.throttle.starting.keys())
+
+
+def is_at_limit(ctx: Context, pod: Pod, settings: WorkloadDrain, status: ReplicaStatus) -> bool:
+    """Return whether too many pods of a workload are unavailable to evict this Ready pod.
+
+    Pods that were broken before the run do not count. Neither do unschedulable pods that wait for
+    this node, because they cannot start before the drain ends.
+    """
+    expected, ready = min(status.desired, settings.ready), remaining_ready(ctx, status)
+    unavailable = expected - ready
+    # After a scale-up, a ReplicaSet's pods can wait for this node without having been evicted.
+    is_only_drain = not ctx.quarantined and ctx.drains.busy_nodes() <= {pod.node}
+    may_be_scale_up = is_only_drain and pod.owner.startswith("ReplicaSet/")
+    if status.pending and (may_be_scale_up or pod.workload in _node_bound(ctx)):
+        unavailable = min(unavailable, len(status.starting) + status.ready - ready)
+    return unavailable >= max(1, min(settings.max_concurrent, expected - 1))
+
+
+def _node_bound(ctx: Context) -> dict[str, int]:
+    return msgspec.json.decode(ctx.milestone(NODE_BOUND) or "{}", type=dict[str, int])
+
+
+def record_node_bound(ctx: Context, workload: str, ready: int) -> None:
+    """Record that a workload needs the step's node to return to `ready` Ready pods."""
+    ctx.reach(
+        NODE_BOUND,
+        msgspec.json.encode({workload: ready} | _node_bound(ctx), order="sorted").decode(),
+    )
+
+
+async def wait_for_node_bound_pods(ctx: Context, node: str) -> None:
+    """Wait until the pods that waited for an uncordoned node are Ready. After
+    `policy.timeouts.eviction`, pause the run unless it is a rollback."""
+
+    async def blocker() -> str | None:
+        for workload, ready in _node_bound(ctx).items():
+            status = await ctx.tools.kube.replica_status(workload)
+            if status.ready < min(ready, status.desired):
+                ctx.safe_point()
+                return f"{workload} has not recovered on {node}: {format_readiness(status)}"
+        return None
+
+    timeout = max(ctx.timeouts.eviction, MIN_READY_TIMEOUT_SECONDS)
+    if (why := await ctx.poll(blocker, timeout, every=1.0)) and not ctx.plan.is_rollback:
+        ctx.pause(f"{why.rstrip('.')}. Check its pods, then run `pawl resume`.", by="pawl")

@@ -1,0 +1,291 @@
+"""Tests that a drain moves pods as the plan says, and causes no unannounced downtime."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION
+from pawl.core.engine.effects import Effect
+from pawl.core.model.errors import Refused
+from pawl.core.model.events import StepDone, Waiting
+from pawl.core.model.plan import Plan
+from pawl.core.model.settings.pace import Pace
+from pawl.core.model.settings.policy import LimitConfig, TimeoutConfig
+from pawl.simulator.cluster import SimCluster
+from pawl.simulator.kubernetes.pods import Deployment
+from pawl.simulator.world import World
+from support.sim.clusters import prepare_node_upgrade, with_deployments
+from support.sim.harness import Crash, plan_with_drain_forecast, resume, run_plan, virtual
+
+WORKERS = ("worker-1", "worker-2", "worker-3")
+
+
+def cluster_with(*workloads: Deployment, at_once: int = 1) -> SimCluster:
+    """Return a cluster with the default drain timeout of 15 minutes."""
+    cluster = with_deployments(*workloads, pace=Pace(), limits=LimitConfig(max_unavailable=at_once))
+    policy = replace(cluster.config.policy, timeouts=TimeoutConfig())
+    cluster.config = replace(cluster.config, policy=policy)
+    return cluster
+
+
+def plan_of(cluster: SimCluster) -> Plan:
+    return plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
+
+
+async def complete(cluster: SimCluster, plan: Plan) -> None:
+    result = await run_plan(cluster, plan, holder="last")
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+
+
+def times(cluster: SimCluster, verb: str) -> list[float]:
+    return [c.at for c in cluster.world.changes if c.verb == verb]
+
+
+def after_preflight(cluster: SimCluster, change: Callable[[World], None]) -> None:
+    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", change)
+
+
+class CrashAfter:
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+    async def before(self, effect: Effect) -> None:
+        return
+
+    async def after(self, effect: Effect) -> None:
+        if effect.name == self.name:
+            raise Crash
+
+
+def store(*volumes: str, kind: str = "StatefulSet") -> Deployment:
+    return Deployment(
+        "shop", "store", len(volumes), kind=kind, volumes=volumes, starts=90.0, service=True
+    )
+
+
+@pytest.mark.parametrize(
+    ("replicas", "kind", "at_once"),
+    [(2, "StatefulSet", 1), (3, "StatefulSet", 3), (3, "Cluster", 1)],
+)
+@virtual
+async def test_slow_pods_with_local_volumes_are_down_one_at_a_time(
+    replicas: int, kind: str, at_once: int
+) -> None:
+    workload = store(*WORKERS[-replicas:], kind=kind)
+    cluster = cluster_with(workload, at_once=at_once)
+    plan = plan_of(cluster)
+    assert plan.downtime == ()
+    assert not [f for f in plan.findings if "run a replica" in f.remedy or "PDB" in f.remedy]
+    await complete(cluster, plan)
+    assert cluster.world.pods.lowest["store"] == replicas - 1
+    (last,) = [
+        e
+        for e in cluster.journal.entries
+        if isinstance(e, StepDone) and e.step.endswith("upgrade/worker-3")
+    ]
+    assert last.at >= max(p.ready_at for p in cluster.world.pods.pods_of(workload))
+
+
+@virtual
+async def test_resumed_run_counts_the_pod_that_is_still_starting() -> None:
+    cluster = cluster_with(Deployment("shop", "store", 3, kind="StatefulSet", starts=90.0))
+    for pod in cluster.world.pods.pods.values():
+        pod.node = "worker-1"
+    plan = plan_of(cluster)
+    with pytest.raises(Crash):
+        await run_plan(cluster, plan, hook=CrashAfter("evict"))
+    await complete(cluster, plan)
+    assert cluster.world.pods.lowest["store"] == 2
+
+
+@virtual
+async def test_broken_replica_neither_stalls_the_run_nor_excuses_a_starting_one() -> None:
+    cluster = cluster_with(store(*WORKERS, "lost-node"))
+    plan = plan_of(cluster)
+    with pytest.raises(Crash):
+        await run_plan(cluster, plan, hook=CrashAfter("uncordon"))
+    await complete(cluster, plan)
+    assert cluster.world.pods.lowest["store"] == 2
+
+
+@virtual
+async def test_replicas_that_are_all_bound_to_one_node_are_announced_and_evicted() -> None:
+    cluster = cluster_with(store("worker-2", "worker-2"))
+    plan = plan_of(cluster)
+    (down,) = plan.downtime
+    assert (down.cause, down.nodes) == ("node-bound", ("worker-2",))
+    assert down.seconds > 90.0 + plan.step("nodes/1.37.0/upgrade/worker-2").seconds
+    await complete(cluster, plan)
+
+
+@virtual
+async def test_pod_that_does_not_recover_on_its_node_pauses_the_run() -> None:
+    workload = store(*WORKERS)
+    cluster = cluster_with(workload)
+    plan = plan_of(cluster)
+    workload.starts = inf
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "paused"
+    assert "shop/StatefulSet/store has not recovered on worker-1" in result.why
+    assert len(times(cluster, "evict")) == 1
+
+
+@pytest.mark.parametrize(("replicas", "minimum", "at_once"), [(1, None, 1), (1, 1, 1), (3, 3, 3)])
+@virtual
+async def test_restart_changes_neither_pod_owners_nor_the_replica_count(
+    replicas: int, minimum: int | None, at_once: int
+) -> None:
+    """Argo CD prunes pods without an owner, admission policies deny them, and an autoscaler reverts
+    a changed replica count. The test runs a controller that does the first and the last."""
+    app = Deployment("shop", "app", replicas, minimum, starts=20.0)
+    cluster = cluster_with(app, at_once=at_once)
+    world = cluster.world
+
+    def reconcile() -> None:
+        app.replicas = replicas
+        for pod in [p for p in world.pods.pods.values() if not p.owner]:
+            world.pods.end(pod.uid)
+        world.later(2.0, reconcile)
+
+    reconcile()
+    plan = plan_of(cluster)
+    assert (plan.rolling_restarts, plan.downtime, plan.temporary_changes) == ((app.key,), (), ())
+    await complete(cluster, plan)
+    assert world.pods.lowest["app"] == replicas
+    assert 1 <= len(times(cluster, "restart")) <= len(WORKERS)
+
+
+@pytest.mark.parametrize("annotated", [False, True])
+@virtual
+async def test_replicated_deployment_is_evicted_unless_it_requests_a_restart(
+    annotated: bool,
+) -> None:
+    annotations = {MOVE_ANNOTATION: "restart"} if annotated else {}
+    cluster = cluster_with(Deployment("shop", "app", 3, annotations=annotations))
+    await complete(cluster, plan_of(cluster))
+    assert bool(times(cluster, "restart")) is annotated
+    assert cluster.world.pods.lowest["app"] == (3 if annotated else 2)
+
+
+@virtual
+async def test_single_pod_of_an_argo_rollout_is_announced_with_its_dependents() -> None:
+    cluster = cluster_with(
+        Deployment("shop", "app", 1, kind="Rollout", service=True),
+        Deployment("shop", "back", 2, after="Rollout/app"),
+        Deployment("shop", "front", 2, after="back"),
+    )
+    plan = plan_of(cluster)
+    (down,) = plan.downtime
+    assert (down.workload, down.cause) == ("shop/Rollout/app", "eviction")
+    assert down.services == ("shop/Service/app",)
+    assert down.dependents == ("shop/Deployment/back", "shop/Deployment/front")
+    assert plan.rolling_restarts == ()
+    await complete(cluster, plan)
+
+
+@virtual
+async def test_argo_rollout_with_a_strict_pdb_blocks_the_plan() -> None:
+    with pytest.raises(Refused, match="Only a Deployment can start a replacement pod first"):
+        plan_of(cluster_with(Deployment("shop", "app", 1, 1, kind="Rollout")))
+
+
+@virtual
+async def test_resumed_run_waits_for_its_restart_instead_of_repeating_it() -> None:
+    cluster = cluster_with(Deployment("shop", "app", 1, 1, starts=200.0))
+    plan = plan_of(cluster)
+    with pytest.raises(Crash):
+        await run_plan(cluster, plan, hook=CrashAfter("restart"))
+    await complete(cluster, plan)
+    assert sum(at < times(cluster, "uncordon")[0] for at in times(cluster, "restart")) == 1
+    assert cluster.world.pods.lowest["app"] == 1
+
+
+@pytest.mark.parametrize(
+    ("fault", "cause"),
+    [
+        ("full", "is Pending: 0/3 nodes are available"),
+        ("standby", "is not Ready"),
+        ("image", "ImagePullBackOff"),
+        ("reverted", "reverted the restart"),
+    ],
+)
+@virtual
+async def test_restart_without_progress_pauses_promptly_with_its_cause(
+    fault: str, cause: str
+) -> None:
+    app = Deployment("shop", "app", 1)
+    cluster = cluster_with(app)
+    plan, pods = plan_of(cluster), cluster.world.pods
+
+    def interfere(world: World) -> None:
+        world.settle()
+        for pod in [p for p in pods.pods.values() if p.revision]:
+            pod.ready_at, pod.waiting = inf, cause if fault == "image" else ""
+        if fault == "reverted":
+            app.revision = 0
+
+    pods.full = fault == "full"
+    cluster.world.on("after", "restart", "app", interfere)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "paused"
+    assert cause in result.why
+    assert f"{MOVE_ANNOTATION}=evict" in result.why
+    (restarted,) = times(cluster, "restart")
+    assert result.at - restarted < (150.0 if fault == "standby" else 80.0)
+    assert (pods.lowest["app"], times(cluster, "evict")) == (1, [])
+    assert not [n for n in cluster.state().nodes if n.unschedulable]
+
+
+@virtual
+async def test_planned_restart_becomes_an_eviction_only_with_consent() -> None:
+    app = Deployment("shop", "app", 1)
+    cluster = cluster_with(app)
+    plan = plan_of(cluster)
+    after_preflight(cluster, lambda _: setattr(app, "surges", False))
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "paused"
+    assert "announces no downtime for it. Its strategy is Recreate" in result.why
+    assert times(cluster, "evict") == times(cluster, "restart") == []
+    app.annotations[MOVE_ANNOTATION] = "evict"
+    resume(cluster)
+    await complete(cluster, plan)
+
+
+@virtual
+async def test_deployment_that_was_scaled_down_to_one_pod_is_restarted_and_journaled() -> None:
+    app = Deployment("shop", "app", 3)
+    cluster = cluster_with(app)
+    plan = plan_of(cluster)
+    app.replicas = 1
+    await complete(cluster, plan)
+    assert cluster.world.pods.lowest["app"] == 1
+    waits = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
+    assert any("a rolling restart, which differs from the plan" in why for why in waits)
+
+
+@pytest.mark.parametrize("switches", [True, False])
+@virtual
+async def test_operator_moves_after_the_switchover_that_the_cordon_starts(switches: bool) -> None:
+    """Without a switchover, the operator moves after a bounded wait."""
+    database = Deployment("db", "pg", 2, kind="Cluster")
+    operator = Deployment("system", "pg-operator", 1)
+    cluster = cluster_with(database, operator)
+    pods = cluster.world.pods
+    old, new = pods.pods_of(database)
+    old.primary, pods.pods_of(operator)[0].node = True, old.node
+    plan = plan_of(cluster)
+    assert [(d.workload, d.cause) for d in plan.downtime] == [(database.key, "switchover")]
+    assert any("up to 2 switchovers" in f.message for f in plan.findings)
+
+    def switch(world: World) -> None:
+        old.primary = False
+        world.later(20.0, lambda: setattr(new, "primary", switches))
+
+    cluster.world.on("after", "cordon", old.node, switch)
+    await complete(cluster, plan)
+    waited = times(cluster, "restart")[0] - times(cluster, "cordon")[0]
+    assert 20.0 <= waited < 25.0 if switches else 120.0 <= waited < 140.0
