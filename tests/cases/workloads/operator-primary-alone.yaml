@@ -1,5 +1,6 @@
 # The primary has no replica, so its operator cannot switch over and the PDB keeps blocking eviction.
 # expect: W101 forever blocker
+# expect: W113 warning
 # expect: method pg operator
 ---
 apiVersion: v1

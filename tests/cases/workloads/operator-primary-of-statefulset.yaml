@@ -1,5 +1,6 @@
 # The StatefulSet has no owner reference. Patroni labels the leader, and the PDB follows that label.
 # expect: W101 forever operator
+# expect: W114 warning
 # expect: method acid evict
 ---
 apiVersion: v1

@@ -1,5 +1,6 @@
 # The primary has its own PDB, which blocks eviction until its operator switches over.
 # expect: W101 forever operator
+# expect: W114 warning
 # expect: method pg operator
 ---
 apiVersion: v1

@@ -1,5 +1,6 @@
 # Unhealthy pods may always be evicted: no deadlock.
 # expect: W117 warning
+# expect: W113 warning
 # expect: method web evict
 ---
 apiVersion: v1

@@ -1,6 +1,7 @@
 # Two of three pods are crash-looping, and the PDB blocks the eviction of all three (kubernetes#72320).
 # expect: W103 forever blocker
 # expect: W117 warning
+# expect: W113 warning
 # expect: method web evict
 ---
 apiVersion: v1

@@ -15,22 +15,22 @@ TWO = "This pod has more than one PodDisruptionBudget, which the eviction subres
 
 
 @pytest.mark.parametrize(
-    ("code", "response_text", "ok", "overlapping"),
+    ("code", "response_text", "ok", "permanent"),
     [
         (404, 'pods "web-1" not found', True, False),
         (409, OTHER, True, False),
         (500, TWO, False, True),
         (500, f'Internal error occurred: failed calling webhook "a.b.c": {TWO}', False, False),
-        (403, "forbidden", False, False),
+        (403, "forbidden", False, True),
     ],
 )
 def test_eviction_response_is_classified_by_its_own_message(
-    code: int, response_text: str, ok: bool, overlapping: bool
+    code: int, response_text: str, ok: bool, permanent: bool
 ) -> None:
     result = _eviction_result(
         KubeRefused(response_text, code, Failure(message=response_text, code=code))
     )
-    assert (result.ok, not result.retry) == (ok, overlapping)
+    assert (result.ok, not result.retry) == (ok, permanent)
 
 
 def test_pod_in_terminating_namespace_is_waited_for() -> None:

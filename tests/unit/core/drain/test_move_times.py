@@ -82,7 +82,7 @@ def test_termination_time_follows_prestop_hook_and_grace_period(
     spec = {"terminationGracePeriodSeconds": grace, "containers": [container]}
     made = pod_shape_of(msgspec.convert({"spec": spec}, PodPart).spec, "ns", {})
     c = Controller(kind="Deployment", namespace="ns", name="web", shape=made)
-    times = predict_move_times(c, "evict", (), 0, PACE)
+    times = predict_move_times(c, "evict", (), 0)
     assert times.gone == seconds
 
 

@@ -180,7 +180,6 @@ def _plan(
         config=config,
         releases={},
         binaries=plan.binaries,
-        rolling_restarts=plan.rolling_restarts,
         previous_containerd={
             a.on(state): a.maintenance.previous_containerd
             for a in actions
@@ -219,6 +218,7 @@ def _plan(
         findings=warnings,
         hooks=used_hooks(draft.steps, config),
         pace=config.policy.pace,
+        rolling_restarts=plan.rolling_restarts,
         binaries=plan.binaries,
         graceful_stops=draft.graceful_stops,
         steps=tuple(_as_rollback_step(s) for s in draft.steps),
