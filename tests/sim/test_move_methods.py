@@ -16,7 +16,7 @@ from pawl.core.model.plan import Plan
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.settings.policy import LimitConfig, TimeoutConfig
 from pawl.simulator.cluster import SimCluster
-from pawl.simulator.kubernetes.pods import Deployment
+from pawl.simulator.kubernetes.pods import Deployment, SimPod
 from pawl.simulator.world import World
 from support.sim.clusters import prepare_node_upgrade, with_deployments
 from support.sim.harness import Crash, plan_with_drain_forecast, resume, run_plan, virtual
@@ -289,3 +289,16 @@ async def test_operator_moves_after_the_switchover_that_the_cordon_starts(switch
     await complete(cluster, plan)
     waited = times(cluster, "restart")[0] - times(cluster, "cordon")[0]
     assert 20.0 <= waited < 25.0 if switches else 120.0 <= waited < 140.0
+
+
+@virtual
+async def test_workflow_pod_that_is_not_ready_does_not_stall_the_drain() -> None:
+    cluster = cluster_with()
+
+    def start_workflow(world: World) -> None:
+        for node, ready_at in (("worker-1", 0.0), ("worker-2", inf)):
+            world.pods.pods[node] = SimPod("ci", node, node, node, "Workflow/build", ready_at)
+
+    after_preflight(cluster, start_workflow)
+    await complete(cluster, plan_of(cluster))
+    assert len(times(cluster, "evict")) == 2

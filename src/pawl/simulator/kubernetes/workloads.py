@@ -63,10 +63,12 @@ def workload_facts(world: World) -> Workloads:
         if not p.owner
     )
     standalone = {
-        (p.namespace, p.owner) for p in pods.pods.values() if p.owner.startswith("Job/") or p.budget
+        (p.namespace, p.owner)
+        for p in pods.pods.values()
+        if p.owner.startswith(("Job/", "Workflow/")) or p.budget
     }
     controllers += tuple(
-        Controller(kind=kind, namespace=namespace, name=name, shape=shape)
+        Controller(kind=kind, namespace=namespace, name=name)
         for namespace, owner in sorted(standalone)
         for kind, name in [owner.split("/")]
     )

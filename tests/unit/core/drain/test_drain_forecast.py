@@ -380,3 +380,5 @@ def test_workload_with_one_pod_per_topology_domain_is_evicted() -> None:
     given = facts(pod={"shape": spread()}, shape=spread())
     drains = planner.DrainPlanner(given, NODES[:1], pace=Pace(), eviction_timeout=900.0)
     assert drains.plan(NODES[0]).workloads[0].method == "evict"
+    (group,) = forecast_drains(given, state(), IN_PLACE, eviction_timeout=900.0).node_groups
+    assert group.limit == 1, "concurrent drains would wait for each other's Pending pods"

@@ -18,6 +18,7 @@ import msgspec
 from pawl.core.drain.inventory.classify import may_be_operator
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method
 from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.drain.inventory.owners import BUILT_IN
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.obstacles import Resolution
 from pawl.core.drain.planning.planner import DrainPlanner
@@ -193,9 +194,13 @@ def _workload_drains(
             return "restart"
         return "evict" if w.key in broken and w.method == "wait" else w.method
 
+    def is_batch(w: WorkloadPlan) -> bool:
+        # The pods of a workflow or a Spark driver come and go, and need not be Ready.
+        return controllers[w.key].kind not in BUILT_IN and not (w.readiness or w.key in served)
+
     def must_stay_up(w: WorkloadPlan) -> bool:
         # Single pods without a Service, such as CI runners, appear at any time after planning.
-        has_users = w.key in served or w.key in restarts or w.replicas > 1
+        has_users = w.key in served or w.key in restarts or (w.replicas > 1 and not is_batch(w))
         accepts = controllers[w.key].annotations.get(MOVE_ANNOTATION) == "evict"
         return has_users and not (
             w.key in announced or accepts or w.kind == "bare" or plan.is_rollback
@@ -206,7 +211,7 @@ def _workload_drains(
             workload=w.key,
             tier=tiers.get(w.key, len(tiers) + w.tier),
             method=method(w),
-            ready=broken.get(w.key, ALL_READY),
+            ready=0 if is_batch(w) else broken.get(w.key, ALL_READY),
             max_concurrent=1 if w.prefers_restart else w.max_concurrent,
             seconds=w.seconds,
             dependencies=tuple(p for p in w.dependencies if p not in broken),

@@ -13,7 +13,7 @@ from functools import cache
 from typing import NamedTuple
 
 from pawl.core.drain.inventory.constraints import PASSIVE_METHODS
-from pawl.core.drain.inventory.facts import PodShape, Workloads
+from pawl.core.drain.inventory.facts import HOSTNAME, PodShape, Workloads
 from pawl.core.drain.inventory.node_filters import node_mismatch
 from pawl.core.drain.planning.move_plan import WorkloadPlan
 
@@ -56,7 +56,8 @@ def node_groups(
     needed: Counter[str] = Counter()
     for w in (w for w in moving if w.method not in PASSIVE_METHODS):
         shape, name = shapes[w.key], min(w.budgets, default=w.key)
-        one_per_node = shape.anti_affinity or shape.host_ports or shape.extended
+        spreads = any(s.key == HOSTNAME and not s.honors_taints for s in shape.spread)
+        one_per_node = spreads or shape.anti_affinity or shape.host_ports or shape.extended
         if w.key in bound:
             nodes[name].update(bound[w.key])
             needed[name] += len(bound[w.key])
