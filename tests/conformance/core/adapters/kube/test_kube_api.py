@@ -198,7 +198,7 @@ async def test_pods_that_tolerate_a_cordon_are_identified(client: KubeClient, no
     await pod(client, "gpu", {"operator": "Exists", "key": "nvidia.com/gpu"})
     found = await kube.pods_on(node)
     for each in found:
-        await kube.delete(each)
+        await kube.evict(each)
     assert {p.name for p in found if p.tolerates_cordon} == {"all", "typha"}
 
 
