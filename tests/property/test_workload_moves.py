@@ -26,9 +26,7 @@ from pawl.core.drain.inventory.facts import (
 )
 from pawl.core.drain.planning.move_plan import MovePlan
 from pawl.core.drain.planning.planner import DrainPlanner, plan_pod_moves
-from pawl.core.drain.planning.predicted_times import PULL_SECONDS
 from pawl.core.drain.planning.scenario import Scenario, replace_all
-from pawl.core.drain.planning.schedule import MoveBatch, schedule
 from pawl.core.drain.planning.scheduler.placement import SchedulerSimulation, Unschedulable
 from pawl.core.drain.planning.workload_order import order_workloads
 from pawl.core.model.settings.pace import Pace
@@ -185,75 +183,6 @@ def test_workload_order_is_a_topological_order_of_the_condensed_graph(
 
 
 @st.composite
-def jobs(draw: st.DrawFn) -> list[MoveBatch]:
-    batches: list[MoveBatch] = []
-    rank = 0
-    for i in range(draw(st.integers(1, 8))):
-        rank += draw(st.integers(0, 1))
-        earlier = [j.workload for j in batches]
-        after = draw(st.lists(st.sampled_from(earlier), unique=True, max_size=2)) if earlier else []
-        moves = draw(st.integers(1, 12))
-        seconds, hold = draw(st.integers(1, 30)), draw(st.sampled_from([0, 0, 3]))
-        batches.append(
-            MoveBatch(
-                workload=f"w{i}",
-                rank=rank,
-                moves=moves,
-                registry=draw(st.sampled_from(["r1", "r2"])),
-                pulls=draw(st.integers(0, moves)),
-                max_concurrent=draw(st.integers(1, 5)),
-                seconds=seconds,
-                gone=seconds + hold + 5 if hold else draw(st.sampled_from([0, 7, seconds])),
-                after=tuple(sorted(after)),
-                dependencies=tuple(sorted(after[:1])),
-            )
-        )
-    return batches
-
-
-@settings(max_examples=150, deadline=None)
-@given(jobs(), st.sampled_from([0, 0, 1, 3]))
-def test_schedule_respects_every_concurrency_cap(made: list[MoveBatch], cap: int) -> None:
-    pace = Pace(max_starts_ratio=0.5, max_pulls=2)
-    clients: Counter[str] = Counter()
-    for j in made:
-        for p in j.dependencies:
-            clients[p] += j.moves
-    timeline = schedule(made, pace, clients, cap)
-    by_name = {j.workload: j for j in made}
-    spans = [
-        (start, start + by_name[w].seconds, by_name[w])
-        for w, starts in timeline.starts.items()
-        for start in starts
-    ]
-    assert Counter(s[2].workload for s in spans) == {j.workload: j.moves for j in made}
-    limit = cap or pace.starts(sum(j.moves for j in made))
-    for at, _, _ in spans:
-        in_flight = [s[2] for s in spans if s[0] <= at < s[1]]
-        assert len(in_flight) <= limit
-        for workload, count in Counter(j.workload for j in in_flight).items():
-            assert count <= by_name[workload].max_concurrent
-        pulling = Counter(
-            j.registry
-            for j in made
-            for start in timeline.starts[j.workload][: j.pulls]
-            if start <= at < start + min(PULL_SECONDS, j.seconds)
-        )
-        assert all(count <= pace.max_pulls for count in pulling.values())
-        for provider in clients:
-            busy = sum(provider in j.dependencies for j in in_flight)
-            assert busy <= pace.clients(clients[provider])
-    ends = {j.workload: max(s[1] for s in spans if s[2] is j) for j in made}
-    for start, _, j in spans:
-        for before in made:
-            if before.workload in j.after or before.rank < j.rank:
-                assert start >= ends[before.workload]
-            if before.workload in j.after and before.workload in j.dependencies:
-                assert start >= ends[before.workload] + pace.settle
-    assert timeline.seconds == max(s[0] + max(s[2].seconds, s[2].gone) for s in spans)
-
-
-@st.composite
 def clusters(draw: st.DrawFn) -> Workloads:
     node_list = tuple(
         Node(
@@ -345,3 +274,6 @@ def test_each_pod_that_must_move_starts_exactly_once(
     for e in move_plan.graph.edges:
         if e.dependency not in cycles[e.client]:
             assert tiers[e.dependency] < tiers[e.client]
+            for wave in move_plan.waves:
+                at = {key: i for i, tier in enumerate(wave.tiers) for key in tier}
+                assert at.get(e.dependency, -1) < at.get(e.client, len(at))

@@ -23,7 +23,6 @@ from pawl.core.drain.planning.predicted_times import (
     predict_move_times,
 )
 from pawl.core.drain.planning.scenario import replace_all
-from pawl.core.drain.planning.schedule import MoveBatch, dependency_levels
 from pawl.core.model.settings.pace import Pace
 
 PACE = Pace()
@@ -107,7 +106,7 @@ def test_concurrent_start_limit_applies_to_each_wave() -> None:
     made = plan_pod_moves(facts, replace_all(facts, surge=1))
     assert made.max_concurrent_starts == 4
     assert {w.moves for w in made.waves} == {20}
-    assert {w.peak for w in made.waves} == {4}
+    assert {w.move_seconds for w in made.waves} == {5 * made.workloads[0].seconds + STOP_SECONDS}
     assert all(
         w.seconds == BOOT_SECONDS + w.move_seconds + MACHINE_REMOVAL_SECONDS for w in made.waves
     )
@@ -115,10 +114,21 @@ def test_concurrent_start_limit_applies_to_each_wave() -> None:
 
 def test_client_waits_only_for_dependencies_leaving_the_same_node() -> None:
     """Regression test: unrelated pods also delayed the client."""
-    web = MoveBatch(workload="web", rank=0, moves=1, max_concurrent=1, seconds=1.0)
-    redis = MoveBatch(workload="redis", rank=0, moves=1, max_concurrent=1, seconds=1.0)
-    client = MoveBatch(
-        workload="client", rank=0, moves=1, max_concurrent=1, seconds=1.0, after=("redis",)
+    controllers = tuple(
+        Controller(
+            kind="Deployment", namespace="ns", name=name, annotations={"pawl.dev/depends-on": after}
+        )
+        for name, after in (("web", ""), ("redis", ""), ("client", "redis"))
     )
-    assert dependency_levels((web, redis, client)) == {"web": 0, "redis": 0, "client": 1}
-    assert dependency_levels((web, client)) == {"web": 0, "client": 0}
+    web, redis, client = (c.key for c in controllers)
+    for node, tiers in (("a", [{web, redis}, {client}]), ("b", [{web, client}])):
+        placed = tuple(
+            Pod(namespace="ns", name=c.name, owner=c.key, node=node if c.key == redis else "a")
+            for c in controllers
+        )
+        facts = Workloads(nodes=tuple(map(large_node, "ab")), controllers=controllers, pods=placed)
+        made = plan_pod_moves(facts, replace_all(facts, only=["a"]))
+        (wave,) = made.waves
+        assert list(map(set, wave.tiers)) == tiers
+        starts = len(tiers) * max(w.seconds for w in made.workloads)
+        assert wave.move_seconds == starts + (len(tiers) - 1) * PACE.settle + STOP_SECONDS

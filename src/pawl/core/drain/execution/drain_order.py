@@ -22,7 +22,6 @@ from pawl.core.drain.inventory.owners import BUILT_IN
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.obstacles import Resolution
 from pawl.core.drain.planning.planner import DrainPlanner
-from pawl.core.drain.planning.schedule import dependency_levels
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import PawlError
 from pawl.core.model.plan import Plan
@@ -180,7 +179,8 @@ def _workload_drains(
     other node. Clients do not wait for a `broken` workload. A broken Job is evicted because it
     cannot complete.
     """
-    tiers, pace = dependency_levels([job for wave in move_plan.jobs for job in wave]), plan.pace
+    tiers = {key: i for w in move_plan.waves for i, tier in enumerate(w.tiers) for key in tier}
+    pace = plan.pace
     controllers, backends = {c.key: c for c in facts.controllers}, move_plan.graph.backends
     placed = Counter(m.workload for m in move_plan.moves)
     served = {key for keys in backends.values() for key in keys}

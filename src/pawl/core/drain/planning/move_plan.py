@@ -8,7 +8,6 @@ from pawl.core.drain.inventory.constraints import Method
 from pawl.core.drain.inventory.dependency_graph import DependencyGraph
 from pawl.core.drain.inventory.facts import FrozenStruct
 from pawl.core.drain.planning.obstacles import Obstacle, Resolution
-from pawl.core.drain.planning.schedule import MoveBatch
 from pawl.core.model.findings import Severity
 
 
@@ -17,20 +16,12 @@ class Move(FrozenStruct, frozen=True, kw_only=True):
 
     Attributes:
         target: A node on which the pod fits. The real scheduler may choose another.
-        start: The start time, in seconds from the beginning of the wave.
-        seconds: The predicted time until the replacement pod is Ready.
     """
 
     pod: str
-    uid: str
     workload: str
-    method: Method
     source: str
     target: str
-    wave: int
-    tier: int
-    start: float
-    seconds: float
 
 
 class WorkloadPlan(FrozenStruct, frozen=True, kw_only=True):
@@ -94,7 +85,7 @@ class Wave(FrozenStruct, frozen=True, kw_only=True):
     Attributes:
         move_seconds: The predicted seconds for moving the pods.
         seconds: The predicted total, which adds creating the new nodes and removing the old ones.
-        peak: The highest number of concurrent pod starts.
+        tiers: The groups of workloads that move one after another.
     """
 
     old: tuple[str, ...]
@@ -102,7 +93,7 @@ class Wave(FrozenStruct, frozen=True, kw_only=True):
     moves: int
     move_seconds: float
     seconds: float
-    peak: int
+    tiers: tuple[tuple[str, ...], ...]
 
 
 class MovePlan(FrozenStruct, frozen=True, kw_only=True):
@@ -117,9 +108,6 @@ class MovePlan(FrozenStruct, frozen=True, kw_only=True):
     max_concurrent_starts: int
     clients: dict[str, int]
     """Workload -> the number of client pods that connect to it."""
-    jobs: tuple[tuple[MoveBatch, ...], ...]
-    """The pod moves for each group of nodes that are drained together (a wave), grouped by
-    workload."""
 
     @property
     def seconds(self) -> float:

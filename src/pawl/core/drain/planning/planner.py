@@ -16,7 +16,7 @@ from pawl.core.drain.inventory.webhooks import DEADLOCK, DEADLOCK_REMEDY, blocks
 from pawl.core.drain.planning.in_place import node_bound_obstacles
 from pawl.core.drain.planning.local_data import local_data_obstacles
 from pawl.core.drain.planning.methods import MethodChoice, choose_method
-from pawl.core.drain.planning.move_plan import MovePlan
+from pawl.core.drain.planning.move_plan import Move, MovePlan
 from pawl.core.drain.planning.obstacles import DEGRADED_REMEDY, Obstacle, obstacle_sort_key
 from pawl.core.drain.planning.predicted_times import predict_move_times
 from pawl.core.drain.planning.scenario import Scenario
@@ -28,7 +28,7 @@ from pawl.core.drain.planning.scheduler.place_pods import (
 )
 from pawl.core.drain.planning.scheduler.placement import SchedulerSimulation
 from pawl.core.drain.planning.scope import MoveScope
-from pawl.core.drain.planning.timetable import Timetable
+from pawl.core.drain.planning.waves import plan_waves
 from pawl.core.drain.planning.workload_summary import summarize_workload
 from pawl.core.model.findings import Severity
 from pawl.core.model.settings.pace import Pace
@@ -41,7 +41,7 @@ def plan_pod_moves(
     pace: Pace | None = None,
     eviction_timeout: float = 900.0,
 ) -> MovePlan:
-    """Plan how, when and in which order each pod leaves the old nodes.
+    """Plan how and in which order each pod leaves the old nodes.
 
     Args:
         facts: The workloads and nodes of the cluster.
@@ -116,8 +116,6 @@ def _plan(
         claims = len(moving[0].claims) if moving else 0
         c, all_pods = scope.controllers[key], scope.all_pods[key]
         times[key] = predict_move_times(c, d.method, all_pods, claims)
-    timetable = Timetable(scope, decisions, placements.nodes, times, pace)
-    timetable.plan()
     obstacles = [o for d in decisions.values() for o in d.obstacles]
     if scope.scenario.in_place:
         obstacles += node_bound_obstacles(scope, decisions, constraints, placements.node_bound)
@@ -133,13 +131,18 @@ def _plan(
         workloads=tuple(
             summarize_workload(scope, d, constraints, times[k]) for k, d in decisions.items()
         ),
-        moves=tuple(timetable.moves),
-        waves=tuple(timetable.waves),
+        moves=tuple(
+            Move(pod=p.key, workload=key, source=p.node, target=placements.nodes[p.key])
+            for wave in scope.waves
+            for key in wave
+            for p in wave[key]
+            if p.key in placements.nodes
+        ),
+        waves=tuple(plan_waves(scope, decisions, placements.nodes, times, pace)),
         obstacles=tuple(sorted(dict.fromkeys(obstacles), key=obstacle_sort_key)),
         graph=scope.graph,
-        max_concurrent_starts=pace.starts(len(timetable.moves)),
+        max_concurrent_starts=pace.starts(len(placements.nodes)),
         clients=scope.clients,
-        jobs=tuple(timetable.jobs),
     )
 
 

@@ -38,16 +38,16 @@ async def test_denial_is_never_treated_as_success(tmp_path: Path, code: int) -> 
         return 200, {"metadata": {"name": request.path.rpartition("/")[2], "uid": "u1"}}
 
     routes = {POD_PATH: handler, f"{POD_PATH}/eviction": handler, NODE: handler, LEASES: handler}
+    routes["/apis/apps/v1/namespaces/shop/deployments/web"] = handler
     async with fake_api(tmp_path, routes) as (api, kubeconfig):
         client = KubeClient(kubeconfig, f"https://127.0.0.1:{api.port}", 5.0)
         kube, lease = ApiKube(client), ApiLease(client, SystemClock())
         evicted = await kube.evict(POD)
         assert (evicted.ok, evicted.retry, evicted.why) == (False, True, DENIAL_MESSAGE)
         assert (evicted.budget, evicted.busy) == ("", False)
+        assert await kube.restart("shop/Deployment/web", "now") == DENIAL_MESSAGE
         record = LeaseRecord(holder="a", epoch=1, duration=12.0)
         for call in (
-            kube.delete(POD),
-            kube.release(POD, "pawl:r1"),
             kube.delete_node("n1"),
             kube.cordon("n1", "pawl:r1"),
             lease.write(record, None),
