@@ -216,15 +216,13 @@ async def test_plan_reports_downtime_if_a_rebooted_node_runs_the_load_balancer()
 @virtual
 async def test_strict_pdb_is_checked_only_if_the_maintenance_drains_nodes() -> None:
     cluster = cluster_with()
-    database = Deployment(namespace="shop", name="db", replicas=2, minimum=2, surges=False)
+    database = Deployment(namespace="shop", name="db", replicas=2, minimum=2)
     cluster.world.pods.deployments.append(database)
     cluster.world.settle()
     await cluster.session().clock.sleep(60.0)
     with pytest.raises(Refused, match="PAWL-W001"):
         build_plan(cluster, REBOOT)
-    assert [c.kind for c in plan_with_drain_forecast(cluster, REBOOT).temporary_changes] == [
-        "scale"
-    ]
+    assert plan_with_drain_forecast(cluster, REBOOT).rolling_restarts == (database.key,)
     assert build_plan(cluster, Target(defragment_etcd=True)).steps
 
 

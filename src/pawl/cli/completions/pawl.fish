@@ -690,7 +690,7 @@ complete -c pawl -n '__fish_pawl_using_command report' -s h -d 'Display this mes
 complete -c pawl -n '__fish_pawl_using_command report' -l version -d 'Display application version.'
 complete -c pawl -n '__fish_pawl_using_command report' -l output -x -a 'md json yaml html svg' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command report' -s o -x -a 'md json yaml html svg' -d 'The output format.'
-complete -c pawl -n '__fish_pawl_using_command report' -l summary -d 'In the Markdown output, show only the result, the incidents and the follow-up t…'
+complete -c pawl -n '__fish_pawl_using_command report' -l summary -d 'In the Markdown output, show only the result, outages, incidents and follow-up …'
 complete -c pawl -n '__fish_pawl_using_command report' -l out -r -F -d 'Write report.md, .json, .html and .svg to this directory instead of printing th…'
 complete -c pawl -n '__fish_pawl_using_command report' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command report' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'

@@ -1977,7 +1977,7 @@ _cyclopts_pawl() {
             '1:The ID of the run (see pawl runs). Defaults to the latest run.' \
             "*--output[The output format.]:output:(md json yaml html svg)" \
             "*-o[The output format.]:o:(md json yaml html svg)" \
-            '--summary[In the Markdown output, show only the result, the incidents and the follow-up t…]' \
+            '--summary[In the Markdown output, show only the result, outages, incidents and follow-up …]' \
             '*--out[Write report.md, .json, .html and .svg to this directory instead of printing th…]:out:_files' \
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
             '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
