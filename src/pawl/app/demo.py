@@ -47,6 +47,7 @@ class DemoCluster:
         never_ready: The (component or "component@host", version) pairs that never become ready.
         kill_after_stop: A "host/component". The pawl process that stops it is killed.
         strict_pdb: Whether to add a workload whose PodDisruptionBudget allows no eviction.
+        single_pod: Whether to add a StatefulSet with one pod, which cannot move without downtime.
     """
 
     kubernetes: str
@@ -54,6 +55,7 @@ class DemoCluster:
     never_ready: tuple[tuple[str, str], ...] = ()
     kill_after_stop: str = ""
     strict_pdb: bool = False
+    single_pod: bool = False
 
 
 def create(directory: Path, cluster: DemoCluster, *, speed: float) -> None:
@@ -117,6 +119,11 @@ def _build(spec: DemoCluster) -> SimCluster:
         world.pods.deployments.append(
             Deployment(namespace="shop", name="checkout", replicas=2, minimum=2)
         )
+    if spec.single_pod:
+        world.pods.deployments.append(
+            Deployment(namespace="shop", name="redis", replicas=1, kind="StatefulSet", service=True)
+        )
+    if spec.strict_pdb or spec.single_pod:
         world.settle()
         for pod in world.pods.pods.values():
             pod.ready_at = world.now

@@ -79,7 +79,8 @@ class Presenter:
 def _upgrade(show: Presenter) -> None:
     show.explain(
         "Plan the upgrade, run it and report on it. Without --yes, pawl prompts before it starts, "
-        "and again at the point of no return."
+        "and again at the point of no return. shop/redis has only one pod, so the plan announces "
+        "its downtime, and the report compares the outage with that prediction."
     )
     show.pawl("upgrade", *TARGET, "--yes")
     show.suggest(
@@ -135,7 +136,7 @@ def _sandbox(show: Presenter) -> None:
 
 
 SCENARIOS: dict[Scenario, tuple[Callable[[Presenter], None], DemoCluster]] = {
-    "upgrade": (_upgrade, DemoCluster(kubernetes=OLD, etcd=ETCD)),
+    "upgrade": (_upgrade, DemoCluster(kubernetes=OLD, etcd=ETCD, single_pod=True)),
     "crash": (
         _crash,
         DemoCluster(kubernetes=OLD, etcd=ETCD, kill_after_stop="cp-2/kube-apiserver"),
@@ -188,7 +189,7 @@ def demo(
             (" SIMULATED ", "reverse bold"),
             f" kubeadm cluster, 3 control plane nodes, 3 workers, {speed:g}× speed\n",
             "The commands and their output are real, and only the cluster is simulated.\n",
-            "The simulator sends no traffic, so reports cannot measure the user impact.",
+            "The simulator sends no traffic, so reports show downtime but no failed requests.",
         )
     )
     present(show)
