@@ -20,6 +20,7 @@ class LintFinding(msgspec.Struct, frozen=True, kw_only=True):
         minor: The minor version in which the object stops working.
         change: The required change: "version" (only the apiVersion), "fields" (also the fields
             listed in `fields`), "none" (there is no replacement) or "other".
+        backend: The unavailable Service ("namespace/name") that causes the finding, if any.
         fixable: Whether `--fix` can make the change.
         waived: A description of the waiver, if any. A waived finding is still shown, but does not
             count at its full severity.
@@ -42,6 +43,7 @@ class LintFinding(msgspec.Struct, frozen=True, kw_only=True):
     change: Literal["version", "fields", "none", "other"] = "other"
     fields: tuple[str, ...] = ()
     note: str = ""
+    backend: str | msgspec.UnsetType = msgspec.UNSET
     fixable: bool = False
     fixed: bool = False
     waived: str = ""

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec import UNSET
+
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.references import unmatched_resources
 from pawl.check.scan.api_verdicts import ApiVerdicts
@@ -62,6 +64,7 @@ def check_crd(fact: CrdFact, now: float, warning_days: float) -> Iterator[LintFi
             f"its conversion webhook {fact.webhook} {problem}: {fact.kind} objects stored in "
             "another version cannot be read or written, and namespace deletion stalls",
             fact.owner,
+            backend=fact.webhook,
         )
     subject = *_CRD, fact.name
     yield from _check_ca_expiry(
@@ -81,6 +84,7 @@ def check_api_service(
             *subject,
             f"its backend {fact.service} is unavailable ({fact.why or 'no reason given'}), so its "
             "resources were not scanned and namespace deletion can stall",
+            backend=fact.service,
         )
     yield from _check_ca_expiry(fact.ca_expires, now, warning_days, *subject, "backend", False)
 
@@ -187,6 +191,7 @@ def _finding(
     *,
     path: str = "",
     minor: str = "",
+    backend: str = "",
 ) -> LintFinding:
     return LintFinding(
         rule=rule,
@@ -199,5 +204,6 @@ def _finding(
         owner=owner,
         message=message,
         minor=minor,
+        backend=backend or UNSET,
         grade="proven",
     )

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from pawl.check.lint.finding import RULES as LINT_RULES
 from pawl.check.lint.finding import LintFinding, Report
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.findings import Finding, Severity, Subject
 
 SCAN_ONLY_RULES = {
     "kind-dropped": "Objects exist of a kind that the target does not serve in any version.",
@@ -103,6 +103,7 @@ def plan_findings(findings: Iterable[LintFinding]) -> tuple[Finding, ...]:
             code=CODES[f.rule],
             severity=f.severity,
             subject=f.object,
+            about=Subject(part=f.backend or ""),
             message="; ".join([f.message, *f.evidence]) + ".",
             remedy=remedy(f),
             minor=f.minor,

@@ -42,7 +42,7 @@ class Subject(msgspec.Struct, frozen=True, order=True, omit_defaults=True):
         name: The object's name, ID or file path.
         host: The host on which the object is stored or runs.
         part: Distinguishes several findings with the same code about one object, such as the
-            certificates in one file. It is not displayed.
+            certificates in one file or the workloads of one PDB. It is not displayed.
     """
 
     kind: str = ""

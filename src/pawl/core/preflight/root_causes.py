@@ -121,8 +121,7 @@ def _without_pdbs_of_lost_nodes(blockers: list[Finding], state: ClusterState) ->
     workload has a pod on a NotReady node."""
     lost = {f.about.name for f in blockers if f.code == "PAWL-N001"}
     affected = {f"{w.namespace}/{w.kind}/{w.name}" for w in state.workloads if lost & set(w.nodes)}
-    # The message of PAWL-W103 names the workload.
-    return [f for f in blockers if f.code != "PAWL-W103" or affected.isdisjoint(f.message.split())]
+    return [f for f in blockers if f.code != "PAWL-W103" or f.about.part not in affected]
 
 
 def _merge_outage(findings: Sequence[Finding]) -> dict[Finding, Finding | None]:

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.cli.commands.plan import refusal_code
+from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import Certificate, ClusterState, Unread
 from pawl.core.model.facts.workloads import Workload
@@ -139,7 +140,9 @@ def test_pdb_that_a_lost_node_uses_up_is_not_a_second_blocker() -> None:
     state = replace(cluster(), workloads=(db, replace(db, name="other", nodes=("x",))))
     lost = finding("N001", Subject("node", "w"), "is not Ready.", "Fix it.")
     symptom, unrelated = (
-        finding("W103", f"PodDisruptionBudget a/{n}", f"pods of a/StatefulSet/{n} are down.", "")
+        Obstacle(
+            code="W103", subject="pdb", workload=f"a/StatefulSet/{n}", message="", remedy=""
+        ).finding()
         for n in ("db", "other")
     )
     assert root_causes([lost, symptom, unrelated], state) == [lost, unrelated]

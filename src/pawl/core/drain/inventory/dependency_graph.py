@@ -255,9 +255,8 @@ class _Builder:
 
     def add_template_edges(self, c: Controller) -> None:
         for text in c.template_values:
-            key = text.where.split(" ")[1] if text.where.startswith("env ") else ""
             for m in self.services.named(
-                text.value, c.namespace, key, loose=text.in_init_container
+                text.value, c.namespace, text.variable, loose=text.in_init_container
             ):
                 source = "init" if text.in_init_container and m.how != "word" else m.how
                 self.add_service_edges(c.key, m.service, source, f"{text.where}: {m.text}")

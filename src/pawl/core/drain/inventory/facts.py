@@ -236,6 +236,8 @@ class TemplateValue(FrozenStruct, frozen=True, kw_only=True):
 
     where: str
     value: str
+    variable: str = ""
+    """The name of the environment variable that holds the value, if any."""
     in_init_container: bool = False
     """Whether the value belongs to an init container, which must finish before the pod starts."""
 

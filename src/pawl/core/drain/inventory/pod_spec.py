@@ -188,7 +188,7 @@ def template_values(spec: PodSpecPart) -> Iterator[TemplateValue]:
             for e in c.env or ():
                 if e.value:
                     yield TemplateValue(where=f"env {e.name} of {kind} {c.name}", value=e.value,
-                               in_init_container=blocks_startup)  # fmt: skip
+                               variable=e.name, in_init_container=blocks_startup)  # fmt: skip
             for field, values in (("command", c.command), ("args", c.args)):
                 if values:
                     yield TemplateValue(where=f"{field} of {kind} {c.name}", value=" ".join(values),

@@ -13,7 +13,7 @@ from msgspec.structs import force_setattr
 
 from pawl.core.drain.inventory.facts import FrozenStruct
 from pawl.core.model.downtime import DowntimeCause
-from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.findings import Finding, Severity, Subject
 
 Resolution = Literal["restart", "always-allow", "operator", "retry", "wait", ""]
 RESOLUTIONS: dict[Resolution, str] = {
@@ -98,6 +98,7 @@ class Obstacle(FrozenStruct, frozen=True, kw_only=True):
             message=self.message + resolution,
             remedy=self.remedy,
             uid=self.uid,
+            about=Subject(part=self.workload),
         )
 
 
