@@ -86,7 +86,10 @@ def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Pa
     output = demo(tmp_path, "upgrade")
     for text in ("SIMULATED", "Points of no return", "The upgrade completed without incidents"):
         assert text in output
-    assert "Findings" not in output.partition("> preflight")[0]
+    plan, _, run = output.partition("> preflight")
+    assert plan.count("PAWL-") == 1
+    assert "shop/StatefulSet/redis (about" in plan
+    assert "Announced downtime: shop/StatefulSet/redis" in run
     assert versions(tmp_path) == ({NEW}, {NEW})
     assert "could not be measured" in pawl(tmp_path, "report", code=3)
     preview = pawl(tmp_path, "rollback")

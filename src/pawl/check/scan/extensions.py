@@ -64,7 +64,7 @@ def check_crd(fact: CrdFact, now: float, warning_days: float) -> Iterator[LintFi
             f"its conversion webhook {fact.webhook} {problem}: {fact.kind} objects stored in "
             "another version cannot be read or written, and namespace deletion stalls",
             fact.owner,
-            backend=fact.webhook,
+            backend=fact.backend.service,
         )
     subject = *_CRD, fact.name
     yield from _check_ca_expiry(

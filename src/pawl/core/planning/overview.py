@@ -9,7 +9,7 @@ from pawl.core.model.actions import PointOfNoReturn
 from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plan import Plan, Step
-from pawl.core.model.plural import counted
+from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.text import single_line
 from pawl.core.planning import render
 from pawl.core.scheduling import predict
@@ -50,6 +50,8 @@ def _key_facts(plan: Plan) -> list[tuple[str, str]]:
         ("Duration", render.duration(plan)),
         ("API downtime", render.api_downtime(plan) if plan.api_outages else "none expected"),
     ]
+    if down := [f"{d.workload} (about {format_duration(d.seconds)})" for d in plan.downtime]:
+        facts.append(("App downtime", f"{abbreviate(down)}, per drain"))
     restarts = [s for s in plan.steps if s.phase == "control-plane" and _has_impact(s)]
     restarts.sort(key=lambda s: not isinstance(s.action, ApiServerAction))
     impact = restarts[0].disruption if restarts else ""
