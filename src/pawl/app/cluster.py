@@ -14,7 +14,6 @@ from typing import Protocol
 from pawl.app.check.plan_evidence import PreflightCluster
 from pawl.core.ports.journal import OwnPlans
 from pawl.core.ports.lock import LocalLock
-from pawl.core.ports.prober import Prober
 from pawl.core.verify.checks.pack_runner import PackRunner
 
 
@@ -26,12 +25,6 @@ class Cluster(PreflightCluster, Protocol):
 
     @property
     def own_plans(self) -> OwnPlans: ...
-
-    @property
-    def prober(self) -> Prober | None:
-        """Return the prober, which measures the cluster's availability with test requests, or None
-        if the cluster is simulated and cannot be probed."""
-        ...
 
     def read_schedule(self) -> None:
         """Reload the maintenance windows and change freezes from disk into `config`.

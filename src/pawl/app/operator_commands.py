@@ -19,7 +19,7 @@ from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.events import Aborted, AnyEvent, Approved, Evidence, Paused, Resumed
 from pawl.core.model.plan import Plan
 from pawl.core.model.rehearsal import ACCEPT_FAILURE, Verdict
-from pawl.core.model.run_state import GATES, RunState
+from pawl.core.model.run_state import APPLICATION_HEALTH, GATES, RunState
 from pawl.core.scheduling.scheduling import OVERRIDE_APPROVAL
 
 if TYPE_CHECKING:  # importing these at runtime would load the whole upgrade engine
@@ -101,6 +101,25 @@ def accept(cluster: Cluster, doubt: PromotionBlocker, *, by: str, why: str) -> A
     approval = Approved(at=now, run=APPROVALS, digest=doubt.plan, name=doubt.run, by=by, why=why)
     cluster.journal.append(approval)
     return approval
+
+
+def accept_regressions(cluster: ClusterPorts, run: str, *, by: str, why: str) -> tuple[str, ...]:
+    """Accept the application regressions for which a run is paused, and return their subjects.
+
+    Raises:
+        PawlError: No reason was given.
+        Refused: The run is not paused because of a regression.
+    """
+    view = read_run_state(cluster.journal, require_unfinished(cluster.journal, run))
+    if not view.regressions:
+        raise Refused([f"run {view.run} is not paused because of an application regression"])
+    if not (why := why.strip()):
+        raise PawlError("accepting a regression requires a reason for the journal: pass --reason")
+    now = cluster.clock.now()
+    cluster.journal.append(
+        Approved(at=now, run=view.run, digest=view.plan, name=APPLICATION_HEALTH, by=by, why=why)
+    )
+    return tuple(view.regressions)
 
 
 class PlanAuthor(msgspec.Struct, frozen=True, kw_only=True):

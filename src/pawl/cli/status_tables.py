@@ -92,6 +92,8 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
                     f"certificate {certificate.where} ({certificate.subject}) "
                     + (f"expires in {counted(round(days), 'day')}" if days > 0 else "has expired"),
                 )
+    for api in state.unavailable_apis:
+        yield f"APIService {api.name}", f"unavailable: {api.problem}"
     for w in state.workloads:
         if w.ready < w.desired:
             yield f"{w.kind} {w.namespace}/{w.name}", f"{w.ready} of {w.desired} ready"

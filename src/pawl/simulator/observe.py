@@ -25,6 +25,7 @@ from pawl.core.model.facts.cluster import (
 from pawl.core.model.facts.workloads import DisruptionBudget, Workload
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.version import Minor
+from pawl.simulator.kubernetes.services import api_services
 
 if TYPE_CHECKING:
     from pawl.simulator.machine import SimHost
@@ -41,6 +42,8 @@ def snapshot(
     with world.instant():
         state = _snapshot(world, clock_offset, reuse or {})
         if reuse is None:
+            apis = tuple(api for api in api_services(world) if api.problem)
+            state = replace(state, unavailable_apis=apis)
             state = replace(state, budgets=_budgets(world), workloads=_workloads(world))
         return state
 

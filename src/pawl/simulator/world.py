@@ -30,6 +30,7 @@ from pawl.simulator.health_check_balancer import HealthCheckBalancer, shutdown_s
 from pawl.simulator.kubernetes.leader_leases import Leases
 from pawl.simulator.kubernetes.pods import SimNode, SimPods
 from pawl.simulator.kubernetes.rollout import SimAddOn
+from pawl.simulator.kubernetes.services import SimService
 from pawl.simulator.machine import (
     BOOT_SECONDS,
     NEVER,
@@ -117,7 +118,7 @@ class World:
     blank_disks: set[str] = field(default_factory=set)
     silent: set[str] = field(default_factory=set)
     """The data sources for which the simulator makes reads fail: "nodes", "machines", "load
-    balancer" or "etcd member list"."""
+    balancer", "watches" or "etcd member list"."""
     installing: dict[str, str] = field(default_factory=dict)
     """The process that holds the package manager's lock, by host."""
     failing_hooks: set[str] = field(default_factory=set)
@@ -140,6 +141,9 @@ class World:
     """A counter of changes to the simulated cluster, which lets watches skip unnecessary work."""
     add_ons: dict[str, SimAddOn] = field(default_factory=dict)
     """The add-ons by workload name."""
+    services: list[SimService] = field(default_factory=list)
+    api_services: dict[str, str] = field(default_factory=dict)
+    """The reason why each aggregated API is unavailable, or "", by APIService name."""
     kubeadm_etcd: str = "{}"
     """The `etcd` section of kubeadm-config, as YAML."""
     kubeadm_config: str = "1.36.0"

@@ -2,6 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
+import msgspec
+
+from pawl.core.report.evidence import Request
+from pawl.simulator.world import World
+
 
 class FakeProber:
     """Replaces the prober process and records the start and stop calls."""
@@ -20,3 +27,25 @@ class FakeProber:
 
     def runs(self) -> bool:
         return self.calls[-1:] == ["start"]
+
+
+class ServiceProber(FakeProber):
+    """A running prober for the service "web". `error` returns the result of a request at a Unix
+    time: an error, "" for a success, or None if no request was recorded."""
+
+    def __init__(self, world: World, error: Callable[[float], str | None]) -> None:
+        super().__init__()
+        self._world, self._error = world, error
+        self.calls.append("start")
+
+    def newest(self) -> tuple[str, int]:
+        return "probe", 0
+
+    def read(self, name: str, offset: int, limit: int) -> bytes:
+        return b"\n".join(
+            msgspec.json.encode(
+                Request(at=at, probe="service web", op="get", ms=1, status=0, error=error)
+            )
+            for at in range(int(self._world.now) - 30, int(self._world.now))
+            if (error := self._error(at)) is not None
+        )

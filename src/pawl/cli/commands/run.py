@@ -47,7 +47,8 @@ async def approve(
 
     If you pass the ID of a completed run instead of a digest, you accept that run's problems, such
     as a failed post-run check or a missed availability target. In a fleet, such problems block the
-    next wave until they are accepted.
+    next wave until they are accepted. If you pass the ID of a run that the application health check
+    has paused, you accept the regressions that it reported.
 
     If the plan was rehearsed, pawl prints the result of the rehearsal first.
 
@@ -61,20 +62,26 @@ async def approve(
     Parameters
     ----------
     digest
-        The plan's digest (at least six digits) or file, or the ID of a completed run.
+        The plan's digest (at least six digits) or file, or the ID of a run.
     names
         The points of no return to approve, `plan` (the default) for the plan itself, or
         `failed-rehearsal` to accept the findings of a rehearsal that the policy requires.
     by
         The name of the approver. Defaults to the current user.
     reason
-        The reason to record, such as a change ticket number. Required for a completed run and for
+        The reason to record, such as a change ticket number. Required for a run and for
         `failed-rehearsal`.
     """
     async with wiring.open_session(config, offline=True) as session:
         if not names and digest in session.journal.runs():
             from pawl.app.report import promotion_blocker
 
+            if read_run_state(session.journal, digest).regressions:
+                by = by or current_operator()
+                accepted = operator_commands.accept_regressions(session, digest, by=by, why=reason)
+                print(f"{by} accepted the regression of {', '.join(accepted)}")
+                print(f"next: {resume_command(digest, 'paused')}")
+                return 0
             if (blocker := promotion_blocker(session, digest)) is None:
                 raise Refused(
                     [f"run {digest} has no problems to accept; `pawl runs` shows its status"]

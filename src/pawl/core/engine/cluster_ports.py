@@ -22,6 +22,7 @@ from pawl.core.ports.journal import Journal
 from pawl.core.ports.kube import Kube, LeaderLeases
 from pawl.core.ports.machines import Machines
 from pawl.core.ports.observer import Observer
+from pawl.core.ports.prober import Prober
 from pawl.core.ports.temporary_changes import TemporaryChanges
 from pawl.core.ports.workloads import WorkloadReader
 from pawl.core.verify.checks.monitor import MetricCheckSetup
@@ -78,6 +79,12 @@ class ClusterPorts(Protocol):
     def health_checks(self) -> MetricCheckSetup | None:
         """Return the setup of the metric-based health checks, or None if no metrics server is
         configured or the checks are disabled."""
+        ...
+
+    @property
+    def prober(self) -> Prober | None:
+        """Return the prober, which measures the cluster's availability with test requests, or None
+        if the cluster is simulated and cannot be probed."""
         ...
 
     @property

@@ -17,6 +17,7 @@ import msgspec
 from pawl.core.decision import dead_workers
 from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.state.shared_state import DrainState
+from pawl.core.engine.application_monitor import ApplicationMonitor
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.model.actions.action import Action
 from pawl.core.model.errors import CheckExpired, StepFailed, Unreachable
@@ -65,11 +66,12 @@ class Context:
         *,
         stopping: Callable[[], str | None],
         drains: DrainState,
+        applications: ApplicationMonitor,
         gates: Callable[[float], str | None],
     ) -> None:
         self.plan, self.tools = run.plan, run.tools
         self.step, self.state = step, state
-        self.drains = drains
+        self.drains, self.applications = drains, applications
         self._effects, self._record = run.effects, run.record
         self._readings, self._outages = run.cluster.readings, run.cluster.outages
         self._stopping = stopping
@@ -201,8 +203,20 @@ class Context:
         return self._record.intended(owner.removeprefix(OWNER_PREFIX), effect, target)
 
     def unhealthy_before(self) -> dict[str, int]:
-        """Return the Ready pods of each workload that was unhealthy at this run's preflight."""
-        return self._record.view().unhealthy_before
+        """Return the Ready pods of each workload that was unhealthy at this run's preflight, or
+        whose regression an operator has accepted."""
+        view = self._record.view()
+        return view.unhealthy_before | view.accepted_regressions
+
+    @property
+    def accepted_regressions(self) -> frozenset[str]:
+        """Return the subjects of the application regressions that an operator has accepted."""
+        return frozenset(self._record.view().accepted_regressions)
+
+    @property
+    def is_reverting(self) -> bool:
+        """Return whether the run is a rollback or is being aborted."""
+        return self.plan.is_rollback or bool(self._record.view().aborted)
 
     def pods_moved(self) -> int:
         """Return how many pods this step has moved, over all its attempts."""

@@ -223,6 +223,7 @@ class Runner:
     async def _loop(self, state: ClusterState, steps: StepRunner, watchers: Monitors) -> RunEnded:
         ending = RunFinalizer(self._run, self._executor, steps, self._recovery, watchers)
         skips = WorkerSkips(self._run)
+        steps.applications.start()
         # A component may have been stopped after the last observation.
         if hosts := self._recovery.hosts:
             state = await self._tools.observer.refresh(state, *hosts)

@@ -23,6 +23,7 @@ from anyio.abc import TaskGroup
 from pawl.core.decision import dead_workers
 from pawl.core.decision.decide import Start
 from pawl.core.drain.state.shared_state import DrainState
+from pawl.core.engine.application_monitor import ApplicationMonitor
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.engine.executor import StepExecutor
 from pawl.core.engine.monitors import Monitors
@@ -86,6 +87,7 @@ class StepRunner:
             pause=self._pause,
             recovery_seconds=run.tools.config.policy.recovery_timeout,
         )
+        self.applications = ApplicationMonitor(group, run, self._drains.cache)
 
     def _skipped_nodes(self) -> set[str]:
         """Return the nodes that the run continues without, for now or for good."""
@@ -193,6 +195,7 @@ class StepRunner:
             self._active.failed = self._active.failed or f"{step.id}: {why}"
             self._record_failure(step, why)
         finally:
+            self.applications.note_api_outage()
             self._cluster.touch(step.action.affected_hosts)
             self._active.steps.pop(step.id, None)
             self._active.cancelable.pop(step.id, None)
@@ -281,5 +284,6 @@ class StepRunner:
             state,
             stopping=stopping.get(step.id, lambda: self._step_stop_reason(step)),
             drains=self._drains,
+            applications=self.applications,
             gates=self._watchers.health_check_blocker,
         )

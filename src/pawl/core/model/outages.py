@@ -48,6 +48,24 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Why availability cannot be read, or "" if it is observed."""
 
 
+class Regression(msgspec.Struct, frozen=True, kw_only=True):
+    """An application that is less available than before the run. A pause journals a list of these.
+
+    Attributes:
+        subject: The name by which an acceptance refers to it.
+        problem: A sentence for the operator.
+        healthy: The number of healthy replicas. An acceptance does not cover a lower number.
+        is_lasting: Whether it has had enough time to recover.
+    """
+
+    EVIDENCE: ClassVar[str] = "regressions"
+
+    subject: str
+    problem: str
+    healthy: int = 0
+    is_lasting: bool = True
+
+
 def outages(events: Iterable[Event]) -> list[Outage]:
     """Return the latest record of each outage in a run's journal, ordered by start time."""
     latest = {(o.started, o.subject): o for o in decode_evidence(events, Outage.EVIDENCE, Outage)}

@@ -30,8 +30,10 @@ from pawl.core.model.events import (
     Waiting,
     decode_evidence,
 )
+from pawl.core.model.outages import Regression
 from pawl.core.model.rehearsal import Rehearsal, Verdict
 from pawl.core.model.run_state import (
+    APPLICATION_HEALTH,
     DELETED_NODES,
     ENDED,
     GATES,
@@ -133,6 +135,8 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 waiting="",
                 waiting_since=None,
             )
+        case Approved(name=name) if name == APPLICATION_HEALTH:
+            return replace(view, accepted_regressions=view.accepted_regressions | view.regressions)
         case Approved():
             return replace(
                 view,
@@ -229,6 +233,7 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 resumes=view.resumes + 1,
                 paused="",
                 paused_by="",
+                regressions={},
                 steps=steps,
                 waiting="",
                 waiting_since=None,
@@ -266,6 +271,9 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
         case Evidence(name=name) if name == DELETED_NODES:
             found = decode_evidence([event], DELETED_NODES, tuple[str, ...])
             return replace(view, deleted_nodes=sum(found, view.deleted_nodes))
+        case Evidence(name=Regression.EVIDENCE):
+            lists = decode_evidence([event], Regression.EVIDENCE, list[Regression])
+            return replace(view, regressions={r.subject: r.healthy for rs in lists for r in rs})
         case Evidence(name=Milestone.EVIDENCE):
             for reached in decode_evidence([event], Milestone.EVIDENCE, Milestone):
                 old = view.step(reached.step)

@@ -21,6 +21,9 @@ MOVES = ("evict", "restart")
 GATES = "metric-checks"
 """The value that is recorded as the initiator of a pause (`paused_by`) when a metric check paused
 the run."""
+APPLICATION_HEALTH = "application-health"
+"""The initiator of a pause for an application regression, and the name of the approval that accepts
+the regression."""
 USED_UP = "approval-used-up"
 """The name of the journal entry that invalidates all earlier approvals of a plan. The entry
 contains the plan's digest."""
@@ -151,6 +154,10 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     interrupted: tuple[str, ...] = ()
     unhealthy_before: dict[str, int] = {}
     """The workloads ("namespace/Kind/name") that were unhealthy at preflight."""
+    regressions: dict[str, int] = {}
+    """The healthy replicas of each application for which the run is paused."""
+    accepted_regressions: dict[str, int] = {}
+    """The number of healthy replicas that an operator has accepted for each application."""
     waiting: str = ""
     waiting_since: float | None = None
     """The Unix time since which an unhealthy cluster has blocked the run. It is reset when a step

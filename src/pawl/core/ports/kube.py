@@ -7,7 +7,7 @@ does not currently allow the eviction.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 import msgspec
@@ -16,6 +16,10 @@ from pawl.core.model.facts.cluster import Taint
 
 if TYPE_CHECKING:
     from pawl.core.ports.watch import WatchEvent
+
+CRASH_LOOP_SECONDS = 600.0
+"""The seconds that a container must run before the kubelet resets its restart backoff
+(https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#restart-policy)."""
 
 
 class Pod(msgspec.Struct, frozen=True, kw_only=True):
@@ -49,6 +53,13 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     """The CPU request in millicores, as the scheduler computes it."""
     memory: int = 0
     """The memory request in bytes."""
+    runs_to_completion: bool = False
+    """Whether the pod is meant to exit, like the pod of a Job."""
+    restarts: int = 0
+    crashing: bool = False
+    """Whether a container is in CrashLoopBackOff."""
+    crashed_at: float | None = None
+    """The Unix time at which a restarted container last exited within `CRASH_LOOP_SECONDS`."""
 
     @property
     def stays_on_node(self) -> bool:
@@ -105,9 +116,14 @@ class EvictionResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Kube(Protocol):
-    async def watch(self, on_change: Callable[[WatchEvent], None]) -> None:
-        """Watch pods, nodes, PDBs and VolumeAttachments until canceled. The callback receives all
-        existing objects first, and then every change.
+    async def watch(
+        self,
+        on_change: Callable[[WatchEvent], None],
+        first_drain: Callable[[], Awaitable[object]] | None = None,
+    ) -> None:
+        """Watch the objects of each `WatchKind` until canceled. The callback receives all existing
+        objects first, and then every change. Kinds that only drains need are watched once
+        `first_drain` returns.
 
         An interrupted watch is reported as well, and reconnects automatically.
         """

@@ -1,4 +1,4 @@
-"""The events from Kubernetes watches, which a node drain uses to follow the cluster instead of
+"""The events from Kubernetes watches, which a run uses to follow the cluster instead of
 polling.
 
 A watch starts with a full list of each kind and continues with individual changes. If it cannot
@@ -11,9 +11,23 @@ from typing import Literal
 
 import msgspec
 
+from pawl.core.model.facts.workloads import ApiService
 from pawl.core.ports.kube import Pod
 
-WatchKind = Literal["pods", "nodes", "budgets", "volumes"]
+WatchKind = Literal[
+    "pods", "nodes", "budgets", "volumes", "deployments", "statefulsets", "daemonsets", "endpoints",
+    "api_services",
+]  # fmt: skip
+CONTROLLER_KINDS: dict[str, WatchKind] = {
+    "Deployment": "deployments",
+    "StatefulSet": "statefulsets",
+    "DaemonSet": "daemonsets",
+}
+DRAIN_KINDS: tuple[WatchKind, ...] = ("nodes", "budgets", "volumes", "pods")
+APPLICATION_KINDS: tuple[WatchKind, ...] = (
+    "nodes", "pods", *CONTROLLER_KINDS.values(), "endpoints", "api_services",
+)  # fmt: skip
+"""The kinds that the application health check watches for the whole run."""
 
 
 class WatchedNode(msgspec.Struct, frozen=True, kw_only=True):
@@ -49,7 +63,37 @@ class WatchedVolume(msgspec.Struct, frozen=True, kw_only=True):
     node: str
 
 
-WatchedObject = Pod | WatchedNode | WatchedBudget | WatchedVolume
+class WatchedController(msgspec.Struct, frozen=True, kw_only=True):
+    """A Deployment, StatefulSet or DaemonSet, named "namespace/Kind/name".
+
+    `is_updating` is true until its status shows that all pods match the current spec.
+    """
+
+    name: str
+    desired: int
+    template: int = 0
+    """A checksum of the pod template."""
+    is_updating: bool = False
+
+
+class WatchedEndpoints(msgspec.Struct, frozen=True, kw_only=True):
+    """An EndpointSlice of the Service "namespace/Service/name". `ready` has the pod UID of each
+    ready endpoint, or "" for an endpoint that is not a pod."""
+
+    name: str
+    service: str
+    ready: tuple[str, ...] = ()
+
+
+WatchedObject = (
+    Pod
+    | WatchedNode
+    | WatchedBudget
+    | WatchedVolume
+    | WatchedController
+    | WatchedEndpoints
+    | ApiService
+)
 
 
 class Listed(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,4 +127,10 @@ class WatchLost(msgspec.Struct, frozen=True, kw_only=True):
     why: str
 
 
-WatchEvent = Listed | Upserted | Deleted | WatchLost
+class WatchResumed(msgspec.Struct, frozen=True, kw_only=True):
+    """An event that reports that an interrupted watch has reconnected without missing a change."""
+
+    what: WatchKind
+
+
+WatchEvent = Listed | Upserted | Deleted | WatchLost | WatchResumed

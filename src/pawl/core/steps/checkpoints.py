@@ -46,6 +46,7 @@ from pawl.core.preflight.drift import is_about_host
 from pawl.core.preflight.pool_sizes import shrinkage_blocker, shrunken_pools
 from pawl.core.preflight.root_causes import root_causes
 from pawl.core.steps import binaries, cordons, etcd_health, startup
+from pawl.core.steps.applications import regression_blocker, wait_for_applications
 from pawl.core.steps.backup import refresh_snapshot
 from pawl.core.steps.executors import performs
 
@@ -91,6 +92,8 @@ async def preflight(action: Preflight, ctx: Context) -> str:
         await ctx.sleep(CHECK_INTERVAL_SECONDS)
     if len(ctx.state.members) > 1:
         await etcd_health.compare_hashes(ctx)
+    ctx.applications.take_baseline()
+    await wait_for_applications(ctx)
     ctx.evidence("before", ctx.state)
     return note
 
@@ -184,7 +187,9 @@ async def point_of_no_return(action: PointOfNoReturn, ctx: Context) -> str:
     """
     await _require_condition(action, ctx)
     await startup.require_restartable(ctx, *(server.host for server in ctx.state.api_servers))
+    await wait_for_applications(ctx)
     snapshot_note = await refresh_snapshot(ctx)
+    await wait_for_applications(ctx, outages_only=True)
     condition = await _require_condition(action, ctx)
     note = f"passed with the approval {action.approval}{condition}. {action.consequence}"
     return f"{note} {snapshot_note}".rstrip()
@@ -236,7 +241,8 @@ async def soak(action: Soak, ctx: Context) -> str:
         remaining = ends_at - ctx.now()
         blocker = ctx.gates(ends_at) if remaining <= 0 else ""
         gives_up = is_final and remaining <= -min(extension, action.seconds)
-        if remaining <= 0 and not regressions and (gives_up or not blocker):
+        degraded = regression_blocker(ctx, since=ends_at)
+        if remaining <= 0 and not (regressions or degraded) and (gives_up or not blocker):
             condition = await _require_condition(action, ctx)
             suffix = f", but {blocker}" if blocker else "."
             return f"{action.seconds:.0f} s without a regression{condition}{suffix}"
@@ -248,7 +254,7 @@ async def soak(action: Soak, ctx: Context) -> str:
             )
         ctx.safe_point()
         status = f"soaked, but {blocker}" if blocker else _progress(action, ctx.now() - began)
-        ctx.waiting(regressions[0] if regressions else status)
+        ctx.waiting(regressions[0] if regressions else degraded or status)
         await ctx.sleep(
             1.0
             if regressions
@@ -368,6 +374,8 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
 
     if reason := await ctx.poll(blocker, TRANSIENT_SECONDS, CHECK_INTERVAL_SECONDS):
         raise StepFailed(reason)
+    if await wait_for_applications(ctx):
+        await ctx.observe_all()
     await etcd_health.compare_hashes(ctx, only_ready=True)
     ctx.evidence("after", ctx.state)
     return (

@@ -42,6 +42,7 @@ from pawl.core.ports.machines import MachineImage
 from pawl.core.ports.watch import WatchedVolume, WatchEvent
 from pawl.core.preflight.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
 from pawl.core.steps import binaries, component, hooks, host_restart, startup, static_pods
+from pawl.core.steps.applications import wait_for_applications
 from pawl.core.steps.cordons import (
     NodeQuarantined,
     cordon,
@@ -164,6 +165,8 @@ async def _drain_with_hooks(
     node = ctx.state.node(action.node)
     if ctx.milestone(DRAINED) in (None, OUTDATED) or (node is not None and not node.unschedulable):
         if node is None or not node.unschedulable or node.cordoned_by != ctx.owner:
+            if action.node:
+                await wait_for_applications(ctx, outages_only=True)
             await hooks.run(ctx, action, "before_drain")
         if not isinstance(action, RetireNode) and not action.drain:
             await cordon(ctx, action.node)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+
+import anyio
 
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import markers
@@ -23,6 +25,7 @@ from pawl.core.ports.watch import (
     WatchLost,
 )
 from pawl.simulator.kubernetes.pods import SimPod
+from pawl.simulator.kubernetes.services import application_objects
 from pawl.simulator.process import SimPort
 from pawl.simulator.world import World
 
@@ -31,6 +34,8 @@ WATCH_DELAY_SECONDS = 0.05
 RESYNC_SECONDS = 1.0
 """Seconds between rechecks of a simulated cluster that has not changed. They are needed because a
 node can become NotReady through a timeout alone."""
+EARLY_DELAY_SECONDS, EARLY_RESYNC_SECONDS = 1.0, 10.0
+"""The same intervals before the first drain. They are longer, which keeps long soaks cheap."""
 
 
 class SimKube(SimPort):
@@ -119,19 +124,35 @@ class SimKube(SimPort):
             world.trigger("after", "evict", target)
         return result
 
-    async def watch(self, on_change: Callable[[WatchEvent], None]) -> None:
+    async def watch(
+        self,
+        on_change: Callable[[WatchEvent], None],
+        first_drain: Callable[[], Awaitable[object]] | None = None,
+    ) -> None:
         """Report changes to the simulated cluster as watch events, and relist all objects after an
         API outage."""
+        if first_drain is not None:
+            async with anyio.create_task_group() as group:
+                group.start_soon(self._watch, on_change, EARLY_DELAY_SECONDS, EARLY_RESYNC_SECONDS)
+                await first_drain()
+                group.cancel_scope.cancel()
+        await self._watch(on_change, WATCH_DELAY_SECONDS, RESYNC_SECONDS)
+
+    async def _watch(
+        self, on_change: Callable[[WatchEvent], None], delay: float, resync: float
+    ) -> None:
         known: dict[WatchKind, dict[str, WatchedObject]] = {}
         is_disconnected = False
         settled, checked_at = -1, 0.0
         while True:
-            world = await self._process.spend(WATCH_DELAY_SECONDS)
-            if world.settled == settled and world.now < checked_at + RESYNC_SECONDS:
+            world = await self._process.spend(WATCH_DELAY_SECONDS if settled < 0 else delay)
+            if world.settled == settled and world.now < checked_at + resync:
                 continue
             settled, checked_at = world.settled, world.now
             try:
                 world.api()
+                if "watches" in world.silent:
+                    raise Unreachable("the API refuses watches.")
             except Unreachable as lost:
                 if not is_disconnected:
                     on_change(WatchLost(what="pods", why=str(lost)))
@@ -181,12 +202,16 @@ def _pod(p: SimPod, world: World) -> Pod:
         primary=p.primary,
         tolerates_cordon=p.tolerant,
         cpu=p.cpu,
+        runs_to_completion=p.owner.startswith("Job/"),
+        crashing=p.waiting == "CrashLoopBackOff",
     )
 
 
 def _watched_objects(world: World) -> dict[WatchKind, dict[str, WatchedObject]]:
     pods = world.pods
+    watched_pods = {p.uid: _pod(p, world) for p in pods.pods.values()}
     return {
+        **application_objects(world, watched_pods.values()),
         "nodes": {
             n.name: WatchedNode(
                 name=n.name,
@@ -212,5 +237,5 @@ def _watched_objects(world: World) -> dict[WatchKind, dict[str, WatchedObject]]:
             for n in world.nodes.values()
             for i in range(n.volumes)
         },
-        "pods": {p.uid: _pod(p, world) for p in pods.pods.values()},
+        "pods": {**watched_pods},
     }

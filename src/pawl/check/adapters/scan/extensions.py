@@ -12,7 +12,6 @@ import binascii
 from collections.abc import Awaitable, Callable
 
 from cryptography import x509
-from msgspec import field
 
 from pawl.check.adapters.definitions import CRD_PAGE_QUERY, CrdObject
 from pawl.check.ownership import owner_of
@@ -26,29 +25,13 @@ from pawl.check.scan.facts import (
     UnavailableSource,
 )
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
-from pawl.core.adapters.kube.objects import EndpointSlice, IgnoredResponse
+from pawl.core.adapters.kube.objects import ApiServiceObject, EndpointSlice, IgnoredResponse
 from pawl.core.adapters.kube.paths import object_path, segment
-from pawl.core.drain.inventory.api_common import ApiStruct, BriefMeta, Condition
 from pawl.core.drain.inventory.api_objects import HookServicePart, HooksPart
 from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.errors import PawlError
 
 WEBHOOK_KINDS = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
-
-
-class _ApiSpec(ApiStruct, frozen=True, kw_only=True):
-    service: HookServicePart | None = None
-    ca: str | None = field(name="caBundle", default="")
-
-
-class _ApiStatus(ApiStruct, frozen=True, kw_only=True):
-    conditions: tuple[Condition, ...] | None = None
-
-
-class _ApiService(ApiStruct, frozen=True, kw_only=True):
-    metadata: BriefMeta
-    spec: _ApiSpec = _ApiSpec()
-    status: _ApiStatus = _ApiStatus()
 
 
 async def read_crds(
@@ -105,12 +88,10 @@ async def read_crds(
 async def read_api_services(client: KubeClient) -> tuple[ScanFact, ...]:
     """Read the APIServices that are backed by a Service, with their availability."""
     facts: list[ScanFact] = []
-    for api_service in await client.list_all(PATHS["APIService"], _ApiService):
+    for api_service in await client.list_all(PATHS["APIService"], ApiServiceObject):
         if api_service.spec.service is None:
             continue
-        condition = next(
-            (c for c in api_service.status.conditions or () if c.type == "Available"), Condition()
-        )
+        condition = api_service.available
         facts.append(
             ApiServiceFact(
                 name=api_service.metadata.name,

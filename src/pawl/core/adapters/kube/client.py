@@ -173,6 +173,7 @@ class KubeClient:
         base: str,
         params: Mapping[str, str] | None = None,
         idle_timeout: float | None = None,
+        on_open: Callable[[], None] = lambda: None,
     ) -> AsyncGenerator[str, None]:
         r"""Yield a response body line by line, and close the connection when the caller stops.
 
@@ -180,7 +181,8 @@ class KubeClient:
         treats as line breaks.
 
         For watches, set `idle_timeout`: the minimum transfer rate is then not enforced, and the
-        request fails after that many seconds without data.
+        request fails after that many seconds without data. `on_open` is called when the server has
+        accepted the request.
         """
         url = f"{base}{path}"
         seconds = idle_timeout or self.timeout
@@ -194,6 +196,7 @@ class KubeClient:
             async with stream_request(self._client, "GET", url, seconds, **options) as response:
                 if response.status_code != 200:
                     self._raise_error(path, await read_body(response, self.timeout))
+                on_open()
                 lines = LineSplitter(url)
                 async for data in (
                     response.aiter_bytes() if idle_timeout else stream_body(response, seconds)

@@ -14,8 +14,14 @@ import msgspec
 from msgspec import field
 from msgspec.structs import force_setattr
 
-from pawl.core.drain.inventory.api_common import ApiStruct, BriefMeta, MetaPart, SelectorPart
-from pawl.core.drain.inventory.api_objects import StrategyPart
+from pawl.core.drain.inventory.api_common import (
+    ApiStruct,
+    BriefMeta,
+    Condition,
+    MetaPart,
+    SelectorPart,
+)
+from pawl.core.drain.inventory.api_objects import HookServicePart, StrategyPart
 from pawl.core.drain.inventory.quantity import parse
 from pawl.core.model.text import single_line
 
@@ -146,10 +152,16 @@ class EndpointConditions(ApiStruct, frozen=True, kw_only=True):
     ready: bool | None = None
 
 
+class EndpointTarget(ApiStruct, frozen=True, kw_only=True):
+    kind: str = ""
+    uid: str = ""
+
+
 class Endpoint(ApiStruct, frozen=True, kw_only=True):
     addresses: tuple[str, ...] = ()
     conditions: EndpointConditions = EndpointConditions()
     node_name: str | None = None
+    target_ref: EndpointTarget | None = None
 
 
 class EndpointPort(ApiStruct, frozen=True, kw_only=True):
@@ -157,8 +169,28 @@ class EndpointPort(ApiStruct, frozen=True, kw_only=True):
 
 
 class EndpointSlice(ApiStruct, frozen=True, kw_only=True):
+    metadata: BriefMeta = BriefMeta()
     endpoints: tuple[Endpoint, ...] | None = None
     ports: tuple[EndpointPort, ...] | None = None
+
+
+class ApiServiceSpec(ApiStruct, frozen=True, kw_only=True):
+    service: HookServicePart | None = None
+    ca: str | None = field(name="caBundle", default="")
+
+
+class ApiServiceStatus(ApiStruct, frozen=True, kw_only=True):
+    conditions: tuple[Condition, ...] | None = None
+
+
+class ApiServiceObject(ApiStruct, frozen=True, kw_only=True):
+    metadata: BriefMeta
+    spec: ApiServiceSpec = ApiServiceSpec()
+    status: ApiServiceStatus = ApiServiceStatus()
+
+    @property
+    def available(self) -> Condition:
+        return next((c for c in self.status.conditions or () if c.type == "Available"), Condition())
 
 
 class LeaseSpec(ApiStruct, frozen=True, kw_only=True, omit_defaults=True):

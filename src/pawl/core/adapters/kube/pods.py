@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import sys
+from datetime import datetime
 
 from pawl.core.drain.inventory.api_common import MetaPart
 from pawl.core.drain.inventory.api_objects import NodePart
-from pawl.core.drain.inventory.api_pods import MovingPod
+from pawl.core.drain.inventory.api_pods import ContainerStatusPart, MovingPod
 from pawl.core.drain.inventory.facts import has_primary_label
 from pawl.core.drain.inventory.owners import top_level_owner
 from pawl.core.drain.inventory.pod_spec import pod_requests
@@ -16,7 +17,7 @@ from pawl.core.model.facts.markers import (
     DELETION_TAINT,
     UPGRADE_TAINT,
 )
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.kube import CRASH_LOOP_SECONDS, Pod
 from pawl.core.ports.watch import WatchedNode
 
 CORDONED_BY = "pawl.dev/cordoned-by"
@@ -34,6 +35,8 @@ def pod_of(pod: MovingPod) -> Pod:
     owner = pod.metadata.controller
     labels, annotations = pod.metadata.labels or {}, pod.metadata.annotations or {}
     cpu, memory, _, _ = pod_requests(pod.spec)
+    containers = (*(pod.status.containers or ()), *(pod.status.inits or ()))
+    waiting = (c.state.waiting.reason for c in containers if c.state and c.state.waiting)
     return Pod(
         namespace=pod.metadata.namespace,
         name=pod.metadata.name,
@@ -53,7 +56,24 @@ def pod_of(pod: MovingPod) -> Pod:
         tolerates_cordon=any(t.tolerates(CORDON) for t in pod.spec.tolerations or ()),
         cpu=cpu,
         memory=memory,
+        runs_to_completion=pod.spec.restart_policy != "Always",
+        restarts=sum(c.restart_count for c in containers),
+        crashing="CrashLoopBackOff" in waiting,
+        crashed_at=max(filter(None, map(_repeated_crash_time, containers)), default=None),
     )
+
+
+def _repeated_crash_time(container: ContainerStatusPart) -> float | None:
+    """Return the Unix time of a container's last exit, if it came soon after a restart."""
+    last = container.last_state.terminated if container.last_state else None
+    if last is None or container.restart_count < 2:
+        return None
+    try:
+        started = datetime.fromisoformat(last.started_at or "").timestamp()
+        finished = datetime.fromisoformat(last.finished_at or "").timestamp()
+    except (ValueError, OverflowError):
+        return None
+    return finished if finished - started < CRASH_LOOP_SECONDS else None
 
 
 def node_of(node: NodePart) -> WatchedNode:

@@ -4,7 +4,7 @@ are idempotent."""
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from pawl.core.adapters.kube.client import KubeClient, KubeDenied, KubeRefused
@@ -192,8 +192,10 @@ class ApiKube:
         if not await self._client.done("PATCH", _CONFIG, body, 409, patch=True):
             raise Temporary("the kubeadm-config ConfigMap was modified concurrently", delay=1.0)
 
-    async def watch(self, on_change: OnChange) -> None:
-        await watch(self._client, on_change, self._longest_wait)
+    async def watch(
+        self, on_change: OnChange, first_drain: Callable[[], Awaitable[object]] | None = None
+    ) -> None:
+        await watch(self._client, on_change, self._longest_wait, first_drain)
 
     async def cpu_utilization(self, namespace: str) -> dict[str, float]:
         try:

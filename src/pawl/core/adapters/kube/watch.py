@@ -4,25 +4,34 @@ Each kind is listed once and then watched from the list's resource version, whic
 events and bookmarks. When the server closes a watch, it resumes from the last version, so no event
 is missed. After a 410 Gone response, the kind is listed again.
 
-All kinds that affect workload moves are watched and cached in `client.followed`. Changes to pods,
-nodes, PDBs and volume attachments are also passed to a callback. A connection is considered dead
+All kinds that affect workload moves are watched and cached in `client.followed`. Changes to the
+kinds in `REPORTED_KINDS` are also passed to a callback. A connection is considered dead
 after `IDLE_TIMEOUT_SECONDS` seconds without data; a healthy watch receives a bookmark about once a
 minute.
 """
 
 from __future__ import annotations
 
+import asyncio
 import math
 import random
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import aclosing
+from functools import partial
 from typing import Any
 
 import anyio
 import msgspec
 
+from pawl.core.adapters.kube.applications import (
+    ENDPOINT_SLICES,
+    ControllerObject,
+    api_service_of,
+    controller_of,
+    endpoints_of,
+)
 from pawl.core.adapters.kube.client import DECODE_ERRORS, GONE, KubeClient, KubeRefused
-from pawl.core.adapters.kube.objects import Attachment, Failure
+from pawl.core.adapters.kube.objects import ApiServiceObject, Attachment, EndpointSlice, Failure
 from pawl.core.adapters.kube.pods import node_of, pod_of
 from pawl.core.adapters.kube.watch_cache import ObjectIdentity
 from pawl.core.drain.inventory.api_objects import BudgetPart, NodePart
@@ -31,6 +40,9 @@ from pawl.core.drain.inventory.collector import KIND_SCHEMAS
 from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.errors import Unreachable
 from pawl.core.ports.watch import (
+    APPLICATION_KINDS,
+    CONTROLLER_KINDS,
+    DRAIN_KINDS,
     Deleted,
     Listed,
     Upserted,
@@ -40,6 +52,7 @@ from pawl.core.ports.watch import (
     WatchEvent,
     WatchKind,
     WatchLost,
+    WatchResumed,
 )
 
 IDLE_TIMEOUT_SECONDS = 100.0
@@ -60,14 +73,29 @@ NOT_FOUND = 404
 MISSING_KIND_RETRY_SECONDS = 60.0
 """The interval for retrying the watch of a resource kind that the API server does not serve."""
 
-REPORTED_KINDS: dict[str, tuple[WatchKind, Any]] = {
-    PATHS["Node"]: ("nodes", NodePart),
-    PATHS["PodDisruptionBudget"]: ("budgets", BudgetPart),
-    PATHS["VolumeAttachment"]: ("volumes", Attachment),
-    PATHS["Pod"]: ("pods", MovingPod),
+
+def _budget_of(o: BudgetPart) -> WatchedBudget:
+    return WatchedBudget(namespace=o.metadata.namespace, name=o.metadata.name, allowed=o.allowed)
+
+
+def _volume_of(o: Attachment) -> WatchedVolume:
+    return WatchedVolume(name=o.metadata.name, node=o.spec.node_name)
+
+
+REPORTED_KINDS: dict[str, tuple[WatchKind, Any, Callable[[Any], WatchedObject]]] = {
+    PATHS["Node"]: ("nodes", NodePart, node_of),
+    PATHS["PodDisruptionBudget"]: ("budgets", BudgetPart, _budget_of),
+    PATHS["VolumeAttachment"]: ("volumes", Attachment, _volume_of),
+    PATHS["Pod"]: ("pods", MovingPod, pod_of),
+    ENDPOINT_SLICES: ("endpoints", EndpointSlice, endpoints_of),
+    PATHS["APIService"]: ("api_services", ApiServiceObject, api_service_of),
+    **{
+        PATHS[kind]: (what, ControllerObject, partial(controller_of, kind))
+        for kind, what in CONTROLLER_KINDS.items()
+    },
 }
 """The Kubernetes resources whose changes are passed to the watch callback. Maps each API path to an
-event category, such as "pods", and to the struct that decodes its objects."""
+event category, such as "pods", the struct that decodes its objects, and their conversion."""
 WATCHED = tuple(dict.fromkeys((*REPORTED_KINDS, *(PATHS[kind] for kind in KIND_SCHEMAS))))
 OnChange = Callable[[WatchEvent], None]
 
@@ -77,15 +105,22 @@ class _Event(msgspec.Struct, frozen=True, kw_only=True):
     object: msgspec.Raw
 
 
-async def watch(client: KubeClient, on_change: OnChange, longest_wait: float = LAST_WAIT) -> None:
-    """Watch all the Kubernetes resources that a drain depends on, concurrently, and pass their
-    changes to the callback until canceled."""
-    for path in WATCHED:
-        client.followed.reset(path)
+async def watch(
+    client: KubeClient,
+    on_change: OnChange,
+    longest_wait: float = LAST_WAIT,
+    first_drain: Callable[[], Awaitable[object]] | None = None,
+) -> None:
+    """Watch all the Kubernetes resources that a run depends on, concurrently, and pass their
+    changes to the callback until canceled. See `Kube.watch` for `first_drain`."""
     list_limit = anyio.Semaphore(MAX_CONCURRENT_LISTS)
+    early = [path for path, (what, _, _) in REPORTED_KINDS.items() if what in APPLICATION_KINDS]
     try:
         async with anyio.create_task_group() as group:
-            for path in WATCHED:
+            for index, path in enumerate(dict.fromkeys((*early, *WATCHED))):
+                if first_drain and index == len(early):
+                    await first_drain()
+                client.followed.reset(path)
                 group.start_soon(_Watch(client, on_change, path, list_limit).run, longest_wait)
     finally:
         client.followed.clear()
@@ -102,9 +137,10 @@ class _Watch:
         self._on_change, self._reported_kind = on_change, REPORTED_KINDS.get(path)
         self._version = ""
         self._failures = 0
+        self._is_lost = False
 
     async def run(self, longest_wait: float) -> None:
-        wait = FIRST_WAIT
+        wait, what = FIRST_WAIT, self._reported_kind[0] if self._reported_kind else None
         while True:
             opened = math.inf
             try:
@@ -116,7 +152,9 @@ class _Watch:
                 wait = FIRST_WAIT
                 continue  # the server closed the watch normally
             except KubeRefused as refused:
-                if refused.code == NOT_FOUND and self._reported_kind is None:
+                if refused.code == NOT_FOUND and what not in DRAIN_KINDS:
+                    if what:  # Kubernetes 1.20 and earlier have no discovery.k8s.io/v1.
+                        self._on_change(Listed(what=what, items=()))
                     self._cache.mark_stale(self._path, refused)
                     await anyio.sleep(MISSING_KIND_RETRY_SECONDS)
                     continue
@@ -126,15 +164,22 @@ class _Watch:
             except Unreachable as error:
                 self._report_lost(error)
             if anyio.current_time() - opened > LAST_WAIT:
-                wait = FIRST_WAIT
+                # Retry through the load balancer, which can move the watch off a stopping server.
+                wait, self._failures = FIRST_WAIT, -1
             await anyio.sleep(wait)
             wait = min(longest_wait, random.uniform(FIRST_WAIT, wait * 3))
             self._failures += 1
 
     def _report_lost(self, why: Exception) -> None:
+        self._is_lost = True
         self._cache.mark_stale(self._path)
         if self._reported_kind is not None:
             self._on_change(WatchLost(what=self._reported_kind[0], why=str(why)))
+
+    def _report_resumed(self) -> None:
+        if self._is_lost and self._reported_kind is not None:
+            self._on_change(WatchResumed(what=self._reported_kind[0]))
+        self._is_lost = False
 
     async def _list(self) -> None:
         self._cache.reset(self._path)
@@ -145,7 +190,7 @@ class _Watch:
                 self._cache.put(self._path, item)
         self._cache.mark_current(self._path)
         self._report_all()
-        self._version = version
+        self._version, self._is_lost = version, False
 
     def _report_all(self) -> None:
         if self._reported_kind is not None:
@@ -162,15 +207,24 @@ class _Watch:
         addresses = self._client.addresses
         base = addresses[self._failures % len(addresses)]
         started, received_event = anyio.current_time(), False
-        async with aclosing(
-            self._client.lines(self._path, base, params, IDLE_TIMEOUT_SECONDS)
-        ) as lines:
-            async for line in lines:
-                received_event = True
-                try:
+        # A quiet watch sends nothing for up to a minute, but a rejected one fails at once.
+        timers: list[asyncio.TimerHandle] = []
+
+        def on_open() -> None:
+            loop = asyncio.get_running_loop()
+            timers.append(loop.call_later(MIN_WATCH_SECONDS, self._report_resumed))
+
+        stream = self._client.lines(self._path, base, params, IDLE_TIMEOUT_SECONDS, on_open)
+        try:
+            async with aclosing(stream) as lines:
+                async for line in lines:
+                    received_event = True
                     self._handle_event(msgspec.json.decode(line, type=_Event))
-                except DECODE_ERRORS as error:
-                    raise Unreachable(f"invalid watch event from {self._path}: {error}") from error
+        except DECODE_ERRORS as error:
+            raise Unreachable(f"invalid watch event from {self._path}: {error}") from error
+        finally:
+            for timer in timers:
+                timer.cancel()
         if not received_event and anyio.current_time() - started < MIN_WATCH_SECONDS:
             raise Unreachable(f"{base} closes every watch of {self._path} immediately")
 
@@ -181,7 +235,7 @@ class _Watch:
             raise KubeRefused(message, failure.code, failure)
         version = msgspec.json.decode(event.object, type=ObjectIdentity).metadata.resource_version
         is_deleted, item = event.type == "DELETED", bytes(event.object)
-        was_lost = self._cache.mark_current(self._path)
+        was_lost, self._is_lost = self._cache.mark_current(self._path), False
         if event.type == "BOOKMARK":
             if was_lost:  # nothing changed while the watch was disconnected
                 self._report_all()
@@ -194,19 +248,5 @@ class _Watch:
 
     def _item(self, item: bytes) -> WatchedObject:
         assert self._reported_kind is not None
-        return _item(msgspec.json.decode(item, type=self._reported_kind[1]))
-
-
-def _item(o: object) -> WatchedObject:
-    match o:
-        case MovingPod():
-            return pod_of(o)
-        case NodePart():
-            return node_of(o)
-        case BudgetPart():
-            return WatchedBudget(
-                namespace=o.metadata.namespace, name=o.metadata.name, allowed=o.allowed
-            )
-        case Attachment():
-            return WatchedVolume(name=o.metadata.name, node=o.spec.node_name)
-    raise TypeError(f"{type(o).__name__} is not watched")
+        _, struct, convert = self._reported_kind
+        return convert(msgspec.json.decode(item, type=struct))

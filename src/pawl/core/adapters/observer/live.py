@@ -19,6 +19,7 @@ from pawl.core.adapters.hosts.api_workers import api_workers
 from pawl.core.adapters.hosts.inventory import Inventory
 from pawl.core.adapters.hosts.reader import HostReader
 from pawl.core.adapters.kube.apiserver import api_server_url, read_api_server, unlisted_api_servers
+from pawl.core.adapters.kube.applications import read_unavailable_apis
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.reader import KubeFacts, KubeReader
 from pawl.core.adapters.observer.controllers import controllers_of, leaders_in
@@ -105,6 +106,12 @@ class LiveObserver:
             else _unchanged(()),
         )
         members, etcd_unread = etcd
+        unavailable_apis = await self._read_source(
+            "APIServices",
+            _unchanged(()) if kube.unread else read_unavailable_apis(self._client),
+            (),
+            failures,
+        )
         return ClusterState(
             cluster=self._config.cluster,
             taken_at=taken_at,
@@ -116,6 +123,7 @@ class LiveObserver:
             unmanaged_nodes=tuple(n for n in kube.nodes if n.unmanaged_kind),
             balancer=balancer,
             machines=machines,
+            unavailable_apis=unavailable_apis,
             budgets=kube.budgets,
             workloads=kube.workloads,
             add_ons=kube.add_ons,

@@ -202,6 +202,7 @@ class PodResourcesPart(NodeNamePart, frozen=True, kw_only=True):
 
     containers: tuple[ContainerResourcesPart, ...] | None = None
     init_containers: tuple[ContainerResourcesPart, ...] | None = None
+    restart_policy: str = "Always"
     overhead: dict[str, Quantity] | None = None
     resources: ResourcesPart | None = None
     priority: int | None = None
@@ -225,12 +226,20 @@ class WaitingPart(ApiStruct, frozen=True, kw_only=True):
     reason: str = ""
 
 
+class TerminatedPart(ApiStruct, frozen=True, kw_only=True):
+    started_at: str | None = None
+    finished_at: str | None = None
+
+
 class StatePart(ApiStruct, frozen=True, kw_only=True):
     waiting: WaitingPart | None = None
+    terminated: TerminatedPart | None = None
 
 
 class ContainerStatusPart(ApiStruct, frozen=True, kw_only=True):
     state: StatePart | None = None
+    last_state: StatePart | None = None
+    restart_count: int = 0
 
 
 class PhasePart(ApiStruct, frozen=True, kw_only=True):
@@ -243,6 +252,12 @@ class PhasePart(ApiStruct, frozen=True, kw_only=True):
 
 class ReadyPart(PhasePart, frozen=True, kw_only=True):
     conditions: tuple[Condition, ...] | None = None
+    containers: tuple[ContainerStatusPart, ...] | None = field(
+        name="containerStatuses", default=None
+    )
+    inits: tuple[ContainerStatusPart, ...] | None = field(
+        name="initContainerStatuses", default=None
+    )
 
     @property
     def ready(self) -> bool:
@@ -252,12 +267,6 @@ class ReadyPart(PhasePart, frozen=True, kw_only=True):
 class PodStatusPart(ReadyPart, frozen=True, kw_only=True):
     conditions: tuple[ConditionPart, ...] | None = None
     start_time: str | None = None
-    containers: tuple[ContainerStatusPart, ...] | None = field(
-        name="containerStatuses", default=None
-    )
-    inits: tuple[ContainerStatusPart, ...] | None = field(
-        name="initContainerStatuses", default=None
-    )
 
 
 class PlacedPod(ApiStruct, frozen=True, kw_only=True):

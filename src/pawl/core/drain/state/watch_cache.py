@@ -1,4 +1,4 @@
-"""Caches pods, nodes, PDBs and volumes from watches, and wakes waiting tasks when they change.
+"""Caches the objects from the watches of a run, and wakes waiting tasks when they change.
 
 A task subscribes to relevant events, queries the cluster, and sleeps until an event arrives. Events
 only trigger a new query, so a late or duplicate event does no harm.
@@ -6,14 +6,17 @@ only trigger a new query, so a late or duplicate event does no harm.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
+from typing import Any
 
 import anyio
 from anyio.abc import TaskGroup
 
 from pawl.core.ports.kube import Kube, Pod
 from pawl.core.ports.watch import (
+    DRAIN_KINDS,
     Deleted,
     Listed,
     Upserted,
@@ -24,6 +27,7 @@ from pawl.core.ports.watch import (
     WatchEvent,
     WatchKind,
     WatchLost,
+    WatchResumed,
 )
 
 DEBOUNCE_SECONDS = 0.05
@@ -33,6 +37,8 @@ RECHECK_UNWATCHED, RECHECK = 1.0, 15.0
 """The maximum seconds that a task waits for a watch event before it checks the cluster again. The
 first value applies while a watch is failing, and the second while all watches work."""
 EventFilter = Callable[[WatchEvent], bool]
+Observer = Callable[[WatchedObject | None, WatchedObject | None], None]
+"""Receives the old and the new state of an object. Both are None if a watch's status changed."""
 
 
 class Subscription:
@@ -67,15 +73,17 @@ class Subscription:
 
 
 class WatchCache:
-    """The current pods, nodes, PDBs and volumes, from watches that `begin` starts."""
+    """The current state of the watched objects, from watches that `start` or `begin` starts."""
 
     def __init__(self, kube: Kube) -> None:
         self._kube = kube
         self.subscriptions: list[Subscription] = []
         self._listeners: list[Callable[[WatchEvent], None]] = []
         self._started = False
-        self._first_event = anyio.Event()
-        """Set when the first watch event arrives."""
+        self._observer: Observer = lambda old, new: None
+        self._draining, self._first_event = anyio.Event(), anyio.Event()
+        """Set when the first drain begins, and when the watches for drains have started."""
+        self._defers_listeners = False
         self._watch_errors: dict[WatchKind, str] = {}
         self._listed: set[WatchKind] = set()
         self.pods: dict[str, Pod] = {}
@@ -84,23 +92,39 @@ class WatchCache:
         self.nodes: dict[str, WatchedNode] = {}
         self.budgets: dict[str, WatchedBudget] = {}
         self.volumes: dict[str, WatchedVolume] = {}
+        self._objects: dict[str, dict[str, Any]] = defaultdict(
+            dict, pods=self.pods, nodes=self.nodes, budgets=self.budgets, volumes=self.volumes
+        )
+
+    def start(self, group: TaskGroup, observer: Observer) -> None:
+        """Start the watches of `APPLICATION_KINDS`. Listeners receive no events until `begin`."""
+        self._started, self._observer, self._defers_listeners = True, observer, True
+        group.start_soon(self._kube.watch, self.apply, self._draining.wait)
 
     async def begin(self, group: TaskGroup) -> None:
-        """Start the watches if necessary, and wait for the first event.
+        """Start the watches that drains need if necessary, and wait for the first event.
 
         Later list requests are served from the watches.
         """
         if not self._started:
-            self._started = True
-            group.start_soon(self._kube.watch, self.apply)
+            self.start(group, self._observer)
+        if self._defers_listeners:
+            self._defers_listeners = False
+            self._draining.set()
+            for what in (kind for kind in DRAIN_KINDS if kind in self._listed):
+                self._notify(Listed(what=what, items=tuple(self._objects[what].values())))
         await self._first_event.wait()
 
     @property
     def incomplete_reason(self) -> str | None:
-        """Why the cache may be out of date, or None if all watches are working."""
-        if len(self._listed) < len(_KEYS):
-            return "the watches have not started"
-        return next(iter(self._watch_errors.values()), None)
+        """Why the objects that drains need may be out of date, or None if their watches work."""
+        return self.failure(DRAIN_KINDS)
+
+    def failure(self, kinds: Collection[WatchKind]) -> str | None:
+        """Return why the objects of these kinds may be out of date, or None."""
+        errors = (why for what, why in self._watch_errors.items() if what in kinds)
+        is_listed = self._listed.issuperset(kinds)
+        return next(errors, None if is_listed else "the watches have not started")
 
     @contextmanager
     def subscribe(self, matches: EventFilter) -> Iterator[Subscription]:
@@ -121,22 +145,34 @@ class WatchCache:
     def apply(self, change: WatchEvent) -> None:
         """Update the cache from a watch event, then notify listeners and subscribers."""
         self._index_pods(change)
+        known = self._objects[change.what]
+        self._watch_errors.pop(change.what, None)
         match change:
             case Listed(what=what, items=items):
                 self._listed.add(what)
-                self._watch_errors.pop(what, None)
-                known = self._objects(what)
+                before = dict(known)
                 known.clear()
-                known.update({_KEYS[what](i): i for i in items})
-            case Upserted(what=what, item=item):
-                self._watch_errors.pop(what, None)
-                self._objects(what)[_KEYS[what](item)] = item
-            case Deleted(what=what, item=item):
-                self._watch_errors.pop(what, None)
-                self._objects(what).pop(_KEYS[what](item), None)
+                known.update({_key(i): i for i in items})
+                for key in before | known:
+                    if before.get(key) != known.get(key):
+                        self._observer(before.get(key), known.get(key))
+                self._observer(None, None)
+            case Upserted(item=item):
+                if (old := known.get(_key(item))) != item:
+                    self._observer(old, item)
+                known[_key(item)] = item
+            case Deleted(item=item):
+                self._observer(known.pop(_key(item), None), None)
             case WatchLost(what=what, why=why):
                 self._watch_errors[what] = why
-        self._first_event.set()
+                self._observer(None, None)
+            case WatchResumed():
+                self._observer(None, None)
+        if change.what in DRAIN_KINDS and not self._defers_listeners:
+            self._first_event.set()
+            self._notify(change)
+
+    def _notify(self, change: WatchEvent) -> None:
         for listener in self._listeners:
             listener(change)
         for subscription in self.subscriptions:
@@ -144,7 +180,7 @@ class WatchCache:
 
     def _index_pods(self, change: WatchEvent) -> None:
         """Update `unready_pods` from an event that `pods` does not reflect yet."""
-        if isinstance(change, WatchLost) or change.what != "pods":
+        if isinstance(change, WatchLost | WatchResumed) or change.what != "pods":
             return
         items = change.items if isinstance(change, Listed) else (change.item,)
         new = [item for item in items if isinstance(item, Pod)]
@@ -155,13 +191,8 @@ class WatchCache:
             if not pod.ready:
                 self.unready_pods[pod.uid] = pod
 
-    def _objects(self, what: WatchKind) -> dict[str, WatchedObject]:
-        return getattr(self, what)  # type: ignore[no-any-return]
 
-
-_KEYS: dict[WatchKind, Callable[[WatchedObject], str]] = {
-    "pods": lambda i: i.uid,  # type: ignore[union-attr]
-    "nodes": lambda i: i.name,
-    "budgets": lambda i: f"{i.namespace}/{i.name}",  # type: ignore[union-attr]
-    "volumes": lambda i: i.name,
-}
+def _key(item: WatchedObject) -> str:
+    if isinstance(item, WatchedBudget):
+        return f"{item.namespace}/{item.name}"
+    return item.uid if isinstance(item, Pod) else item.name

@@ -44,6 +44,19 @@ class Workload(Fact, frozen=True, kw_only=True):
     nodes: tuple[str, ...] = ()
 
 
+class ApiService(Fact, frozen=True, kw_only=True):
+    """An APIService. `service` is its backend as "namespace/Service/name", or "" if the API server
+    serves it. `problem` is the reason why it is unavailable, or ""."""
+
+    name: str
+    service: str = ""
+    problem: str = ""
+
+    @property
+    def subject(self) -> str:
+        return f"APIService/{self.name}"
+
+
 Images = tuple[tuple[str, str], ...]
 """The (container, image) pairs of a workload, in the order of its pod template."""
 

@@ -1,0 +1,73 @@
+"""Converts controllers, EndpointSlices and APIServices for the application health check."""
+
+from __future__ import annotations
+
+import zlib
+
+import msgspec
+
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.objects import ApiServiceObject, EndpointSlice, WorkloadStatus
+from pawl.core.drain.inventory.api_common import ApiStruct, MetaPart
+from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.model.facts.workloads import ApiService
+from pawl.core.model.text import single_line
+from pawl.core.ports.watch import WatchedController, WatchedEndpoints
+
+ENDPOINT_SLICES = "/apis/discovery.k8s.io/v1/endpointslices"
+_SERVICE_LABEL = "kubernetes.io/service-name"
+
+
+class _ControllerSpec(ApiStruct, frozen=True, kw_only=True):
+    replicas: int = 1
+    template: msgspec.Raw = msgspec.Raw(b"{}")
+
+
+class ControllerObject(ApiStruct, frozen=True, kw_only=True):
+    """A Deployment, StatefulSet or DaemonSet whose pod template is not decoded."""
+
+    metadata: MetaPart = MetaPart()
+    spec: _ControllerSpec = _ControllerSpec()
+    status: WorkloadStatus = WorkloadStatus()
+
+
+def controller_of(kind: str, controller: ControllerObject) -> WatchedController:
+    meta, status = controller.metadata, controller.status
+    desired = status.desired_scheduled if kind == "DaemonSet" else controller.spec.replicas
+    return WatchedController(
+        name=f"{meta.namespace}/{kind}/{meta.name}",
+        desired=0 if meta.deleted else desired,
+        template=zlib.crc32(controller.spec.template),
+        is_updating=status.observed_generation < meta.generation
+        or status.updated_replicas < status.replicas
+        or status.updated_scheduled < status.desired_scheduled,
+    )
+
+
+def endpoints_of(endpoints: EndpointSlice) -> WatchedEndpoints:
+    meta = endpoints.metadata
+    service = (meta.labels or {}).get(_SERVICE_LABEL)
+    return WatchedEndpoints(
+        name=f"{meta.namespace}/{meta.name}",
+        service=f"{meta.namespace}/Service/{service}" if service else "",
+        ready=tuple(
+            e.target_ref.uid if e.target_ref and e.target_ref.kind == "Pod" else ""
+            for e in endpoints.endpoints or ()
+            if e.conditions.ready is not False  # The API defines a missing value as ready.
+        ),
+    )
+
+
+async def read_unavailable_apis(client: KubeClient) -> tuple[ApiService, ...]:
+    """Return the aggregated APIs that are unavailable. Raises `PawlError` if the list fails."""
+    listed = await client.list_all(PATHS["APIService"], ApiServiceObject, followed=True)
+    return tuple(api for api in map(api_service_of, listed) if api.service and api.problem)
+
+
+def api_service_of(api: ApiServiceObject) -> ApiService:
+    service, condition = api.spec.service, api.available
+    return ApiService(
+        name=api.metadata.name,
+        service=f"{service.namespace}/Service/{service.name}" if service else "",
+        problem="" if condition.status == "True" else single_line(condition.reason or "no status"),
+    )

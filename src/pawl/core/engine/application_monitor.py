@@ -1,0 +1,220 @@
+"""Follow the availability of applications during a run, and journal its baseline and outages."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from math import inf
+
+import anyio
+import msgspec
+from anyio.abc import TaskGroup
+
+from pawl.core.decision import dead_workers
+from pawl.core.drain.state.watch_cache import WatchCache
+from pawl.core.engine.run_scope import RunScope
+from pawl.core.model.actions import Preflight
+from pawl.core.model.errors import PawlError
+from pawl.core.model.events import Evidence, decode_evidence
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.add_ons import add_on_workloads
+from pawl.core.model.outages import Coverage, Regression, outages
+from pawl.core.ports.watch import APPLICATION_KINDS
+from pawl.core.verify.availability import probes
+from pawl.core.verify.availability.applications import Applications, Availability, Circumstances
+from pawl.core.verify.availability.tracker import OUTAGE_SECONDS, Baseline, Tracker
+
+BASELINE = "availability-baseline"
+"""The name of the journal entries that store the baseline: first in full, and then its changes."""
+UNREADABLE = "application health"
+"""The subject of the regression that is reported while the watches are failing."""
+DEBOUNCE_SECONDS = 0.25
+"""Seconds between a watch event and its evaluation, so that related events are seen together."""
+TICK_SECONDS, IDLE_TICK_SECONDS = 1.0, 15.0
+"""The maximum seconds between evaluations while an application is degraded, and otherwise."""
+SAVE_SECONDS = 60.0
+"""The minimum seconds between journal entries for the baseline, which every autoscaler changes."""
+API_RECOVERY_SECONDS = 30.0
+"""Seconds after an announced API outage in which a pod's failure is attributed to it. A probe with
+default settings takes this long to fail."""
+
+
+class ApplicationMonitor:
+    """Evaluates the watch events of a run. It does nothing in a cluster without API servers."""
+
+    def __init__(self, group: TaskGroup, run: RunScope, cache: WatchCache) -> None:
+        self._group, self._run, self._cache = group, run, cache
+        self._recovery_seconds = max(OUTAGE_SECONDS, run.tools.config.policy.recovery_timeout)
+        self._applications = Applications(add_on_workloads(run.tools.config))
+        self._tracker: Tracker | None = None
+        self._is_active = self._is_restored = False
+        self._changed = anyio.Event()
+        self._saved: dict[str, Baseline] | None = None
+        self._saved_at = self._api_outage_at = self._probed_at = -inf
+        self._unreadable: tuple[float, Coverage] | None = None
+        """The monotonic time and the record of the current watch failure."""
+        self._is_covered: bool | None = None
+
+    def start(self) -> None:
+        """Start the watches. A new run has no baseline until its preflight step takes one."""
+        run, view = self._run, self._run.record.view()
+        if not run.cluster.state.api_servers:
+            return
+        self._is_active = True
+        self._cache.start(self._group, self._on_change)
+        self._group.start_soon(self._keep)
+        if not any(
+            isinstance(s.action, Preflight) and not view.step(s.id).done for s in run.plan.steps
+        ):
+            self.take_baseline()
+
+    def take_baseline(self) -> None:
+        """Use the run's recorded baseline, or else take one at the next evaluation."""
+        if self._tracker is not None:
+            return
+        run = self._run
+        events = run.tools.journal.events(run.record.run)
+        if saved := decode_evidence(events, BASELINE, dict[str, Baseline]):
+            merged = {subject: b for changes in saved for subject, b in changes.items()}
+            self._saved = {subject: b for subject, b in merged.items() if b.healthy}
+        self._tracker = Tracker(
+            self._saved, outages(events), run.plan.downtime, self._recovery_seconds
+        )
+
+    def finish(self) -> None:
+        """Journal the latest state, and stop."""
+        self._saved_at = -inf
+        self._evaluate()
+        self._is_active = False
+
+    def regressions(self, *, since: float = inf) -> list[Regression]:
+        """Return the current regressions that the operator has not accepted, worst first.
+
+        Workloads that wait for a node in progress are left out. So is a recent loss of some
+        replicas that began after the monotonic time `since`, because a large cluster always has
+        one.
+        """
+        self._evaluate()
+        now, tracker = anyio.current_time(), self._tracker
+        if not self._is_active or tracker is None:
+            return []
+        found = [
+            Regression(
+                subject=subject,
+                problem=f"{subject} {d.state.problem}.",
+                healthy=d.state.healthy,
+                is_lasting=is_lasting,
+            )
+            for subject, d in tracker.degraded.items()
+            if not d.awaits_node
+            if (is_lasting := tracker.is_lasting(subject, now))
+            or d.since <= since
+            or not d.state.healthy
+        ]
+        if self._unreadable is not None:
+            limit = OUTAGE_SECONDS if self._saved is None else self._recovery_seconds
+            why = self._cache.failure(APPLICATION_KINDS) or ""
+            problem = f"{UNREADABLE} cannot be read: {why.rstrip('.')}."
+            is_lasting = now - self._unreadable[0] >= limit
+            found = [r for r in found if r.subject.startswith(probes.PREFIX)]
+            found.append(Regression(subject=UNREADABLE, problem=problem, is_lasting=is_lasting))
+        accepted = self._run.record.view().accepted_regressions
+        found = [r for r in found if r.healthy < accepted.get(r.subject, inf)]
+        return sorted(found, key=lambda r: (not r.is_lasting, r.healthy, r.subject))
+
+    def _on_change(self, old: object, new: object) -> None:
+        self._applications.update(old, new)
+        self._changed.set()
+
+    async def _keep(self) -> None:
+        while True:
+            is_degraded = self._unreadable or (self._tracker and self._tracker.degraded)
+            with anyio.move_on_after(TICK_SECONDS if is_degraded else IDLE_TICK_SECONDS):
+                await self._changed.wait()
+            await self._run.tools.clock.sleep(DEBOUNCE_SECONDS)
+            self._changed = anyio.Event()
+            with suppress(PawlError):  # The next side effect detects a journal failure.
+                self._evaluate()
+
+    def note_api_outage(self) -> None:
+        """Record the time if a running step restarts a control plane that has no redundancy."""
+        state = self._run.cluster.state
+        essential = {m.host for m in state.voters} if len(state.voters) < 3 else set()
+        essential.update(a.host for a in state.api_servers if len(state.api_servers) == 1)
+        actions = (step.action for step in self._run.live.steps.values())
+        if any(not a.NON_DISRUPTIVE and essential.intersection(a.affected_hosts) for a in actions):
+            self._api_outage_at = anyio.current_time()
+
+    def _evaluate(self) -> None:
+        tracker, applications = self._tracker, self._applications
+        if not self._is_active or tracker is None or self._run.fence.lost is not None:
+            return
+        self.note_api_outage()
+        is_readable = self._check_coverage()
+        if not is_readable and not self._is_restored:
+            return
+        states = self._probed_services(tracker)
+        if not self._is_restored:
+            cordoned = self._circumstances().in_progress
+            for subject, baseline in tracker.baseline.items():
+                applications.restore(subject, baseline.workloads, cordoned)
+        subjects = applications.take_changed() | tracker.unsettled if is_readable else set()
+        if subjects or states or not self._is_restored:
+            self._is_restored, run = True, self._circumstances()
+            for subject in sorted(s for s in subjects if not s.startswith(probes.PREFIX)):
+                states[subject] = applications.availability(subject, run)
+            for outage in tracker.update(states, run):
+                self._record(outage.EVIDENCE, outage)
+            for subject in states.keys() - tracker.unsettled:
+                applications.end_drain(subject)
+        self._save_baseline(tracker.baseline)
+
+    def _probed_services(self, tracker: Tracker) -> dict[str, Availability]:
+        tools, now = self._run.tools, anyio.current_time()
+        if now - self._probed_at < 2 * TICK_SECONDS:
+            return {}
+        self._probed_at = now
+        states = probes.probed_services(tools.prober, tools.config.probes, tools.clock.now())
+        stopped = (s for s in tracker.unsettled if s.startswith(probes.PREFIX))
+        return dict.fromkeys(stopped, Availability()) | states
+
+    def _check_coverage(self) -> bool:
+        """Return whether the watches work, and journal a change that lasts longer than a tick."""
+        now, error = anyio.current_time(), self._cache.failure(APPLICATION_KINDS)
+        coverage = Coverage(since=self._run.tools.clock.now(), error=error or "")
+        self._unreadable = (self._unreadable or (now, coverage)) if error else None
+        since, coverage = self._unreadable or (-inf, coverage)
+        if self._is_covered != (not error) and now - since >= TICK_SECONDS:
+            self._is_covered = not error
+            self._record(coverage.EVIDENCE, coverage)
+        return not error
+
+    def _circumstances(self) -> Circumstances:
+        run, nodes, now = self._run, self._cache.nodes.values(), anyio.current_time()
+        state, view = run.cluster.state, run.record.view()
+        not_ready, skipped = frozenset(n.name for n in nodes if not n.ready), set(view.quarantined)
+        if not_ready:
+            excluded = dead_workers.exclusion(run.plan, view, state, run.tools.config.policy)
+            skipped.update(worker.node for worker in excluded.workers)
+        own = {step.action.node for step in run.live.steps.values()}
+        own.update(n.name for n in state.nodes if n.cordoned_by and markers.is_cordoned_by_pawl(n))
+        cordoned = frozenset(n.name for n in nodes if n.unschedulable)
+        return Circumstances(
+            now=now,
+            unix_time=run.tools.clock.now(),
+            in_progress=(cordoned & own) - skipped,
+            not_ready=not_ready,
+            skipped=frozenset(skipped),
+            after_api_outage=now - self._api_outage_at < API_RECOVERY_SECONDS,
+        )
+
+    def _save_baseline(self, current: dict[str, Baseline]) -> None:
+        if anyio.current_time() - self._saved_at < SAVE_SECONDS or current == self._saved:
+            return
+        saved = self._saved or {}
+        removed = dict.fromkeys(saved.keys() - current.keys(), Baseline())
+        self._record(BASELINE, removed | {s: b for s, b in current.items() if saved.get(s) != b})
+        self._saved, self._saved_at = dict(current), anyio.current_time()
+
+    def _record(self, name: str, value: object) -> None:
+        data, record = msgspec.json.encode(value, order="deterministic").decode(), self._run.record
+        record.append(Evidence(name=name, data=data, **record.stamp()))

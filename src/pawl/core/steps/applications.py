@@ -1,0 +1,64 @@
+"""The application health check of soaks, points of no return, drains and the final verification."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import inf
+from typing import NoReturn
+
+from pawl.core.decision.cluster_status import accept_command
+from pawl.core.engine.context import Context, Interrupted
+from pawl.core.model.outages import Regression
+from pawl.core.model.run_state import APPLICATION_HEALTH
+
+POLL_SECONDS = 1.0
+MAX_DESCRIBED = 10
+"""The number of regressions that a pause describes. The journal lists all of them."""
+
+
+def regression_blocker(ctx: Context, *, since: float = inf) -> str | None:
+    """Return the worst application regression, or None. Nothing blocks a rollback or an abort.
+
+    See `ApplicationMonitor.regressions` for `since`.
+
+    Raises:
+        Interrupted: A regression is lasting, and the run was paused.
+    """
+    found = [] if ctx.is_reverting else ctx.applications.regressions(since=since)
+    if found and found[0].is_lasting:
+        pause_for(ctx, found)
+    return found[0].problem if found else None
+
+
+async def wait_for_applications(ctx: Context, *, outages_only: bool = False) -> bool:
+    """Wait until the applications are back at their baseline, and return whether that took time.
+
+    With `outages_only`, do not wait for a workload that has recently lost only some replicas.
+
+    Raises:
+        Interrupted: The run was stopped, or it was paused because of a lasting regression.
+    """
+    since, has_waited = -inf if outages_only else ctx.now() + POLL_SECONDS, False
+    while reason := regression_blocker(ctx, since=since):
+        ctx.safe_point()
+        ctx.waiting(reason)
+        await ctx.sleep(POLL_SECONDS)
+        has_waited = True
+    return has_waited
+
+
+def pause_for(ctx: Context, regressions: Sequence[Regression]) -> NoReturn:
+    """Pause the run with regressions that the operator can accept, and raise `Interrupted`."""
+    ctx.safe_point()  # Keep the reason of an earlier pause.
+    lines = [r.problem for r in regressions[:MAX_DESCRIBED]]
+    if len(regressions) > MAX_DESCRIBED:
+        lines.append(f"{len(regressions) - MAX_DESCRIBED} more are affected.")
+    details = "".join(f"  - {line}\n" for line in lines)
+    why = (
+        f"The application health check failed:\n{details}{ctx.rollback_advice()}\n"
+        f"To continue instead, fix the cause or accept it with `{accept_command(ctx.run)}`, then "
+        "run `pawl resume`."
+    )
+    ctx.evidence(Regression.EVIDENCE, regressions)
+    ctx.pause(why, by=APPLICATION_HEALTH)
+    raise Interrupted(why)

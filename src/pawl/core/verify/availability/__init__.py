@@ -1,0 +1,1 @@
+"""Tracks the availability of applications during a run, and finds regressions."""

@@ -1,0 +1,288 @@
+"""Computes the current availability of workloads, Services and APIServices from watch events.
+
+Each of them is a *subject*, named "namespace/Kind/name" or "APIService/name". Static pods are left
+out, because pawl checks the control plane directly. So are pods that run to completion.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from math import inf
+
+import msgspec
+from msgspec.structs import replace
+
+from pawl.core.model.facts.workloads import ApiService
+from pawl.core.ports.kube import CRASH_LOOP_SECONDS, Pod
+from pawl.core.ports.watch import CONTROLLER_KINDS, WatchedController, WatchedEndpoints
+
+CRASH_FREE_SECONDS = 60.0
+"""Seconds for which a pod must not crash to count as recovered from a crash loop. A pod without a
+readiness probe is Ready between its crashes."""
+SCALE_DOWN_SECONDS = 30.0
+"""A Service that loses its endpoints within this many seconds of a scale-down is no longer needed,
+like the Service of a single StatefulSet pod. This is the default termination grace period."""
+_API_SERVERS = "default/Service/kubernetes"
+
+
+class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
+    """The facts about a run that can explain an unavailable pod.
+
+    Attributes:
+        now: The monotonic time in seconds.
+        unix_time: The wall clock time.
+        in_progress: The nodes that the run has cordoned and will return or delete.
+        not_ready: The nodes that are not Ready.
+        skipped: The nodes that the run continues without.
+        after_api_outage: Whether an announced API outage is in progress or has just ended.
+    """
+
+    now: float
+    unix_time: float
+    in_progress: frozenset[str] = frozenset()
+    not_ready: frozenset[str] = frozenset()
+    skipped: frozenset[str] = frozenset()
+    after_api_outage: bool = False
+
+
+class Availability(msgspec.Struct, frozen=True, kw_only=True):
+    """The current state of a subject. A Service or an APIService counts as one replica.
+
+    Attributes:
+        desired: The number of replicas, which is 0 if the subject is deleted or scaled to zero.
+        healthy: The number of replicas that are Ready and not in a crash loop, or are excused.
+        stable: The number of Ready replicas that have not been in a crash loop recently.
+        is_down: Whether no replica is Ready.
+        has_failed: Whether a replica has crashed or stopped working, as opposed to still starting.
+        is_rolling: Whether a rollout that the run did not start is replacing the pods.
+        drained_from: The nodes whose drain removed replicas that have not been replaced yet.
+        workloads: The workloads behind a Service or an APIService.
+        problem: A description of the state, to follow the subject's name.
+    """
+
+    desired: int = 0
+    healthy: int = 0
+    stable: int = 0
+    is_down: bool = False
+    has_failed: bool = False
+    is_rolling: bool = False
+    drained_from: frozenset[str] = frozenset()
+    workloads: tuple[str, ...] = ()
+    problem: str = ""
+
+
+class Applications:
+    """Indexes watched objects by subject. `add_ons` names the workloads that the run upgrades."""
+
+    def __init__(self, add_ons: Collection[str] = ()) -> None:
+        self._add_ons = add_ons
+        self._changed: set[str] = set()
+        self._pods: dict[str, dict[str, Pod]] = defaultdict(dict)
+        self._workload_by_uid: dict[str, str] = {}
+        self._restarts_when_ready: dict[str, int] = {}
+        self._controllers: dict[str, WatchedController] = {}
+        self._slices: dict[str, dict[str, WatchedEndpoints]] = defaultdict(dict)
+        self._api_services: dict[str, ApiService] = {}
+        self._rolling: set[str] = set()
+        self._lost_pods_on: dict[str, set[str]] = defaultdict(set)
+        self._drained_from: dict[str, frozenset[str]] = {}
+        self._backends: dict[str, tuple[str, ...]] = {}
+        """The workloads behind each Service when it last had a ready endpoint."""
+        self._sizes: dict[str, int] = {}
+        self._scale_downs: dict[str, tuple[float, int]] = {}
+        """The time of each workload's last scale-down, and its size before."""
+        self._empty_since: dict[str, float] = {}
+
+    def update(self, old: object, new: object) -> None:
+        """Apply the change of a watched object. `old` is None if it was created, and `new` is None
+        if it was deleted."""
+        if isinstance(old, Pod) and self._workload_by_uid.pop(old.uid, None):
+            del self._pods[old.workload][old.uid]
+            self._changed.add(old.workload)
+            remains = isinstance(new, Pod) and _is_tracked(new)
+            if old.ready and not (remains and isinstance(new, Pod) and new.ready):
+                self._lost_pods_on[old.workload].add(old.node)
+            if not remains:
+                self._restarts_when_ready.pop(old.uid, None)
+        elif isinstance(old, WatchedEndpoints):
+            del self._slices[old.service][old.name]
+            self._changed.add(old.service)
+        elif isinstance(old, WatchedController):
+            del self._controllers[old.name]
+            self._changed.add(old.name)
+            # A new API server version can serialize the same template differently.
+            if (
+                isinstance(new, WatchedController)
+                and new.is_updating
+                and new.template != old.template
+            ):
+                self._rolling.add(old.name)
+        elif isinstance(old, ApiService):
+            del self._api_services[old.subject]
+            self._changed.add(old.subject)
+        self._add(new)
+
+    def _add(self, new: object) -> None:
+        if isinstance(new, Pod) and _is_tracked(new):
+            self._pods[new.workload][new.uid] = new
+            self._workload_by_uid[new.uid] = new.workload
+            if new.ready:
+                self._restarts_when_ready[new.uid] = new.restarts
+            self._changed.add(new.workload)
+        elif isinstance(new, WatchedEndpoints):
+            self._slices[new.service][new.name] = new
+            self._changed.add(new.service)
+        elif isinstance(new, WatchedController):
+            self._controllers[new.name] = new
+            self._changed.add(new.name)
+        elif isinstance(new, ApiService):
+            self._api_services[new.subject] = new
+            self._changed.add(new.subject)
+
+    def take_changed(self) -> set[str]:
+        """Return the subjects that have changed since the last call."""
+        changed, self._changed = self._changed - {"", _API_SERVERS}, set()
+        return changed
+
+    def restore(self, subject: str, workloads: tuple[str, ...], cordoned: frozenset[str]) -> None:
+        """Restore a subject from an earlier process of the run, whose drains of the `cordoned`
+        nodes may have removed its pods."""
+        self._changed.add(subject)
+        self._drained_from[subject] = cordoned
+        if workloads:
+            self._backends[subject] = workloads
+
+    def end_drain(self, subject: str) -> None:
+        """Stop attributing the subject's missing pods to the drains so far."""
+        self._drained_from.pop(subject, None)
+
+    def availability(self, subject: str, run: Circumstances) -> Availability:
+        """Return the current state of a subject."""
+        if subject.count("/") == 1:
+            return self._api_service(subject, run)
+        if subject.split("/")[1] == "Service":
+            return self._service(subject, run)
+        return self._workload(subject, run)
+
+    def _desired(self, workload: str, pods: int) -> int:
+        """Return the number of pods that a workload should have.
+
+        The pods of other controllers are counted, because their specs differ. If a drain removed
+        the last one, it is still desired only if a Service needs it: controllers such as Longhorn's
+        instance managers exist once per node, and are deleted with it.
+        """
+        kind = workload.split("/")[1]
+        if kind in CONTROLLER_KINDS:
+            controller = self._controllers.get(workload)
+            if controller is None or not controller.desired:
+                self.end_drain(workload)
+            return controller.desired if controller else 0
+        if pods or kind == "Pod" or not self._drained_from.get(workload):
+            return pods
+        return int(any(workload in backends for backends in self._backends.values()))
+
+    def _workload(self, name: str, run: Circumstances) -> Availability:
+        pods = self._pods[name].values()
+        if drained := run.in_progress.intersection(self._lost_pods_on.pop(name, ())):
+            self._drained_from[name] = drained.union(self._drained_from.get(name, ()))
+        desired = self._desired(name, len(pods))
+        if desired < self._sizes.get(name, 0):
+            self._scale_downs[name] = run.now, self._sizes[name]
+        self._sizes[name] = desired
+        ready = [p for p in pods if p.ready]
+        crash_free = 0.0 if run.after_api_outage else CRASH_FREE_SECONDS
+        relapsing = _crashed_since(ready, run.unix_time - crash_free)
+        crashing = relapsing + sum(p.crashing and not p.ready for p in pods)
+        is_daemonset = name.split("/")[1] == "DaemonSet"
+        failed = excused = 0
+        for pod in (p for p in pods if not p.ready):
+            if pod.node in run.in_progress or pod.node in run.not_ready:
+                self._restarts_when_ready.pop(pod.uid, None)  # It starts again with its node.
+                is_dead = pod.node in run.skipped
+                excused += is_dead if ready else 0
+                excused += is_daemonset and not is_dead and pod.node in run.in_progress
+            else:
+                failed += pod.crashing or self._restarts_when_ready.get(pod.uid) == pod.restarts
+        controller = self._controllers.get(name)
+        if controller is None or (len(ready) >= desired and not controller.is_updating):
+            self._rolling.discard(name)
+        drained_from = self._drained_from.get(name, frozenset())
+        return Availability(
+            desired=desired,
+            healthy=len(ready) - relapsing + excused,
+            stable=len(ready) - _crashed_since(ready, run.unix_time - CRASH_LOOP_SECONDS),
+            is_down=not ready,
+            has_failed=bool(failed or relapsing),
+            is_rolling=name in self._rolling
+            and not (name in self._add_ons or drained_from or failed),
+            drained_from=drained_from,
+            problem=f"has {len(ready)} of {desired} pods Ready"
+            + (f", and {crashing} in a crash loop" if crashing else ""),
+        )
+
+    def _service(self, name: str, run: Circumstances) -> Availability:
+        slices = self._slices[name].values()
+        if ready := [uid for endpoints in slices for uid in endpoints.ready]:
+            self._empty_since.pop(name, None)
+            owners = {self._workload_by_uid.get(uid, "") for uid in ready} - {""}
+            if owners or not any(ready):  # An endpoint outside the cluster has no pod.
+                self._backends[name] = tuple(sorted(owners))
+        elif not slices:
+            self._backends.pop(name, None)
+            self._empty_since.pop(name, None)
+            return Availability()
+        workloads = self._backends.get(name, ())
+        backends = [b for w in workloads if (b := self._workload(w, run)).desired]
+        if ready:
+            is_stable = any(b.stable for b in backends) or not any(ready)
+            return Availability(desired=1, healthy=1, stable=int(is_stable), workloads=workloads)
+        since = self._empty_since.setdefault(name, run.now)
+        drained_from = frozenset().union(*(b.drained_from for b in backends))
+        is_scaled_down = not drained_from and any(self._is_scaled_down(w, since) for w in workloads)
+        if workloads and (not backends or (is_scaled_down and not any(map(_is_short, backends)))):
+            return Availability()
+        return Availability(
+            desired=1,
+            is_down=True,
+            has_failed=not any(_is_short(b) and not b.has_failed for b in backends),
+            is_rolling=any(b.is_rolling for b in backends),
+            drained_from=drained_from,
+            workloads=workloads,
+            problem="has no ready endpoint",
+        )
+
+    def _is_scaled_down(self, workload: str, around: float) -> bool:
+        at, size = self._scale_downs.get(workload, (-inf, 0))
+        return abs(around - at) < SCALE_DOWN_SECONDS and self._sizes[workload] < size
+
+    def _api_service(self, name: str, run: Circumstances) -> Availability:
+        api = self._api_services.get(name)
+        if api is None or not api.service:
+            return Availability()
+        backend = self._service(api.service, run)
+        if not api.problem:
+            return Availability(desired=1, healthy=1, stable=1)
+        if not backend.desired and self._backends.get(api.service):
+            return backend  # Its workload was deleted or scaled to zero.
+        return replace(
+            backend,
+            desired=1,
+            healthy=0,
+            stable=0,
+            is_down=True,
+            has_failed=backend.has_failed or not backend.is_down,
+            problem=f"is unavailable ({api.problem})",
+        )
+
+
+def _is_tracked(pod: Pod) -> bool:
+    return not (pod.mirror or pod.runs_to_completion or pod.terminating or pod.finished)
+
+
+def _is_short(workload: Availability) -> bool:
+    return workload.is_down or workload.healthy < workload.desired
+
+
+def _crashed_since(pods: Iterable[Pod], unix_time: float) -> int:
+    return sum(pod.crashed_at is not None and pod.crashed_at > unix_time for pod in pods)

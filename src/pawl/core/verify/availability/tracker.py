@@ -1,0 +1,181 @@
+"""Compares the availability of applications with a baseline, to find regressions and outages."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from math import inf
+
+import msgspec
+from msgspec.structs import replace
+
+from pawl.core.model.downtime import AnnouncedDowntime
+from pawl.core.model.outages import Outage
+from pawl.core.verify.availability.applications import Availability, Circumstances
+
+OUTAGE_SECONDS = 60.0
+"""Seconds after which an outage is lasting if no pod is starting. A readiness probe with default
+settings needs up to 10 seconds to pass again, and an APIService is rechecked every 30 seconds."""
+STABLE_SECONDS = 120.0
+"""Seconds after which an improvement, such as a new workload, becomes part of the baseline."""
+MIN_OUTAGE_SECONDS = 1.0
+"""Shorter outages are not recorded. Pods and their controllers have separate watches, so a
+scale-down can briefly look like an outage."""
+
+
+class Baseline(msgspec.Struct, frozen=True, array_like=True):
+    """The healthy and desired replicas that a subject had, and the workloads behind a Service."""
+
+    healthy: int = 0
+    desired: int = 0
+    workloads: tuple[str, ...] = ()
+
+    def required(self, desired: int) -> int:
+        """Return how many of `desired` replicas must be healthy. A scale-up adds no requirement,
+        and a scale-down may have removed healthy replicas instead of broken ones."""
+        remaining = self.healthy - max(0, self.desired - desired)
+        return min(desired, self.healthy, max(1, remaining))
+
+
+@dataclass
+class Degradation:
+    """A subject that is below its baseline. The times are monotonic, in seconds.
+
+    Attributes:
+        since: The start, or the last time that the subject was waiting for a node in progress.
+        explained_at: The last time that pods were starting or the run's own work explained it.
+        awaits_node: Whether its pods were drained from a node that is still in progress.
+        follows_api_outage: Whether it began during or just after an announced API outage.
+    """
+
+    state: Availability
+    since: float
+    explained_at: float
+    awaits_node: bool = False
+    follows_api_outage: bool = False
+
+
+class Tracker:
+    """Keeps the baseline of each subject current, and follows the subjects that fall below it.
+
+    Args:
+        baseline: The baseline that an earlier process of the run recorded, or None to take one.
+        outages: The outages that an earlier process recorded.
+        announced: The plan's announced downtime.
+        recovery_seconds: The time that starting pods have, in addition to announced downtime.
+    """
+
+    def __init__(
+        self,
+        baseline: Mapping[str, Baseline] | None,
+        outages: Iterable[Outage],
+        announced: Iterable[AnnouncedDowntime],
+        recovery_seconds: float,
+    ) -> None:
+        self.baseline = dict(baseline or {})
+        self.degraded: dict[str, Degradation] = {}
+        self.unsettled: set[str] = set()
+        """The subjects whose result can change without a watch event."""
+        self._is_new = baseline is None
+        self._announced, self._recovery_seconds = tuple(announced), recovery_seconds
+        self._candidates: dict[str, tuple[int, float]] = {}
+        """The stable replicas that would replace a subject's baseline, and since when."""
+        self._outages = {o.subject: o for o in outages if o.ended is None}
+        self._recorded = dict(self._outages)
+        self._drain_downtime_at = -inf
+
+    def update(self, states: Mapping[str, Availability], run: Circumstances) -> list[Outage]:
+        """Process the current state of some subjects, and return the outage records to journal."""
+        records = []
+        for subject, state in states.items():
+            required = self._update_baseline(subject, state, run.now).required(state.desired)
+            is_rollout = state.is_rolling and not state.is_down and not state.has_failed
+            if state.healthy < required and not is_rollout:
+                self._degrade(subject, state, run)
+            else:
+                self.degraded.pop(subject, None)
+            if record := self._update_outage(subject, state, run):
+                records.append(record)
+            is_waiting = subject in self.degraded or subject in self._candidates
+            is_unsettled = is_waiting or state.stable < state.healthy
+            (self.unsettled.add if is_unsettled else self.unsettled.discard)(subject)
+        self._is_new = False
+        return records
+
+    def is_lasting(self, subject: str, now: float) -> bool:
+        """Return whether a degraded subject has had enough time to recover."""
+        found = self.degraded[subject]
+        # Any application may depend on one that a drain has taken down.
+        if now - max(found.explained_at, self._drain_downtime_at) >= OUTAGE_SECONDS:
+            return True
+        announced = max((d.seconds for d in self._announced if d.covers(subject)), default=0.0)
+        return now - found.since >= self._recovery_seconds + announced
+
+    def _update_baseline(self, subject: str, state: Availability, now: float) -> Baseline:
+        baseline = self.baseline.get(subject, Baseline())
+        if state.desired < baseline.desired and not state.drained_from:
+            baseline = Baseline(baseline.required(state.desired), state.desired, baseline.workloads)
+        stable = min(state.stable, state.desired)
+        candidate, since = self._candidates.pop(subject, (stable, now))
+        if stable != baseline.healthy and stable >= baseline.required(state.desired):
+            candidate = min(candidate, stable)
+            if self._is_new or now - since >= STABLE_SECONDS:
+                baseline = Baseline(candidate, state.desired - stable + candidate)
+            if baseline.healthy != stable:
+                is_applied = baseline.healthy == candidate
+                self._candidates[subject] = (stable, now) if is_applied else (candidate, since)
+        if baseline.healthy:
+            workloads = state.workloads or baseline.workloads
+            self.baseline[subject] = replace(baseline, workloads=workloads)
+        else:
+            self.baseline.pop(subject, None)
+        return baseline
+
+    def _degrade(self, subject: str, state: Availability, run: Circumstances) -> None:
+        follows = run.after_api_outage and not state.drained_from
+        new = Degradation(state, run.now, run.now, follows_api_outage=follows)
+        found = self.degraded.setdefault(subject, new)
+        found.state = state
+        found.awaits_node = bool(state.drained_from & run.in_progress) and not state.has_failed
+        if found.awaits_node:
+            found.since = run.now
+        if state.healthy or not state.has_failed or found.follows_api_outage:
+            found.explained_at = run.now
+        if state.is_down and state.drained_from and not state.has_failed:
+            self._drain_downtime_at = run.now
+
+    def _update_outage(
+        self, subject: str, state: Availability, run: Circumstances
+    ) -> Outage | None:
+        """Start, update or end the subject's outage. Return it if its record has changed."""
+        outage, found = self._outages.pop(subject, None), self.degraded.get(subject)
+        recorded = self._recorded.pop(subject, None)
+        if found is not None and state.is_down:
+            if outage is None or (recorded is None and not outage.expected):
+                outage = Outage(
+                    subject=subject,
+                    started=outage.started if outage else run.unix_time,
+                    workloads=state.workloads,
+                    expected=_expected_cause(found),
+                )
+            if found.follows_api_outage and self.is_lasting(subject, run.now):
+                outage = replace(outage, expected="")
+            self._outages[subject] = outage
+        elif outage is None:
+            return None
+        else:
+            outage = replace(outage, ended=max(outage.started, run.unix_time))
+            # The deletion of a namespace removes the pods before their controllers (KEP-5080).
+            if not state.desired and run.unix_time - outage.started < OUTAGE_SECONDS:
+                outage = replace(outage, expected="it was being deleted or scaled down")
+        if recorded is None and run.unix_time - outage.started < MIN_OUTAGE_SECONDS:
+            return None
+        if outage.ended is None:
+            self._recorded[subject] = outage
+        return None if outage == recorded else outage
+
+
+def _expected_cause(found: Degradation) -> str:
+    if found.state.is_rolling:
+        return "its own rollout"
+    return "the announced API outage" if found.follows_api_outage else ""

@@ -1,0 +1,73 @@
+"""Simulated Services and APIServices, and the other objects of the application health check."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from pawl.core.model.facts.workloads import ApiService
+from pawl.core.ports.kube import Pod
+from pawl.core.ports.watch import (
+    CONTROLLER_KINDS,
+    WatchedController,
+    WatchedEndpoints,
+    WatchedObject,
+    WatchKind,
+)
+from pawl.simulator.kubernetes.pods import TEMPLATE
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from pawl.simulator.world import World
+
+
+@dataclass
+class SimService:
+    """A Service for the pods of a workload ("namespace/Kind/name"). If `pods` is set, it selects
+    only the pods with these names, as the Service of a database's primary does."""
+
+    name: str
+    workload: str
+    pods: tuple[str, ...] | None = None
+
+
+def workload_key(namespace: str, owner: str) -> str:
+    """Return the "namespace/Kind/name" of the workload behind a pod's controller."""
+    if owner.endswith(TEMPLATE):
+        owner = owner.replace("ReplicaSet/", "Deployment/").removesuffix(f"-{TEMPLATE}")
+    return f"{namespace}/{owner}"
+
+
+def application_objects(
+    world: World, pods: Collection[Pod]
+) -> dict[WatchKind, dict[str, WatchedObject]]:
+    """Return the cluster's controllers, EndpointSlices and APIServices, by kind and name."""
+    objects: dict[WatchKind, dict[str, WatchedObject]] = {k: {} for k in CONTROLLER_KINDS.values()}
+    for d in world.pods.deployments:
+        name = workload_key(d.namespace, d.owner)
+        if kind := CONTROLLER_KINDS.get(name.split("/")[1]):
+            is_rolling = d.revision and any(p.revision < d.revision for p in world.pods.pods_of(d))
+            objects[kind][name] = WatchedController(
+                name=name, desired=d.replicas, template=d.revision, is_updating=bool(is_rolling)
+            )
+    for daemon in world.pods.daemons:
+        name = workload_key(daemon.namespace, daemon.owner)
+        objects["daemonsets"][name] = WatchedController(name=name, desired=len(world.nodes))
+    objects["endpoints"] = {e.name: e for e in (_endpoints(s, pods) for s in world.services)}
+    objects["api_services"] = {api.name: api for api in api_services(world)}
+    return objects
+
+
+def api_services(world: World) -> tuple[ApiService, ...]:
+    return tuple(
+        ApiService(name=name, service=f"kube-system/Service/{name}", problem=problem)
+        for name, problem in world.api_services.items()
+    )
+
+
+def _endpoints(service: SimService, pods: Collection[Pod]) -> WatchedEndpoints:
+    name = f"{service.workload.partition('/')[0]}/Service/{service.name}"
+    serving = (p for p in pods if p.workload == service.workload and p.ready and not p.terminating)
+    ready = tuple(p.uid for p in serving if service.pods is None or p.name in service.pods)
+    return WatchedEndpoints(name=name, service=name, ready=ready)

@@ -1,0 +1,221 @@
+"""Application regressions pause a run at soaks, points of no return, drains and verification."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.app.operator_commands import abort, accept_regressions
+from pawl.core.engine.run_journal import RunListener, read_run_state
+from pawl.core.model.actions import PointOfNoReturn, Soak, UpgradeNode, VerifyUpgrade
+from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.events import AnyEvent, RunEnded, StepStarted, decode_evidence
+from pawl.core.model.outages import Coverage, outages
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.probes import ProbesConfig, ServiceProbe
+from pawl.simulator.cluster import SimCluster
+from pawl.simulator.kubernetes.pods import DaemonSet, Deployment
+from pawl.simulator.kubernetes.services import SimService
+from support.sim.add_ons import CILIUM, with_add_ons
+from support.sim.churn import assert_churn_causes_no_pause
+from support.sim.clusters import CONTROL_PLANE, ETCD, FAST_POLICY, prepare_node_upgrade
+from support.sim.harness import RUN, Crash, build_plan, resume, run_plan, virtual
+from support.sim.prober import ServiceProber
+from support.sim.rollback import roll_back
+
+APP, SERVICE, METRICS = "dev/Deployment/app", "dev/Service/app", "v1beta1.metrics.k8s.io"
+CNI = Target(kubernetes="1.36.0")
+
+
+def cluster_with(app: Deployment | None = None, **shape: int) -> SimCluster:
+    """Return a cluster with a Ready application, its Service, a DaemonSet and an APIService."""
+    cluster = SimCluster(policy=replace(FAST_POLICY, recovery_timeout=200.0), **shape)  # type: ignore[arg-type]
+    world = cluster.world
+    world.pods.deployments.append(app or Deployment("dev", "app", replicas=3))
+    world.pods.daemons.append(DaemonSet("kube-system", "logs"))
+    world.services.append(SimService("app", APP))
+    world.api_services[METRICS] = ""
+    world.settle()
+    for pod in world.pods.pods.values():
+        pod.ready_at = 0.0
+    return cluster
+
+
+def fail(cluster: SimCluster, seconds: float = inf, count: int | None = None) -> None:
+    """Make `count` pods of the application, or all of them, unready for `seconds`."""
+    world = cluster.world
+    for pod in [p for p in world.pods.pods.values() if p.namespace == "dev"][:count]:
+        pod.ready_at, pod.running = world.now + seconds, True
+    world.later(seconds, lambda: None)
+    world.settle()
+
+
+class AtStep(RunListener):
+    """Calls `act` once, when the first step with an action of this kind starts."""
+
+    def __init__(self, plan: Plan, kind: type, act: Callable[[], object]) -> None:
+        self.step = next(s.id for s in plan.steps if isinstance(s.action, kind))
+        self._act = act
+
+    def event(self, event: AnyEvent) -> None:
+        if isinstance(event, StepStarted) and (event.step, event.attempt) == (self.step, 1):
+            self._act()
+
+
+async def run_with(cluster: SimCluster, plan: Plan, act: Callable[[], object]) -> RunEnded:
+    return await run_plan(cluster, plan, listener=AtStep(plan, Soak, act))
+
+
+def regressions(cluster: SimCluster) -> dict[str, int]:
+    return read_run_state(cluster.journal, RUN).regressions
+
+
+def crash() -> None:
+    raise Crash
+
+
+@virtual
+async def test_cni_upgrade_that_breaks_an_api_service_pauses_and_can_be_rolled_back() -> None:
+    cluster = with_add_ons(cluster_with(), CILIUM)
+    plan, apis = build_plan(cluster, CNI), cluster.world.api_services
+    result = await run_with(cluster, plan, lambda: apis.update({METRICS: "FailedDiscoveryCheck"}))
+    assert result.outcome == "paused"
+    assert f"APIService/{METRICS} is unavailable (FailedDiscoveryCheck)" in result.why
+    assert "A rollback is available" in result.why
+    cluster.world.later(5, lambda: fail(cluster))
+    await roll_back(cluster, plan)
+    assert [o.ended for o in outages(cluster.journal.events("run-back"))] == [None, None]
+
+
+@pytest.mark.parametrize(
+    ("error", "starts_in", "seconds", "paused_for"),
+    [
+        pytest.param("timeout", 10, inf, {"service web": 0}, id="keeps failing"),
+        pytest.param(None, 10, inf, {"service web": 0}, id="no results"),
+        pytest.param("timeout", 30, 30, {}, id="recovers"),
+        pytest.param("timeout", -100, inf, {}, id="already failing"),
+    ],
+)
+@virtual
+async def test_soak_of_a_cni_upgrade_uses_the_probed_services(
+    error: str | None, starts_in: float, seconds: float, paused_for: dict[str, int]
+) -> None:
+    cluster = with_add_ons(cluster_with(), CILIUM)
+    probes = ProbesConfig(services=(ServiceProbe(name="web", node_port=30080),))
+    cluster.config = replace(cluster.config, probes=probes)
+    session, start = cluster.session(), cluster.world.now + starts_in
+    prober = ServiceProber(cluster.world, lambda at: error if 0 < at - start < seconds else "")
+    session.prober = prober  # type: ignore[assignment]
+    result = await run_plan(cluster, build_plan(cluster, CNI), session=session)
+    assert (result.outcome, regressions(cluster)) == (
+        "paused" if paused_for else "done",
+        paused_for,
+    )
+
+
+@pytest.mark.parametrize("kind", [Soak, PointOfNoReturn, UpgradeNode, VerifyUpgrade])
+@virtual
+async def test_outage_that_began_between_two_processes_pauses_each_checkpoint(kind: type) -> None:
+    cluster = cluster_with()
+    plan = build_plan(cluster, prepare_node_upgrade(cluster) if kind is UpgradeNode else ETCD)
+    at_step = AtStep(plan, kind, crash)
+    with pytest.raises(Crash):
+        await run_plan(cluster, plan, listener=at_step)
+    fail(cluster)
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, regressions(cluster)) == ("paused", {APP: 0, SERVICE: 0})
+    assert f"{APP} has 0 of 3 pods Ready" in result.why
+    assert not read_run_state(cluster.journal, RUN).step(at_step.step).done
+    assert "cordon" not in {change.verb for change in cluster.world.changes}
+
+
+@virtual
+async def test_run_does_not_complete_before_a_slow_node_bound_pod_is_ready() -> None:
+    app = Deployment("dev", "app", replicas=1, surges=False, volume_node="worker-3", starts=90.0)
+    cluster = cluster_with(app)
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "done", result.why
+    (pod,) = cluster.world.pods.pods_of(app)
+    assert pod.ready_at < result.at
+    found = {o.subject: (o.ended, o.expected) for o in outages(cluster.journal.events(RUN))}
+    assert found == dict.fromkeys((APP, SERVICE), (pytest.approx(pod.ready_at, abs=1), ""))
+
+
+@virtual
+async def test_service_without_a_primary_is_journaled_although_all_pods_are_ready() -> None:
+    cluster = cluster_with()
+    world, began = cluster.world, []
+
+    def switch_over() -> None:
+        began.append(world.now + 1)
+        world.later(1, lambda: setattr(world.services[0], "pods", ()))
+        world.later(12, lambda: setattr(world.services[0], "pods", None))
+
+    assert (await run_with(cluster, build_plan(cluster, ETCD), switch_over)).outcome == "done"
+    (outage,) = outages(cluster.journal.events(RUN))
+    assert (outage.subject, outage.workloads, outage.expected) == (SERVICE, (APP,), "")
+    assert (outage.started, outage.ended) == pytest.approx((began[0], began[0] + 11), abs=1.5)
+
+
+@virtual
+async def test_only_an_acceptance_with_a_reason_continues_a_run() -> None:
+    cluster = cluster_with()
+    plan, session = build_plan(cluster, ETCD), cluster.session()
+    await run_with(cluster, plan, lambda: fail(cluster, count=1))
+    resume(cluster)
+    with pytest.raises(Refused):
+        accept_regressions(session, RUN, by="ana", why="in advance")
+    assert ((await run_plan(cluster, plan)).outcome, regressions(cluster)) == ("paused", {APP: 2})
+    with pytest.raises(PawlError, match="--reason"):
+        accept_regressions(session, RUN, by="ana", why=" ")
+    assert accept_regressions(session, RUN, by="ana", why="one bad disk") == (APP,)
+
+    fail(cluster)  # The acceptance does not cover a worse state.
+    resume(cluster)
+    assert (await run_plan(cluster, plan)).outcome == "paused"
+    assert accept_regressions(session, RUN, by="ana", why="unused") == (APP, SERVICE)
+    resume(cluster)
+    assert (await run_plan(cluster, plan)).outcome == "done"
+    assert [o.ended for o in outages(cluster.journal.events(RUN))] == [None, None]
+
+
+@virtual
+async def test_regression_does_not_block_an_abort() -> None:
+    cluster = cluster_with()
+    plan = build_plan(cluster, prepare_node_upgrade(cluster))
+    assert (await run_with(cluster, plan, lambda: fail(cluster))).outcome == "paused"
+    abort(cluster.session(), by="ana")
+    assert (await run_plan(cluster, plan)).outcome == "aborted"
+
+
+@virtual
+async def test_unreadable_applications_do_not_pass_a_soak() -> None:
+    cluster = cluster_with()
+    silent = cluster.world.silent
+    result = await run_with(cluster, build_plan(cluster, ETCD), lambda: silent.add("watches"))
+    assert result.outcome == "paused"
+    assert "application health cannot be read: the API refuses watches." in result.why
+    records = decode_evidence(cluster.journal.events(RUN), Coverage.EVIDENCE, Coverage)
+    assert [bool(record.error) for record in records] == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("servers", "seconds", "outcome"), [(1, 150, "done"), (1, inf, "paused"), (3, 150, "paused")]
+)
+@virtual
+async def test_operator_has_time_to_restart_only_after_an_announced_api_outage(
+    servers: int, seconds: float, outcome: str
+) -> None:
+    cluster = cluster_with(control_planes=servers)
+    cluster.world.on("after", "stop", "cp-1/kube-apiserver", lambda _: fail(cluster, seconds))
+    assert (await run_plan(cluster, build_plan(cluster, CONTROL_PLANE))).outcome == outcome
+    assert {bool(o.expected) for o in outages(cluster.journal.events(RUN))} == {outcome == "done"}
+
+
+@pytest.mark.parametrize("seed", range(4))
+@virtual
+async def test_ordinary_churn_does_not_pause_a_run(seed: int) -> None:
+    await assert_churn_causes_no_pause(seed)
