@@ -74,6 +74,7 @@ nav:
       - Recover:
           - how-to/troubleshooting.md
           - how-to/blocked-drains.md
+          - how-to/application-health.md
           - how-to/rollback.md
           - how-to/restore-etcd.md
       - Automate:

@@ -39,6 +39,7 @@ from workloads import GeneratedCluster
 
 import pawl.core.steps
 from pawl.core.adapters.kube import ApiKube, KubeClient, KubeReader
+from pawl.core.adapters.kube.applications import ENDPOINT_SLICES
 from pawl.core.adapters.kube.workloads import ApiWorkloads
 from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.drain.planning.forecast import forecast_drains
@@ -51,6 +52,8 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
 from pawl.core.planning import planner
+from pawl.core.verify.availability.applications import Applications, Circumstances
+from pawl.core.verify.availability.tracker import Tracker
 from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
@@ -184,11 +187,27 @@ def measure_run(workers: int, args: argparse.Namespace) -> Result:
 # -- memory ----------------------------------------------------------------------------------------
 
 
+def endpoint_slices(cluster: GeneratedCluster) -> Iterator[dict[str, Any]]:
+    """Yield one EndpointSlice for the pods of each controller."""
+    endpoints = defaultdict(list)
+    for meta in (pod["metadata"] for pod in cluster.items("Pod")):
+        for owner in meta.get("ownerReferences", ()):
+            target = {"kind": "Pod", "name": meta["name"], "uid": meta["uid"]}
+            endpoints[meta["namespace"], owner["name"]].append({"targetRef": target})
+    for (namespace, name), own in endpoints.items():
+        labels = {"kubernetes.io/service-name": name}
+        yield {
+            "metadata": {"namespace": namespace, "name": name, "labels": labels},
+            "endpoints": own,
+        }
+
+
 def serve_cluster(directory: Path, nodes: int, ready: multiprocessing.Queue[int]) -> None:
     """Serve the objects of bench/workloads.py, with the node names of the simulator."""
     cluster, bodies = GeneratedCluster(nodes, PODS_PER_NODE * nodes), {}
-    for kind, path in PATHS.items():
-        items = [json.dumps(item, separators=(",", ":")) for item in cluster.items(kind)]
+    for kind, path in (*PATHS.items(), ("EndpointSlice", ENDPOINT_SLICES)):
+        objects = endpoint_slices(cluster) if path == ENDPOINT_SLICES else cluster.items(kind)
+        items = [json.dumps(item, separators=(",", ":")) for item in objects]
         for start in range(0, len(items), PAGE):
             token = str(start + PAGE) if start + PAGE < len(items) else ""
             metadata = json.dumps({"continue": token, "resourceVersion": "1"})
@@ -213,7 +232,8 @@ def api_server(directory: Path, nodes: int) -> Iterator[str]:
 
 
 def measure_memory(nodes: int, args: argparse.Namespace) -> Result:
-    """Plan an upgrade, fill the watch caches of a run, and plan the drains of 10% of the nodes.
+    """Plan an upgrade, fill the watch caches and the application baseline of a run, and plan the
+    drains of 10% of the nodes.
 
     Kubernetes objects are read by the real client over TLS. The hosts are simulated.
     """
@@ -239,8 +259,14 @@ def measure_memory(nodes: int, args: argparse.Namespace) -> Result:
                 pause=print,
                 recovery_seconds=300.0,
             )
+            applications, tracker = Applications(), Tracker(None, (), (), 300.0)
+            drains.cache.start(group, applications.update)
             await drains.begin()
             observed = await reader.read(config.hosts)
+            started, run = time.process_time(), Circumstances(now=0.0, unix_time=time.time())
+            subjects = applications.take_changed()
+            tracker.update({s: applications.availability(s, run) for s in subjects}, run)
+            baseline_seconds = time.process_time() - started
             started = time.process_time()
             facts = await workloads.read()
             draining = tuple(n.name for n in facts.nodes[::10])
@@ -254,6 +280,8 @@ def measure_memory(nodes: int, args: argparse.Namespace) -> Result:
             "peak_mib": _peak_mib(),
             "peak_mib_after_planning": after_planning,
             "pods": min(len(facts.pods), len(drains.cache.pods)),
+            "applications": len(tracker.baseline),
+            "baseline_cpu_seconds": baseline_seconds,
             "shared_analysis_cpu_seconds": analyzed - started,
             "cpu_seconds_per_drain_plan": per_drain,
         }

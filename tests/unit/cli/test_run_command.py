@@ -32,11 +32,13 @@ from pawl.cli.main import main
 from pawl.cli.screen import RunScreen, abort_code, exit_code, stop_on_signals
 from pawl.core.adapters.store import FileLock, SqliteJournal
 from pawl.core.engine.identity import holder_identity
+from pawl.core.engine.run_journal import read_run_state
 from pawl.core.engine.runner import StopRequest
 from pawl.core.model.errors import Fenced, PawlError, Refused
 from pawl.core.model.events import (
     Aborted,
     Approved,
+    Evidence,
     Paused,
     Resumed,
     RunEnded,
@@ -115,6 +117,16 @@ def test_user_without_a_name_is_identified_by_uid(
         monkeypatch.delenv(name, raising=False)
     assert current_operator().startswith(f"uid-{os.getuid()}@")
     assert current_user() == "", "so `pawl init` logs in as root"
+
+
+def test_approving_a_paused_run_accepts_its_regressions(workspace: Workspace) -> None:
+    workspace.add_run("r1", "paused")
+    data = '[{"subject": "shop/Deployment/web", "problem": "It is down."}]'
+    workspace.journal.append(Evidence(at=1e9, run="r1", name="regressions", data=data))
+    code, out, _ = workspace.pawl("approve", "r1", "--reason", "INC-1234")
+    assert (code, out.splitlines()[-1]) == (0, "next: pawl resume r1")
+    accepted = read_run_state(workspace.journal, "r1").accepted_regressions
+    assert accepted == {"shop/Deployment/web": 0}
 
 
 @pytest.mark.parametrize("words", [("pause", "--reason"), ("approve", "abcdef", "--by")])

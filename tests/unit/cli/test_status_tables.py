@@ -17,7 +17,7 @@ from pawl.core.model.facts.cluster import (
     Node,
     Unread,
 )
-from pawl.core.model.facts.workloads import AddOn
+from pawl.core.model.facts.workloads import AddOn, ApiService
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.output.plain_console import PlainConsole
 
@@ -41,6 +41,13 @@ def problems(state: ClusterState) -> list[tuple[str, str]]:
 
 def test_healthy_cluster_has_no_problems() -> None:
     assert problems(GOOD) == []
+
+
+def test_unavailable_api_service_is_a_problem() -> None:
+    api = ApiService(name="v1beta1.metrics.k8s.io", problem="FailedDiscoveryCheck")
+    assert problems(msgspec.structs.replace(GOOD, unavailable_apis=(api,))) == [
+        ("APIService v1beta1.metrics.k8s.io", "unavailable: FailedDiscoveryCheck")
+    ]
 
 
 def test_unread_sources_are_listed_first() -> None:

@@ -55,6 +55,9 @@ class Availability(msgspec.Struct, frozen=True, kw_only=True):
         stable: The number of Ready replicas that have not been in a crash loop recently.
         is_down: Whether no replica is Ready.
         has_failed: Whether a replica has crashed or stopped working, as opposed to still starting.
+        is_daemonset: Whether all replicas belong to DaemonSets.
+        unready_since: The monotonic time since which the longest unready pod has been unready, if
+            unready pods are the only problem.
         is_rolling: Whether a rollout that the run did not start is replacing the pods.
         drained_from: The nodes whose drain removed replicas that have not been replaced yet.
         workloads: The workloads behind a Service or an APIService.
@@ -66,6 +69,8 @@ class Availability(msgspec.Struct, frozen=True, kw_only=True):
     stable: int = 0
     is_down: bool = False
     has_failed: bool = False
+    is_daemonset: bool = False
+    unready_since: float = -inf
     is_rolling: bool = False
     drained_from: frozenset[str] = frozenset()
     workloads: tuple[str, ...] = ()
@@ -81,6 +86,7 @@ class Applications:
         self._pods: dict[str, dict[str, Pod]] = defaultdict(dict)
         self._workload_by_uid: dict[str, str] = {}
         self._restarts_when_ready: dict[str, int] = {}
+        self._unready_since: dict[str, float] = {}
         self._controllers: dict[str, WatchedController] = {}
         self._slices: dict[str, dict[str, WatchedEndpoints]] = defaultdict(dict)
         self._api_services: dict[str, ApiService] = {}
@@ -105,6 +111,7 @@ class Applications:
                 self._lost_pods_on[old.workload].add(old.node)
             if not remains:
                 self._restarts_when_ready.pop(old.uid, None)
+                self._unready_since.pop(old.uid, None)
         elif isinstance(old, WatchedEndpoints):
             del self._slices[old.service][old.name]
             self._changed.add(old.service)
@@ -129,6 +136,7 @@ class Applications:
             self._workload_by_uid[new.uid] = new.workload
             if new.ready:
                 self._restarts_when_ready[new.uid] = new.restarts
+                self._unready_since.pop(new.uid, None)
             self._changed.add(new.workload)
         elif isinstance(new, WatchedEndpoints):
             self._slices[new.service][new.name] = new
@@ -195,25 +203,34 @@ class Applications:
         relapsing = _crashed_since(ready, run.unix_time - crash_free)
         crashing = relapsing + sum(p.crashing and not p.ready for p in pods)
         is_daemonset = name.split("/")[1] == "DaemonSet"
-        failed = excused = 0
+        failed, excused, unready_since = 0, 0, run.now
         for pod in (p for p in pods if not p.ready):
             if pod.node in run.in_progress or pod.node in run.not_ready:
                 self._restarts_when_ready.pop(pod.uid, None)  # It starts again with its node.
-                is_dead = pod.node in run.skipped
-                excused += is_dead if ready else 0
-                excused += is_daemonset and not is_dead and pod.node in run.in_progress
-            else:
-                failed += pod.crashing or self._restarts_when_ready.get(pod.uid) == pod.restarts
+            if pod.node in run.skipped or (is_daemonset and pod.node in run.in_progress):
+                excused += 1
+                continue
+            failed += not pod.crashing and self._restarts_when_ready.get(pod.uid) == pod.restarts
+            unready_since = min(unready_since, self._unready_since.setdefault(pod.uid, run.now))
+        if is_daemonset and ready:
+            self.end_drain(name)
         controller = self._controllers.get(name)
         if controller is None or (len(ready) >= desired and not controller.is_updating):
             self._rolling.discard(name)
         drained_from = self._drained_from.get(name, frozenset())
+        if not desired and not pods:  # Workloads with generated names must not accumulate.
+            del self._pods[name], self._sizes[name]
+            self._scale_downs.pop(name, None)
         return Availability(
             desired=desired,
-            healthy=len(ready) - relapsing + excused,
+            healthy=len(ready) - relapsing + (excused if ready else 0),
             stable=len(ready) - _crashed_since(ready, run.unix_time - CRASH_LOOP_SECONDS),
             is_down=not ready,
-            has_failed=bool(failed or relapsing),
+            has_failed=bool(failed or (crashing and not drained_from)),
+            is_daemonset=is_daemonset,
+            unready_since=unready_since
+            if ready and len(pods) >= desired and not crashing
+            else -inf,
             is_rolling=name in self._rolling
             and not (name in self._add_ons or drained_from or failed),
             drained_from=drained_from,
@@ -246,6 +263,7 @@ class Applications:
             desired=1,
             is_down=True,
             has_failed=not any(_is_short(b) and not b.has_failed for b in backends),
+            is_daemonset=bool(backends) and all(b.is_daemonset for b in backends),
             is_rolling=any(b.is_rolling for b in backends),
             drained_from=drained_from,
             workloads=workloads,

@@ -89,7 +89,7 @@ class Tracker:
         records = []
         for subject, state in states.items():
             required = self._update_baseline(subject, state, run.now).required(state.desired)
-            is_rollout = state.is_rolling and not state.is_down and not state.has_failed
+            is_rollout = state.is_rolling and state.healthy
             if state.healthy < required and not is_rollout:
                 self._degrade(subject, state, run)
             else:
@@ -105,10 +105,10 @@ class Tracker:
     def is_lasting(self, subject: str, now: float) -> bool:
         """Return whether a degraded subject has had enough time to recover."""
         found = self.degraded[subject]
-        # Any application may depend on one that a drain has taken down.
-        if now - max(found.explained_at, self._drain_downtime_at) >= OUTAGE_SECONDS:
-            return True
         announced = max((d.seconds for d in self._announced if d.covers(subject)), default=0.0)
+        # Any application may depend on one that a drain has taken down.
+        if now - max(found.explained_at, self._drain_downtime_at) >= OUTAGE_SECONDS + announced:
+            return True
         return now - found.since >= self._recovery_seconds + announced
 
     def _update_baseline(self, subject: str, state: Availability, now: float) -> Baseline:
@@ -137,8 +137,8 @@ class Tracker:
         found = self.degraded.setdefault(subject, new)
         found.state = state
         found.awaits_node = bool(state.drained_from & run.in_progress) and not state.has_failed
-        if found.awaits_node:
-            found.since = run.now
+        # In a large workload, different pods can be starting all the time.
+        found.since = run.now if found.awaits_node else max(found.since, state.unready_since)
         if state.healthy or not state.has_failed or found.follows_api_outage:
             found.explained_at = run.now
         if state.is_down and state.drained_from and not state.has_failed:
@@ -158,7 +158,7 @@ class Tracker:
                     workloads=state.workloads,
                     expected=_expected_cause(found),
                 )
-            if found.follows_api_outage and self.is_lasting(subject, run.now):
+            if outage.expected and self.is_lasting(subject, run.now):
                 outage = replace(outage, expected="")
             self._outages[subject] = outage
         elif outage is None:
@@ -178,4 +178,6 @@ class Tracker:
 def _expected_cause(found: Degradation) -> str:
     if found.state.is_rolling:
         return "its own rollout"
+    if found.state.is_daemonset and found.awaits_node:
+        return "the restart of its DaemonSet's only node"
     return "the announced API outage" if found.follows_api_outage else ""

@@ -14,7 +14,15 @@ from pawl.core.adapters.kube import ApiKube, KubeClient
 from pawl.core.adapters.kube.watch import FIRST_WAIT
 from pawl.core.model.errors import Unreachable
 from pawl.core.ports.kube import Pod
-from pawl.core.ports.watch import Deleted, Listed, Upserted, WatchedNode, WatchEvent, WatchLost
+from pawl.core.ports.watch import (
+    Deleted,
+    Listed,
+    Upserted,
+    WatchedNode,
+    WatchEvent,
+    WatchLost,
+    WatchResumed,
+)
 from support.fake_api_server import RecordedRequest, fake_api
 from support.watch_events import (
     EMPTY,
@@ -53,6 +61,13 @@ async def watch_pods(
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
             await client.aclose()
+
+
+async def test_quiet_watch_reports_that_it_has_reconnected(tmp_path: Path) -> None:
+    script = ScriptedResponses([listing("5")], [(500, {"message": "shutting down"})])
+    async with watch_pods(tmp_path, script) as seen:
+        await until(lambda: len(seen) == 3)
+    assert [type(change) for change in seen] == [Listed, WatchLost, WatchResumed]
 
 
 async def test_watch_resumes_from_the_last_event_or_bookmark(tmp_path: Path) -> None:

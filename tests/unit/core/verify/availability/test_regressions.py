@@ -1,0 +1,167 @@
+"""Which sequences of watch events are application regressions and outages."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.core.model.downtime import AnnouncedDowntime
+from pawl.core.model.outages import Outage
+from pawl.core.ports.kube import Pod
+from pawl.core.ports.watch import WatchedController, WatchedEndpoints
+from pawl.core.verify.availability.applications import Applications, Circumstances
+from pawl.core.verify.availability.tracker import Tracker
+
+SERVICE = "shop/Service/app"
+FIRST_NODE = frozenset({"n0"})
+
+
+class App:
+    """A workload with the pods p0, p1 and so on, on the nodes n0, n1, and a Service for p0."""
+
+    def __init__(self, kind: str, replicas: int, announced: float = 0.0, **first_pod: Any) -> None:
+        self.name, self._now = f"shop/{kind}/app", 0.0
+        self._objects: dict[str, Any] = {}
+        self._index = Applications()
+        downtime = AnnouncedDowntime(workload=self.name, cause="eviction", seconds=announced)
+        self._tracker = Tracker(None, (), [downtime], 600.0)
+        self.outages: dict[str, Outage] = {}
+        self.put("owner", WatchedController(name=self.name, desired=replicas))
+        for number in range(replicas):
+            self.add_pod(number, ready=True)
+        self.change("p0", **first_pod)
+        self.put("slice", WatchedEndpoints(name="slice", service=SERVICE, ready=("p0",)))
+        self.lasting_after(1)
+
+    def put(self, key: str, new: object) -> None:
+        self._index.update(self._objects.get(key), new)
+        self._objects[key] = new
+
+    def change(self, key: str, **fields: Any) -> None:
+        self.put(key, replace(self._objects[key], **fields))
+
+    def add_pod(self, number: int, *, ready: bool) -> None:
+        uid = f"p{number}"
+        pod = Pod(namespace="shop", name=uid, uid=uid, node=f"n{number}", workload=self.name)
+        self.put(uid, replace(pod, ready=ready))
+
+    def remove_first_pod(self) -> None:
+        self.put("p0", None)
+        self.change("slice", ready=())
+
+    def lasting_after(self, seconds: int, **facts: Any) -> set[str]:
+        tracker = self._tracker
+        for _ in range(seconds):
+            self._now += 1
+            run = Circumstances(now=self._now, unix_time=self._now, **facts)
+            subjects = sorted(self._index.take_changed() | tracker.unsettled)
+            records = tracker.update({s: self._index.availability(s, run) for s in subjects}, run)
+            self.outages.update((o.subject, o) for o in records)
+        return {s for s in tracker.degraded if tracker.is_lasting(s, self._now)}
+
+
+@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet", "Cluster", "Pod"])
+def test_failure_of_all_pods_is_lasting_after_a_minute(kind: str) -> None:
+    app = App(kind, 1)
+    app.change("p0", ready=False)
+    assert app.lasting_after(55) == set()
+    assert app.lasting_after(10) == {app.name}
+
+
+@pytest.mark.parametrize(
+    "pod", [{"mirror": True}, {"runs_to_completion": True}, {"crashed_at": -200.0}]
+)
+def test_static_pods_jobs_and_earlier_crash_loops_are_ignored(pod: dict[str, Any]) -> None:
+    app = App("Custom", 1, **pod)
+    app.change("p0", ready=False)
+    app.change("slice", ready=())
+    assert (app.lasting_after(700), app.outages) == (set(), {})
+
+
+def test_crash_loop_is_a_regression_although_the_pod_is_ready_at_each_poll() -> None:
+    app = App("Deployment", 1)
+    for crash in range(3):
+        app.change("p0", restarts=2 + crash, crashed_at=30.0 * crash)
+        lasting = app.lasting_after(30)
+    assert lasting == {app.name}
+    assert app.lasting_after(60) == set()
+
+
+@pytest.mark.parametrize(("kind", "replicas"), [("StatefulSet", 1), ("StatefulSet", 3), ("Db", 2)])
+def test_scale_down_that_empties_a_service_is_no_outage(kind: str, replicas: int) -> None:
+    app = App(kind, replicas)
+    app.change("owner", desired=replicas - 1)
+    app.remove_first_pod()
+    assert (app.lasting_after(700), app.outages) == (set(), {})
+
+
+def test_added_replica_counts_only_after_it_was_stable() -> None:
+    app = App("Deployment", 1)
+    app.change("owner", desired=2)
+    app.add_pod(1, ready=False)
+    assert app.lasting_after(700) == set()
+    app.change("p1", ready=True)
+    app.lasting_after(130)
+    app.change("p1", ready=False)
+    assert app.lasting_after(700) == {app.name}
+
+
+@pytest.mark.parametrize("kind", ["StatefulSet", "Rollout"])
+def test_drained_workload_has_its_announced_downtime_after_the_node_returns(kind: str) -> None:
+    app = App(kind, 1, announced=300.0)
+    app.remove_first_pod()
+    assert app.lasting_after(1000, in_progress=FIRST_NODE) == set()
+    assert app.name not in app.lasting_after(890)
+    assert app.name in app.lasting_after(20)
+    assert {s: o.expected for s, o in app.outages.items()} == {app.name: "", SERVICE: ""}
+
+
+def test_daemonset_pod_must_recover_only_after_its_node_returns() -> None:
+    app = App("DaemonSet", 1)
+    app.change("p0", ready=False)
+    app.change("slice", ready=())
+    assert app.lasting_after(700, in_progress=FIRST_NODE) == set()
+    assert app.lasting_after(100) == set()
+    assert [bool(o.expected) for o in app.outages.values()] == [True, True]
+    assert app.lasting_after(600) == {app.name, SERVICE}
+    assert [o.expected for o in app.outages.values()] == ["", ""]
+
+
+@pytest.mark.parametrize(("replicas", "is_regression"), [(2, False), (1, True)])
+def test_pod_on_a_skipped_node_counts_only_if_it_was_the_last(
+    replicas: int, is_regression: bool
+) -> None:
+    app = App("StatefulSet", replicas)
+    app.change("p0", ready=False)
+    assert bool(app.lasting_after(700, not_ready=FIRST_NODE, skipped=FIRST_NODE)) == is_regression
+
+
+@pytest.mark.parametrize(("in_progress", "cause"), [((), "its own rollout"), (("n0",), "")])
+def test_outage_in_a_rollout_is_expected_unless_a_drain_caused_it(
+    in_progress: tuple[str, ...], cause: str
+) -> None:
+    app = App("Deployment", 1)
+    app.change("owner", template=1, is_updating=True)
+    app.remove_first_pod()
+    assert app.lasting_after(100, in_progress=frozenset(in_progress)) == set()
+    assert {s: o.expected for s, o in app.outages.items()} == {app.name: cause, SERVICE: cause}
+
+
+def test_pods_that_restart_one_after_another_are_not_one_lasting_regression() -> None:
+    app = App("DaemonSet", 12)
+    for number in range(1, 12):
+        app.change(f"p{number}", ready=False)
+        app.change(f"p{number - 1}", ready=True)
+        assert app.lasting_after(100) == set()
+    assert app.lasting_after(510) == {app.name}
+
+
+def test_stalled_rollout_that_keeps_serving_is_no_regression() -> None:
+    app = App("Deployment", 4)
+    app.change("owner", template=1, is_updating=True)
+    app.put("p3", None)
+    app.add_pod(4, ready=False)
+    app.change("p4", crashing=True)
+    assert app.lasting_after(700) == set()
