@@ -145,6 +145,20 @@ async def test_run_does_not_complete_before_a_slow_node_bound_pod_is_ready() -> 
 
 
 @virtual
+async def test_verification_does_not_pass_while_a_drained_statefulset_is_down() -> None:
+    store = Deployment("dev", "store", 1, kind="StatefulSet", volumes=("worker-3",), service=True)
+    cluster = cluster_with(store)
+    plan, pods = build_plan(cluster, prepare_node_upgrade(cluster)), cluster.world.pods
+    at_step = AtStep(plan, VerifyUpgrade, crash)
+    with pytest.raises(Crash):
+        await run_plan(cluster, plan, listener=at_step)
+    store.starts = inf
+    pods.end(pods.pods_of(store)[0].uid)
+    assert (await run_plan(cluster, plan)).outcome == "paused"
+    assert regressions(cluster) == {store.key: 0, "dev/Service/store": 0}
+
+
+@virtual
 async def test_service_without_a_primary_is_journaled_although_all_pods_are_ready() -> None:
     cluster = cluster_with()
     world, began = cluster.world, []

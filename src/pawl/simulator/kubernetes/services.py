@@ -45,16 +45,17 @@ def application_objects(
     """Return the cluster's controllers, EndpointSlices and APIServices, by kind and name."""
     objects: dict[WatchKind, dict[str, WatchedObject]] = {k: {} for k in CONTROLLER_KINDS.values()}
     for d in world.pods.deployments:
-        name = workload_key(d.namespace, d.owner)
-        if kind := CONTROLLER_KINDS.get(name.split("/")[1]):
+        if kind := CONTROLLER_KINDS.get(d.kind):
             is_rolling = d.revision and any(p.revision < d.revision for p in world.pods.pods_of(d))
-            objects[kind][name] = WatchedController(
-                name=name, desired=d.replicas, template=d.revision, is_updating=bool(is_rolling)
+            objects[kind][d.key] = WatchedController(
+                name=d.key, desired=d.replicas, template=d.revision, is_updating=bool(is_rolling)
             )
     for daemon in world.pods.daemons:
         name = workload_key(daemon.namespace, daemon.owner)
         objects["daemonsets"][name] = WatchedController(name=name, desired=len(world.nodes))
-    objects["endpoints"] = {e.name: e for e in (_endpoints(s, pods) for s in world.services)}
+    own = (SimService(d.name, d.key) for d in world.pods.deployments if d.service)
+    services = (*world.services, *own)
+    objects["endpoints"] = {e.name: e for e in (_endpoints(s, pods) for s in services)}
     objects["api_services"] = {api.name: api for api in api_services(world)}
     return objects
 

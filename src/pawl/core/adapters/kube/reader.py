@@ -52,6 +52,8 @@ class PodFact(msgspec.Struct, frozen=True, gc=False):
     labels: dict[str, str]
     owner: tuple[str, str]
     finished: bool
+    ready: bool
+    runs_to_completion: bool
 
 
 class KubeFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -189,6 +191,8 @@ class KubeReader:
                         labels.setdefault(key, pod_labels),
                         _owner(pod),
                         pod.status.finished,
+                        pod.status.ready,
+                        pod.spec.restart_policy != "Always",
                     )
                 )
         return found
@@ -334,10 +338,23 @@ def _workloads(
     found: dict[str, list[WorkloadObject]], pods: Iterable[PodFact]
 ) -> tuple[Workload, ...]:
     nodes_by_workload: dict[tuple[str, str, str], set[str]] = defaultdict(set)
+    others: dict[tuple[str, str, str], list[bool]] = defaultdict(list)
     for pod in pods:
+        if not (pod.finished or pod.runs_to_completion or pod.owner[0] in ("", "Node", *found)):
+            others[(*pod.owner, pod.namespace)].append(pod.ready)
         if pod.node and not pod.finished:
             nodes_by_workload[(*pod.owner, pod.namespace)].add(pod.node)
-    result: list[Workload] = []
+    result = [
+        Workload(
+            kind=kind,
+            namespace=namespace,
+            name=name,
+            desired=len(ready),
+            ready=sum(ready),
+            nodes=tuple(sorted(nodes_by_workload[kind, name, namespace])),
+        )
+        for (kind, name, namespace), ready in others.items()
+    ]
     for kind, objects in found.items():
         for o in objects:
             daemon = kind == "DaemonSet"

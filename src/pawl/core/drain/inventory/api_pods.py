@@ -3,8 +3,8 @@
 A cluster can have tens of thousands of pods, so each reader decodes only the fields that it needs.
 Each level includes the previous one:
 
-- `PlacedPod`, for observing the cluster: owner, node and phase.
-- `MovingPod`, for drains: resource requests, readiness and pawl's markers.
+- `PlacedPod`, for observing the cluster: owner, node, phase and readiness.
+- `MovingPod`, for drains: resource requests and pawl's markers.
 - `PodPart`, for the move planner: all fields that affect scheduling and termination.
 """
 
@@ -195,6 +195,7 @@ class GatePart(ApiStruct, frozen=True, kw_only=True):
 
 class NodeNamePart(ApiStruct, frozen=True, kw_only=True):
     node_name: str = ""
+    restart_policy: str = "Always"
 
 
 class PodResourcesPart(NodeNamePart, frozen=True, kw_only=True):
@@ -202,7 +203,6 @@ class PodResourcesPart(NodeNamePart, frozen=True, kw_only=True):
 
     containers: tuple[ContainerResourcesPart, ...] | None = None
     init_containers: tuple[ContainerResourcesPart, ...] | None = None
-    restart_policy: str = "Always"
     overhead: dict[str, Quantity] | None = None
     resources: ResourcesPart | None = None
     priority: int | None = None
@@ -272,7 +272,7 @@ class PodStatusPart(ReadyPart, frozen=True, kw_only=True):
 class PlacedPod(ApiStruct, frozen=True, kw_only=True):
     metadata: BriefMeta = BriefMeta()
     spec: NodeNamePart = NodeNamePart()
-    status: PhasePart = PhasePart()
+    status: ReadyPart = ReadyPart()
 
 
 class MovingPod(ApiStruct, frozen=True, kw_only=True):
