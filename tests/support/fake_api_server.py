@@ -65,7 +65,9 @@ class FakeApi:
                     if callable(found)
                     else found or (404, {"kind": "Status", "message": "not found", "code": 404})
                 )
-                if body is None:
+                if body is ...:  # an open stream without data
+                    writer.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
+                if body is None or body is ...:
                     self.unanswered[path] = writer
                     await reader.read()
                     return

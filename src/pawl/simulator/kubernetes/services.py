@@ -14,7 +14,6 @@ from pawl.core.ports.watch import (
     WatchedObject,
     WatchKind,
 )
-from pawl.simulator.kubernetes.pods import TEMPLATE
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -32,13 +31,6 @@ class SimService:
     pods: tuple[str, ...] | None = None
 
 
-def workload_key(namespace: str, owner: str) -> str:
-    """Return the "namespace/Kind/name" of the workload behind a pod's controller."""
-    if owner.endswith(TEMPLATE):
-        owner = owner.replace("ReplicaSet/", "Deployment/").removesuffix(f"-{TEMPLATE}")
-    return f"{namespace}/{owner}"
-
-
 def application_objects(
     world: World, pods: Collection[Pod]
 ) -> dict[WatchKind, dict[str, WatchedObject]]:
@@ -51,7 +43,7 @@ def application_objects(
                 name=d.key, desired=d.replicas, template=d.revision, is_updating=bool(is_rolling)
             )
     for daemon in world.pods.daemons:
-        name = workload_key(daemon.namespace, daemon.owner)
+        name = f"{daemon.namespace}/{daemon.owner}"
         objects["daemonsets"][name] = WatchedController(name=name, desired=len(world.nodes))
     own = (SimService(d.name, d.key) for d in world.pods.deployments if d.service)
     services = (*world.services, *own)

@@ -103,8 +103,8 @@ class Applications:
     def update(self, old: object, new: object) -> None:
         """Apply the change of a watched object. `old` is None if it was created, and `new` is None
         if it was deleted."""
-        if isinstance(old, Pod) and self._workload_by_uid.pop(old.uid, None):
-            del self._pods[old.workload][old.uid]
+        if isinstance(old, Pod) and old.uid in self._workload_by_uid:
+            del self._pods[old.workload][old.uid], self._workload_by_uid[old.uid]
             self._changed.add(old.workload)
             remains = isinstance(new, Pod) and _is_tracked(new)
             if old.ready and not (remains and isinstance(new, Pod) and new.ready):

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -107,7 +109,8 @@ async def check_api_service(cluster: WatchedCluster) -> None:
 
 async def test_availability_follows_the_api_and_is_unknown_without_it(tmp_path: Path) -> None:
     async with anyio.create_task_group() as group:
-        with api_server(tmp_path) as api:
+        with ExitStack() as stack:
+            api = await asyncio.to_thread(stack.enter_context, api_server(tmp_path))
             client = KubeClient(api.kubeconfig, api.url, 30.0)
             cluster, cache = WatchedCluster(client), WatchCache(ApiKube(client))
             cache.start(group, cluster.applications.update)

@@ -64,7 +64,7 @@ async def watch_pods(
 
 
 async def test_quiet_watch_reports_that_it_has_reconnected(tmp_path: Path) -> None:
-    script = ScriptedResponses([listing("5")], [(500, {"message": "shutting down"})])
+    script = ScriptedResponses([listing("5")], [(500, {"message": "shutting down"}), (200, ...)])
     async with watch_pods(tmp_path, script) as seen:
         await until(lambda: len(seen) == 3)
     assert [type(change) for change in seen] == [Listed, WatchLost, WatchResumed]
