@@ -143,8 +143,10 @@ SHARDS = {
         artifacts="",
     ),
     "simulator": Tier(
-        "Every simulated upgrade in the support matrix",
-        suites=(Suite("simulator", ("tests/slow/test_support_matrix.py",)),),
+        "Every simulated upgrade in the support matrix, and 200 with application churn",
+        suites=(
+            Suite("simulator", ("tests/slow/test_support_matrix.py", "tests/slow/test_churn.py")),
+        ),
         artifacts="",
     ),
 }

@@ -15,6 +15,7 @@ from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.events import AnyEvent, RunEnded, StepStarted, decode_evidence
 from pawl.core.model.outages import Coverage, outages
 from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.settings.probes import ProbesConfig, ServiceProbe
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import DaemonSet, Deployment
@@ -32,7 +33,8 @@ CNI = Target(kubernetes="1.36.0")
 
 def cluster_with(app: Deployment | None = None, **shape: int) -> SimCluster:
     """Return a cluster with a Ready application, its Service, a DaemonSet and an APIService."""
-    cluster = SimCluster(policy=replace(FAST_POLICY, recovery_timeout=200.0), **shape)  # type: ignore[arg-type]
+    policy = replace(FAST_POLICY, recovery_timeout=200.0, timeouts=TimeoutConfig())
+    cluster = SimCluster(policy=policy, **shape)  # type: ignore[arg-type]
     world = cluster.world
     world.pods.deployments.append(app or Deployment("dev", "app", replicas=3))
     world.pods.daemons.append(DaemonSet("kube-system", "logs"))
