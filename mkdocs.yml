@@ -95,6 +95,7 @@ nav:
       - explanation/planning.md
       - explanation/kubeadm.md
       - explanation/drains.md
+      - explanation/pod-network.md
       - explanation/safety.md
       - explanation/security.md
       - explanation/comparison.md

@@ -75,7 +75,7 @@ CLUSTER = Tier(
         Suite("system", _PYTHON_ONLY, "system"),
         Suite("conformance", ("tests/slow", *_REAL_SOFTWARE), "not full"),
     ),
-    exclusive_labs=_labs("kubeadm_resume"),
+    exclusive_labs=_labs("kubeadm_resume", "applications"),
     parallel_labs=_FAULTS,
     artifacts="cluster",
     newest=False,

@@ -141,7 +141,7 @@ def test_missing_coredns_image_stops_the_run_during_staging(
         set_kubeadm_config(cluster, config)
     assert "images/1.37.0/stage" in run.why()
     assert "cannot pull registry.k8s.io/absent/coredns:v1.14.6" in run.why()
-    assert run.done() == run.done("stage")
+    assert run.done() == run.done("test-network", "stage")
 
 
 AGENT = """\

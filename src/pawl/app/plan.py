@@ -30,6 +30,7 @@ from pawl.app.cluster import Cluster
 from pawl.app.observe import observe_with_retry
 from pawl.app.releases import NewestReleases, known_releases, releases_by_minor, resolve_release
 from pawl.core.engine.checksums import collect_checksums
+from pawl.core.model import pod_network
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import ArtifactError, PawlError, Refused, StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
@@ -170,7 +171,20 @@ async def plan_with_state(
             as_of=as_of,
             kubeadm=kubeadm,
         )
-    return new_plan, state
+    return await _with_network_check_gap(new_plan, cluster, state), state
+
+
+async def _with_network_check_gap(plan: Plan, cluster: Cluster, state: ClusterState) -> Plan:
+    """Return the plan with the reason why its pod network check cannot run, if there is one."""
+    if not pod_network.needs_check(step.action for step in plan.steps):
+        return plan
+    if obstacle := await cluster.pod_network.obstacle():
+        gap = SkippedCheck(name=pod_network.NAME, why=obstacle)
+    elif len(state.nodes) == 1:
+        gap = SkippedCheck(name=pod_network.PATH_NAMES["pod"], why="the cluster has one node")
+    else:
+        return plan
+    return replace(plan, skipped_checks=(*plan.skipped_checks, gap)).with_digest()
 
 
 async def plan_for_state(config: Config, state: ClusterState, goal: Goal) -> Plan:

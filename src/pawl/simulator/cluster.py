@@ -31,6 +31,7 @@ from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.kubernetes.add_ons import SimAddOns
 from pawl.simulator.kubernetes.kube import SimKube
 from pawl.simulator.kubernetes.leader_leases import SimLeaderLeases
+from pawl.simulator.kubernetes.pod_network import SimPodNetwork
 from pawl.simulator.kubernetes.pods import Deployment, SimNode
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.kubernetes.temporary_changes import SimTemporaryChanges
@@ -92,6 +93,7 @@ class SimSession(CompatibleCluster):
         self.etcd = ports.SimEtcdPort(self.process)
         self.kube = SimKube(self.process)
         self.add_ons = SimAddOns(self.process)
+        self.pod_network = SimPodNetwork(self.process)
         self.hooks = SimHooks(self.process, self.hosts)
         self.holders = SimLeaderLeases(self.process)
         self.temporary_changes = SimTemporaryChanges(self.process)

@@ -28,6 +28,7 @@ from pawl.core.preflight import skew
 from pawl.simulator.etcd import SimEtcd
 from pawl.simulator.health_check_balancer import HealthCheckBalancer, shutdown_seconds
 from pawl.simulator.kubernetes.leader_leases import Leases
+from pawl.simulator.kubernetes.pod_network import NetworkState
 from pawl.simulator.kubernetes.pods import SimNode, SimPods
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.kubernetes.services import SimService
@@ -144,6 +145,7 @@ class World:
     services: list[SimService] = field(default_factory=list)
     api_services: dict[str, str] = field(default_factory=dict)
     """The reason why each aggregated API is unavailable, or "", by APIService name."""
+    network: NetworkState = field(default_factory=NetworkState)
     kubeadm_etcd: str = "{}"
     """The `etcd` section of kubeadm-config, as YAML."""
     kubeadm_config: str = "1.36.0"

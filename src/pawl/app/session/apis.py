@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from pawl.core.ports.hooks import Hooks
     from pawl.core.ports.hosts import Kubeadm
     from pawl.core.ports.kube import Kube, LeaderLeases
+    from pawl.core.ports.pod_network import PodNetwork
     from pawl.core.ports.temporary_changes import TemporaryChanges
     from pawl.core.ports.workloads import WorkloadReader
 
@@ -110,6 +111,12 @@ class ApiSession(HostSession):
             kubeconfig=Path(self.config.api.kubeconfig),
             log=self.state_dir / "add-on.log",
         )
+
+    @cached_property
+    def pod_network(self) -> PodNetwork:
+        from pawl.core.adapters.kube.pod_network import ApiPodNetwork
+
+        return ApiPodNetwork(self.kube_client)
 
     @cached_property
     def hooks(self) -> Hooks:

@@ -22,6 +22,7 @@ from pawl.core.ports.journal import Journal
 from pawl.core.ports.kube import Kube, LeaderLeases
 from pawl.core.ports.machines import Machines
 from pawl.core.ports.observer import Observer
+from pawl.core.ports.pod_network import PodNetwork
 from pawl.core.ports.prober import Prober
 from pawl.core.ports.temporary_changes import TemporaryChanges
 from pawl.core.ports.workloads import WorkloadReader
@@ -59,6 +60,8 @@ class ClusterPorts(Protocol):
     def kube(self) -> Kube: ...
     @property
     def add_ons(self) -> AddOns: ...
+    @property
+    def pod_network(self) -> PodNetwork: ...
     @property
     def hooks(self) -> Hooks: ...
     @property

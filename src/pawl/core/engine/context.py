@@ -25,6 +25,7 @@ from pawl.core.model.events import Evidence, Milestone, Paused, Quarantined
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.markers import OWNER_PREFIX
 from pawl.core.model.plan import Step
+from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.policy import PolicyConfig, TimeoutConfig
 from pawl.core.planning.rollback import paths
 from pawl.core.ports.observer import ALL_PARTS, StatePart
@@ -173,6 +174,10 @@ class Context:
     def quarantined(self) -> set[str]:
         """Return the nodes that this run has quarantined and will not upgrade."""
         return set(self._record.view().quarantined)
+
+    def view(self) -> RunState:
+        """Return the current state of the run."""
+        return self._record.view()
 
     def skips(self, action: Action) -> bool:
         """Return whether the action is for a node or a host that this run continues without."""

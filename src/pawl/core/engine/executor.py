@@ -53,6 +53,9 @@ class StepExecutor(Protocol):
     async def uncordon_unchanged_nodes(self, ctx: Context, view: RunState, /) -> list[str]:
         """Uncordon each node whose upgrade step failed and that still runs its old kubelet."""
 
+    async def delete_test_pods(self, ctx: Context, /) -> list[str]:
+        """Delete the objects that an interrupted pod network check left in the cluster."""
+
     async def resume_provider(self, ctx: Context, /, *, run_ended: bool) -> list[str]:
         """Resume the machine provider's automatic processes, such as those of an Auto Scaling
         group, that a run has suspended."""

@@ -40,8 +40,8 @@ class RunFinalizer:
     async def end(self, outcome: str, why: str) -> RunEnded:
         """End the run: restore the components that are out of service, then record the run's
         outcome in the journal and return it."""
+        ctx = self._steps.context(self._steps.internal_step(RECOVERY_STEP), self._cluster.state)
         if outcome != "done":
-            ctx = self._steps.context(self._steps.internal_step(RECOVERY_STEP), self._cluster.state)
             why = _with_notes(why, *await self._leftovers.restore_all(ctx))
             if outcome == "failed":
                 notes = await self._executor.uncordon_unchanged_nodes(ctx, self._record.view())
@@ -53,6 +53,7 @@ class RunFinalizer:
                 why = _with_notes(why, advice)
             if outcome not in run_state.ENDED and not self._plan.is_rollback:
                 ctx.evidence(paths.EVIDENCE, ctx.rollback_advice())
+        why = _with_notes(why, *await self._executor.delete_test_pods(ctx))
         if outcome != "aborted":
             why = _with_notes(why, *await self._resume_provider(run_ended=outcome == "done"))
         view, has_ended = self._record.view(), outcome in run_state.ENDED

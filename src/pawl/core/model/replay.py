@@ -8,7 +8,7 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
-from pawl.core.model import rehearsal
+from pawl.core.model import pod_network, rehearsal
 from pawl.core.model.events import (
     Aborted,
     AnyEvent,
@@ -280,6 +280,9 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 milestones = {**old.milestones, reached.name: reached.value}
                 view = _with(view, replace(old, milestones=milestones))
             return view
+        case Evidence(name=pod_network.BASELINE):
+            results = decode_evidence([event], event.name, tuple[pod_network.NodeResult, ...])
+            return replace(view, network_baseline=results[0] if results else ())
         case Evidence(name=rehearsal.EVIDENCE):
             return reduce(_with_rehearsal, decode_evidence([event], event.name, Rehearsal), view)
         case Evidence():

@@ -10,6 +10,7 @@ from __future__ import annotations
 import msgspec
 
 from pawl.core.model.actions.action import Action
+from pawl.core.model.pod_network import NodeResult
 from pawl.core.model.rehearsal import Rehearsal
 
 ENDED = ("done", "aborted")
@@ -176,6 +177,8 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     """The node name of each quarantined worker that was deleted or unavailable, by host name."""
     deleted_nodes: tuple[str, ...] = ()
     """The deleted nodes for which the run has already paused."""
+    network_baseline: tuple[NodeResult, ...] = ()
+    """The results of the pod network check at preflight."""
     metric_checks: MetricCheckState | None = None
     """The state of the run's metric checks, or None if they are not running."""
 

@@ -31,6 +31,7 @@ from pawl.core.model.events import (
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.holder import describe_holder
 from pawl.core.model.plan import Plan
+from pawl.core.model.pod_network import TEST_EFFECT
 from pawl.core.model.rehearsal import Rehearsal
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.planning.rollback import paths
@@ -42,6 +43,7 @@ from pawl.core.report.incidents import Incident, incidents
 from pawl.core.report.indicators import Indicator, evaluate_indicators
 from pawl.core.report.inventory import InventoryRow, compare
 from pawl.core.report.measured import ProbeResults
+from pawl.core.report.pod_network import pod_network_notes
 from pawl.core.report.redundancy import (
     API_SERVER,
     ETCD,
@@ -183,7 +185,7 @@ def baseline_interval(events: Sequence[AnyEvent], earlier: float = 0.0) -> Inter
     The period is at most `BASELINE_SECONDS` seconds long and starts no earlier than `earlier`, the
     Unix time of the previous run's last event.
     """
-    changed = [e.at for e in events if isinstance(e, EffectIntended)]
+    changed = [e.at for e in events if isinstance(e, EffectIntended) and e.effect != TEST_EFFECT]
     until = min(changed, default=measurement_window(events, 0.0)[0])
     return Interval(max(until - BASELINE_SECONDS, earlier), until)
 
@@ -261,6 +263,7 @@ def build(
         measured=measured,
         notes=(
             *inventory_notes,
+            *pod_network_notes(run_events),
             *filter(None, [summarize_drains(drains)]),
             *(f.message for f in plan.findings if f.code in ROLLBACK_LIMITS),
             *(_rollback_note(events) if outcome != "done" else []),

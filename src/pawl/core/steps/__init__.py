@@ -25,11 +25,13 @@ from pawl.core.steps import (
 from pawl.core.steps.abort import resume_provider, revert_all
 from pawl.core.steps.checkpoints import clock_blockers
 from pawl.core.steps.executors import perform
+from pawl.core.steps.pod_network import delete_test_pods
 from pawl.core.steps.recovery import restore_components, uncordon_unchanged_nodes
 from pawl.core.steps.staging import stage_ahead
 
 __all__ = [
     "clock_blockers",
+    "delete_test_pods",
     "perform",
     "restore_components",
     "resume_provider",

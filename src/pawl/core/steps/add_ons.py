@@ -13,6 +13,7 @@ from pawl.core.model.run_state import STALLED_ROLLOUT
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.steps import component, staging
 from pawl.core.steps.executors import performs
+from pawl.core.steps.pod_network import require_pod_network
 
 
 @performs(UpgradeAddOns)
@@ -38,6 +39,7 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
     note = "".join([await _wait_for_rollout(ctx, workload) for workload in reversed(managed)])
     if not managed:
         return "this cluster no longer has a kube-proxy or CoreDNS that kubeadm manages."
+    await require_pod_network(ctx)
     return f"upgraded {' and '.join(sorted(managed.values()))} with kubeadm {version}.{note}"
 
 
@@ -84,6 +86,7 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
             f"{running or 'an image without a version'}. Check the add-on's `install` in pawl.yaml."
         )
     await _wait_for_rollout(ctx, workload)
+    await require_pod_network(ctx)
     return f"{name} runs {action.new} everywhere."
 
 

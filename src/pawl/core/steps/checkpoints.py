@@ -49,6 +49,7 @@ from pawl.core.steps import binaries, cordons, etcd_health, startup
 from pawl.core.steps.applications import regression_blocker, wait_for_applications
 from pawl.core.steps.backup import refresh_snapshot
 from pawl.core.steps.executors import performs
+from pawl.core.steps.pod_network import require_pod_network, take_baseline
 
 CHECK_INTERVAL_SECONDS = 5.0
 VERSION_PARTS: frozenset[StatePart] = frozenset({"etcd", "api", "nodes"})
@@ -95,7 +96,7 @@ async def preflight(action: Preflight, ctx: Context) -> str:
     ctx.applications.take_baseline()
     await wait_for_applications(ctx)
     ctx.evidence("before", ctx.state)
-    return note
+    return note + await take_baseline(ctx)
 
 
 def clock_blockers(plan: Plan, view: RunState, state: ClusterState, config: Config) -> list[str]:
@@ -243,6 +244,8 @@ async def soak(action: Soak, ctx: Context) -> str:
         gives_up = is_final and remaining <= -min(extension, action.seconds)
         degraded = regression_blocker(ctx, since=ends_at)
         if remaining <= 0 and not (regressions or degraded) and (gives_up or not blocker):
+            if action.scope == "add-on":
+                await require_pod_network(ctx)
             condition = await _require_condition(action, ctx)
             suffix = f", but {blocker}" if blocker else "."
             return f"{action.seconds:.0f} s without a regression{condition}{suffix}"

@@ -54,6 +54,7 @@ from pawl.core.steps.daemonsets import wait_for_daemonsets
 from pawl.core.steps.etcd_replace import claim, require_provider
 from pawl.core.steps.executors import performs
 from pawl.core.steps.node_checks import DRAINED, OUTDATED, require_drained, require_no_local_data
+from pawl.core.steps.pod_network import require_pod_network
 from pawl.core.steps.reachability import wait_for_host
 
 KUBE_PROXY_TIMEOUT_SECONDS = 30.0
@@ -189,6 +190,7 @@ async def return_to_service(ctx: Context, action: NodeAction) -> None:
         await drain_and_maintain(ctx, action, required=True)
     await hooks.run(ctx, action, "before_uncordon")
     if action.node:
+        await require_pod_network(ctx, action.node)
         await uncordon(ctx, action.node)
     await hooks.run(ctx, action, "after_uncordon")
     await wait_for_node_bound_pods(ctx, action.node)
@@ -277,6 +279,8 @@ async def add_node(action: AddNode, ctx: Context) -> str:
     await binaries.verify_new_machine(ctx, action)
     daemonset_note = await wait_for_daemonsets(ctx, action.machine)
     proxy_note = await _wait_for_kube_proxy(ctx, action.machine)
+    await require_pod_network(ctx, action.machine)
+    await uncordon(ctx, action.machine)
     # It must still be Ready.
     await ctx.until(ready, seconds=ctx.timeouts.node_ready, interruptible=True, parts=NODES)
     return f"node {action.machine} is Ready at {action.target}{proxy_note}{daemonset_note}."

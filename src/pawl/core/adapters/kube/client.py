@@ -271,14 +271,22 @@ class KubeClient:
             query["continue"] = page.metadata.more
 
     async def send(
-        self, method: str, path: str, body: Any, kind: type[T], *, patch: bool = False
+        self,
+        method: str,
+        path: str,
+        body: Any,
+        kind: type[T],
+        *,
+        patch: bool = False,
+        dry_run: bool = False,
     ) -> T:
         """Send a write request and return the response. Raises `KubeRefused` unless it is 2xx."""
         content = "application/merge-patch+json" if patch else JSON
+        params = {"fieldManager": "pawl", **({"dryRun": "All"} if dry_run else {})}
         response = await self._request(
             method,
             path,
-            params={"fieldManager": "pawl"} if method in ("POST", "PUT", "PATCH") else None,
+            params=params if method in ("POST", "PUT", "PATCH") else None,
             body=msgspec.json.encode(body) if body is not None else None,
             headers={"Content-Type": content},
         )

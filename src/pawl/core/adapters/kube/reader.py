@@ -190,7 +190,7 @@ class KubeReader:
                         sys.intern(pod.spec.node_name),
                         labels.setdefault(key, pod_labels),
                         _owner(pod),
-                        pod.status.finished,
+                        pod.status.finished or meta.is_network_check,
                         pod.status.ready,
                         pod.spec.restart_policy != "Always",
                     )

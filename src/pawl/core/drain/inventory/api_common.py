@@ -14,6 +14,7 @@ from msgspec import field
 from pawl.core.drain.inventory.facts import Requirement, Selector
 from pawl.core.drain.inventory.kinds import qualified_kind
 from pawl.core.drain.inventory.owners import PARENT_POD, is_custom
+from pawl.core.model.facts.markers import NETWORK_CHECK
 
 
 class ApiStruct(msgspec.Struct, frozen=True, kw_only=True, rename="camel", gc=False):
@@ -45,6 +46,15 @@ class BriefMeta(ApiStruct, frozen=True, kw_only=True):
     def controller(self) -> OwnerPart | None:
         """The owner reference of the object's controller, or None."""
         return next((o for o in self.owners or () if o.controller), None)
+
+    @property
+    def is_network_check(self) -> bool:
+        """Whether the object belongs to pawl's pod network check, so that drains can ignore it."""
+        return (
+            self.namespace == "kube-system"
+            and self.name.startswith("pawl-network-check-")
+            and NETWORK_CHECK in (self.labels or ())
+        )
 
     @property
     def custom_owner(self) -> str:

@@ -41,6 +41,9 @@ TEMPORARY_CHANGE_PREVIOUS = "pawl.dev/temporary-change-previous"
 """The labels on a temporarily changed object that record which run made the change and the value
 before the change."""
 
+NETWORK_CHECK = "pawl.dev/network-check"
+"""The label on the short-lived pods and Services with which pawl tests the pod network."""
+
 _GENERATION = re.compile(r"-v1\d{3,}$")
 """Matches the Kubernetes 1.x version suffix in the name of a replacement machine, such as "-v1370".
 It does not match names such as gpu-v100."""

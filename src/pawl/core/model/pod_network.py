@@ -1,0 +1,60 @@
+"""The results of the pod network check, and the rules that compare them with the baseline."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Literal
+
+import msgspec
+
+from pawl.core.model.actions import (
+    AddNode,
+    InstallAddOn,
+    MaintainNode,
+    UpgradeAddOns,
+    UpgradeNode,
+)
+from pawl.core.model.actions.action import Action
+
+NAME = "pod network"
+TEST_EFFECT = "test-network"
+BASELINE, RESULTS = "pod-network-baseline", "pod-network"
+"""The names of the journal entries that list the `NodeResult`s at preflight and of a later test."""
+
+NetworkPath = Literal["start", "pod", "service", "dns"]
+PATH_NAMES: dict[NetworkPath, str] = {
+    "start": "pod startup",
+    "pod": "pod-to-pod traffic across nodes",
+    "service": "Service traffic",
+    "dns": "DNS resolution",
+}
+
+
+class NodeResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of one test pod. A path that neither passed nor failed was not tested.
+
+    Attributes:
+        failed: The cause of each failure, such as "no answer from the Service at 10.96.0.10:53".
+        not_run: Why the test could not run, for a cause that is unrelated to the network, or "".
+    """
+
+    node: str
+    passed: tuple[NetworkPath, ...] = ()
+    failed: dict[NetworkPath, str] = {}
+    not_run: str = ""
+
+
+def needs_check(actions: Iterable[Action]) -> bool:
+    """Return whether any of the actions changes an add-on or puts a node into service."""
+    return any(
+        isinstance(a, AddNode | InstallAddOn | UpgradeAddOns)
+        or (isinstance(a, UpgradeNode | MaintainNode) and a.node)
+        for a in actions
+    )
+
+
+def expected_paths(baseline: Sequence[NodeResult], node: str) -> set[NetworkPath]:
+    """Return the paths that must work from a node: those that passed on any node at the baseline,
+    except those that were already failing on this node."""
+    broken = {path for result in baseline if result.node == node for path in result.failed}
+    return set() if "start" in broken else {p for r in baseline for p in r.passed} - broken

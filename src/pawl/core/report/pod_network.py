@@ -1,0 +1,36 @@
+"""Describe the parts of the pod network check that did not run."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+
+from pawl.core.model.events import AnyEvent, decode_evidence
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.pod_network import BASELINE, PATH_NAMES, RESULTS, NodeResult
+
+
+def pod_network_notes(events: Sequence[AnyEvent]) -> list[str]:
+    """Return the report's sentences about gaps in the pod network check of a run."""
+    baselines = decode_evidence(events, BASELINE, list[NodeResult])
+    later = (r for results in decode_evidence(events, RESULTS, list[NodeResult]) for r in results)
+    return describe_gaps(baselines[-1], later) if baselines else []
+
+
+def describe_gaps(baseline: Sequence[NodeResult], later: Iterable[NodeResult] = ()) -> list[str]:
+    """Return one sentence for each reason why a node or a path was not checked."""
+    gaps: dict[tuple[str, str], set[str]] = defaultdict(set)
+    for result in (*baseline, *later):
+        if result.not_run:
+            gaps["the pod network", result.not_run.rstrip(".")].add(result.node)
+    has_peers = any("pod" in (*r.passed, *r.failed) for r in baseline)
+    for result in baseline:
+        if result.failed:
+            paths = ", ".join(name for path, name in PATH_NAMES.items() if path in result.failed)
+            gaps[paths, "the test already failed before the first change"].add(result.node)
+        if result.passed and not has_peers:
+            gaps[PATH_NAMES["pod"], "no other node runs a DNS pod"].add(result.node)
+    return [
+        f"Not checked on {abbreviate(sorted(nodes))}: {subject} ({reason})."
+        for (subject, reason), nodes in gaps.items()
+    ]

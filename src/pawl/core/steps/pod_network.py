@@ -1,0 +1,151 @@
+"""Test the pod network after an add-on change and before a node receives workloads.
+
+A broken network plugin can leave every pod Ready, because the kubelet probes only its local pods.
+Only a path that worked at the preflight can pause the run. Rollbacks and aborts run no tests.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+from pawl.core.drain.execution.node_markers import observe_nodes
+from pawl.core.engine.context import Context
+from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.model.outages import Regression
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.pod_network import (
+    BASELINE,
+    PATH_NAMES,
+    RESULTS,
+    TEST_EFFECT,
+    NetworkPath,
+    NodeResult,
+    expected_paths,
+    needs_check,
+)
+from pawl.core.report.pod_network import describe_gaps
+from pawl.core.steps.applications import pause_for
+from pawl.core.steps.cordons import cordon
+
+MAX_NODES = 10
+"""The number of nodes in a test of the whole cluster, which limits its load and image pulls."""
+FAILURE_SECONDS = 30.0
+"""The time for which a path must keep failing. It is kube-proxy's default sync period."""
+NODE_SECONDS = 180.0
+"""The same time for a node without workloads, whose network plugin may still be starting."""
+RETRY_SECONDS = 3.0
+
+Failures = dict[NetworkPath, dict[str, str]]
+"""The cause of each failure, by path and node."""
+
+
+async def take_baseline(ctx: Context) -> str:
+    """Record which paths work before the first change, and return a note about the others."""
+    if ctx.plan.is_rollback or not needs_check(step.action for step in ctx.plan.steps):
+        return ""
+    results = await _test(ctx, _sample(ctx), new_service=True)
+    if doubtful := [r.node for r in results if r.failed or r.not_run]:
+        results = [r for r in results if r.node not in doubtful]
+        results += await _test(ctx, doubtful, new_service=True)
+    ctx.evidence(BASELINE, results)
+    return "".join(f" {gap}" for gap in describe_gaps(results))
+
+
+async def require_pod_network(ctx: Context, node: str = "") -> None:
+    """Test the pod network from one node, or by default from a sample of all nodes.
+
+    A single node is cordoned when it fails, and the caller uncordons it.
+
+    Raises:
+        Interrupted: A path that worked at the baseline keeps failing, and the run is paused.
+    """
+    if ctx.is_reverting or not expected_paths(ctx.view().network_baseline, node):
+        return
+    deadline = ctx.now() + (NODE_SECONDS if node else FAILURE_SECONDS)
+    results: dict[str, NodeResult] = {}
+    failures: Failures = {}
+    while True:
+        is_retry, is_last = bool(results), ctx.now() >= deadline
+        if not node:
+            await observe_nodes(ctx)
+        nodes = [node] if node else _sample(ctx)
+        failing = {name for causes in failures.values() for name in causes}
+        pending = [n for n in nodes if n in failing or n not in results or results[n].not_run]
+        results |= {r.node: r for r in await _test(ctx, pending, new_service=not node)}
+        results = {name: results[name] for name in nodes}
+        # A broken network can also break the DNS pods, or a webhook that admits the test pods.
+        is_blind = not node and all(r.not_run for r in results.values())
+        failures = _failures(ctx, [*results.values()], set(nodes) if is_blind else failing)
+        if failures and node:
+            await cordon(ctx, node)
+        is_complete = is_retry or not any(r.not_run for r in results.values())
+        if is_last or (is_complete and not failures):
+            break
+        if failures:
+            ctx.waiting(_regressions(failures, results)[0].problem)
+            ctx.safe_point()
+        await ctx.sleep(RETRY_SECONDS)
+    ctx.evidence(RESULTS, [*results.values()])
+    if failures:
+        pause_for(ctx, _regressions(failures, results))
+
+
+async def delete_test_pods(ctx: Context) -> list[str]:
+    """Delete the test pods and Services that a killed process left, and return any error."""
+    leftovers: list[str] = []
+    try:
+        leftovers = await ctx.tools.pod_network.leftovers() if ctx.state.nodes else []
+        for leftover in leftovers:
+            async with ctx.effect("delete-network-test", leftover, on_host=False):
+                await ctx.tools.pod_network.delete(leftover)
+    except (StepFailed, Unreachable) as error:
+        if leftovers:
+            return [f"Could not delete {abbreviate(leftovers)} in kube-system: {error}"]
+    return []
+
+
+def _sample(ctx: Context) -> list[str]:
+    """Return up to `MAX_NODES` Ready nodes, spread evenly over the zones and node names."""
+    nodes = ctx.exclusion().apply(ctx.state).nodes
+    usable = sorted((n.zone, n.name) for n in nodes if n.ready and not n.unmanaged_kind)
+    return [name for _, name in usable[:: math.ceil(len(usable) / MAX_NODES) or 1]]
+
+
+async def _test(ctx: Context, nodes: Sequence[str], *, new_service: bool) -> list[NodeResult]:
+    if not nodes:
+        return []
+    async with ctx.effect(TEST_EFFECT, " ".join(nodes), on_host=False):
+        return await ctx.tools.pod_network.test(nodes, new_service=new_service)
+
+
+def _failures(ctx: Context, results: Sequence[NodeResult], required: set[str]) -> Failures:
+    """Return the failures that are new since the baseline and that the operator has not accepted.
+    On the `required` nodes, a test that cannot run counts as a failure."""
+    view, failures = ctx.view(), Failures()
+    for result in results:
+        failed = result.failed
+        if result.not_run and result.node in required:
+            failed = {"start": result.not_run}
+        for path, cause in failed.items():
+            accepted = ctx.accepted_regressions & {_subject(path, n) for n in ("*", result.node)}
+            if not accepted and path in expected_paths(view.network_baseline, result.node):
+                failures.setdefault(path, {})[result.node] = cause
+    return failures
+
+
+def _regressions(failures: Failures, results: dict[str, NodeResult]) -> list[Regression]:
+    """Return one regression per path and node. A path that fails on several nodes and passes on
+    none is one regression, whose acceptance covers all nodes."""
+    found = []
+    for path, causes in failures.items():
+        is_general = len(causes) > 1 and not any(path in r.passed for r in results.values())
+        for nodes in [[*causes]] if is_general else [[name] for name in causes]:
+            problem = f"{PATH_NAMES[path]} fails on {abbreviate(nodes)} ({causes[nodes[0]]})"
+            subject = _subject(path, "*" if is_general else nodes[0])
+            found.append(Regression(subject=subject, problem=f"Pod network: {problem}."))
+    return found
+
+
+def _subject(path: NetworkPath, node: str) -> str:
+    return f"pod-network/{node}/{path}"

@@ -1,0 +1,58 @@
+"""The simulated pod network check."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, field
+
+from pawl.core.model.pod_network import PATH_NAMES, NetworkPath, NodeResult
+from pawl.simulator.process import SimPort
+
+TEST_SECONDS = 2.0
+
+
+@dataclass
+class NetworkState:
+    """The faults of the simulated pod network, and the test pods that exist."""
+
+    broken_paths: Callable[[str], Collection[NetworkPath]] | None = None
+    """Returns the paths that currently fail from a node."""
+    obstacle: str | None = None
+    """Why no test pod can run."""
+    test_pods: list[str] = field(default_factory=list)
+
+
+class SimPodNetwork(SimPort):
+    async def obstacle(self) -> str | None:
+        return (await self._call_api()).network.obstacle
+
+    async def test(self, nodes: Sequence[str], *, new_service: bool) -> list[NodeResult]:
+        world = await self._call_api()
+        if world.network.obstacle:
+            return [NodeResult(node=node, not_run=world.network.obstacle) for node in nodes]
+        pods = [f"Pod/pawl-network-check-{node}" for node in nodes]
+        world.network.test_pods += pods
+        await self._process.spend(TEST_SECONDS)
+        for pod in pods:
+            await self.delete(pod)
+        return [self._result(node) for node in nodes]
+
+    def _result(self, node: str) -> NodeResult:
+        world = self._process.world
+        broken = world.network.broken_paths(node) if world.network.broken_paths else ()
+        if "start" in broken:
+            return NodeResult(node=node, failed={"start": "the pod has no sandbox"})
+        paths = [path for path in PATH_NAMES if path != "pod" or len(world.nodes) > 1]
+        return NodeResult(
+            node=node,
+            passed=tuple(path for path in paths if path not in broken),
+            failed={path: "no answer" for path in paths if path in broken},
+        )
+
+    async def leftovers(self) -> list[str]:
+        return [*(await self._call_api()).network.test_pods]
+
+    async def delete(self, leftover: str) -> None:
+        pods = (await self._call_api()).network.test_pods
+        if leftover in pods:
+            pods.remove(leftover)

@@ -1,0 +1,245 @@
+"""Applications on a real kubeadm cluster, as seen by a client that shares no code with pawl."""
+
+from __future__ import annotations
+
+import json
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection, HTTPException
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from lab.kubeadm.releases import PAUSE
+from support.binaries import binaries
+from support.lab.discovery import run_init
+from support.lab.fault_injection import QUICK, Cluster, eventually, merged
+from support.lab.kubeadm import KUBECTL
+from support.lab.machines import LabMaker
+from support.lab.pawl_process import Pawl, PawlRun
+from support.versions import OLD
+
+pytestmark = pytest.mark.alone
+
+WORKERS = ("worker-1", "worker-2")
+NODE_PORTS = {"store": 30090, "single": 30091}
+SERVICE = """
+apiVersion: v1
+kind: Service
+metadata: {name: %s}
+spec: {type: NodePort, selector: {app: %s}, ports: [{port: 8080, nodePort: %d}]}
+"""
+VOLUME = """
+apiVersion: v1
+kind: PersistentVolume
+metadata: {name: NODE}
+spec:
+  storageClassName: local
+  capacity: {storage: 1Mi}
+  accessModes: [ReadWriteOnce]
+  local: {path: /srv/store}
+  nodeAffinity:
+    required:
+      nodeSelectorTerms:
+      - matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [NODE]}]
+"""
+WORKLOADS = """
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: store}
+spec:
+  replicas: 2
+  serviceName: store
+  podManagementPolicy: Parallel
+  selector: {matchLabels: {app: store}}
+  template:
+    metadata: {labels: {app: store}}
+    spec:
+      containers:
+      - name: store
+        image: pawl.lab/web:1
+        volumeMounts: [{name: data, mountPath: /data}]
+        readinessProbe: {tcpSocket: {port: 8080}, initialDelaySeconds: 30, periodSeconds: 2}
+  volumeClaimTemplates:
+  - metadata: {name: data}
+    spec:
+      storageClassName: local
+      accessModes: [ReadWriteOnce]
+      resources: {requests: {storage: 1Mi}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: single}
+spec:
+  selector: {matchLabels: {app: single}}
+  template:
+    metadata: {labels: {app: single}}
+    spec:
+      containers:
+      - name: single
+        image: pawl.lab/web:1
+        readinessProbe: {tcpSocket: {port: 8080}, initialDelaySeconds: 3, periodSeconds: 2}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: single}
+spec: {minAvailable: 1, selector: {matchLabels: {app: single}}}
+"""
+CNI = """
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: cni, namespace: default}
+spec:
+  selector: {matchLabels: {app: cni}}
+  updateStrategy: {rollingUpdate: {maxUnavailable: 2}}
+  template:
+    metadata: {labels: {app: cni}}
+    spec:
+      hostNetwork: true
+      containers: [{name: cni, image: "pawl.lab/cni:%s"}]
+      initContainers:
+      - name: configure
+        image: registry.k8s.io/kube-proxy:v%s
+        command: [iptables, -w, -t, mangle, -P, FORWARD, %s]
+        securityContext: {privileged: true}
+"""
+CNI_RELEASES = {"1.0.0": CNI % ("1.0.0", OLD, "ACCEPT"), "2.0.0": CNI % ("2.0.0", OLD, "DROP")}
+"""A network add-on whose second release drops forwarded packets. The kubelet's probes are not
+forwarded, so all pods stay Ready."""
+
+
+def kubectl(cluster: Cluster, *words: str) -> str:
+    return cluster.ssh("cp-1", *KUBECTL, *words)
+
+
+def pods(cluster: Cluster) -> list[Any]:
+    return list(json.loads(kubectl(cluster, "get", "pods", "-o", "json"))["items"])
+
+
+def are_pods_ready(cluster: Cluster) -> bool:
+    """Return whether the five pods of `store`, `single` and `cni` are Ready."""
+    statuses = (s for pod in pods(cluster) for s in pod["status"].get("containerStatuses", ()))
+    return [status["ready"] for status in statuses] == [True] * 5
+
+
+def request(cluster: Cluster, application: str) -> str:
+    """Send one request through the control plane node, and return "200" or the error."""
+    address = str(cluster.lab.machine("cp-1").address())
+    try:
+        with closing(HTTPConnection(address, NODE_PORTS[application], timeout=5)) as connection:
+            connection.request("GET", "/")
+            return str(connection.getresponse().status)
+    except (OSError, HTTPException) as error:
+        return f"{time.strftime('%X')} {error!r}"
+
+
+@contextmanager
+def client(cluster: Cluster, application: str) -> Iterator[set[str]]:
+    """Send five requests per second without retries, and collect the distinct results."""
+    results: set[str] = set()
+    stop = threading.Event()
+
+    def send() -> None:
+        while not stop.wait(0.2):
+            results.add(request(cluster, application))
+
+    thread = threading.Thread(target=send)
+    thread.start()
+    try:
+        yield results
+    finally:
+        stop.set()
+        thread.join()
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(lab_maker: LabMaker, tmp_path_factory: pytest.TempPathFactory) -> Cluster:
+    lab = lab_maker("apps", layout="kubeadm", kubernetes=OLD, workers=2)
+    cluster = Cluster(lab, tmp_path_factory.mktemp("apps"))
+    # Moving the sample workloads would give `store` the time to start.
+    kubectl(cluster, "-n", "pawl-lab", "delete", "deploy,sts,pdb,svc", "--all")
+    level = "pod-security.kubernetes.io/enforce=restricted"
+    kubectl(cluster, "label", "namespace", "kube-system", level)
+    for worker in WORKERS:
+        cluster.ssh(worker, "mkdir", "-p", "/srv/store")
+        images = (f"registry.k8s.io/pause:{PAUSE}", *(f"pawl.lab/cni:{v}" for v in CNI_RELEASES))
+        cluster.ssh(worker, "ctr", "-n", "k8s.io", "images", "tag", "--force", *images)
+    return cluster
+
+
+@pytest.fixture
+def cluster(shared_cluster: Cluster) -> Cluster:
+    """Return the cluster with a working network and applications, even after a failed test."""
+    cluster = shared_cluster
+    documents = [VOLUME.replace("NODE", worker) for worker in WORKERS]
+    documents += [SERVICE % (name, name, port) for name, port in NODE_PORTS.items()]
+    documents += [WORKLOADS, CNI_RELEASES["1.0.0"]]
+    cluster.write("cp-1", "/root/applications.yaml", "---".join(documents))
+    kubectl(cluster, "apply", "-f", "/root/applications.yaml")
+    kubectl(cluster, "uncordon", *WORKERS)
+    eventually("all pods are Ready", lambda: are_pods_ready(cluster))
+    eventually("both respond", lambda: {request(cluster, name) for name in NODE_PORTS} == {"200"})
+    return cluster
+
+
+def initialize(cluster: Cluster, directory: Path, **settings: Any) -> Pawl:
+    """Run `pawl init`, and add short soaks and `settings` to its pawl.yaml."""
+    _, written = run_init(cluster.lab, directory)
+    settings |= {"policy": {"soak": QUICK["soak"]}, "state": str(directory / "state")}
+    (directory / "pawl.yaml").write_text(yaml.safe_dump(merged(written, settings)))
+    return Pawl(directory / "pawl.yaml")
+
+
+def test_add_on_that_breaks_the_pod_network_pauses_the_run_and_is_rolled_back(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    for version, manifest in CNI_RELEASES.items():
+        (tmp_path / f"cni-{version}.yaml").write_text(manifest)
+    binary = binaries("kubectl", OLD, tmp_path / "bin") / "kubectl"
+    add_on = {
+        "workload": "default/DaemonSet/cni",
+        "version": "2.0.0",
+        "install": [str(binary), "apply", "-f", "cni-{version}.yaml"],
+        "dry_run": ["--dry-run=server"],
+    }
+    pawl = initialize(cluster, tmp_path, add_ons=[add_on])
+    pawl.plan("--to", OLD, "--etcd", "keep")
+
+    run = PawlRun(pawl, "--no-probe")
+    assert run.until(lambda e: e["event"] == "run-ended")["outcome"] == "paused", run.diagnostics()
+    assert run.finish() != 0
+    assert "pod-to-pod traffic across nodes fails on" in run.why()
+    assert "A rollback is available" in run.why()
+    assert are_pods_ready(cluster)
+    assert request(cluster, "store") != "200"
+    leftovers = ("get", "pods,services", "-A", "-l", "pawl.dev/network-check", "-o", "name")
+    eventually("the test pods are gone", lambda: kubectl(cluster, *leftovers) == "")
+
+    pawl("rollback", "--yes", "--no-probe")
+    assert {request(cluster, name) for name in NODE_PORTS} == {"200"}
+
+
+def test_slow_stateful_set_and_single_replica_keep_serving_while_all_workers_are_drained(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    hook = {"name": "noop", "when": "after_drain", "run_on": "host", "command": ["true"]}
+    pawl = initialize(cluster, tmp_path, hooks=[hook])
+    out = tmp_path / "plan.json"
+    pawl("maintain", "--hook", "noop", "--pool", "default", "--out", str(out))
+    pawl.digest = json.loads(out.read_text())["digest"]
+    pawl("approve", pawl.digest)
+    before = {pod["metadata"]["uid"] for pod in pods(cluster)}
+
+    with client(cluster, "store") as store, client(cluster, "single") as single:
+        run = PawlRun(pawl)
+        assert run.finish() == 0, run.diagnostics()
+
+    assert (store, single) == ({"200"}, {"200"})
+    kept = [pod["metadata"] for pod in pods(cluster) if pod["metadata"]["uid"] in before]
+    assert {metadata["labels"]["app"] for metadata in kept} == {"cni"}
+    assert set(WORKERS) <= set(run.done("test-network"))
+    assert "Not checked on" not in pawl("report")
