@@ -61,5 +61,5 @@ class RunLog:
         if isinstance(event, Evidence):
             return event.name in (Outage.EVIDENCE, Rollback.EVIDENCE)
         if isinstance(event, EffectIntended | EffectDone):
-            return event.step in self._plan.api_downtime
+            return event.effect == "evict" or event.step in self._plan.api_downtime
         return isinstance(event, StepStarted | StepDone | StepFailed | RunEnded)

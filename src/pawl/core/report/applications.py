@@ -75,6 +75,9 @@ class RunOutages:
         self._api_steps = [(s, span) for s, span in self._attempts if s in plan.api_downtime]
         nodes = {step.id: step.action.node for step in plan.steps}
         self._drains = [(nodes[s], span) for s, span in self._attempts if nodes.get(s)]
+        self._evictions = [
+            e for e in events if isinstance(e, journal.EffectDone) and e.effect == "evict"
+        ]
         self._windows = {a: self._windows_of(a) for a in plan.downtime}
 
     def announced_windows(self) -> dict[str, list[Interval]]:
@@ -117,7 +120,10 @@ class RunOutages:
     def _windows_of(self, announced: AnnouncedDowntime) -> list[Interval]:
         """Return the periods in which an announced outage took place. It must start in a drain."""
         names = (announced.workload, *announced.services)
-        windows = []
+        namespace, _, name = announced.workload.split("/")
+        # A quick restart can fall between two polls. Controllers name pods after themselves.
+        prefix = f"{namespace}/{name}-"
+        windows = [Interval(e.at, e.at) for e in self._evictions if e.target.startswith(prefix)]
         for outage in (o for o in self._outages if o.subject in names):
             drains = [span for _, span in self._drains if _widened(span).contains(outage.started)]
             windows += [self._span(outage)] if drains else []

@@ -52,6 +52,7 @@ def report(
     for at, step in zip((100.0, 200.0, 300.0), plan.steps, strict=True):
         events.append(e.StepStarted(at=at, run="r", step=step.id, attempt=1))
         events.append(e.StepDone(at=at + 100, run="r", step=step.id))
+    events.append(e.EffectDone(at=290.0, run="r", step="drain", effect="evict", target="a/redis-0"))
     events.append(e.RunEnded(at=400.0, run="r", outcome="done"))
     ticks = [ev.Tick(at=float(at), control_ms=1, loop_ms=1, cpu=0) for at in range(100, 401)]
     windows = RunOutages(plan, events).announced_windows()
@@ -123,6 +124,7 @@ def test_single_api_server_does_not_excuse_an_outage_of_three_etcd_members() -> 
     ("probe", "down", "is_announced"),
     [
         ("service backend", range(210, 218), True),
+        ("service backend", range(290, 292), True),  # an eviction without a recorded outage
         ("service backend", range(260, 268), False),
         ("service backend", range(210, 268), False),
         ("service backend", range(120, 128), False),
