@@ -23,7 +23,7 @@ from pawl.simulator.kubernetes.services import SimService
 from support.sim.add_ons import CILIUM, with_add_ons
 from support.sim.churn import assert_churn_causes_no_pause
 from support.sim.clusters import CONTROL_PLANE, ETCD, FAST_POLICY, prepare_node_upgrade
-from support.sim.harness import RUN, Crash, build_plan, resume, run_plan, virtual
+from support.sim.harness import RUN, Crash, build_plan, plan_with_drain_forecast, resume, run_plan, virtual
 from support.sim.prober import ServiceProber
 from support.sim.rollback import roll_back
 
@@ -150,7 +150,8 @@ async def test_run_does_not_complete_before_a_slow_node_bound_pod_is_ready() -> 
 async def test_verification_does_not_pass_while_a_drained_statefulset_is_down() -> None:
     store = Deployment("dev", "store", 1, kind="StatefulSet", volumes=("worker-3",), service=True)
     cluster = cluster_with(store)
-    plan, pods = build_plan(cluster, prepare_node_upgrade(cluster)), cluster.world.pods
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
+    pods = cluster.world.pods
     at_step = AtStep(plan, VerifyUpgrade, crash)
     with pytest.raises(Crash):
         await run_plan(cluster, plan, listener=at_step)
