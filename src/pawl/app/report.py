@@ -3,6 +3,7 @@ availability probes."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from itertools import chain
@@ -20,7 +21,7 @@ from pawl.core.model.replay import fold
 from pawl.core.ports.journal import Journal
 from pawl.core.report.applications import Downtime, RunOutages
 from pawl.core.report.indicators import Indicator
-from pawl.core.report.measured import measure
+from pawl.core.report.measured import ProbeResults, measure
 from pawl.core.report.report import Report, baseline_interval, build, measurement_window
 from pawl.core.verify.analysis.pack import Outcome, not_passed
 
@@ -107,7 +108,7 @@ async def record_user_impact(cluster: Cluster, run: str) -> None:
     Reading hours of prober records takes seconds. It runs in a thread because this process must
     keep renewing the Leases of other runs.
     """
-    report = await to_thread.run_sync(report_on, cluster, run)
+    report = await to_thread.run_sync(_report_builder(cluster, run))
     data = msgspec.json.encode([i for i in report.indicators if i.ok is False]).decode()
     cluster.journal.append(
         Evidence(at=cluster.clock.now(), run=run, name=IMPACT_EVIDENCE, data=data)
@@ -116,7 +117,7 @@ async def record_user_impact(cluster: Cluster, run: str) -> None:
 
 async def unannounced_outages(cluster: Cluster, run: str) -> tuple[Downtime, ...]:
     """Return the outages of a run that are incidents. Prober records are read in a thread."""
-    read = partial(report_on, cluster, run)
+    read = _report_builder(cluster, run)
     report = await to_thread.run_sync(read) if cluster.prober else read()
     return tuple(row for row in report.applications if row.is_incident)
 
@@ -124,6 +125,12 @@ async def unannounced_outages(cluster: Cluster, run: str) -> tuple[Downtime, ...
 def report_on(cluster: Cluster, run: str = "") -> Report:
     """Return the report on a run (default: the latest). Raises PawlError if there is no such
     run."""
+    return _report_builder(cluster, run)()
+
+
+def _report_builder(cluster: Cluster, run: str) -> Callable[[], Report]:
+    """Read the journal, and return a function that reads the prober's records and builds the
+    report. Only that function may run in another thread, because SQLite connections cannot."""
     journal = cluster.journal
     runs = journal.runs()
     chosen = run or run_or_latest(journal, "")
@@ -142,10 +149,14 @@ def report_on(cluster: Cluster, run: str = "") -> Report:
     layout = cluster.config.layout
     rehearsal = fold(e for e in written if e.run == APPROVALS).rehearsals.get(plan.digest)
     if cluster.prober is None:
-        return build(plan, relevant_events, None, layout, rehearsal)
+        return partial(build, plan, relevant_events, None, layout, rehearsal)
     start, end = measurement_window(relevant_events, started.at)
     earlier = (journal.events(r)[-1].at for r in runs[runs.index(chosen) + 1 :][:1])
     before = baseline_interval(events, max(earlier, default=0.0))
-    records = cluster.prober.records(min(start, before.start), end)
-    measured = measure(records, start, end, before, RunOutages(plan, events).announced_windows())
-    return build(plan, relevant_events, measured, layout, rehearsal)
+    prober = cluster.prober
+
+    def measured() -> ProbeResults:
+        records = prober.records(min(start, before.start), end)
+        return measure(records, start, end, before, RunOutages(plan, events).announced_windows())
+
+    return lambda: build(plan, relevant_events, measured(), layout, rehearsal)
