@@ -23,7 +23,15 @@ from pawl.simulator.kubernetes.services import SimService
 from support.sim.add_ons import CILIUM, with_add_ons
 from support.sim.churn import assert_churn_causes_no_pause
 from support.sim.clusters import CONTROL_PLANE, ETCD, FAST_POLICY, prepare_node_upgrade
-from support.sim.harness import RUN, Crash, build_plan, plan_with_drain_forecast, resume, run_plan, virtual
+from support.sim.harness import (
+    RUN,
+    Crash,
+    build_plan,
+    plan_with_drain_forecast,
+    resume,
+    run_plan,
+    virtual,
+)
 from support.sim.prober import ServiceProber
 from support.sim.rollback import roll_back
 

@@ -18,7 +18,7 @@ from pawl.core.model.actions.checkpoints import Gate
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.indexed import differences
 from pawl.core.model.plan import Plan, Step
-from pawl.core.model.run_state import RunState, StepState
+from pawl.core.model.run_state import NODE_BOUND, RunState, StepState
 from pawl.core.preflight import drift
 
 SNAPSHOT_MAX_AGE_SECONDS = 600.0
@@ -185,7 +185,9 @@ def _is_satisfied(step: Step, view: RunState, state: ClusterState, changed: int)
         return obsolete or (history.done and history.number > changed)
     if not history.done:
         # The cluster state does not show whether a check or the last hooks have run.
-        ends_with_checks = action.maintenance or isinstance(action, AddNode)
+        ends_with_checks = (
+            action.maintenance or isinstance(action, AddNode) or NODE_BOUND in history.milestones
+        )
         must_run = isinstance(action, ConvergeEtcd) or (history.attempts and ends_with_checks)
         return not must_run and not history.running and action.is_complete(state) is True
     if isinstance(action, ConvergeEtcd):

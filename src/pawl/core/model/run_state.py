@@ -19,6 +19,8 @@ WAITING = "waiting"
 """The outcome of a run that has stopped and will resume in its next maintenance window."""
 MOVES = ("evict", "restart")
 """The names under which the journal records operations that remove a pod from its node."""
+NODE_BOUND = "node-bound"
+"""The milestone that maps each workload that waits for the node to its expected Ready pods."""
 GATES = "metric-checks"
 """The value that is recorded as the initiator of a pause (`paused_by`) when a metric check paused
 the run."""

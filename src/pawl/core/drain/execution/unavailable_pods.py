@@ -11,10 +11,9 @@ import msgspec
 from pawl.core.drain.execution.drain_messages import format_readiness
 from pawl.core.drain.execution.drain_order import WorkloadDrain
 from pawl.core.engine.context import Context
+from pawl.core.model.run_state import NODE_BOUND
 from pawl.core.ports.kube import Pod, ReplicaStatus
 
-NODE_BOUND = "node-bound"
-"""The milestone that maps each workload that waits for the node to its expected Ready pods."""
 MIN_READY_TIMEOUT_SECONDS = 60.0
 """The minimum time in seconds that a drain waits for the last replacement pods to become Ready,
 even if the drain timeout is shorter."""
