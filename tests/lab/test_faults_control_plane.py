@@ -271,7 +271,7 @@ def test_drain_blocked_by_a_pdb_times_out_and_uncordons_the_node(
         assert not [n["name"] for n in nodes if n["unschedulable"] or n["cordoned_by"]]
         assert {n["kubelet"] for n in nodes} == {OLD}
         other = cluster.operator()
-        never = "PAWL-W001 PodDisruptionBudget pawl-lab/web: never allows an eviction"
+        never = "PAWL-W101 PodDisruptionBudget pawl-lab/web: never allows an eviction"
         refused = other.retry_until(
             lambda d: d.returncode == 2 and never in d.stdout,
             *("plan", "--to", NEW, "--only", "nodes", "-o", "json"),

@@ -238,7 +238,7 @@ def test_breaking_changes_are_found_before_the_first_step(
     assert has_reason(
         "PAWL-A001", "external-dns", "add-on to 0.10 before the Kubernetes upgrade"
     ), details
-    assert has_reason("PAWL-W004", "gate"), details
+    assert has_reason("PAWL-W109", "gate"), details
     # No run was started.
     assert pawl.json("runs") == []
 

@@ -23,6 +23,7 @@ pytestmark = pytest.mark.lab
 CIDRS = "/apis/networking.k8s.io/v1beta1/servicecidrs"
 CLASSES = "/apis/storage.k8s.io/v1beta1/volumeattributesclasses"
 SECRETS = "/api/v1/namespaces/default/secrets"
+PODS = "/api/v1/namespaces/default/pods"
 APPLY = "application/apply-patch+yaml"
 
 
@@ -226,26 +227,17 @@ def budget(name: str, app: str, **spec: Any) -> dict[str, Any]:
 
 
 def test_drain_blockers_are_found(cluster: ScanEnvironment) -> None:
-    """Uses the real disruption controller's status. No kubelet runs, so every pod is Pending."""
+    """Uses the real disruption controller. No kubelet runs, so the test starts the pods."""
     apps, pdbs = "/apis/apps/v1/namespaces/default/deployments", (
         "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
     )  # fmt: skip
     cluster.call("POST", apps, deployment("single", 1))
     cluster.call("POST", apps, deployment("pair", 2))
+    cluster.call("POST", apps, deployment("pending", 1))
     cluster.call("POST", pdbs, budget("never", "single", minAvailable=1))
     cluster.call("POST", pdbs, budget("zero", "pair", maxUnavailable=0))
     cluster.call("POST", pdbs, budget("second", "pair", minAvailable=1))
     hooks = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations"
-    slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
-    cluster.call(
-        "POST",
-        slices,
-        {
-            "addressType": "IPv4",
-            "metadata": {"name": "guard-1", "labels": {"kubernetes.io/service-name": "guard"}},
-            "endpoints": [{"addresses": ["198.18.0.5"], "nodeName": "n1"}],
-        },
-    )
     cluster.call(
         "POST",
         hooks,
@@ -276,20 +268,31 @@ def test_drain_blockers_are_found(cluster: ScanEnvironment) -> None:
     end = time.monotonic() + STARTUP_TIMEOUT_SECONDS
     while True:
         found_ = [b["status"] for b in cluster.call("GET", pdbs)["items"]]
-        if all(s.get("observedGeneration") and s.get("expectedPods") for s in found_):
+        pods = cluster.call("GET", f"{PODS}?labelSelector=app+in+(single,pair)")["items"]
+        if len(pods) == 3 and all(s.get("expectedPods") for s in found_):
             break
         assert time.monotonic() < end, found_
         time.sleep(0.5)
+    for node in ("n1", "n2"):
+        cluster.call("POST", "/api/v1/nodes", {"metadata": {"name": node}})
+    running = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+    for name in (pod["metadata"]["name"] for pod in pods):
+        named = {"metadata": {"name": name}}
+        cluster.call("POST", f"{PODS}/{name}/binding", {**named, "target": {"name": "n1"}})
+        bound = cluster.call("GET", f"{PODS}/{name}")
+        cluster.call("PUT", f"{PODS}/{name}/status", {**bound, "status": bound["status"] | running})
     code, report = scan(cluster)
+    for node in ("n1", "n2"):
+        cluster.call("DELETE", f"/api/v1/nodes/{node}")
     codes = {(f["rule"], f["path"]) for f in report["findings"] if f["rule"].startswith("PAWL")}
     assert code == 2
     assert codes >= {
-        ("PAWL-W001", "live/default/PodDisruptionBudget/never"),
-        ("PAWL-W001", "live/default/PodDisruptionBudget/zero"),
-        ("PAWL-W003", "live/default/Deployment/single"),
-        ("PAWL-W004", "live/webhook/guard/guard.example.com"),
+        ("PAWL-W101", "live/default/PodDisruptionBudget/never"),
+        ("PAWL-W101", "live/default/PodDisruptionBudget/zero"),
+        ("PAWL-W117", "live/default/Deployment/pending"),
+        ("PAWL-W109", "live/webhook/guard/guard.example.com"),
+        ("PAWL-W102", "live/default/Deployment/pair"),
     }
-    assert sum(rule == "PAWL-W002" for rule, _ in codes) == 2
     # The ConfigMap was only just deleted, so it is not stuck yet.
     assert "finalizer-stuck" not in {f["rule"] for f in report["findings"]}
 

@@ -58,7 +58,7 @@ def with_operator(operator: Operator, denial: str = "") -> SimCluster:
 async def test_run_waits_for_the_operator(operator: Operator, denial: str) -> None:
     cluster = with_operator(operator, denial)
     plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
-    assert [f.severity for f in plan.findings if f.code == "PAWL-W001"] == [Severity.WARNING] * 3
+    assert [f.severity for f in plan.findings if f.code == "PAWL-W101"] == [Severity.WARNING] * 3
     assert plan.temporary_changes == ()
     result = await run_plan(cluster, plan)
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why

@@ -88,7 +88,7 @@ async def test_strict_pdb_without_max_surge_blocks_the_plan() -> None:
     cluster = with_strict_pdb(stiff=True)
     with pytest.raises(Refused) as refused:
         plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
-    (reason,) = [r for r in refused.value.reasons if r.startswith("PAWL-W001")]
+    (reason,) = [r for r in refused.value.reasons if r.startswith("PAWL-W101")]
     assert "requires 3 of 3 pods" in reason
     for way in ("Set maxUnavailable: 1", "run more replicas", "delete it"):
         assert way in reason
@@ -131,7 +131,7 @@ async def test_unhealthy_pods_block_a_drain_before_the_eviction_policy_exists(
         Target(kubernetes=target),
         eviction_timeout=60.0,
     )
-    (obstacle,) = (o for o in forecast.others if o.code == "W103")
+    (obstacle,) = (o for o in forecast.obstacles if o.code == "W103")
     assert (obstacle.severity is Severity.BLOCKER) is refused
 
 

@@ -245,7 +245,8 @@ async def compute_plan(
         found = await check_compatibility(included, target, release_by_minor)
     else:
         skipped = tuple(
-            SkippedCheck(name=what, why="planned from a saved state") for what in PREFLIGHT_CHECKS
+            SkippedCheck(name=what, why="planned from a saved state")
+            for what in (*PREFLIGHT_CHECKS, "workloads")
         )
         found = PreflightResult(
             PlanEvidence(skipped_checks=skipped),

@@ -298,8 +298,6 @@ def _budgets(world: World) -> tuple[DisruptionBudget, ...]:
             healthy=world.pods.serving(d),
             desired_healthy=d.minimum,
             expected=d.replicas,
-            min_available=str(d.minimum),
-            selected=tuple(f"{p.namespace}/{p.name}" for p in world.pods.pods_of(d)),
         )
         for d in world.pods.deployments
         if d.minimum is not None
@@ -311,8 +309,6 @@ def _budgets(world: World) -> tuple[DisruptionBudget, ...]:
             healthy=1,
             desired_healthy=1,
             expected=1,
-            selected=(f"{p.namespace}/{p.name}",),
-            operator=p.owner,
         )
         for p in world.pods.pods.values()
         if p.budget

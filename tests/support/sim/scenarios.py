@@ -14,17 +14,19 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
+from pawl.core.drain.inventory import facts as inventory
+from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import Aborted, Approved, Paused
 from pawl.core.model.facts.cluster import Certificate, ClusterState
-from pawl.core.model.facts.workloads import DisruptionBudget, Webhook
 from pawl.core.model.plan import Plan, Target, encode
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.planning import overview, render
 from pawl.core.planning.planner import plan as make_plan
 from pawl.core.planning.rollback.steps import plan_rollback
+from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.report import markdown
 from pawl.core.report import report as report_model
 from pawl.output.live import PlainLines
@@ -257,9 +259,11 @@ async def rolled_back() -> Files:
 # -- rejected plans -------------------------------------------------------------------------------
 
 
-def _refusal(state: ClusterState, target: Target = FULL_UPGRADE) -> str:
+def _refusal(
+    state: ClusterState, target: Target = FULL_UPGRADE, evidence: PlanEvidence | None = None
+) -> str:
     try:
-        plan = make_plan(state, target, config_for(facts()))
+        plan = make_plan(state, target, config_for(facts()), evidence=evidence)
     except Refused as refused:
         return "".join(f"- {reason}\n" for reason in refused.reasons)
     return render.text(plan) + "\n"
@@ -275,10 +279,23 @@ async def refused() -> Files:
     together."""
     s = facts()
     expired = Certificate(where="/etc/kubernetes/api.crt", subject="api", not_after=s.taken_at - 60)
-    budget = DisruptionBudget(
-        namespace="shop", name="db", allowed=0, healthy=1, desired_healthy=1, expected=1
+    db = inventory.Controller(kind="StatefulSet", namespace="shop", name="db")
+    workloads = inventory.Workloads(
+        nodes=tuple(inventory.Node(name=n.name) for n in s.nodes),
+        controllers=(db,),
+        pods=(inventory.Pod(namespace="shop", name="db-0", node="worker-1", owner=db.key),),
+        budgets=(
+            inventory.Budget(
+                namespace="shop", name="db", selector=inventory.Selector(), min_available="1"
+            ),
+        ),
+        hooks=(
+            inventory.AdmissionWebhook(
+                name="policy.example", service="policy/webhook", resources=("pods",)
+            ),
+        ),
     )
-    webhook = Webhook(name="policy.example", service="policy/webhook", nodes=("worker-1",))
+    moves = forecast_drains(workloads, s, Target(kubernetes="1.37.0"), eviction_timeout=900.0)
     unhealthy_members = _first(s.members, healthy=False, alarms=("NOSPACE",))
     faulty_hosts = _first(
         s.hosts, clock_offset=90.0, disk_free={"/": 1000}, certificates=(expired,)
@@ -289,9 +306,7 @@ async def refused() -> Files:
         "etcd.txt": _refusal(replace(s, members=unhealthy_members)),
         "hosts.txt": _refusal(replace(s, hosts=faulty_hosts)),
         "control-plane.txt": _refusal(replace(s, api_servers=unready_servers)),
-        "nodes.txt": _refusal(
-            replace(s, nodes=unready_nodes, budgets=(budget,), webhooks=(webhook,))
-        ),
+        "nodes.txt": _refusal(replace(s, nodes=unready_nodes), evidence=PlanEvidence(moves=moves)),
         "versions.txt": _refusal(s, Target(kubernetes="1.39.0", etcd="3.4.30")),
     }
 

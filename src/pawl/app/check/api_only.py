@@ -17,6 +17,7 @@ from pawl.core.adapters.clock import SystemClock
 from pawl.core.adapters.config.kube_context import default_kubeconfig, extract_context
 from pawl.core.adapters.files import write_atomic
 from pawl.core.adapters.kube import KubeClient
+from pawl.core.adapters.kube.workloads import ApiWorkloads
 from pawl.core.adapters.observer.by_api import state_of
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ClusterState
@@ -35,6 +36,7 @@ class KubeconfigCluster:
     def __init__(self, client: KubeClient, config: Config) -> None:
         self.client = client
         self.config = config
+        self.workloads = ApiWorkloads(client)
         self.clock: Clock = SystemClock()
 
     async def observe(self) -> ClusterState:

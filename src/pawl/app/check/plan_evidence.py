@@ -21,7 +21,7 @@ from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.waive import Waiver as LintWaiver
 from pawl.check.ports.inventory import InventoryCluster
 from pawl.check.ports.scan import AuditLogs, ScannableCluster
-from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains, nodes_to_drain
+from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.model import waivers
 from pawl.core.model.dates import iso_date
@@ -172,10 +172,8 @@ class PreflightCollector:
             ),
         )
 
-    async def _forecast_drains(self, state: ClusterState, target: Target) -> DrainForecast | None:
+    async def _forecast_drains(self, state: ClusterState, target: Target) -> DrainForecast:
         """Predict how the node drains will go, and report any workload data that is unavailable."""
-        if not nodes_to_drain(state, target):
-            return None
         try:
             facts = await self.session.workloads.read()
         except Unreachable as error:

@@ -16,11 +16,13 @@ from pawl.check.scan import plan_checks
 from pawl.check.scan.collect import Collector
 from pawl.check.scan.facts import UnavailableSource
 from pawl.check.scan.rules import RULES
+from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Version
 from pawl.core.ports.clock import Clock
+from pawl.core.ports.workloads import WorkloadReader
 from pawl.core.preflight.host_config.facts import HostUse
 from pawl.core.release_data.queries import require_known_minor
 from pawl.core.release_data.store import ReleaseData
@@ -37,6 +39,8 @@ class LiveCluster(ScannableCluster, Protocol):
 
     @property
     def clock(self) -> Clock: ...
+    @property
+    def workloads(self) -> WorkloadReader: ...
     async def observe(self) -> ClusterState: ...
     async def uses(self) -> tuple[HostUse, ...]: ...
 
@@ -64,6 +68,7 @@ async def scan_live(
         to,
         logs=logs,
         uses=await cluster.uses(),
+        workloads=await cluster.workloads.read(),
     )
     return waive.apply(report, rule_waivers, iso_date(cluster.clock.now()))
 
@@ -92,12 +97,14 @@ async def scan_with_state(
     *,
     logs: AuditLogs = DEFAULT_LOGS,
     uses: Sequence[HostUse] = (),
+    workloads: Workloads | None = None,
 ) -> Report:
     """Scan a cluster whose current state has already been observed.
 
     Args:
         to: The target minor version. Defaults to the next one.
         uses: The component configuration on each host, if the hosts were read.
+        workloads: The workloads to check. A plan omits them, because it checks them itself.
 
     Raises:
         ConfigError: The release data does not cover the target.
@@ -109,11 +116,13 @@ async def scan_with_state(
         audit_days=logs.days,
         certificate_days=cluster.config.policy.limits.certificate_days,
     )
-    collector.keep(plan_checks.findings(state, uses, target, cluster.config, release_data))
+    collector.keep(
+        plan_checks.findings(state, uses, target, cluster.config, release_data, workloads)
+    )
     collector.add(plan_checks.unavailable_host_sources(uses))
     collector.add(
         UnavailableSource(where=f"status/{u.source}", why=u.why)
-        for u in state.unread
+        for u in (*state.unread, *(workloads.gaps if workloads else ()))
         if not u.source.startswith(IGNORED_SOURCES)
     )
     return await scan(cluster.scan_source(collector.verdicts, state, logs), collector)

@@ -91,7 +91,10 @@ def make_scanner(cluster: Cluster, to: str) -> Callable[[], Awaitable[RoundResul
             following = str(span[0] + 1) if span else tables.newest
             if not tables.covers(following):
                 following = tables.newest
-            report = await scan_with_state(cluster, state, tables, to or following)
+            workloads = await cluster.workloads.read()
+            report = await scan_with_state(
+                cluster, state, tables, to or following, workloads=workloads
+            )
             listed = await take_inventory(
                 cluster, state, report.target, owners=owners, waivers=waivers, logs=AuditLogs()
             )

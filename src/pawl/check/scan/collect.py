@@ -63,6 +63,7 @@ class Collector:
         self._groups: Counter[tuple[str, ...]] = Counter()
         self._last_unlisted: dict[tuple[str, ...], LintFinding] = {}
         self._unavailable: dict[tuple[str, str], NotRead] = {}
+        self._unavailable_backends: set[str] = set()
         self._notes: list[str] = []
         self._counts: Counter[str] = Counter()
         self._requests_merged = False
@@ -92,6 +93,8 @@ class Collector:
             case CrdFact():
                 self.keep(extensions.check_crd(fact, self._now, self._certificate_days))
             case ApiServiceFact():
+                if not fact.available:
+                    self._unavailable_backends.add(fact.service)
                 self.keep(extensions.check_api_service(fact, self._now, self._certificate_days))
             case AdmissionWebhookFact():
                 self.keep(
@@ -154,15 +157,12 @@ class Collector:
             )
             for group, finding in self._last_unlisted.items()
         ]
-        # The message of an unavailable APIService names its Service. A workload with the same name
-        # is its backend, so the two findings have one cause.
-        dead = [
-            f.message.split() for f in self._findings.values() if f.rule == "apiservice-unavailable"
-        ]
+        # A workload with the name of an unavailable APIService's Service is its backend, so the
+        # two findings have one cause.
         distinct = [
             f
             for f in self._findings.values()
-            if f.rule != "PAWL-W003" or not any(f"{f.namespace}/{f.name}" in w for w in dead)
+            if f.rule != "PAWL-W117" or f"{f.namespace}/{f.name}" not in self._unavailable_backends
         ]
         return tuple(
             sorted(

@@ -12,6 +12,9 @@ from msgspec.structs import replace
 
 from pawl.check.lint.finding import LintFinding
 from pawl.check.scan.facts import UnavailableSource
+from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.drain.planning import obstacles
+from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Target
@@ -23,10 +26,7 @@ from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.store import ReleaseData
 
 CHECKS: tuple[Check, ...] = (
-    workloads.budgets,
-    workloads.overlapping,
-    workloads.workloads,
-    workloads.webhooks,
+    workloads.obstacles,
     startup.certificates,
     in_use.feature_gates,
     in_use.removed_flags,
@@ -39,7 +39,9 @@ CHECKS: tuple[Check, ...] = (
     requirements.providers,
 )
 _CODE_PREFIXES = ("PAWL-U", "PAWL-W", "PAWL-H003", "PAWL-H013")
-MEANINGS = {code: meaning for code, meaning in CODES.items() if code.startswith(_CODE_PREFIXES)}
+MEANINGS = {code: meaning for code, meaning in CODES.items() if code.startswith(_CODE_PREFIXES)} | {
+    f"PAWL-{code}": meaning for code, meaning in obstacles.CODES.items()
+}
 """The description of each finding code that these checks can report."""
 _API = {
     "PodDisruptionBudget": "policy/v1",
@@ -56,11 +58,19 @@ def findings(
     target: str,
     config: Config,
     release_data: ReleaseData,
+    snapshot: Workloads | None = None,
 ) -> Iterator[LintFinding]:
-    """Yield the preflight findings for upgrading the whole cluster to minor version `target`."""
+    """Yield the preflight findings for upgrading the whole cluster to minor version `target`.
+
+    Workloads are checked only if their `snapshot` is given.
+    """
+    goal, timeout = Target(kubernetes=f"{target}.0"), config.policy.timeouts.eviction
     facts = Facts(
         state=state,
-        target=Target(kubernetes=f"{target}.0"),
+        target=goal,
+        moves=forecast_drains(snapshot, state, goal, eviction_timeout=timeout)
+        if snapshot
+        else None,
         config=config,
         evidence=PlanEvidence(uses=tuple(uses)),
         knowledge=release_data,
@@ -86,6 +96,9 @@ def findings(
 def _locate(finding: Finding) -> tuple[str, int, str, str, str]:
     """Return the path, line, kind, namespace and name of a finding's subject."""
     about = finding.about
+    if " " not in finding.subject and finding.subject.count("/") == 2:  # the key of a workload
+        namespace, kind, name = finding.subject.split("/")
+        return f"live/{finding.subject}", 0, kind, namespace, name
     if finding.where:
         host, _, rest = finding.where.partition(":")
         file, _, line = rest.rpartition(":")

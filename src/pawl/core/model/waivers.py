@@ -27,11 +27,11 @@ WAIVABLE_EXCEPTIONS = (
     "PAWL-H025",
     "PAWL-C010",
     "PAWL-W000",
-    "PAWL-W003",
     "PAWL-W105",
     "PAWL-W106",
     "PAWL-W110",
     "PAWL-W111",
+    "PAWL-W117",
 )
 """Finding codes that can be waived although they start with one of `UNWAIVABLE_PREFIXES`. The
 operator may know more about a host or binary than pawl can observe, and a workload's owner decides

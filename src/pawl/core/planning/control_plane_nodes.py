@@ -90,6 +90,7 @@ def finalize_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: V
             restarts=restarts,
             kubeadm=kubeadm_subcommand(draft, node, target),
             maintenance=work,
+            drain=draft.drains(node.name),
             changes=(
                 FinalizeApiServer(host=host, target=str(target)),
                 *(
@@ -112,10 +113,11 @@ def finalize_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: V
                 ),
             ),
         ),
-        why=f"Drains the node and, {when}, upgrades the kubelet and the controllers"
+        why=f"{draft.drain_verb(node.name)} the node and, {when}, upgrades the kubelet and the "
+        "controllers"
         f"{f', upgrades etcd to {etcd}' if member else ''} and ends the API server's emulation, so "
         f"it serves {target.minor_line}.",
-        disruption=disruption(draft, host, restarts),
+        disruption=disruption(draft, node, restarts),
     )
 
 

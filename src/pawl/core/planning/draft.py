@@ -15,6 +15,7 @@ from typing import cast
 from msgspec import UNSET
 
 from pawl.core.drain.planning.node_groups import NodeGroup
+from pawl.core.drain.planning.scenario import is_only_node
 from pawl.core.model.actions import AnyAction, StageBinaries
 from pawl.core.model.actions.action import AddMachine
 from pawl.core.model.binaries import Binaries
@@ -90,6 +91,14 @@ class Draft:
         """Return whether the requested upgrade includes this part of the cluster: "etcd",
         "control-plane" or "nodes"."""
         return not self.target.only or part in self.target.only
+
+    def drains(self, node: str) -> bool:
+        """Return whether an in-place step drains this node, as opposed to only cordoning it."""
+        return not is_only_node(node, self.state.nodes)
+
+    def drain_verb(self, node: str) -> str:
+        """Return the first word of the description of an in-place step for this node."""
+        return "Drains" if self.drains(node) else "Cordons"
 
     def refuse(self, problem: str, code: str = "P001") -> None:
         """Record a reason why the requested upgrade cannot be planned.

@@ -20,7 +20,7 @@ from pawl.core.model.plan import Phase
 from pawl.core.planning import api_server_stops, maintenance
 from pawl.core.planning.backups import back_up
 from pawl.core.planning.draft import Draft
-from pawl.core.planning.nodes import DRAIN_IMPACT
+from pawl.core.planning.nodes import DRAIN_IMPACT, NO_DRAIN_IMPACT
 from pawl.core.planning.rollout import roll_out, rollout_order
 from pawl.core.preflight import renewal
 from pawl.core.preflight.container_runtime import planned_version
@@ -149,7 +149,8 @@ def _worker(draft: Draft, node: Node) -> None:
 
 def _add(draft: Draft, phase: Phase, action: MaintainNode) -> None:
     host, components = action.host, action.maintenance.components
-    impacts = [DRAIN_IMPACT] if action.node else []
+    action = replace(action, drain=not action.node or draft.drains(action.node))
+    impacts = [DRAIN_IMPACT if action.drain else NO_DRAIN_IMPACT] if action.node else []
     if "etcd" in components and len(draft.state.voters) < 3:
         impacts.append("the API is down during the restart, because etcd has no quorum")
     elif api_server_stops.API_SERVER in components:
@@ -160,10 +161,12 @@ def _add(draft: Draft, phase: Phase, action: MaintainNode) -> None:
     draft.add(
         f"{phase}/maintain/{action.node or host}",
         action,
-        why="Drains the node, performs its maintenance, and uncordons it."
+        why=f"{draft.drain_verb(action.node)} the node, performs its maintenance, and uncordons it."
         if action.node
         else "Performs the host's maintenance without a drain.",
-        risk="Other nodes need spare capacity for the evicted pods." if action.node else "",
+        risk="Other nodes need spare capacity for the evicted pods."
+        if action.node and action.drain
+        else "",
         disruption="; ".join(impacts) or "none",
     )
 

@@ -35,6 +35,7 @@ from pawl.core.preflight import skew
 from pawl.core.preflight.versions import version_of
 
 DRAIN_IMPACT = "the node's pods are evicted, respecting their PodDisruptionBudgets"
+NO_DRAIN_IMPACT = "the node's pods stay on it, and their containers can restart"
 
 
 def plan_nodes(draft: Draft, target: Version) -> None:
@@ -167,10 +168,12 @@ def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version, *, rep
                     target=str(target),
                     restarts=_restarts(draft, node),
                     maintenance=maintenance.for_node(draft, node),
+                    drain=draft.drains(node.name),
                 ),
-                why="Drains the node, restores its previous kubelet, and uncordons it.",
+                why=f"{draft.drain_verb(node.name)} the node, restores its previous kubelet, and "
+                "uncordons it.",
                 risk="An older kubelet may not understand state that a newer minor version wrote.",
-                disruption=disruption(draft, node.host or node.name, _restarts(draft, node)),
+                disruption=disruption(draft, node, _restarts(draft, node)),
             )
             continue
         old = markers.predecessors(draft.state).get(node.host or node.name)
@@ -223,7 +226,7 @@ def _in_place(
 
 def _upgrade(draft: Draft, pool: str, node: Node, target: Version) -> None:
     """Add the step that upgrades one node in place."""
-    host, restarts = node.host or node.name, _restarts(draft, node)
+    restarts = _restarts(draft, node)
     draft.add(
         f"nodes/{target}/upgrade/{node.name}",
         UpgradeNode(
@@ -233,12 +236,16 @@ def _upgrade(draft: Draft, pool: str, node: Node, target: Version) -> None:
             restarts=restarts,
             kubeadm=kubeadm_subcommand(draft, node, target),
             maintenance=maintenance.for_node(draft, node),
+            drain=draft.drains(node.name),
         ),
         why="Upgrades this node first, because an interrupted step left it cordoned."
         if markers.is_cordoned_by_pawl(node)
-        else f"Drains the node (pool {pool}), upgrades its kubelet, and uncordons it.",
-        risk="Other nodes need spare capacity for the evicted pods.",
-        disruption=disruption(draft, host, restarts),
+        else f"{draft.drain_verb(node.name)} the node (pool {pool}), upgrades its kubelet, and "
+        "uncordons it.",
+        risk="Other nodes need spare capacity for the evicted pods."
+        if draft.drains(node.name)
+        else "",
+        disruption=disruption(draft, node, restarts),
     )
 
 
@@ -246,19 +253,21 @@ def _restarts(draft: Draft, node: Node) -> tuple[str, ...]:
     return stacked.static_pods_of(node.host or node.name, draft.state)
 
 
-def disruption(draft: Draft, host: str, restarts: tuple[str, ...]) -> str:
+def disruption(draft: Draft, node: Node, restarts: tuple[str, ...]) -> str:
     """Describe the user impact of draining a node and restarting its static pods.
 
     Besides the components in `restarts`, this covers third-party static pods such as a load
     balancer.
     """
+    host = node.host or node.name
+    impact = DRAIN_IMPACT if draft.drains(node.name) else NO_DRAIN_IMPACT
     facts = draft.state.host(host)
     others = sorted(set(facts.manifests if facts else ()) - set(restarts))
     if not restarts and not others:
-        return DRAIN_IMPACT
+        return impact
     pods = (*restarts, *others)
     restart = "restart" if len(pods) > 1 else "restarts"
-    impact = f"{DRAIN_IMPACT}; {', '.join(pods)} {restart} with the kubelet"
+    impact = f"{impact}; {', '.join(pods)} {restart} with the kubelet"
     if "etcd" in restarts and len(draft.state.voters) == 2:
         return f"{impact}: {api_server_stops.QUORUM_LOST}"
     if api_server_stops.API_SERVER not in restarts:

@@ -12,7 +12,6 @@ from pawl.core.drain.execution import temporary_changes
 from pawl.core.drain.planning.forecast import (
     DrainForecast,
     forecast_drains,
-    nodes_to_drain,
     nodes_to_upgrade,
     unplanned_changes,
 )
@@ -63,7 +62,7 @@ server's downtime. The kubelet restarts the controller after 10, 20 and 40 secon
 TRANSIENT_SECONDS = 15.0
 """The seconds that a problem must last before it fails a preflight, soak or verification. Leader
 elections, disk stalls and probe timeouts end sooner, and controller Leases last this long."""
-_HEALTH = "C001 C002 C007 E001 E002 E005 E006 N001 N012 W001 W003 W004 W103 W104 W109"
+_HEALTH = "C001 C002 C007 E001 E002 E005 E006 N001 N012 W101 W103 W104 W109 W117"
 RECOVERABLE_CODES = frozenset(f"PAWL-{code}" for code in _HEALTH.split())
 """The codes of the preflight findings about cluster health and whether nodes can be drained. If
 these checks passed at planning time, they usually pass again soon, for example after a Deployment
@@ -165,10 +164,8 @@ async def _run_preflight_checks(ctx: Context) -> tuple[list[str], bool, str]:
 
 
 async def _forecast(ctx: Context, state: ClusterState) -> DrainForecast | None:
-    """Predict how the planned node drains will affect the current workloads. Returns None if no
-    node needs a drain or the workloads cannot be read."""
-    if not nodes_to_drain(state, ctx.plan.target):
-        return None
+    """Predict how the planned node drains will affect the current workloads. Returns None if the
+    workloads cannot be read."""
     try:
         facts = await ctx.workloads()
     except (Unreachable, Temporary):

@@ -9,19 +9,18 @@ from typing import Any, NamedTuple
 import pytest
 from msgspec.structs import replace
 
+from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.scan import plan_checks
 from pawl.check.scan.collect import Collector
 from pawl.check.scan.facts import ApiServiceFact, UnavailableSource
 from pawl.check.scan.rules import plan_findings, plan_unread
 from pawl.core.adapters.kube import KubeClient
-from pawl.core.adapters.kube.reader import KubeReader
 from pawl.core.adapters.kube.workloads import ApiWorkloads
 from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.scenario import replace_all
-from pawl.core.model.facts.workloads import Workload
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Target
 from pawl.core.preflight import checks
@@ -34,7 +33,6 @@ pytestmark = pytest.mark.anyio
 NODES = ("worker-1", "worker-2", "worker-3")
 IN_PLACE = Target(kubernetes="1.37.0", only=("nodes",))
 APP = {"app": "a"}
-SLICES = "/apis/discovery.k8s.io/v1/namespaces/ns/endpointslices"
 Object = dict[str, Any]
 
 
@@ -85,10 +83,10 @@ def webhook(rule: Object | None = None, **fields: Any) -> list[Object]:
 
 
 class Verdicts(NamedTuple):
-    """The findings of a plan, of a scan (which has no drain forecast), and of `pawl workloads`."""
+    """The findings of a plan, of a scan, and of `pawl workloads`."""
 
     plan: list[Finding]
-    scan: list[Finding]
+    scan: list[LintFinding]
     preview_blockers: list[str]
 
 
@@ -109,30 +107,21 @@ async def verdicts(
         }
         for name in NODES
     ]
-    ready = [p for p in listed["Pod"] if p["status"]["conditions"][0]["status"] == "True"]
-    endpoints = [{"nodeName": p["spec"]["nodeName"]} for p in ready]
     routes: dict[str, Any] = {path: (200, {"items": listed[kind]}) for kind, path in PATHS.items()}
-    routes[SLICES] = 200, {"items": [{"endpoints": endpoints}]}
-    routes["/api/v1/namespaces/ns/services/a"] = 200, {"spec": {"selector": APP}}
     async with fake_api(directory, routes) as (_, kubeconfig):
         client = KubeClient(kubeconfig, "", 30.0)
-        read, workloads = await KubeReader(client).read(()), await ApiWorkloads(client).read()
+        workloads = await ApiWorkloads(client).read()
         await client.aclose()
     assert workloads.complete, workloads.unread
-    state = replace(
-        cluster(workers=3, kubernetes="1.37.0", kubelet="1.36.0"),
-        budgets=read.budgets,
-        webhooks=read.webhooks,
-        workloads=read.workloads,
-    )
+    state = cluster(workers=3, kubernetes="1.37.0", kubelet="1.36.0")
     moves = forecast_drains(workloads, state, target, eviction_timeout=900.0)
-    planned, scanned = (
-        checks.run(checks.Facts(state, target, config(state), evidence=evidence, moves=forecast))
-        for forecast in (moves, None)
+    planned = checks.run(checks.Facts(state, target, config(state), evidence=evidence, moves=moves))
+    scanned = plan_checks.findings(
+        state, (), "1.37", config(state), default_release_data(), workloads
     )
     return Verdicts(
         [f for f in planned if f.code[5] in "WS"],
-        [f for f in scanned if f.code[5] in "WS"],
+        [f for f in scanned if f.rule[5] in "WS"],
         [o.code for o in plan_pod_moves(workloads, replace_all(workloads)).blockers],
     )
 
@@ -164,8 +153,8 @@ async def test_closed_pdb_blocks_unless_an_operator_manages_it(
     tmp_path: Path, objects: list[Object], expected: str
 ) -> None:
     found = await verdicts(tmp_path, objects)
-    assert severities(found.plan, "PAWL-W001") == [expected]
-    assert severities(found.scan, "PAWL-W001") == [expected]
+    assert severities(found.plan, "PAWL-W101") == [expected]
+    assert [f.severity for f in found.scan if f.rule == "PAWL-W101"] == [expected]
     assert ("W101" in found.preview_blockers) is (expected == "blocker")
 
 
@@ -190,7 +179,7 @@ async def test_webhook_blocks_only_if_it_matches_its_own_backend(
     tmp_path: Path, nodes: tuple[str, ...], hook: list[Object], expected: list[str]
 ) -> None:
     found = await verdicts(tmp_path, [*stateful_set(nodes), *hook])
-    assert severities(found.plan, "PAWL-W004") == expected
+    assert severities(found.plan, "PAWL-W109") == expected
     assert ("W109" in found.preview_blockers) is (expected == ["blocker"])
 
 
@@ -200,7 +189,7 @@ async def test_webhook_without_backend_blocks_only_if_it_matches_existing_pods(
 ) -> None:
     hook = webhook(objectSelector={"matchLabels": labels})
     found = await verdicts(tmp_path, [*stateful_set(NODES[:1], ready=False), *hook])
-    assert [(f.code, f.severity) for f in found.plan] == [("PAWL-W004", expected)]
+    assert [(f.code, f.severity) for f in found.plan] == [("PAWL-W109", expected)]
 
 
 async def test_unavailable_metrics_server_is_one_warning(tmp_path: Path) -> None:
@@ -255,7 +244,7 @@ async def test_host_path_warns_in_place_only_if_it_can_hold_data(
     assert severities(found.plan, "PAWL-W106") == expected
 
 
-@pytest.mark.parametrize(("ordinal", "code"), [(0, "PAWL-W122"), (2, "PAWL-W003")])
+@pytest.mark.parametrize(("ordinal", "code"), [(0, "PAWL-W122"), (2, "PAWL-W117")])
 async def test_broken_stateful_set_warns_if_later_pods_cannot_restart(
     tmp_path: Path, ordinal: int, code: str
 ) -> None:
@@ -296,7 +285,11 @@ async def test_scan_agrees_with_the_plan_on_pdbs_that_a_surge_or_switchover_open
     tmp_path: Path, objects: list[Object], expected: str
 ) -> None:
     found = await verdicts(tmp_path, objects)
-    assert severities(found.plan, "PAWL-W001") == severities(found.scan, "PAWL-W001") == [expected]
+    assert (
+        severities(found.plan, "PAWL-W101")
+        == [f.severity for f in found.scan if f.rule == "PAWL-W101"]
+        == [expected]
+    )
 
 
 async def test_pod_that_is_controlled_by_another_pod_is_not_a_bare_pod(tmp_path: Path) -> None:
@@ -307,11 +300,10 @@ async def test_pod_that_is_controlled_by_another_pod_is_not_a_bare_pod(tmp_path:
     assert (found.plan, found.preview_blockers) == ([], [])
 
 
-def test_scan_reports_an_unavailable_metrics_server_once() -> None:
-    down = Workload(kind="Deployment", namespace="ns", name="a", desired=1, ready=0)
-    state = replace(cluster(), workloads=(down, replace(down, name="other")))
+async def test_scan_reports_an_unavailable_metrics_server_once(tmp_path: Path) -> None:
+    found = await verdicts(tmp_path, [obj("Deployment"), obj("Deployment", "other")])
     collector = Collector(ManifestChecker(default_release_data(), "1.37"), now=0.0)
-    collector.keep(plan_checks.findings(state, (), "1.37", config(state), default_release_data()))
+    collector.keep(found.scan)
     collector.add([ApiServiceFact(name="v1beta1.metrics.k8s.io", service="ns/a", available=False)])
     assert {f.name for f in collector.findings()} == {"v1beta1.metrics.k8s.io", "other"}
 
@@ -336,3 +328,58 @@ async def test_bare_pod_blocks_only_if_a_drain_evicts_it(
 async def test_large_empty_dir_of_a_workload_without_pods_needs_no_consent(tmp_path: Path) -> None:
     volumes = [{"name": "scratch", "emptyDir": {"sizeLimit": "50Gi"}}]
     assert (await verdicts(tmp_path, stateful_set((), volumes=volumes))).plan == []
+
+
+ETCD = Target(etcd="3.6.14")
+LEASES = {"apiGroups": ["coordination.k8s.io"], "resources": ["leases"]}
+
+
+@pytest.mark.parametrize(
+    ("objects", "target", "expected"),
+    [
+        (webhook(), IN_PLACE, ["blocker"]),
+        (webhook()[1:], IN_PLACE, ["blocker"]),
+        (webhook(), ETCD, ["warning"]),
+        (webhook(LEASES), ETCD, ["blocker"]),
+        (webhook({"resources": ["secrets"]}), IN_PLACE, ["warning"]),
+        ([obj("Service"), *webhook()[1:]], IN_PLACE, []),
+    ],
+)
+async def test_webhook_without_backend_blocks_only_requests_that_the_run_needs(
+    tmp_path: Path, objects: list[Object], target: Target, expected: list[str]
+) -> None:
+    assert severities((await verdicts(tmp_path, objects, target)).plan, "PAWL-W109") == expected
+
+
+@pytest.mark.parametrize(
+    ("specs", "code"),
+    [
+        ([{"minAvailable": 3}], "PAWL-W101"),
+        ([{"minAvailable": "100%"}], "PAWL-W101"),
+        ([{"maxUnavailable": 1}] * 2, "PAWL-W102"),
+    ],
+)
+async def test_pdb_is_evaluated_before_it_has_a_status(
+    tmp_path: Path, specs: list[Object], code: str
+) -> None:
+    pdbs = [
+        obj("PodDisruptionBudget", f"b{i}", spec={"selector": {"matchLabels": APP}, **spec})
+        for i, spec in enumerate(specs)
+    ]
+    assert [f.code for f in (await verdicts(tmp_path, [*stateful_set(NODES), *pdbs])).plan] == [
+        code
+    ]
+
+
+async def test_degraded_workload_is_reported_without_a_drain(tmp_path: Path) -> None:
+    found = await verdicts(tmp_path, stateful_set(NODES)[:-1], ETCD)
+    assert [(f.code, f.severity) for f in found.plan] == [("PAWL-W117", "warning")]
+
+
+async def test_pdb_of_a_healthy_primary_on_an_undrained_node_is_not_reported(
+    tmp_path: Path,
+) -> None:
+    controller, primary, replica, pdb = database(2)
+    primary["spec"]["nodeName"] = "another-pool-1"
+    pdb["status"]["expectedPods"] = 2
+    assert (await verdicts(tmp_path, [controller, primary, replica, pdb])).plan == []

@@ -38,7 +38,7 @@ from pawl.core.model.actions import RetireNode
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
-from pawl.core.model.facts.workloads import DisruptionBudget, Workload
+from pawl.core.model.facts.workloads import Workload
 from pawl.core.model.findings import Severity
 from pawl.core.model.plan import Target
 from pawl.core.model.planned_change import PlannedChange
@@ -88,15 +88,8 @@ def facts(
     )  # fmt: skip
 
 
-def state(**budget: object) -> ClusterState:
-    """Return the matching cluster state, with a PDB that selects all three pods."""
-    defaults: dict[str, object] = {
-        "allowed": 0, "desired_healthy": 3, "expected": 3, "healthy": 3, "observed": True,
-        "selected": tuple(f"shop/web-{i}" for i in range(3)), "min_available": "3", **budget,
-    }  # fmt: skip
-    found = cluster(workers=3, kubernetes="1.37.0", kubelet="1.36.0")
-    budgets = (DisruptionBudget(namespace="shop", name="b0", **defaults),)  # type: ignore[arg-type]
-    return replace(found, budgets=budgets)
+def state() -> ClusterState:
+    return cluster(workers=3, kubernetes="1.37.0", kubelet="1.36.0")
 
 
 def found(
@@ -126,7 +119,7 @@ def test_pdb_that_allows_no_disruption_is_resolved_by_the_first_viable_method(
     s = state()
     moves = forecast_drains(given, s, IN_PLACE, eviction_timeout=900.0)
     assert moves.temporary_changes == temporary_changes
-    finding_text = found(moves, s)["PAWL-W001"]
+    finding_text = found(moves, s)["PAWL-W101"]
     assert finding_text.startswith(severity), finding_text
     assert message in finding_text
 
@@ -136,7 +129,7 @@ def test_pdb_whose_pods_are_not_drained_does_not_block() -> None:
     nodes = [replace(n, kubelet="1.37.0" if n.name in NODES else n.kubelet) for n in s.nodes]
     s = replace(s, nodes=tuple(nodes))
     moves = forecast_drains(facts(ALL, max_surge="0"), s, IN_PLACE, eviction_timeout=900.0)
-    assert "PAWL-W001" not in found(moves, s)
+    assert "PAWL-W101" not in found(moves, s)
 
 
 def test_obstacles_are_not_resolved_from_incomplete_data() -> None:
@@ -145,8 +138,8 @@ def test_obstacles_are_not_resolved_from_incomplete_data() -> None:
     moves = forecast_drains(replace(facts(ALL), unread=unread), s, IN_PLACE, eviction_timeout=900.0)
     assert not moves.is_available
     assert moves.temporary_changes == ()
-    for known in (moves, None):
-        assert found(known, s)["PAWL-W001"].startswith("blocker: requires 3 of 3 pods")
+    with pytest.raises(Refused, match="PAWL-W000"):
+        plan(s, IN_PLACE, config(s), evidence=PlanEvidence(moves=moves))
 
 
 @pytest.mark.parametrize(
@@ -175,14 +168,13 @@ def test_surged_single_replica_is_not_reported_as_downtime() -> None:
         Workload(kind="Deployment", namespace="shop", name="web", desired=1, ready=1),
     ))  # fmt: skip
     single_node = {"nodes": ("worker-1",)}
-    assert "PAWL-W005" not in found(
+    assert "PAWL-W113" not in found(
         forecast_drains(facts(**single_node), s, IN_PLACE, eviction_timeout=900.0), s
     )  # type: ignore[arg-type]
     recreate = forecast_drains(
         facts(**single_node, strategy="Recreate"), s, IN_PLACE, eviction_timeout=900.0
     )  # type: ignore[arg-type]
-    assert "PAWL-W005" in found(recreate, s)
-    assert "PAWL-W005" in found(None, s)
+    assert "PAWL-W113" in found(recreate, s)
 
 
 def test_unschedulable_pod_blocks_replacement_and_warns_for_in_place_upgrade() -> None:

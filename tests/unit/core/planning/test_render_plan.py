@@ -31,7 +31,7 @@ def test_text_contains_every_step_finding_approval_and_the_digest() -> None:
         assert step.id in text
         assert step.why in text
         assert step.risk in text
-    assert "PAWL-W005" in text
+    assert "PAWL-W113" in text
     assert "Point of no return etcd-last-member" in text
     assert "rollback   old-binary" in text
     assert PLAN.digest in text

@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from pawl.check.inventory.inventory_checks import CODES as INVENTORY_CODES
 from pawl.check.scan.rules import CODES as SCAN_CODES
-from pawl.core.drain.planning.forecast import DrainForecast
+from pawl.core.drain.inventory import facts as drain_facts
+from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
 from pawl.core.drain.planning.obstacles import CODES as DRAIN_CODES
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import Refused
@@ -34,7 +35,7 @@ from pawl.core.model.facts.startup import (
     ProblemKind,
     StartupProblem,
 )
-from pawl.core.model.facts.workloads import AddOn, DisruptionBudget, Webhook, Workload
+from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.findings import Severity
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.add_ons import AddOnConfig
@@ -153,32 +154,6 @@ def stopped_mid_upgrade(
             for a in s.api_servers
         ),
     )
-
-
-def budget(**changes: object) -> DisruptionBudget:
-    defaults: dict[str, object] = {
-        "namespace": "shop",
-        "name": "web",
-        "allowed": 1,
-        "healthy": 3,
-        "desired_healthy": 2,
-        "expected": 3,
-        "selected": ("shop/web-1",),
-    }
-    return DisruptionBudget(**{**defaults, **changes})  # type: ignore[arg-type]
-
-
-def unobserved_budget(**changes: object) -> DisruptionBudget:
-    """Return a PDB over two pods whose status the controller has not computed yet."""
-    pods = ("default/web-1", "default/web-2")
-    return budget(observed=False, expected=0, desired_healthy=0, selected=pods, **changes)
-
-
-HOOK = Webhook(name="w", service="a/b", nodes=("worker-1",))
-
-
-def workload(desired: int, ready: int) -> Workload:
-    return Workload(kind="Deployment", namespace="shop", name="web", desired=desired, ready=ready)
 
 
 def skew_violation() -> ClusterState:
@@ -486,51 +461,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
         cluster_with(add_ons=(cni("v2.0.0", f"{CNI}: 2 of 3 new pods are available"),)),
         TARGET,
     ),
-    ("W001", B, cluster_with(budgets=(budget(max_unavailable="0", allowed=0),)), TARGET),
-    ("W001", B, cluster_with(budgets=(budget(desired_healthy=3, allowed=0),)), TARGET),
-    ("W001", B, cluster_with(budgets=(unobserved_budget(min_available="2"),)), TARGET),
-    ("W001", B, cluster_with(budgets=(unobserved_budget(min_available="100%"),)), TARGET),
-    (
-        "W001",
-        B,
-        cluster_with(budgets=(budget(sync_failed="no controller", allowed=0, expected=0),)),
-        TARGET,
-    ),
-    ("W002", B, cluster_with(budgets=(budget(), budget(name="other"))), TARGET),
-    ("W003", W, cluster_with(workloads=(workload(3, 2),)), TARGET),
-    ("W003", W, cluster_with(workloads=(workload(3, 2),)), replace(TARGET, only=("etcd",))),
-    (
-        "W004",
-        B,
-        cluster_with(webhooks=(Webhook(name="w", service="a/b", nodes=("worker-1",)),)),
-        TARGET,
-    ),
-    ("W004", B, cluster_with(webhooks=(Webhook(name="w", service="a/b"),)), TARGET),
-    ("W004", W, cluster_with(webhooks=(Webhook(name="w", service="a/b"),)), Target(etcd="3.6.14")),
-    (
-        "W004",
-        B,
-        cluster_with(webhooks=(replace(HOOK, nodes=(), resources=("leases",)),)),
-        Target(etcd="3.6.14"),
-    ),
-    ("W004", W, cluster_with(webhooks=(replace(HOOK, nodes=(), in_use=False),)), TARGET),
-    (
-        "W001",
-        W,
-        cluster_with(budgets=(budget(desired_healthy=3, allowed=0, operator="Kafka/k"),)),
-        TARGET,
-    ),
-    ("W004", W, cluster_with(webhooks=(replace(HOOK, resources=()),)), TARGET),
-    (
-        "W004",
-        W,
-        cluster_with(webhooks=(Webhook(name="left-over", service="a/b", resources=()),)),
-        TARGET,
-    ),
-    ("W004", W, cluster_with(webhooks=(replace(HOOK, blocks_backend=False),)), TARGET),
     ("W000", B, cluster_with(), TARGET),
-    ("W005", W, cluster_with(workloads=(workload(1, 1),)), TARGET),
-    ("W006", W, cluster_with(budgets=(budget(allowed=0, healthy=2),)), TARGET),
 ]
 
 
@@ -662,14 +593,6 @@ def test_flags_that_no_step_writes_may_contain_any_value() -> None:
         assert "PAWL-C021" not in found("C021", state, target)
 
 
-def test_pdbs_that_block_draining_the_only_node_are_listed() -> None:
-    budgets = (budget(), budget(name="any", desired_healthy=0), budget(name="empty", selected=()))
-    state = replace(sized(workers=1)(), budgets=budgets)
-    facts = Facts(state=state, target=TARGET, config=config(state))
-    (findings,) = [f for f in checks.run(facts) if f.code == "PAWL-N007"]
-    assert findings.message.endswith("block the drain: shop/web.")
-
-
 def test_healthy_cluster_has_no_findings() -> None:
     state = cluster()
     assert checks.run(Facts(state=state, target=TARGET, config=config(state))) == ()
@@ -794,13 +717,12 @@ def test_rejection_lists_every_reason_with_its_remedy() -> None:
         s,
         members=(s.members[0], replace(s.members[1], alarms=("NOSPACE",)), s.members[2]),
         balancer=s.balancer[:2],
-        webhooks=(HOOK,),
         hosts=(replace(s.hosts[0], clock_offset=9.0), *s.hosts[1:]),
     )
     with pytest.raises(Refused) as caught:
         plan(state, TARGET, config(state))
     text = str(caught.value)
-    for code in ("E003", "C002", "W004", "H005"):
+    for code in ("E003", "C002", "H005"):
         assert f"PAWL-{code}" in text
     assert "etcdctl alarm disarm" in text
 
@@ -852,23 +774,27 @@ def test_failed_member_is_a_fault_not_an_interrupted_upgrade() -> None:
     assert codes["PAWL-H009"] is B
 
 
+def degraded_coredns_severity(state: ClusterState, *, externally_managed: bool = False) -> Severity:
+    coredns = drain_facts.Controller(kind="Deployment", namespace="kube-system", name="coredns")
+    state = replace(
+        state, add_ons=(AddOn(workload=coredns.key, externally_managed=externally_managed),)
+    )
+    moves = forecast_drains(
+        drain_facts.Workloads(controllers=(coredns,)), state, TARGET, eviction_timeout=900.0
+    )
+    findings = checks.run(Facts(state=state, target=TARGET, config=config(state), moves=moves))
+    return next(f.severity for f in findings if f.code == "PAWL-W117")
+
+
 def test_workload_degraded_by_pawls_drain_does_not_block_the_plan() -> None:
-    s = cluster()
-    cordoned = replace(s.nodes[0], taints=(Taint(key="pawl/cordoned"),))
-    state = replace(s, nodes=(cordoned, *s.nodes[1:]), workloads=(workload(3, 2),))
-    assert found("", state, TARGET)["PAWL-W003"] is W
+    state = edits.node(cluster(), "worker-1", taints=(Taint(key="pawl/cordoned"),))
+    assert degraded_coredns_severity(state) is W
 
 
 def test_unhealthy_coredns_blocks_a_plan_that_upgrades_it() -> None:
-    coredns = Workload(
-        kind="Deployment", namespace="kube-system", name="coredns", desired=2, ready=1
-    )
-    add_on = AddOn(workload="kube-system/Deployment/coredns")
-    state = replace(cluster(), workloads=(coredns,), add_ons=(add_on,))
-    assert found("", state, TARGET)["PAWL-W003"] is B
-    assert found("", edits.node(state, "worker-1", ready=False), TARGET)["PAWL-W003"] is W
-    state = replace(state, add_ons=(replace(add_on, externally_managed=True),))
-    assert found("", state, TARGET)["PAWL-W003"] is W
+    assert degraded_coredns_severity(cluster()) is B
+    assert degraded_coredns_severity(edits.node(cluster(), "worker-1", ready=False)) is W
+    assert degraded_coredns_severity(cluster(), externally_managed=True) is W
 
 
 def test_host_whose_inspection_fails_is_not_reported_as_unreachable() -> None:

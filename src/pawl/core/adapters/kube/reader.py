@@ -1,4 +1,4 @@
-"""Reads nodes, pods, PDBs, workloads, webhooks and Lease holders from the Kubernetes API."""
+"""Reads nodes, pods, PDBs, workloads and Lease holders from the Kubernetes API."""
 
 from __future__ import annotations
 
@@ -15,23 +15,21 @@ from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.objects import LeaseObject, WorkloadObject
 from pawl.core.adapters.kube.pods import CORDONED_BY
 from pawl.core.adapters.kube.rollouts import as_add_on
-from pawl.core.adapters.kube.webhooks import read_webhooks
-from pawl.core.drain.inventory.api_objects import BudgetPart, BudgetStatusPart, HooksPart, NodePart
+from pawl.core.drain.inventory.api_objects import BudgetPart, BudgetStatusPart, NodePart
 from pawl.core.drain.inventory.api_pods import PlacedPod
-from pawl.core.drain.inventory.facts import ZONE, has_primary_label
+from pawl.core.drain.inventory.facts import ZONE
 from pawl.core.drain.inventory.kinds import PATHS
-from pawl.core.drain.inventory.owners import is_custom, top_level_owner
+from pawl.core.drain.inventory.owners import top_level_owner
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ClusterState, Node, Unread
 from pawl.core.model.facts.markers import SCALE_DOWN_PREVIOUS
-from pawl.core.model.facts.workloads import AddOn, DisruptionBudget, Webhook, Workload
+from pawl.core.model.facts.workloads import AddOn, DisruptionBudget, Workload
 from pawl.core.model.settings.machines import ApiWorker, HostConfig
 from pawl.core.model.version import parse_reported_version
 from pawl.core.ports.lease import LEASES
 from pawl.core.ports.shared_call import SharedCall
 
 T = TypeVar("T")
-WEBHOOK_KINDS = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
 WORKLOAD_KINDS = ("Deployment", "StatefulSet", "DaemonSet")
 MAX_CONCURRENT_NODE_LISTS = 3
 """Limits the load on the API server when many steps poll the nodes. A limit above 1 keeps one slow
@@ -47,9 +45,7 @@ class PodFact(msgspec.Struct, frozen=True, gc=False):
     """
 
     namespace: str
-    name: str
     node: str
-    labels: dict[str, str]
     owner: tuple[str, str]
     finished: bool
     ready: bool
@@ -63,7 +59,6 @@ class KubeFacts(msgspec.Struct, frozen=True, kw_only=True):
     budgets: tuple[DisruptionBudget, ...] = ()
     workloads: tuple[Workload, ...] = ()
     add_ons: tuple[AddOn, ...] = ()
-    webhooks: tuple[Webhook, ...] = ()
     leases: dict[str, str] = {}
     unread: tuple[Unread, ...] = ()
 
@@ -111,8 +106,6 @@ class KubeReader:
         list_cached = partial(every, followed=True)
         none: list[WorkloadObject] = []
         sets: list[list[WorkloadObject]]
-        configured: list[list[HooksPart]]
-        hooks: list[HooksPart] = []
         nodes, pods, budgets, leaders = await asyncio.gather(
             read_source("nodes", every(PATHS["Node"], NodePart), []),
             read_source("pods", self._pods(), []),
@@ -127,27 +120,17 @@ class KubeReader:
                 for kind in WORKLOAD_KINDS
             )
         )
-        configured = await asyncio.gather(
-            *(
-                read_source(kind, list_cached(PATHS[kind], HooksPart), hooks)
-                for kind in WEBHOOK_KINDS
-            )
-        )
         pod_counts = Counter(p.node for p in pods if not p.finished)
         by_kind = dict(zip(WORKLOAD_KINDS, sets, strict=True))
-        webhook_configs = [c for cs in configured for c in cs]
         return KubeFacts(
             nodes=_nodes(nodes, pod_counts, hosts),
-            budgets=_budgets(budgets, pods, by_kind),
+            budgets=tuple(map(_budget, budgets)),
             workloads=_workloads(by_kind, pods),
             add_ons=tuple(
                 as_add_on(kind, o)
                 for kind, objects in sorted(by_kind.items())
                 for o in objects
                 if f"{o.metadata.namespace}/{kind}/{o.metadata.name}" in self._add_ons
-            ),
-            webhooks=await read_source(
-                "webhook backends", read_webhooks(self._client, webhook_configs, pods), ()
             ),
             leases=_holders(leaders),
             unread=tuple(unread),
@@ -177,18 +160,13 @@ class KubeReader:
     async def _pods(self) -> list[PodFact]:
         """Read all pods page by page, so that only one page of objects is in memory at a time."""
         found: list[PodFact] = []
-        labels: dict[tuple[tuple[str, str], ...], dict[str, str]] = {}
         async for page in self._client.pages(PATHS["Pod"], PlacedPod, followed=True):
             for pod in page:
                 meta = pod.metadata
-                pod_labels = meta.labels or {}
-                key = tuple(pod_labels.items())
                 found.append(
                     PodFact(
                         sys.intern(meta.namespace),
-                        meta.name,
                         sys.intern(pod.spec.node_name),
-                        labels.setdefault(key, pod_labels),
                         _owner(pod),
                         pod.status.finished or meta.is_network_check,
                         pod.status.ready,
@@ -266,72 +244,16 @@ def _nodes(
     )
 
 
-def _budgets(
-    budgets: Iterable[BudgetPart], pods: Iterable[PodFact], sets: Mapping[str, list[WorkloadObject]]
-) -> tuple[DisruptionBudget, ...]:
-    by_namespace: dict[str, list[PodFact]] = defaultdict(list)
-    for pod in pods:
-        if not pod.finished:
-            by_namespace[pod.namespace].append(pod)
-    owners = {
-        (o.metadata.namespace, kind, o.metadata.name): o.metadata.custom_owner
-        for kind, objects in sets.items()
-        for o in objects
-    }
-
-    rolling = {
-        (o.metadata.namespace, "Deployment", o.metadata.name)
-        for o in sets.get("Deployment", ())
-        if o.spec.strategy.type != "Recreate"
-    }
-
-    def replicas_of_primary(selected: Sequence[PodFact]) -> int | None:
-        """Return the number of standby replicas if a PDB selects only a database's primary pod, and
-        otherwise None."""
-        if len(selected) != 1 or not has_primary_label(selected[0].labels):
-            return None
-        peers = [p for p in by_namespace[selected[0].namespace] if p.owner == selected[0].owner]
-        return sum(not has_primary_label(p.labels) for p in peers)
-
-    def operator(b: BudgetPart, selected: Sequence[PodFact]) -> str:
-        """Return the custom resource whose operator can unblock this PDB during a drain, or "". The
-        rule is the same as in `pawl.core.drain.planning.find_obstacles.budget_operator`."""
-        if replicas_of_primary(selected) == 0:
-            return ""
-        of_pods = {
-            "/".join(p.owner) if is_custom(p.owner[0]) else owners.get((p.namespace, *p.owner), "")
-            for p in selected
-        }
-        return b.metadata.custom_owner or ("" if b.sync_failed else min(of_pods, default=""))
-
-    def fact(b: BudgetPart) -> DisruptionBudget:
-        status = b.status or BudgetStatusPart()
-        selector = b.spec.selector.to_selector() if b.spec.selector else None
-        peers = by_namespace[b.metadata.namespace]
-        selected = [p for p in peers if selector is not None and selector.matches(p.labels)]
-        surges = all((p.namespace, *p.owner) in rolling for p in selected)
-        reachable = not b.sync_failed and status.desired_healthy <= status.expected_pods
-        return DisruptionBudget(
-            namespace=b.metadata.namespace,
-            name=b.metadata.name,
-            allowed=status.disruptions_allowed,
-            healthy=status.current_healthy,
-            desired_healthy=status.desired_healthy,
-            expected=status.expected_pods,
-            max_unavailable=_text(b.spec.max_unavailable),
-            min_available=_text(b.spec.min_available),
-            observed=bool(status.observed_generation),
-            sync_failed=b.sync_failed,
-            selected=tuple(f"{p.namespace}/{p.name}" for p in selected),
-            operator=operator(b, selected),
-            resolvable=reachable and (surges or bool(replicas_of_primary(selected))),
-        )
-
-    return tuple(fact(b) for b in budgets)
-
-
-def _text(amount: int | str | None) -> str:
-    return "" if amount is None else str(amount)
+def _budget(budget: BudgetPart) -> DisruptionBudget:
+    status = budget.status or BudgetStatusPart()
+    return DisruptionBudget(
+        namespace=budget.metadata.namespace,
+        name=budget.metadata.name,
+        allowed=status.disruptions_allowed,
+        healthy=status.current_healthy,
+        desired_healthy=status.desired_healthy,
+        expected=status.expected_pods,
+    )
 
 
 def _workloads(

@@ -31,7 +31,6 @@ async def state_of(client: KubeClient, cluster: str, clock: Clock) -> ClusterSta
         nodes=facts.nodes,
         budgets=facts.budgets,
         workloads=facts.workloads,
-        webhooks=facts.webhooks,
         unread=facts.unread,
     )
 

@@ -127,7 +127,6 @@ class LiveObserver:
             budgets=kube.budgets,
             workloads=kube.workloads,
             add_ons=kube.add_ons,
-            webhooks=kube.webhooks,
             unread=(*failures, *etcd_unread, *kube.unread, *unlisted),
         )
 

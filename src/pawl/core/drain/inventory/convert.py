@@ -30,6 +30,18 @@ from pawl.core.drain.inventory.quantity import int_or_percent, parse, parse_reso
 
 _BASIC = ("cpu", "memory", "ephemeral-storage", "pods")
 
+NEEDED_TO_MOVE = (
+    ("", "pods"),
+    ("", "pods/binding"),
+    ("", "pods/eviction"),
+    ("", "nodes"),
+    ("apps", "replicasets"),
+    ("coordination.k8s.io", "leases"),
+    ("discovery.k8s.io", "endpointslices"),
+)
+"""The API resources that must be writable so that a pod can be evicted and its replacement can
+serve traffic from another node."""
+
 
 # -- nodes, storage and Services -------------------------------------------------------------------
 
@@ -205,6 +217,11 @@ def hooks(item: o.HooksPart) -> Iterator[AdmissionWebhook]:
             namespaces=(hook.namespaces or SelectorPart()).to_selector(),
             objects=(hook.objects or SelectorPart()).to_selector(),
             conditional=bool(hook.match_conditions),
+            resources=tuple(
+                resource
+                for group, resource in NEEDED_TO_MOVE
+                if any(rule.matches(group, resource) for rule in hook.rules or ())
+            ),
         )
 
 

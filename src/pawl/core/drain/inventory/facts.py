@@ -398,6 +398,7 @@ class AdmissionWebhook(FrozenStruct, frozen=True, kw_only=True):
         namespaces: Its namespaceSelector.
         objects: Its objectSelector.
         conditional: Whether it has matchConditions.
+        resources: The intercepted resources that moving a pod requires ("pods", "leases").
     """
 
     name: str
@@ -408,6 +409,7 @@ class AdmissionWebhook(FrozenStruct, frozen=True, kw_only=True):
     namespaces: Selector = Selector()
     objects: Selector = Selector()
     conditional: bool = False
+    resources: tuple[str, ...] = ()
 
 
 class Quota(Namespaced, frozen=True, kw_only=True):

@@ -22,10 +22,15 @@ from pawl.core.drain.planning.node_groups import NodeGroup, node_groups
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.predicted_times import SWITCHOVER_SECONDS
-from pawl.core.drain.planning.scenario import Scenario, replace_all, replacement_node
+from pawl.core.drain.planning.scenario import (
+    Scenario,
+    replace_all,
+    upgrade_in_place,
+)
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
-from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.facts.markers import is_cordoned_by_pawl
+from pawl.core.model.findings import Severity
 from pawl.core.model.planned_change import PlannedChange
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.version import Minor, Version, keeps_newer_patch, minor_of
@@ -34,21 +39,14 @@ from pawl.core.model.version_table import UNHEALTHY_EVICTION_SINCE, WIDE_NODE_SK
 if TYPE_CHECKING:
     from pawl.core.model.plan import Target
 
-REPORTED_ELSEWHERE = frozenset({"W101", "W102", "W109", "W113", "W116", "W119"})
-"""The codes of drain obstacles that are left out of the plan's findings, because preflight checks
-already report them as PAWL-W001 to W005 or because they do not affect the plan."""
-OBSERVED_KINDS = ("Deployment", "StatefulSet", "DaemonSet")
-"""The workload kinds for which an unhealthy workload is reported as PAWL-W003. Unhealthy workloads
-of other kinds are reported as PAWL-W117."""
+ADVICE = ("W116", "W119")
+"""The codes of the obstacles that do not affect the plan. Only `pawl workloads` reports them."""
 
 
 class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
     """The predicted obstacles and durations of the drains in an upgrade.
 
     Attributes:
-        budgets: The obstacle for each PDB ("namespace/name") that would never allow an eviction.
-        pods: The obstacle for each pod ("namespace/name") that several PDBs select.
-        down: The workloads that lose capacity while they move.
         drain_seconds: By node, the time until its pods have terminated and their replacements are
             Ready.
         unhealthy: The workloads with pods that are not Ready, each with the Services that select
@@ -56,22 +54,19 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
         unhealthy_ready: The number of Ready pods of each of those workloads.
         downtime: The expected outages, without the time for which a pod waits for its node.
         node_groups: The groups of nodes that must not all be drained at once.
-        others: The remaining obstacles, which become findings of the plan.
+        obstacles: The obstacles that become findings of the plan.
         unread: The resource lists that could not be read. If there are any, all other fields are
             empty.
         unread_objects: Individual objects that could not be read and were ignored.
     """
 
-    budgets: dict[str, Obstacle] = {}
-    pods: dict[str, Obstacle] = {}
-    down: frozenset[str] = frozenset()
     drain_seconds: dict[str, float] = {}
     unhealthy: dict[str, tuple[str, ...]] = {}
     unhealthy_ready: dict[str, int] = {}
     downtime: tuple[AnnouncedDowntime, ...] = ()
     rolling_restarts: tuple[str, ...] = ()
     node_groups: tuple[NodeGroup, ...] = ()
-    others: tuple[Obstacle, ...] = ()
+    obstacles: tuple[Obstacle, ...] = ()
     temporary_changes: tuple[PlannedChange, ...] = ()
     unread: tuple[Unread, ...] = ()
     unread_objects: tuple[Unread, ...] = ()
@@ -79,10 +74,6 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_available(self) -> bool:
         return not self.unread
-
-    def findings(self) -> Iterator[Finding]:
-        for o in self.others:
-            yield o.finding()
 
 
 def nodes_to_drain(state: ClusterState, target: Target) -> tuple[str, ...]:
@@ -130,51 +121,35 @@ def forecast_drains(
     if facts.gaps:
         return DrainForecast(unread=facts.gaps)
     nodes = nodes_to_drain(state, target)
-    if not nodes:
-        return DrainForecast()
     replaced = target.node_strategy == "replace"
     move_plan = plan_pod_moves(
-        facts, _scenario(facts, nodes, target), pace=pace, eviction_timeout=eviction_timeout
+        facts, _scenario(facts, state, nodes, target), pace=pace, eviction_timeout=eviction_timeout
     )
     moving = [w for w in move_plan.workloads if w.moving]
-    budgets: dict[str, Obstacle] = {}
-    pods: dict[str, Obstacle] = {}
     unhealthy: dict[str, tuple[str, ...]] = {}
     others = []
-    for o in move_plan.obstacles:
-        if o.code == "W101":
-            previous = budgets.get(o.subject)
-            if previous is None or previous.resolution:
-                budgets[o.subject] = o
-        elif o.code == "W102":
-            pods.update({p.key: o for p in facts.pods if p.owner == o.workload})
-        elif o.code == "W117":
+    for o in _relevant_obstacles(move_plan):
+        if o.code == "W117":
             backends = move_plan.graph.backends
             unhealthy[o.workload] = tuple(s for s in backends if o.workload in backends[s])
-            if o.workload.split("/")[1] not in OBSERVED_KINDS:
-                others.append(o)
+            others.append(o)
         elif o.resolution == "always-allow" and not _can_evict_unhealthy_pods(state, target):
             remedy = "Fix the pods, or relax the PDB for the upgrade."
             blocker = {"resolution": "", "severity": Severity.BLOCKER, "remedy": remedy}
             others.append(msgspec.structs.replace(o, **blocker))
-        elif o.code not in REPORTED_ELSEWHERE:
+        else:
             others.append(o)
     bound = {o.workload: o.nodes for o in others if o.code == "W121"}
     if replaced:
         others += _zone_obstacles(facts, state, nodes, moving)
     return DrainForecast(
-        budgets={k.removeprefix("PodDisruptionBudget "): o for k, o in budgets.items()},
-        pods=pods,
-        down=frozenset(
-            w.key for w in moving if w.lost_pod_seconds > 0 or w.method in ("wait", "manual")
-        ),
         drain_seconds={node: round(w.move_seconds, 1) for w in move_plan.waves for node in w.old},
         unhealthy=unhealthy,
         unhealthy_ready={w.key: w.ready for w in move_plan.workloads if w.key in unhealthy},
         downtime=_downtime(move_plan),
         rolling_restarts=tuple(sorted(w.key for w in moving if w.method == "restart")),
         node_groups=() if replaced else node_groups(facts, moving, bound),
-        others=tuple(others),
+        obstacles=tuple(others),
         temporary_changes=tuple(sorted(_changes_for(moving))),
         unread_objects=facts.unread,
     )
@@ -205,6 +180,17 @@ def _downtime(move_plan: MovePlan) -> tuple[AnnouncedDowntime, ...]:
             dependents=tuple(sorted(affected - {o.workload})),
         )
     return tuple(sorted(found.values()))
+def _relevant_obstacles(move_plan: MovePlan) -> Iterator[Obstacle]:
+    """Yield the obstacles that affect the run. A loss of capacity counts only if it is downtime
+    that no other finding reports."""
+    moving = {w.key for w in move_plan.workloads if w.moving}
+    down = {o.workload for o in move_plan.obstacles if o.code in ("W117", "W121")}
+    for o in move_plan.obstacles:
+        if o.code == "W113" and (o.severity is Severity.INFO or o.workload in down):
+            continue
+        is_general = o.severity is Severity.BLOCKER or o.code in ("W109", "W117")
+        if is_general or (o.workload in moving and o.code not in ADVICE):
+            yield o
 
 
 def _can_evict_unhealthy_pods(state: ClusterState, target: Target) -> bool:
@@ -253,13 +239,18 @@ def unplanned_changes(
     return tuple(x for x in forecast.temporary_changes if x not in planned)
 
 
-def _scenario(facts: Workloads, nodes: Sequence[str], target: Target) -> Scenario:
+def _scenario(
+    facts: Workloads, state: ClusterState, nodes: Sequence[str], target: Target
+) -> Scenario:
     only = {n.name for n in facts.nodes}.intersection(nodes)
-    if target.node_strategy == "replace":
+    if only and target.node_strategy == "replace":
         return replace_all(facts, version=target.kubernetes, only=only, surge=1)
-    old = [n for n in facts.nodes if n.name in only]
-    upgraded = tuple(replacement_node(n, f"{n.name} again") for n in old)
-    return Scenario(old=tuple(n.name for n in old), new=upgraded, surge=1, in_place=True)
+    usable = {n.name for n in state.nodes if not n.unschedulable or is_cordoned_by_pawl(n)}
+    return msgspec.structs.replace(
+        upgrade_in_place(facts, only),
+        unavailable=frozenset(n.name for n in facts.nodes) - usable,
+        replaces_pods=bool(only or target.kubernetes),
+    )
 
 
 def _changes_for(moving: Sequence[WorkloadPlan]) -> Iterator[PlannedChange]:

@@ -24,7 +24,7 @@ def local_data_obstacles(facts: Workloads, deleted: Collection[str]) -> Iterator
         return
     kept = {n.name: n for n in facts.nodes}
     # A machine can outlive its Node object.
-    nodes = [kept.pop(n, None) or Node(name=n, labels={HOSTNAME: n}) for n in deleted]
+    nodes = [kept.pop(n, Node(name=n, labels={HOSTNAME: n})) for n in deleted]
     claims = {c.volume: c for c in facts.claims}
     users: dict[str, list[Pod]] = defaultdict(list)
     for pod in facts.pods:

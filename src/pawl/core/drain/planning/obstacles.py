@@ -34,7 +34,7 @@ CODES: dict[str, str] = {
     "W106": "a pod stores data on its node",
     "W107": "a PersistentVolumeClaim does not exist",
     "W108": "an eviction would count as a Job failure",
-    "W109": "a webhook's only backend must move",
+    "W109": "a fail-closed webhook has no redundant backend",
     "W110": "a finalizer delays the deletion of a pod",
     "W111": "a pod opts out of eviction",
     "W112": "a grace period exceeds the eviction timeout",
@@ -96,7 +96,7 @@ class Obstacle(FrozenStruct, frozen=True, kw_only=True):
             severity=self.severity,
             subject=self.subject,
             message=self.message + resolution,
-            remedy=self.remedy,
+            remedy=self.remedy or "No action is required.",
             uid=self.uid,
             about=Subject(part=self.workload),
         )

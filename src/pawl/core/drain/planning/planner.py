@@ -6,13 +6,12 @@ are replaced at a time, pods move in waves, and the dependency order applies wit
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
 from pawl.core.drain.inventory.constraints import MoveConstraints
 from pawl.core.drain.inventory.facts import Workloads
-from pawl.core.drain.inventory.webhooks import DEADLOCK, DEADLOCK_REMEDY, blocks_own_backend
 from pawl.core.drain.planning.in_place import node_bound_obstacles
 from pawl.core.drain.planning.local_data import local_data_obstacles
 from pawl.core.drain.planning.methods import MethodChoice, choose_method
@@ -29,6 +28,8 @@ from pawl.core.drain.planning.scheduler.place_pods import (
 from pawl.core.drain.planning.scheduler.placement import SchedulerSimulation
 from pawl.core.drain.planning.scope import MoveScope
 from pawl.core.drain.planning.waves import plan_waves
+from pawl.core.drain.planning.stranded_pods import with_stalling_pdbs
+from pawl.core.drain.planning.webhooks import webhook_obstacles
 from pawl.core.drain.planning.workload_summary import summarize_workload
 from pawl.core.model.findings import Severity
 from pawl.core.model.settings.pace import Pace
@@ -118,11 +119,12 @@ def _plan(
         times[key] = predict_move_times(c, d.method, all_pods, claims)
     obstacles = [o for d in decisions.values() for o in d.obstacles]
     if scope.scenario.in_place:
+        obstacles = with_stalling_pdbs(obstacles, scope, constraints)
         obstacles += node_bound_obstacles(scope, decisions, constraints, placements.node_bound)
     else:
         obstacles += placements.obstacles
     obstacles += local_data_obstacles(scope.facts, scope.scenario.deleted)
-    obstacles += _webhook_deadlocks(scope, decisions)
+    obstacles += webhook_obstacles(scope)
     obstacles += [
         *_degraded(scope, decisions),
         *_unknown_dependencies(scope.graph.annotation_errors),
@@ -146,51 +148,31 @@ def _plan(
     )
 
 
-def _webhook_deadlocks(
-    scope: MoveScope, decisions: Mapping[str, MethodChoice]
-) -> Iterable[Obstacle]:
-    """Yield a drain obstacle for each admission webhook whose backend runs on only one node, and
-    which would reject the backend's replacement pod once that node is drained.
-
-    A surge does not resolve this, because a drain falls back to eviction when it cannot surge.
-    """
-    for hook in scope.facts.hooks:
-        owners = scope.graph.backends.get(hook.service, ())
-        pods = [p for key in owners for p in scope.all_pods.get(key, ()) if p.ready]
-        if len({p.node for p in pods}) != 1 or pods[0].node not in scope.wave_of:
-            continue
-        name = pods[0].namespace
-        namespace = scope.facts.namespaces.get(name, {"kubernetes.io/metadata.name": name})
-        evicted = all(decisions[p.owner].method != "stay" for p in pods)
-        if evicted and blocks_own_backend(hook, namespace, [p.labels for p in pods]):
-            yield Obstacle(
-                code="W109",
-                subject=f"webhook {hook.name}",
-                workload=pods[0].owner,
-                blocks_forever=True,
-                message=DEADLOCK.format(service=hook.service, node=pods[0].node),
-                remedy=DEADLOCK_REMEDY,
-            )
-
-
 def _degraded(scope: MoveScope, workloads: Iterable[str]) -> Iterable[Obstacle]:
-    """Yield a warning for each workload that has pods that are not Ready.
+    """Yield a warning for each workload that has pods that are missing or not Ready.
 
     The pods of a Job need not be Ready, so a Job counts only if none of its pods can run.
     """
     for key in workloads:
         pods = scope.all_pods[key]
         unready = [p for p in pods if not p.ready and not p.terminating]
-        kind = scope.controllers[key].kind
-        if not unready or kind == "Pod" or (kind == "Job" and not all(p.waiting for p in pods)):
+        kind, ready = scope.controllers[key].kind, sum(p.ready for p in pods)
+        is_scaled = kind in ("Deployment", "StatefulSet", "DaemonSet")
+        desired = max(ready + len(unready), scope.controllers[key].replicas if is_scaled else 0)
+        if (
+            ready == desired
+            or kind == "Pod"
+            or (kind == "Job" and not all(p.waiting for p in pods))
+        ):
             continue
-        first = unready[0]
-        state = first.waiting or ("not scheduled" if not first.node else "not Ready")
+        cause = "the pods do not exist"
+        for pod in unready[:1]:
+            cause = f"{pod.key}: {pod.waiting or ('not Ready' if pod.node else 'not scheduled')}"
         yield Obstacle(
             code="W117",
             workload=key,
-            message=f"{len(unready)} of {len(pods)} pods are not Ready before the upgrade "
-            f"({first.key}: {state}).",
+            message=f"{desired - ready} of {desired} pods are not Ready before the upgrade "
+            f"({cause}).",
             remedy=DEGRADED_REMEDY,
             severity=Severity.WARNING,
         )

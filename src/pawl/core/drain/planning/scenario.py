@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 
 import msgspec
 
 from pawl.core.drain.inventory.facts import CONTROL_PLANE, HOSTNAME, FrozenStruct, Node, Workloads
-from pawl.core.model.facts import markers
+from pawl.core.model.facts import cluster, markers
 
 _TRANSIENT_TAINTS = (
     "node.kubernetes.io/",
@@ -29,6 +29,8 @@ class Scenario(FrozenStruct, frozen=True, kw_only=True):
         canary: Whether the first wave is a single node.
         in_place: Whether each replacement is the old node itself after its upgrade.
         deleted: The old nodes whose machines are deleted. Control plane nodes never are.
+        unavailable: The nodes that accept no pods during the whole run.
+        replaces_pods: Whether the run replaces any pod, in a drain or in a Kubernetes upgrade.
     """
 
     old: tuple[str, ...]
@@ -37,6 +39,8 @@ class Scenario(FrozenStruct, frozen=True, kw_only=True):
     canary: bool = False
     in_place: bool = False
     deleted: tuple[str, ...] = ()
+    unavailable: frozenset[str] = frozenset()
+    replaces_pods: bool = True
 
     def waves(self) -> list[tuple[int, int]]:
         """Return the (start, end) indexes into the lists of `old` and `new` nodes for each group of
@@ -81,6 +85,23 @@ def replace_all(
     deleted = tuple(n.name for n in old if n.labels.keys().isdisjoint(CONTROL_PLANE))
     return Scenario(
         old=tuple(n.name for n in old), new=tuple(new), surge=surge, canary=canary, deleted=deleted
+    )
+
+
+def upgrade_in_place(facts: Workloads, nodes: Collection[str]) -> Scenario:
+    """Return a scenario that drains and uncordons these nodes, one at a time."""
+    old = [n for n in facts.nodes if n.name in nodes and not is_only_node(n.name, facts.nodes)]
+    upgraded = tuple(replacement_node(n, f"{n.name} again") for n in old)
+    return Scenario(old=tuple(n.name for n in old), new=upgraded, surge=1, in_place=True)
+
+
+def is_only_node(name: str, nodes: Sequence[Node | cluster.Node]) -> bool:
+    """Return whether a node is the cluster's only node, or the only one that is not reserved for
+    the control plane. pawl does not drain such a node, because its pods could run nowhere else."""
+    return len(nodes) == 1 or all(
+        any(t.key in CONTROL_PLANE and t.effect != "PreferNoSchedule" for t in n.taints)
+        != (n.name == name)
+        for n in nodes
     )
 
 

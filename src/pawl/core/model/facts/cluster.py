@@ -16,7 +16,7 @@ from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting, Source
 from pawl.core.model.facts.fact import Fact
 from pawl.core.model.facts.indexed import Indexed, indexed
 from pawl.core.model.facts.startup import ApiServerTrust, KubeletIdentity, StartupProblem
-from pawl.core.model.facts.workloads import AddOn, ApiService, DisruptionBudget, Webhook, Workload
+from pawl.core.model.facts.workloads import AddOn, ApiService, DisruptionBudget, Workload
 from pawl.core.model.text import single_line
 from pawl.core.model.version import release_prefix
 
@@ -398,7 +398,6 @@ class ClusterState(Fact, frozen=True, kw_only=True):
     budgets: tuple[DisruptionBudget, ...] = ()
     workloads: tuple[Workload, ...] = ()
     add_ons: tuple[AddOn, ...] = ()
-    webhooks: tuple[Webhook, ...] = ()
     unread: tuple[Unread, ...] = ()
 
     @property

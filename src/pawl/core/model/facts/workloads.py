@@ -1,4 +1,4 @@
-"""The observed state of workloads, PodDisruptionBudgets, add-ons and admission webhooks."""
+"""The status that workloads, PodDisruptionBudgets and add-ons report."""
 
 from __future__ import annotations
 
@@ -14,23 +14,6 @@ class DisruptionBudget(Fact, frozen=True, kw_only=True):
     healthy: int
     desired_healthy: int
     expected: int
-    max_unavailable: str = ""
-    min_available: str = ""
-    selected: tuple[str, ...] = ()
-    """The pods that the PodDisruptionBudget selects, as "namespace/name"."""
-    sync_failed: str = ""
-    """The reason why the disruption controller cannot compute the PodDisruptionBudget's status
-    (condition DisruptionAllowed, reason SyncFailed)."""
-    observed: bool = True
-    """Whether the disruption controller has computed the PodDisruptionBudget's status at least
-    once."""
-    operator: str = ""
-    """The custom resource ("Kind/name") whose operator can unblock the PDB during a drain, or
-    ""."""
-    resolvable: bool = False
-    """Whether an extra (surge) pod or a database switchover is likely to make the
-    PodDisruptionBudget allow an eviction. pawl's analysis of the planned drains makes the final
-    decision."""
 
 
 class Workload(Fact, frozen=True, kw_only=True):
@@ -79,21 +62,3 @@ class AddOn(Fact, frozen=True, kw_only=True):
     def is_rolled_out(self, dead_nodes: int) -> bool:
         """Return whether the rollout is complete, except for one pod on each dead node."""
         return not self.rolling or 0 < max(self.unready, self.outdated) <= dead_nodes
-
-
-class Webhook(Fact, frozen=True, kw_only=True):
-    """An admission webhook with `failurePolicy: Fail`.
-
-    Attributes:
-        nodes: The nodes that run the ready pods of its backend.
-        resources: The intercepted resources that moving a pod requires ("pods", "leases").
-        blocks_backend: Whether it intercepts the creation of its own backend's pods.
-        in_use: Whether its selectors match any existing object.
-    """
-
-    name: str
-    service: str
-    nodes: tuple[str, ...] = ()
-    resources: tuple[str, ...] = ("pods",)
-    blocks_backend: bool = True
-    in_use: bool = True

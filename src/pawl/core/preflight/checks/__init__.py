@@ -71,11 +71,6 @@ planner reports those that start with P, and `pawl.core.model.waivers` reports K
 
 
 def run(facts: Facts) -> tuple[Finding, ...]:
-    """Run all preflight checks and return their findings, deduplicated and with blockers first.
-
-    The result includes the findings about workload moves (PAWL-W103 and above,
-    docs/reference/findings.md).
-    """
+    """Run all preflight checks and return their findings, deduplicated and with blockers first."""
     found = {f for check in REGISTRY.checks for f in check(facts)}
-    found.update(facts.moves.findings() if facts.moves else ())
     return tuple(sorted(found, key=lambda f: (f.severity.rank, f)))

@@ -6,13 +6,13 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from pawl.core.drain.planning.forecast import nodes_to_drain
+from pawl.core.drain.planning.scenario import is_only_node
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.version import minor_of
 from pawl.core.preflight import interrupted, skew
 from pawl.core.preflight.checks.facts import Facts, check
-from pawl.core.preflight.checks.workloads import never_allows
 from pawl.core.verify.analysis.checks import first_sample_deadline
 
 _PRESSURE = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
@@ -127,33 +127,31 @@ def pool_limits(facts: Facts) -> Iterator[Finding]:
 def spare_capacity(facts: Facts) -> Iterator[Finding]:
     """Report a cluster that has no second schedulable node to receive the pods of a drained
     node."""
-    if not facts.drains_nodes or facts.target.node_strategy != "in-place":
+    nodes, planned = facts.state.nodes, nodes_to_drain(facts.state, facts.target)
+    if not planned or facts.target.node_strategy != "in-place":
         return
     schedulable = [
         n
-        for n in facts.state.nodes
+        for n in nodes
         if n.ready and not n.unschedulable and all(t.effect == "PreferNoSchedule" for t in n.taints)
     ]
-    if len(facts.state.nodes) > 0 and len(schedulable) < 2:
-        pdbs = [
-            f"{b.namespace}/{b.name}"
-            for b in facts.state.budgets
-            if b.selected and (b.desired_healthy or never_allows(b))
-        ]
-        pdb_note, pdb_remedy = (
-            (
-                f", and these PodDisruptionBudgets block the drain: {abbreviate(pdbs, 5)}",
-                " and temporarily set these PDBs to minAvailable: 0",
+    if only := next((n.name for n in nodes if is_only_node(n.name, nodes)), None):
+        if only in planned:
+            yield finding(
+                "N007",
+                "nodes",
+                f"only {only} runs workloads, so pawl does not drain it. A new kubelet can restart "
+                "its containers, and a reboot stops them regardless of their PDBs.",
+                "Announce possible downtime, or add a node.",
+                warn=True,
             )
-            if pdbs
-            else ("", "")
-        )
+    elif len(schedulable) < 2:
         yield finding(
             "N007",
             "nodes",
             f"{counted(len(schedulable), 'node', 'accept')} pods, so evicted pods stay Pending "
-            f"until the drained node is uncordoned{pdb_note}.",
-            f"Announce the downtime{pdb_remedy}, add a node, or use --strategy nodes=replace.",
+            "until the drained node is uncordoned.",
+            "Announce the downtime, add a node, or use --strategy nodes=replace.",
             warn=True,
         )
 

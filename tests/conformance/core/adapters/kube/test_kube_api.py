@@ -228,7 +228,6 @@ async def test_eviction_uses_the_pod_uid_and_respects_the_pdb(
     assert result.retry
     assert result.why
     (read,) = (await KubeReader(client).read(())).budgets
-    assert read.selected == ("default/web-1",)
     assert not read.observed  # no controller runs here
     await client.send("DELETE", f"{path}/web", None, IgnoredResponse)
     assert (await kube.evict(found)).ok
@@ -427,7 +426,7 @@ def hook(name: str, resource: str, group: str = "", **more: object) -> dict[str,
 
 
 async def test_webhooks_that_can_block_a_drain_are_read(client: KubeClient) -> None:
-    """Covers the failure policy, backend nodes, matched resources and the webhook's own
+    """Covers the failure policy, matched resources and the webhook's own
     namespace."""
     labels = {"guarded": "yes"}
     named = {"key": "kubernetes.io/metadata.name", "operator": "NotIn", "values": ["hooks"]}
@@ -437,13 +436,6 @@ async def test_webhooks_that_can_block_a_drain_are_read(client: KubeClient) -> N
         {"metadata": {"name": "hooks", "labels": labels}},
         IgnoredResponse,
     )
-    endpoints = {
-        "addressType": "IPv4",
-        "metadata": {"name": "guard-1", "labels": {"kubernetes.io/service-name": "guard"}},
-        "endpoints": [{"addresses": ["198.18.0.5"], "nodeName": "n1"}],
-    }
-    slices = "/apis/discovery.k8s.io/v1/namespaces/hooks/endpointslices"
-    await client.send("POST", slices, endpoints, IgnoredResponse)
     hooks = [
         hook("pods", "pods"),
         hook("subresources", "pods/*"),
@@ -455,18 +447,18 @@ async def test_webhooks_that_can_block_a_drain_are_read(client: KubeClient) -> N
     path = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations"
     await client.send("POST", path, {"metadata": {"name": "g"}, "webhooks": hooks}, IgnoredResponse)
     try:
-        facts = await KubeReader(client).read(())
+        facts = await ApiWorkloads(client).read()
     finally:
         await client.send("DELETE", f"{path}/g", None, IgnoredResponse)
-    found = {w.name.split("/")[1].split(".")[0]: w for w in facts.webhooks}
+    found = {w.name.split("/")[1].split(".")[0]: w for w in facts.hooks if w.fails_closed}
     assert found.keys() == {"pods", "subresources", "all", "exempt", "widgets"}
-    assert found["pods"].nodes == ("n1",)
+    assert found["pods"].service == "hooks/guard"
     assert found["pods"].resources == ("pods",)
     assert found["subresources"].resources == ("pods", "pods/binding", "pods/eviction")
     assert {"pods", "leases", "replicasets"} <= set(found["all"].resources)
     assert found["widgets"].resources == ()
-    assert found["pods"].blocks_backend
-    assert not found["exempt"].blocks_backend
+    assert found["pods"].namespaces.matches(facts.namespaces["hooks"])
+    assert not found["exempt"].namespaces.matches(facts.namespaces["hooks"])
 
 
 async def test_lease_write_uses_compare_and_swap(client: KubeClient) -> None:
