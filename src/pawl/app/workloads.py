@@ -9,7 +9,7 @@ from pathlib import Path
 from pawl.core.drain.inventory.facts import CONTROL_PLANE, Workloads
 from pawl.core.drain.planning.move_plan import MovePlan
 from pawl.core.drain.planning.planner import plan_pod_moves
-from pawl.core.drain.planning.scenario import replace_all
+from pawl.core.drain.planning.scenario import replace_all, upgrade_in_place
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.policy import PolicyConfig, resolve_node_count
 
@@ -20,6 +20,7 @@ class WorkloadSnapshot:
 
     facts: Workloads
     policy: PolicyConfig
+    can_replace_nodes: bool = True
 
 
 async def read_workloads(config: Path | None) -> WorkloadSnapshot:
@@ -28,7 +29,9 @@ async def read_workloads(config: Path | None) -> WorkloadSnapshot:
 
     async with open_session(config) as session:
         facts = await session.workloads.read()
-        return WorkloadSnapshot(facts, session.config.policy)
+        return WorkloadSnapshot(
+            facts, session.config.policy, session.config.machines.can_add_machines
+        )
 
 
 def plan_moves(
@@ -39,6 +42,8 @@ def plan_moves(
     surge: int | None = None,
 ) -> MovePlan:
     """Plan the workload moves for a rolling replacement of nodes with `release`.
+
+    Without a machine provider, the nodes are upgraded in place, unless `surge` is given.
 
     Args:
         snapshot: The cluster's workloads and policy.
@@ -56,6 +61,9 @@ def plan_moves(
     workers = sum(n.labels.keys().isdisjoint(CONTROL_PLANE) for n in snapshot.facts.nodes)
     size = resolve_node_count(policy.limits.max_surge, workers) if surge is None else surge
     scenario = replace_all(snapshot.facts, version=release, only=nodes, surge=size, canary=canary)
+    if surge is None and not snapshot.can_replace_nodes:
+        outdated = [n.name for n in snapshot.facts.nodes if not release or n.version != release]
+        scenario = upgrade_in_place(snapshot.facts, scenario.old if nodes else outdated)
     return plan_pod_moves(
         snapshot.facts, scenario, pace=policy.pace, eviction_timeout=policy.timeouts.eviction
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 import pytest
 
@@ -96,3 +97,9 @@ def test_finding_shared_by_many_objects_is_shown_once(capsys: pytest.CaptureFixt
     output = [line for line in capsys.readouterr().out.splitlines() if "PAWL-W108" in line]
     assert len(output) == 1
     assert "and 29 more (" in output[0]
+
+
+def test_local_volume_is_no_blocker_without_a_machine_provider() -> None:
+    snapshot = reader((CASES / "volume-local.yaml").read_text())()
+    assert preview(lambda: snapshot) == 2
+    assert preview(lambda: replace(snapshot, can_replace_nodes=False)) == 1

@@ -74,9 +74,10 @@ def client_go_minor(version: str) -> str:
     """Return the Kubernetes minor version for a client-go version ("1.34" for v0.34.1), or "".
 
     Since v0.17, the minor numbers are the same. Versions v6 to v12 correspond to Kubernetes 1.9 to
-    1.15, according to the matrix in the client-go README.
+    1.15, according to the matrix in the client-go README. A pseudo-version (v0.0.0-...) identifies
+    no release.
     """
-    if m := re.match(r"^v0\.([0-9]{1,4})\.", version):
+    if m := re.match(r"^v0\.([1-9][0-9]{0,3})\.", version):
         return f"1.{m[1]}"
     if (m := re.match(r"^v([0-9]{1,4})\.", version)) and 6 <= int(m[1]) <= 12:
         return f"1.{int(m[1]) + 3}"

@@ -383,3 +383,12 @@ async def test_pdb_of_a_healthy_primary_on_an_undrained_node_is_not_reported(
     primary["spec"]["nodeName"] = "another-pool-1"
     pdb["status"]["expectedPods"] = 2
     assert (await verdicts(tmp_path, [controller, primary, replica, pdb])).plan == []
+
+
+async def test_remedy_for_an_operators_pdb_names_the_owning_resource(tmp_path: Path) -> None:
+    (primary,) = pods("Cluster", NODES[:1])
+    primary["metadata"]["labels"] = {**APP, "cnpg.io/instanceRole": "primary"}
+    found = await verdicts(tmp_path, [primary, blocking_pdb(1, owned_by("Cluster"))])
+    (blocker,) = [f for f in found.plan if f.is_blocking]
+    assert "Cluster/a" in blocker.remedy
+    assert "spec.enablePDB" in blocker.remedy

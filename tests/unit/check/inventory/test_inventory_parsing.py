@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pawl.check.inventory import images, rbac
+from pawl.check.inventory import compat, images, rbac
 from pawl.check.inventory.constraint import Constraint
 from pawl.check.inventory.facts import Binding, InventoryFacts, Role, Rule, Subject
 from pawl.check.ownership import owner_of
@@ -226,7 +226,14 @@ def test_component_of_kubernetes_has_the_client_go_of_its_release() -> None:
 
 @pytest.mark.parametrize(
     ("version", "minor"),
-    [("v0.34.1", "1.34"), ("v12.0.0+incompatible", "1.15"), ("v8.0.0", "1.11"), ("v2.0.0", "")],
+    [
+        ("v0.34.1", "1.34"),
+        ("v12.0.0+incompatible", "1.15"),
+        ("v8.0.0", "1.11"),
+        ("v2.0.0", ""),
+        ("v0.0.0", ""),
+        ("v0.0.0-20250101000000-0123456789ab", ""),
+    ],
 )
 def test_client_go_version_maps_to_kubernetes_minor(version: str, minor: str) -> None:
     assert go_build_info.client_go_minor(version) == minor
@@ -333,3 +340,16 @@ def test_table_names_its_source_and_is_in_order() -> None:
     versions = [Version.parse(r.version) for r in table.releases]
     assert versions == sorted(versions)
     assert all(Version.parse(r.since) <= Version.parse(r.last) for r in table.rows)
+
+
+@pytest.mark.parametrize(
+    ("image", "name"),
+    [
+        ("ghcr.io/cloudnative-pg/cloudnative-pg:1.27.1", "CloudNativePG"),
+        ("quay.io/argoproj/argo-rollouts:v1.9.0", "Argo Rollouts"),
+        ("ghcr.io/cloudnative-pg/postgresql:17.5", None),
+    ],
+)
+def test_operator_is_recognized_by_its_image(image: str, name: str | None) -> None:
+    found = compat.find(compat.shipped(), [images.parse(image)])
+    assert (found and found.name) == name

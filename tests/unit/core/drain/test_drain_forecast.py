@@ -374,3 +374,9 @@ def test_workload_with_one_pod_per_topology_domain_is_evicted() -> None:
     assert drains.plan(NODES[0]).workloads[0].method == "evict"
     (group,) = forecast_drains(given, state(), IN_PLACE, eviction_timeout=900.0).node_groups
     assert group.limit == 1, "concurrent drains would wait for each other's Pending pods"
+def test_best_effort_pod_can_move_to_an_overcommitted_node() -> None:
+    given = facts(nodes=NODES[:2])
+    large = replace(given.pods[1], shape=PodShape(cpu=8000, memory=1 << 34))
+    given = replace(given, nodes=given.nodes[:2], pods=(given.pods[0], large))
+    made = planner.plan_pod_moves(given, Scenario(old=NODES[:1], new=()))
+    assert [move.target for move in made.moves] == ["worker-2"]

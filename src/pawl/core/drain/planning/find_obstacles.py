@@ -69,7 +69,7 @@ def pdb_obstacle(
             f"{verdict if retry else f'never allows an eviction of {controller.key}'}: {pdb.why}"
             + (f" {restart_blocker}" if restart_blocker and not found else "")
         ),
-        remedy=RETRY_REMEDY if retry else "" if found else _remedy(pdb),
+        remedy=RETRY_REMEDY if retry else "" if found else _remedy(pdb, constraints),
         resolution=found,
         severity=Severity.WARNING if found else Severity.BLOCKER,
     )
@@ -138,7 +138,15 @@ def _resolution(
     return "operator" if pdb.pods == 1 and can_switch_over(controller, all_pods) else ""
 
 
-def _remedy(pdb: PdbAnalysis) -> str:
+def _remedy(pdb: PdbAnalysis, constraints: MoveConstraints) -> str:
+    if owner := constraints.budget_objects[pdb.budget].operator:
+        example = (
+            " (spec.enablePDB: false in CloudNativePG)" if owner.startswith("Cluster/") else ""
+        )
+        return (
+            f"Add an instance to {owner}, or disable the PDB in that resource{example}. Its "
+            "operator reverts changes to the PDB itself."
+        )
     match pdb.cause:
         case "no scale" | "no controller":
             return "Set minAvailable to an integer below the number of pods, or delete the PDB."

@@ -34,12 +34,12 @@ def summary(facts: Workloads, move_plan: MovePlan) -> str:
         f"{counted(len(facts.nodes), 'node')}, dependencies: {len(move_plan.graph.edges)}."
     )
     if not nodes:
-        return f"{first} No nodes are replaced, so no pods move."
+        return f"{first} No nodes are drained, so no pods move."
     waves = f"{len(move_plan.waves)} waves" if len(move_plan.waves) > 1 else "one wave"
     return (
-        f"{first}\nReplacing {counted(nodes, 'node')} moves "
-        f"{counted(len(move_plan.moves), 'pod')}, "
-        f"each once, in {waves}. This takes about {format_duration(move_plan.seconds)}, "
+        f"{first}\nDraining {counted(nodes, 'node')} moves "
+        f"{counted(len(move_plan.moves), 'pod')} "
+        f"in {waves}. This takes about {format_duration(move_plan.seconds)}, "
         f"with at most {move_plan.max_concurrent_starts} pods starting at a time. "
         f"Capacity lost: {move_plan.lost_pod_seconds:.0f} pod-seconds."
     )
