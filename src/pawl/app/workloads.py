@@ -9,7 +9,7 @@ from pathlib import Path
 from pawl.core.drain.inventory.facts import CONTROL_PLANE, Workloads
 from pawl.core.drain.planning.move_plan import MovePlan
 from pawl.core.drain.planning.planner import plan_pod_moves
-from pawl.core.drain.planning.scenario import replace_all, upgrade_in_place
+from pawl.core.drain.planning.scenario import is_only_node, replace_all, upgrade_in_place
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.policy import PolicyConfig, resolve_node_count
 
@@ -62,8 +62,15 @@ def plan_moves(
     size = resolve_node_count(policy.limits.max_surge, workers) if surge is None else surge
     scenario = replace_all(snapshot.facts, version=release, only=nodes, surge=size, canary=canary)
     if surge is None and not snapshot.can_replace_nodes:
-        outdated = [n.name for n in snapshot.facts.nodes if not release or n.version != release]
-        scenario = upgrade_in_place(snapshot.facts, scenario.old if nodes else outdated)
+        every = snapshot.facts.nodes
+        names = (
+            scenario.old
+            if nodes
+            else [n.name for n in every if not release or n.version != release]
+        )
+        scenario = upgrade_in_place(
+            snapshot.facts, {n for n in names if not is_only_node(n, every)}
+        )
     return plan_pod_moves(
         snapshot.facts, scenario, pace=policy.pace, eviction_timeout=policy.timeouts.eviction
     )

@@ -19,6 +19,7 @@ from pawl.check.scan.facts import LintedObjects, UnavailableSource
 from pawl.check.versions import advise
 from pawl.cli.check import inventory, scan, watch
 from pawl.core.adapters.clock import SystemClock
+from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.config import Config
@@ -45,6 +46,11 @@ class Widgets:
         take((self._missed,) if self._missed else ())
 
 
+class NoWorkloads:
+    async def read(self) -> Workloads:
+        return Workloads()
+
+
 class Session:
     """A fake session for a cluster that contains one Widget."""
 
@@ -52,6 +58,7 @@ class Session:
     missed: UnavailableSource | None = None
 
     def __init__(self, configured: Config) -> None:
+        self.workloads = NoWorkloads()
         self.config = configured
 
     async def observe(self) -> ClusterState:

@@ -24,6 +24,7 @@ from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.predicted_times import SWITCHOVER_SECONDS
 from pawl.core.drain.planning.scenario import (
     Scenario,
+    is_only_node,
     replace_all,
     upgrade_in_place,
 )
@@ -247,7 +248,7 @@ def _scenario(
         return replace_all(facts, version=target.kubernetes, only=only, surge=1)
     usable = {n.name for n in state.nodes if not n.unschedulable or is_cordoned_by_pawl(n)}
     return msgspec.structs.replace(
-        upgrade_in_place(facts, only),
+        upgrade_in_place(facts, {n for n in only if not is_only_node(n, state.nodes)}),
         unavailable=frozenset(n.name for n in facts.nodes) - usable,
         replaces_pods=bool(only or target.kubernetes),
     )

@@ -90,7 +90,7 @@ def replace_all(
 
 def upgrade_in_place(facts: Workloads, nodes: Collection[str]) -> Scenario:
     """Return a scenario that drains and uncordons these nodes, one at a time."""
-    old = [n for n in facts.nodes if n.name in nodes and not is_only_node(n.name, facts.nodes)]
+    old = [n for n in facts.nodes if n.name in nodes]
     upgraded = tuple(replacement_node(n, f"{n.name} again") for n in old)
     return Scenario(old=tuple(n.name for n in old), new=upgraded, surge=1, in_place=True)
 
