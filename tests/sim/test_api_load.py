@@ -17,7 +17,9 @@ from support.sim.harness import plan_with_drain_forecast, run_plan, virtual
 
 PER_NODE_LISTS = {PATHS["Node"], "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"}
 """Lists that have one entry per node and are read on every poll."""
-PRE_REMOVAL_LISTS = {PATHS["VolumeAttachment"]}
+PRE_REMOVAL_LISTS = {
+    PATHS[kind] for kind in ("VolumeAttachment", "PersistentVolume", "PersistentVolumeClaim")
+}
 """Lists that are read before a machine is removed. The API cannot filter them by node."""
 
 

@@ -220,8 +220,7 @@ async def test_strict_pdb_is_checked_only_if_the_maintenance_drains_nodes() -> N
     cluster.world.pods.deployments.append(database)
     cluster.world.settle()
     await cluster.session().clock.sleep(60.0)
-    with pytest.raises(Refused, match="PAWL-W001"):
-        build_plan(cluster, REBOOT)
+    assert "PAWL-W101" in {f.code for f in plan_with_drain_forecast(cluster, REBOOT).findings}
     assert plan_with_drain_forecast(cluster, REBOOT).rolling_restarts == (database.key,)
     assert build_plan(cluster, Target(defragment_etcd=True)).steps
 

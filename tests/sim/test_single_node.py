@@ -46,6 +46,7 @@ async def test_only_node_is_upgraded_with_its_pods_in_place(
     cluster = wiki_on(node, control_planes, workers)
     pods = set(cluster.world.pods.pods)
     plan = plan_with_drain_forecast(cluster, UPGRADE)
+    assert plan.downtime == ()
     assert "PAWL-N007" in {f.code for f in plan.findings}
     ended = await run_plan(cluster, plan)
     assert ended.outcome == "done", ended.why
@@ -60,6 +61,7 @@ async def test_only_node_reboots_without_a_drain(
 ) -> None:
     cluster = wiki_on(node, control_planes, workers)
     plan = plan_with_drain_forecast(cluster, Target(reboot="always"))
+    assert [d.workload for d in plan.downtime] == ["home/Deployment/wiki"]
     ended = await run_plan(cluster, plan)
     assert ended.outcome == "done", ended.why
     assert "reboot" in history(cluster, node)

@@ -29,7 +29,15 @@ def announce_downtime(
         )
         return replace(d, seconds=round(d.seconds + max(waits, default=0.0), 1))
 
-    return tuple(map(complete, moves.downtime if moves else ()))
+    if moves is None:
+        return ()
+    restarted = {
+        s.action.node
+        for s in steps
+        if s.action.maintenance.reboot != "never" or s.action.maintenance.containerd
+    }
+    stopped = (d for d in moves.undrained if restarted.intersection(d.nodes))
+    return tuple(map(complete, {d.workload: d for d in (*moves.downtime, *stopped)}.values()))
 
 
 def with_downtime(

@@ -374,6 +374,8 @@ def test_workload_with_one_pod_per_topology_domain_is_evicted() -> None:
     assert drains.plan(NODES[0]).workloads[0].method == "evict"
     (group,) = forecast_drains(given, state(), IN_PLACE, eviction_timeout=900.0).node_groups
     assert group.limit == 1, "concurrent drains would wait for each other's Pending pods"
+
+
 def test_best_effort_pod_can_move_to_an_overcommitted_node() -> None:
     given = facts(nodes=NODES[:2])
     large = replace(given.pods[1], shape=PodShape(cpu=8000, memory=1 << 34))

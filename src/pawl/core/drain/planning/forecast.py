@@ -54,6 +54,7 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
             it.
         unhealthy_ready: The number of Ready pods of each of those workloads.
         downtime: The expected outages, without the time for which a pod waits for its node.
+        undrained: The outages if a node that is not drained reboots or restarts containerd.
         node_groups: The groups of nodes that must not all be drained at once.
         obstacles: The obstacles that become findings of the plan.
         unread: The resource lists that could not be read. If there are any, all other fields are
@@ -65,6 +66,7 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
     unhealthy: dict[str, tuple[str, ...]] = {}
     unhealthy_ready: dict[str, int] = {}
     downtime: tuple[AnnouncedDowntime, ...] = ()
+    undrained: tuple[AnnouncedDowntime, ...] = ()
     rolling_restarts: tuple[str, ...] = ()
     node_groups: tuple[NodeGroup, ...] = ()
     obstacles: tuple[Obstacle, ...] = ()
@@ -147,7 +149,8 @@ def forecast_drains(
         drain_seconds={node: round(w.move_seconds, 1) for w in move_plan.waves for node in w.old},
         unhealthy=unhealthy,
         unhealthy_ready={w.key: w.ready for w in move_plan.workloads if w.key in unhealthy},
-        downtime=_downtime(move_plan),
+        downtime=_downtime(move_plan, move_plan.obstacles),
+        undrained=_downtime(move_plan, _undrained_workloads(facts, state)),
         rolling_restarts=tuple(sorted(w.key for w in moving if w.method == "restart")),
         node_groups=() if replaced else node_groups(facts, moving, bound),
         obstacles=tuple(others),
@@ -156,7 +159,18 @@ def forecast_drains(
     )
 
 
-def _downtime(move_plan: MovePlan) -> tuple[AnnouncedDowntime, ...]:
+def _undrained_workloads(facts: Workloads, state: ClusterState) -> list[Obstacle]:
+    """Return an obstacle for each workload on the cluster's only node, if there is such a node."""
+    only = tuple(n.name for n in state.nodes if is_only_node(n.name, state.nodes))
+    return [
+        Obstacle(
+            code="W121", workload=key, message="", remedy="", downtime="node-bound", nodes=only
+        )
+        for key in {p.owner for p in facts.pods if p.node in only and p.ready and not p.mirror}
+    ]
+
+
+def _downtime(move_plan: MovePlan, obstacles: Sequence[Obstacle]) -> tuple[AnnouncedDowntime, ...]:
     """Return one announcement for each workload that the drains take down."""
     clients: dict[str, set[str]] = defaultdict(set)
     for edge in (e for e in move_plan.graph.edges if e.requires_health):
@@ -164,7 +178,7 @@ def _downtime(move_plan: MovePlan) -> tuple[AnnouncedDowntime, ...]:
     seconds = {w.key: w.seconds for w in move_plan.workloads}
     found = {}
     # Waiting for a node takes longest, so that cause replaces any other.
-    for o in sorted(move_plan.obstacles, key=lambda o: o.downtime == "node-bound"):
+    for o in sorted(obstacles, key=lambda o: o.downtime == "node-bound"):
         if not o.downtime or not o.nodes:
             continue
         affected, queue = {o.workload}, [o.workload]
@@ -181,11 +195,14 @@ def _downtime(move_plan: MovePlan) -> tuple[AnnouncedDowntime, ...]:
             dependents=tuple(sorted(affected - {o.workload})),
         )
     return tuple(sorted(found.values()))
+
+
 def _relevant_obstacles(move_plan: MovePlan) -> Iterator[Obstacle]:
     """Yield the obstacles that affect the run. A loss of capacity counts only if it is downtime
     that no other finding reports."""
     moving = {w.key for w in move_plan.workloads if w.moving}
-    down = {o.workload for o in move_plan.obstacles if o.code in ("W117", "W121")}
+    down = {o.workload for o in move_plan.obstacles if o.code == "W121"}
+    down |= {w.key for w in move_plan.workloads if not w.ready}
     for o in move_plan.obstacles:
         if o.code == "W113" and (o.severity is Severity.INFO or o.workload in down):
             continue

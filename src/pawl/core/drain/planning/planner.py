@@ -27,8 +27,8 @@ from pawl.core.drain.planning.scheduler.place_pods import (
 )
 from pawl.core.drain.planning.scheduler.placement import SchedulerSimulation
 from pawl.core.drain.planning.scope import MoveScope
-from pawl.core.drain.planning.waves import plan_waves
 from pawl.core.drain.planning.stranded_pods import with_stalling_pdbs
+from pawl.core.drain.planning.waves import plan_waves
 from pawl.core.drain.planning.webhooks import webhook_obstacles
 from pawl.core.drain.planning.workload_summary import summarize_workload
 from pawl.core.model.findings import Severity

@@ -20,7 +20,7 @@ def with_stalling_pdbs(
     obstacles: Sequence[Obstacle], scope: MoveScope, constraints: MoveConstraints
 ) -> list[Obstacle]:
     """Return `obstacles` with a blocker for each PDB that allows fewer disruptions than it has pods
-    that can only run on one drained node. The blocker replaces a planned surge for that PDB."""
+    that can only run on one drained node. The blocker replaces its other findings."""
     settled = {
         o.subject
         for o in obstacles
