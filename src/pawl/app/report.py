@@ -155,7 +155,7 @@ def _report_builder(cluster: Cluster, run: str) -> Callable[[], Report]:
     before = baseline_interval(events, max(earlier, default=0.0))
     prober = cluster.prober
 
-    def measured() -> ProbeResults:
+    def measured() -> ProbeResults | None:
         records = prober.records(min(start, before.start), end)
         return measure(records, start, end, before, RunOutages(plan, events).announced_windows())
 
