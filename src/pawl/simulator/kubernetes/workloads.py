@@ -62,10 +62,12 @@ def workload_facts(world: World) -> Workloads:
         for p in pods.pods.values()
         if not p.owner
     )
+    managed = {(d.namespace, d.owner) for d in pods.deployments}
+    managed.update((d.namespace, d.owner) for d in pods.daemons)
     standalone = {
         (p.namespace, p.owner)
         for p in pods.pods.values()
-        if p.owner.startswith(("Job/", "Workflow/")) or p.budget
+        if p.budget or (p.owner and (p.namespace, p.owner) not in managed)
     }
     controllers += tuple(
         Controller(kind=kind, namespace=namespace, name=name)
