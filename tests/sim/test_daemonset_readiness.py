@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from pawl.app.operator_commands import accept_regressions
 from pawl.core.model.events import RunEnded, StepDone, Waiting
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.plan import Plan
@@ -46,6 +47,15 @@ def cni_ready_times(cluster: SimCluster) -> dict[str, float]:
     """Return the time at which the CNI pod becomes Ready, by node name."""
     pods = cluster.world.pods.pods.values()
     return {p.node: p.ready_at for p in pods if p.owner == "DaemonSet/cni"}
+
+
+async def run_and_accept_lost_pod(cluster: SimCluster, plan: Plan) -> RunEnded:
+    """Run a plan that replaces a Ready pod of the DaemonSet with a broken one."""
+    assert (await run_plan(cluster, plan)).outcome == "paused"
+    accepted = accept_regressions(cluster.session(), RUN, by="ana", why="known")
+    assert accepted == ("kube-system/DaemonSet/cni",)
+    resume(cluster)
+    return await run_plan(cluster, plan)
 
 
 @virtual
@@ -103,7 +113,7 @@ async def test_partially_broken_daemonset_is_reported_after_waiting() -> None:
     cluster, plan = with_daemons(
         DaemonSet(namespace="kube-system", name="cni", broken=("worker-1-", "worker-2"))
     )
-    result = await run_plan(cluster, plan)
+    result = await run_and_accept_lost_pod(cluster, plan)
     assert result.outcome == "done", result.why
     first = next(n for n in notes(cluster) if "DaemonSet" in n)
     assert "2 of 3 pods on other nodes are Ready" in first
@@ -115,7 +125,7 @@ async def test_partially_broken_daemonset_is_reported_after_waiting() -> None:
 async def test_zero_timeout_skips_the_check_and_unreadable_daemonsets_are_reported() -> None:
     broken = DaemonSet(namespace="kube-system", name="cni", broken=("worker-1-",))
     cluster, plan = with_daemons(broken, deadline=0.0)
-    result: RunEnded = await run_plan(cluster, plan)
+    result = await run_and_accept_lost_pod(cluster, plan)
     assert result.outcome == "done", result.why
     assert not [n for n in notes(cluster) if "DaemonSet" in n]
     cluster, plan = with_daemons()
