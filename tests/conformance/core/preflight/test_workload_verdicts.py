@@ -297,7 +297,7 @@ async def test_pod_that_is_controlled_by_another_pod_is_not_a_bare_pod(tmp_path:
     (launcher,) = pods("VirtualMachineInstance", NODES[:1])
     launcher["metadata"]["name"] = "a"
     found = await verdicts(tmp_path, [launcher, helper])
-    assert (found.plan, found.preview_blockers) == ([], [])
+    assert ({f.code for f in found.plan}, found.preview_blockers) == ({"PAWL-W113"}, [])
 
 
 async def test_scan_reports_an_unavailable_metrics_server_once(tmp_path: Path) -> None:
