@@ -109,11 +109,8 @@ def _locate(finding: Finding) -> tuple[str, int, str, str, str]:
     if about.host:
         file = about.name.lstrip("/") if about.kind == "certificate" else about.kind
         return f"hosts/{about.host}/{file}", 0, about.kind, "", str(replace(about, kind=""))
-    kind, _, rest = finding.subject.partition(" ")
-    namespace, slash, name = rest.partition("/")
-    if slash and kind in _API:
-        return f"live/{namespace}/{kind}/{name}", 0, kind, namespace, name
-    return f"live/{kind}/{rest}", 0, kind, "", rest
+    path = "/".join(filter(None, ("live", about.namespace, about.kind, about.name)))
+    return path, 0, about.kind, about.namespace, about.name
 
 
 def unavailable_host_sources(uses: Sequence[HostUse]) -> Iterator[UnavailableSource]:

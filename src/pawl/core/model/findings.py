@@ -51,6 +51,12 @@ class Subject(msgspec.Struct, frozen=True, order=True, omit_defaults=True):
     host: str = ""
     part: str = ""
 
+    @classmethod
+    def of(cls, kind: str, key: str) -> Subject:
+        """Return the subject for an object's "namespace/name" key."""
+        namespace, _, name = key.rpartition("/")
+        return cls(kind, name, namespace)
+
     def __str__(self) -> str:
         name = f"{self.namespace}/{self.name}" if self.namespace else self.name
         return " ".join(filter(None, (self.kind, name, self.host and f"on {self.host}")))

@@ -93,12 +93,12 @@ class DependencyGraph(FrozenStruct, frozen=True, kw_only=True):
     Attributes:
         edges: The dependencies, sorted by client and then by dependency.
         backends: Service key -> the workloads that the Service selects.
-        annotation_errors: One message per annotation that refers to an unknown workload.
+        annotation_errors: (workload, message) for each annotation that names an unknown workload.
     """
 
     edges: tuple[Edge, ...] = ()
     backends: dict[str, tuple[str, ...]] = msgspec.field(default_factory=dict)
-    annotation_errors: tuple[str, ...] = ()
+    annotation_errors: tuple[tuple[str, str], ...] = ()
 
     def dependencies(self) -> dict[str, list[str]]:
         """Return, for each workload, the dependencies that must be healthy before it moves."""
@@ -122,7 +122,7 @@ class _Builder:
         self.kinds = {"service", *(c.kind.lower() for c in facts.controllers)}
         self.backends = {s.key: self._selected(s) for s in facts.services}
         self.evidence: dict[tuple[str, str], dict[tuple[str, str], Evidence]] = defaultdict(dict)
-        self.annotation_errors: list[str] = []
+        self.annotation_errors: list[tuple[str, str]] = []
 
     def _selected(self, service: Service) -> tuple[str, ...]:
         if not service.selector:
@@ -189,8 +189,11 @@ class _Builder:
             providers = self._resolve_name(name, c.namespace)
             if not providers:
                 self.annotation_errors.append(
-                    f"{c.key} has the annotation {DEPENDS_ON}: {name}, but no such workload or "
-                    "Service exists."
+                    (
+                        c.key,
+                        f"has the annotation {DEPENDS_ON}: {name}, but no such workload or "
+                        "Service exists.",
+                    )
                 )
             for provider in providers:
                 self.add_edge(c.key, provider, "annotation", f"{DEPENDS_ON}: {name}")

@@ -13,7 +13,7 @@ from pawl.core.drain.inventory.facts import Claim, Controller, Pod, PodShape
 from pawl.core.drain.inventory.pdb_analysis import PdbAnalysis
 from pawl.core.drain.inventory.quantity import format_bytes
 from pawl.core.drain.planning.obstacles import RETRY_REMEDY, Obstacle, Resolution
-from pawl.core.model.findings import Severity
+from pawl.core.model.findings import Severity, Subject
 from pawl.core.model.plural import counted
 
 LARGE_EMPTY_DIR_BYTES = 10 << 30
@@ -62,7 +62,7 @@ def pdb_obstacle(
     )
     return Obstacle(
         code="W101",
-        subject=f"PodDisruptionBudget {pdb.budget}",
+        about=Subject.of("PodDisruptionBudget", pdb.budget),
         workload=controller.key,
         blocks_forever=True,
         message=(
@@ -110,7 +110,7 @@ def _unhealthy_pods(
     reason = f" ({unready[0].waiting})" if unready[0].waiting else ""
     return Obstacle(
         code="W103",
-        subject=f"PodDisruptionBudget {pdb.budget}",
+        about=Subject.of("PodDisruptionBudget", pdb.budget),
         workload=controller.key,
         blocks_forever=True,
         message=(
@@ -252,7 +252,7 @@ def _finalizers(
     if stuck is not None:
         yield Obstacle(
             code="W110",
-            subject=f"pod {stuck.key}",
+            about=Subject.of("pod", stuck.key),
             workload=controller.key,
             blocks_forever=True,
             message=f"is stuck terminating because of finalizer {', '.join(stuck.finalizers)}.",
@@ -262,7 +262,7 @@ def _finalizers(
     if running is not None:
         yield Obstacle(
             code="W110",
-            subject=f"pod {running.key}",
+            about=Subject.of("pod", running.key),
             workload=controller.key,
             message="will keep terminating after its eviction until finalizer "
             f"{', '.join(running.finalizers)} is removed.",

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 from pawl.core.drain.inventory.facts import HOSTNAME, Node, Pod, Volume, Workloads
 from pawl.core.drain.planning.obstacles import Obstacle
+from pawl.core.model.findings import Subject
 from pawl.core.model.plural import abbreviate
 
 
@@ -44,7 +45,7 @@ def local_data_obstacles(facts: Workloads, deleted: Collection[str]) -> Iterator
             data = f"the data of claim {claim.key}" if claim else "the data of a deleted claim"
             yield Obstacle(
                 code="W106",
-                subject=f"PersistentVolume {volume.name}",
+                about=Subject("PersistentVolume", volume.name),
                 uid=volume.uid,
                 workload=pods[0].owner if pods else "",
                 blocks_forever=bool(pods),

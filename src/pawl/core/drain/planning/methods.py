@@ -30,7 +30,7 @@ from pawl.core.drain.planning.restart_rules import (
     state_blocker,
     strategy_blocker,
 )
-from pawl.core.model.findings import Severity
+from pawl.core.model.findings import Severity, Subject
 
 
 class MethodChoice(FrozenStruct, frozen=True, kw_only=True):
@@ -177,7 +177,7 @@ def _bare(
     obstacles.append(
         Obstacle(
             code="W105",
-            subject=f"pod {controller.namespace}/{controller.name}",
+            about=Subject("pod", controller.name, controller.namespace),
             workload=controller.key,
             uid=moving[0].uid,
             blocks_forever=True,
@@ -206,7 +206,7 @@ def _job(
             obstacles.append(
                 Obstacle(
                     code="W101",
-                    subject=f"PodDisruptionBudget {pdb.budget}",
+                    about=Subject.of("PodDisruptionBudget", pdb.budget),
                     workload=controller.key,
                     blocks_forever=True,
                     message=f"never allows an eviction of {controller.key}: {pdb.why}",

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from msgspec.structs import force_setattr
+from msgspec.structs import force_setattr, replace
 
 from pawl.core.drain.inventory.facts import FrozenStruct
 from pawl.core.model.downtime import DowntimeCause
@@ -63,7 +63,8 @@ class Obstacle(FrozenStruct, frozen=True, kw_only=True):
     """A problem that blocks or affects the drain of a workload.
 
     Attributes:
-        subject: The pod, PDB or webhook concerned. Defaults to the workload.
+        about: The pod, PDB, volume or webhook concerned, if any.
+        subject: Its displayed name. Defaults to the workload.
         blocks_forever: Whether the problem would block `kubectl drain` forever.
         resolution: How the plan resolves the problem, or "" if it does not.
         nodes: The nodes whose drains cause the problem.
@@ -71,6 +72,7 @@ class Obstacle(FrozenStruct, frozen=True, kw_only=True):
     """
 
     code: str
+    about: Subject = Subject()
     subject: str = ""
     message: str
     remedy: str
@@ -84,7 +86,7 @@ class Obstacle(FrozenStruct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if not self.subject:
-            force_setattr(self, "subject", self.workload)
+            force_setattr(self, "subject", str(self.about) or self.workload)
 
     def finding(self) -> Finding:
         """Convert this drain problem to a finding that the upgrade plan reports."""
@@ -98,7 +100,7 @@ class Obstacle(FrozenStruct, frozen=True, kw_only=True):
             message=self.message + resolution,
             remedy=self.remedy or "No action is required.",
             uid=self.uid,
-            about=Subject(part=self.workload),
+            about=replace(self.about, part=self.workload),
         )
 
 

@@ -178,9 +178,8 @@ def _degraded(scope: MoveScope, workloads: Iterable[str]) -> Iterable[Obstacle]:
         )
 
 
-def _unknown_dependencies(annotations: Iterable[str]) -> Iterable[Obstacle]:
-    for problem in annotations:
-        workload, _, message = problem.partition(" ")
+def _unknown_dependencies(annotations: Iterable[tuple[str, str]]) -> Iterable[Obstacle]:
+    for workload, message in annotations:
         yield Obstacle(
             code="W116",
             subject=workload,

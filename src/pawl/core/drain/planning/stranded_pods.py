@@ -13,6 +13,7 @@ from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.drain.planning.scenario import replacement_node
 from pawl.core.drain.planning.scope import MoveScope
 from pawl.core.model.facts.markers import CORDON
+from pawl.core.model.findings import Subject
 from pawl.core.model.plural import counted
 
 
@@ -50,7 +51,7 @@ def _stalls(scope: MoveScope, constraints: MoveConstraints) -> Iterator[Obstacle
         if len(pods) > pdb.max_allowed and not operator:
             yield Obstacle(
                 code="W101",
-                subject=f"PodDisruptionBudget {budget}",
+                about=Subject.of("PodDisruptionBudget", budget),
                 workload=owner,
                 blocks_forever=True,
                 message=f"allows {counted(pdb.max_allowed, 'disruption')}, but selects "

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from pawl.core.drain.inventory.facts import AdmissionWebhook, Pod, Selector, Workloads
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.drain.planning.scope import MoveScope
-from pawl.core.model.findings import Severity
+from pawl.core.model.findings import Severity, Subject
 
 
 def webhook_obstacles(scope: MoveScope) -> Iterator[Obstacle]:
@@ -55,7 +55,7 @@ def _unavailable(hook: AdmissionWebhook, workload: str, scope: MoveScope) -> Obs
     in_use = matches_all or any(_selects(hook, p, facts) for p in facts.pods if not p.finished)
     return Obstacle(
         code="W109",
-        subject=f"webhook {hook.name}",
+        about=Subject("webhook", hook.name),
         workload=workload,
         message=f"fails closed and its backend {hook.service} has no ready pod, so the API server "
         "rejects every request that the webhook matches.",
@@ -77,7 +77,7 @@ def _single_node(hook: AdmissionWebhook, pods: Sequence[Pod], scope: MoveScope) 
     if matches and not stays and not hook.conditional:
         return Obstacle(
             code="W109",
-            subject=f"webhook {hook.name}",
+            about=Subject("webhook", hook.name),
             workload=pods[0].owner,
             blocks_forever=True,
             message=f"fails closed, matches the pods of its own backend {hook.service}, and that "
@@ -88,7 +88,7 @@ def _single_node(hook: AdmissionWebhook, pods: Sequence[Pod], scope: MoveScope) 
         )
     return Obstacle(
         code="W109",
-        subject=f"webhook {hook.name}",
+        about=Subject("webhook", hook.name),
         workload=pods[0].owner,
         message=f"fails closed, and its backend {hook.service} runs only on {pods[0].node}. "
         "Matching requests can fail while that node is drained.",
