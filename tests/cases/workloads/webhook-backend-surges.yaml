@@ -1,4 +1,4 @@
-# A surge does not prevent the deadlock, because a drain can fall back to eviction.
+# Even with a rolling restart, losing the only backend during the drain blocks all new pods.
 # expect: W109 forever blocker
 # expect: method web restart
 ---

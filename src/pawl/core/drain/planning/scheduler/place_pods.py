@@ -79,7 +79,7 @@ def place_pods_in_place(
 ) -> Placements:
     """Simulate the drain of each node separately, while all other nodes are schedulable."""
     placements = Placements()
-    usable = {n.name for n in scope.facts.nodes if n.ready and not n.unschedulable}
+    usable = {n.name for n in scope.facts.nodes if n.ready} - scope.scenario.unavailable
     usable |= set(scope.scenario.old) - scope.scenario.unavailable
     for node in usable:
         sim.make_schedulable(node)
