@@ -35,7 +35,7 @@ def break_pod(world: World, deployment: Deployment, node: str) -> None:
 async def test_workload_without_ready_pods_is_a_warning(replicas: int, minimum: int | None) -> None:
     cluster = with_workloads(Deployment("dev", "broken", replicas, minimum, starts=inf))
     plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
-    (found,) = [f for f in plan.findings if "dev/broken" in f.subject]
+    (found,) = [f for f in plan.findings if "/broken" in f.subject]
     assert found.severity is Severity.WARNING
     result = await run_plan(cluster, plan)
     assert result.outcome == "done", result.why
