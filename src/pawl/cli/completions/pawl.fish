@@ -131,7 +131,7 @@ complete -c pawl -n '__fish_pawl_using_command approve' -l help -d 'Display this
 complete -c pawl -n '__fish_pawl_using_command approve' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command approve' -l version -d 'Display application version.'
 complete -c pawl -n '__fish_pawl_using_command approve' -l by -r -d 'The name of the approver. Defaults to the current user.'
-complete -c pawl -n '__fish_pawl_using_command approve' -l reason -r -d 'The reason to record, such as a change ticket number. Required for a completed …'
+complete -c pawl -n '__fish_pawl_using_command approve' -l reason -r -d 'The reason to record, such as a change ticket number. Required for a run and fo…'
 complete -c pawl -n '__fish_pawl_using_command approve' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command approve' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 

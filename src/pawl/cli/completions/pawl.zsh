@@ -1787,10 +1787,10 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '1:The plan'\''s digest (at least six digits) or file, or the ID of a completed run.' \
+            '1:The plan'\''s digest (at least six digits) or file, or the ID of a run.' \
             '*:The points of no return to approve, plan (the default) for the plan itself, or …' \
             '*--by[The name of the approver. Defaults to the current user.]:by' \
-            '*--reason[The reason to record, such as a change ticket number. Required for a completed …]:reason' \
+            '*--reason[The reason to record, such as a change ticket number. Required for a run and fo…]:reason' \
             '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
             '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
