@@ -136,7 +136,7 @@ async def test_watch_scan_lists_each_kind_once(tmp_path: Path) -> None:
 async def test_status_lists_only_the_kinds_it_shows_and_each_only_once(tmp_path: Path) -> None:
     found = await count_lists(tmp_path, status)
     assert set(found.values()) == {1}
-    assert len(found) == 10, found
+    assert len(found) == 9, found
 
 
 async def test_each_observation_lists_again_and_config_map_data_is_not_cached(

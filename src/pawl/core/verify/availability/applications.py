@@ -58,7 +58,7 @@ class Availability(msgspec.Struct, frozen=True, kw_only=True):
         is_daemonset: Whether all replicas belong to DaemonSets.
         unready_since: The monotonic time since which the longest unready pod has been unready, if
             unready pods are the only problem.
-        is_rolling: Whether a rollout that the run did not start is replacing the pods.
+        is_rolling: Whether a rollout explains the missing pods.
         drained_from: The nodes whose drain removed replicas that have not been replaced yet.
         workloads: The workloads behind a Service or an APIService.
         problem: A description of the state, to follow the subject's name.
@@ -218,6 +218,8 @@ class Applications:
         if controller is None or (len(ready) >= desired and not controller.is_updating):
             self._rolling.discard(name)
         drained_from = self._drained_from.get(name, frozenset())
+        # An agent such as kube-proxy cannot be upgraded on the only node without stopping.
+        is_upgrade = name in self._add_ons and not (is_daemonset and not ready)
         if not desired and not pods:  # Workloads with generated names must not accumulate.
             del self._pods[name], self._sizes[name]
             self._scale_downs.pop(name, None)
@@ -231,8 +233,7 @@ class Applications:
             unready_since=unready_since
             if ready and len(pods) >= desired and not crashing
             else -inf,
-            is_rolling=name in self._rolling
-            and not (name in self._add_ons or drained_from or failed),
+            is_rolling=name in self._rolling and not (is_upgrade or drained_from or failed),
             drained_from=drained_from,
             problem=f"has {len(ready)} of {desired} pods Ready"
             + (f", and {crashing} in a crash loop" if crashing else ""),
@@ -264,7 +265,8 @@ class Applications:
             is_down=True,
             has_failed=not any(_is_short(b) and not b.has_failed for b in backends),
             is_daemonset=bool(backends) and all(b.is_daemonset for b in backends),
-            is_rolling=any(b.is_rolling for b in backends),
+            is_rolling=any(b.is_rolling for b in backends)
+            and not any(w in self._add_ons for w in workloads),
             drained_from=drained_from,
             workloads=workloads,
             problem="has no ready endpoint",

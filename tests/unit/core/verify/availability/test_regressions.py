@@ -24,7 +24,7 @@ class App:
     def __init__(self, kind: str, replicas: int, announced: float = 0.0, **first_pod: Any) -> None:
         self.name, self._now = f"shop/{kind}/app", 0.0
         self._objects: dict[str, Any] = {}
-        self._index = Applications()
+        self._index = Applications(add_ons={"shop/DaemonSet/app"})
         downtime = AnnouncedDowntime(workload=self.name, cause="eviction", seconds=announced)
         self._tracker = Tracker(None, (), [downtime], 600.0)
         self.outages: dict[str, Outage] = {}
@@ -156,6 +156,14 @@ def test_pods_that_restart_one_after_another_are_not_one_lasting_regression() ->
         app.change(f"p{number - 1}", ready=True)
         assert app.lasting_after(100) == set()
     assert app.lasting_after(510) == {app.name}
+
+
+def test_upgrade_of_a_daemonset_add_on_is_an_incident_only_for_its_service() -> None:
+    app = App("DaemonSet", 1)
+    app.change("owner", template=1, is_updating=True)
+    app.remove_first_pod()
+    app.lasting_after(5)
+    assert [s for s, outage in app.outages.items() if not outage.expected] == [SERVICE]
 
 
 def test_stalled_rollout_that_keeps_serving_is_no_regression() -> None:
