@@ -88,6 +88,7 @@ async def require_pod_network(ctx: Context, node: str = "") -> None:
         await ctx.sleep(RETRY_SECONDS)
     ctx.evidence(RESULTS, [*results.values()])
     if failures:
+        await ctx.observe_all()  # The rollback advice depends on the versions of the add-ons.
         pause_for(ctx, _regressions(failures, results))
 
 
