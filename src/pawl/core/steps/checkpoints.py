@@ -226,7 +226,8 @@ async def soak(action: Soak, ctx: Context) -> str:
     """
     await _require_condition(action, ctx)
     hosts = tuple(h.name for h in ctx.state.hosts)
-    state = await ctx.observe(*hosts)
+    # The rollback advice needs the add-on versions, which only a full observation reads.
+    state = await (ctx.observe_all() if action.scope == "add-on" else ctx.observe(*hosts))
     initial = _regressions(state, state)
     if initial:
         raise Temporary(f"the soak cannot begin: {initial[0]}", CHECK_INTERVAL_SECONDS)
