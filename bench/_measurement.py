@@ -33,8 +33,6 @@ RATE = 8.0
 SOCKETS = 3
 HEARTBEAT_SECONDS, STALL_SECONDS = 0.1, 1.0
 """The heartbeat interval, and the heartbeat delay that indicates CPU starvation, in seconds."""
-STALL_RECOVERY_SECONDS = 5.0
-"""Seconds for which a stall can still have effects: three readiness probes, 1 s apart."""
 PODS = f"/api/v1/namespaces/{NAMESPACE}/pods"
 
 
@@ -246,10 +244,6 @@ class Measurement:
             if now - last - HEARTBEAT_SECONDS > STALL_SECONDS:
                 self.stalls.append((last, now))
             last = now
-
-    def overlaps_stall(self, start: float, end: float) -> bool:
-        """Return whether the interval overlaps or closely follows a stall of the host."""
-        return any(start < to + STALL_RECOVERY_SECONDS and end > at for at, to in self.stalls)
 
     async def _stream_events(
         self,

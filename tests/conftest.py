@@ -13,6 +13,7 @@ from pawl.output.suggested import reset_options
 # Must precede the first import of the package, so that its failed assertions show their values.
 pytest.register_assert_rewrite("support")
 
+from support import no_skips  # noqa: E402
 from support.postgres import SERVER, Postgres  # noqa: E402
 
 # Release data that the developer has installed must not affect the tests.
@@ -22,6 +23,11 @@ settings.register_profile(
     "busy machine", deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile("busy machine")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if os.environ.get("CI"):
+        config.pluginmanager.register(no_skips)
 
 
 @pytest.fixture(autouse=True)

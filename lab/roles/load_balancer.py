@@ -1,6 +1,6 @@
 """HAProxy configuration for the lab's API servers and worker NodePorts.
 
-API servers are balanced in TCP mode, with a `/readyz` check over verified TLS every 500 ms.
+API servers are balanced in TCP mode, with a `/readyz` check over verified TLS every second.
 NodePorts are balanced in HTTP mode using kube-proxy's health check, which returns 503 while its
 node is being removed (KEP-3836). Every possible worker address has a server line, so new workers
 need no reconfiguration.
@@ -54,13 +54,14 @@ backend apiservers
     option httpchk
     http-check send meth GET uri /readyz ver HTTP/1.1 hdr Host kubernetes
     http-check expect status 200
-    default-server check check-ssl verify required ca-file /etc/haproxy/ca.crt inter 500ms \
-fastinter 250ms downinter 500ms rise 1 fall \
+    default-server check check-ssl verify required ca-file /etc/haproxy/ca.crt inter 1s \
+downinter 500ms rise 1 fall \
 """
 
-FALL, ALONE = 2, 20
+FALL, ALONE = 3, 20
 """Failed health checks before an API server is marked down. The limit is higher for a single API
-server, because no other could take over."""
+server, because no other could take over. HAProxy also uses the check interval as the timeout of the
+TLS handshake, so a shorter interval would mark busy servers as down."""
 
 
 def server_line(name: str, address: str) -> str:

@@ -21,6 +21,7 @@ from lab.labs import open_lab
 from lab.machines import host
 from lab.store import default_root
 from pawl.core.model.errors import Refused
+from support.host_stalls import HostStalls
 from support.lab import journal_checks
 from support.lab.fault_injection import Cluster
 from support.lab.machines import LabMaker, lab_spec
@@ -33,6 +34,10 @@ SHARED = {
     "kubeadm": "kubeadm_lab",
 }
 """The fixture name of each lab that several modules share. Other labs belong to a single module."""
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(HostStalls())
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -109,8 +114,6 @@ def lab_maker(created_labs: dict[str, Lab]) -> Iterator[LabMaker]:
     try:
         host.check()
     except Refused as refused:
-        if os.environ.get("CI"):
-            raise
         pytest.skip(str(refused))
     for name in _orphaned_labs():
         open_lab(name).down()
@@ -145,6 +148,27 @@ def lab_maker(created_labs: dict[str, Lab]) -> Iterator[LabMaker]:
             lab.down()
 
 
+@pytest.fixture
+def reused_lab(
+    request: pytest.FixtureRequest, lab_maker: LabMaker, created_labs: dict[str, Lab]
+) -> Iterator[LabMaker]:
+    """Yield a factory like `lab_maker` that returns an earlier test's lab if it still exists.
+
+    The lab is destroyed after a test that fails or is marked `irreversible`.
+    """
+    used, failures = set(), request.session.testsfailed
+
+    def make(suffix: str, **fields: object) -> Lab:
+        used.add(suffix)
+        return created_labs.get(suffix) or lab_maker(suffix, **fields)
+
+    yield make
+    if request.session.testsfailed > failures or request.node.get_closest_marker("irreversible"):
+        kill_all_runs()
+        for suffix in used & created_labs.keys():
+            created_labs.pop(suffix).down()
+
+
 @pytest.fixture(scope="session")
 def etcd_cluster(lab_maker: LabMaker, tmp_path_factory: pytest.TempPathFactory) -> Cluster:
     """Return a three-member etcd cluster. Tests may change its version but must leave it
@@ -159,14 +183,11 @@ def small_lab(lab_maker: LabMaker) -> Lab:
     return lab_maker("small")
 
 
-@pytest.fixture(scope="session")
-def kubeadm_lab(lab_maker: LabMaker) -> Lab:
+@pytest.fixture
+def kubeadm_lab(reused_lab: LabMaker) -> Lab:
     """Return a kubeadm cluster with three control plane nodes (the last uses CRI-O) and two
-    workers.
-
-    The last test of the last module that uses this cluster (test_kubeadm_cluster.py) upgrades it.
-    """
-    return lab_maker(
+    workers."""
+    return reused_lab(
         "kubeadm", layout="kubeadm", etcd="3.6.8", control_planes=3, workers=2, cri_o=1
     )
 

@@ -1,13 +1,14 @@
 """API server, load balancer and node faults, and both control plane strategies, in one lab.
 
-Each test starts from the current state and leaves a healthy cluster. The rollback of the two-step
-upgrade comes before the replacement, which is irreversible.
+Each test starts from a healthy cluster that runs the old release. No other lab runs at the same
+time, because the short timeouts that trigger a rollback also apply to the rollback itself.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from itertools import count
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -25,14 +26,16 @@ BROKEN, UNUSED = f"{OLD_MINOR}.9", f"{OLD_MINOR}.8"
 BUDGET = workloads._API_PATHS["PodDisruptionBudget"].format(namespace="pawl-lab", name="web")
 WEB = "/api/v1/namespaces/pawl-lab/pods?labelSelector=app%3Dweb"
 
-
-@pytest.fixture(scope="module")
-def cluster(lab_maker: Callable[..., Lab], tmp_path_factory: pytest.TempPathFactory) -> Cluster:
-    lab = lab_maker("control", kubernetes=OLD, control_planes=2, etcd_members=1, workers=2)
-    return Cluster(lab, tmp_path_factory.mktemp("control"))
+pytestmark = pytest.mark.alone
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
+def cluster(reused_lab: Callable[..., Lab], tmp_path: Path) -> Cluster:
+    lab = reused_lab("control", kubernetes=OLD, control_planes=2, etcd_members=1, workers=2)
+    return Cluster(lab, tmp_path)
+
+
+@pytest.fixture
 def api(cluster: Cluster) -> Iterator[Callable[..., Any]]:
     """Yield a function that sends an API request to the load balancer or to one host.
 
@@ -189,15 +192,17 @@ def test_two_step_control_plane_rollback_keeps_all_writes(
 ) -> None:
     pawl = cluster.operator()
     pawl.plan("--to", NEW, "--only", "control-plane", approve=("plan",))
-    run = PawlRun(pawl, "--no-probe", "--no-wait")
-    assert run.finish() == 1, run.diagnostics()
+    with cluster.api_user():
+        run = PawlRun(pawl, "--no-probe", "--no-wait")
+        assert run.finish() == 1, run.diagnostics()
     assert "needs the approval control-plane-finalize" in run.why()
     assert versions(cluster) == {**BEFORE, "api": {NEW}}
     written_objects = written(api)
     listed = list_all_objects(api, "cp-1")
     assert len(listed) > 100
 
-    output = pawl("rollback", "--yes", "--no-probe")
+    with cluster.api_user():
+        output = pawl("rollback", "--yes", "--no-probe")
     assert "done: " in output, output
     assert versions(cluster) == BEFORE
     for host in ("cp-1", "cp-2"):
@@ -272,10 +277,9 @@ def test_drain_blocked_by_a_pdb_times_out_and_uncordons_the_node(
         assert {n["kubelet"] for n in nodes} == {OLD}
         other = cluster.operator()
         never = "PAWL-W001 PodDisruptionBudget pawl-lab/web: never allows an eviction"
-        refused = other.retry_until(
-            lambda d: d.returncode == 2 and never in d.stdout,
-            *("plan", "--to", NEW, "--only", "nodes", "-o", "json"),
-        )
+        refused = other.when_healthy("plan", "--to", NEW, "--only", "nodes", "-o", "json")
+        assert refused.returncode == 2, refused.stderr
+        assert never in refused.stdout
         assert "it requires 3 of 3 pods" in refused.stdout
     finally:
         api("PATCH", BUDGET, pdb)
@@ -302,7 +306,8 @@ def test_node_that_never_becomes_ready_is_rolled_back(cluster: Cluster) -> None:
     assert cluster.since(hosts[1], "kubelet") == other
 
 
-def test_control_plane_is_replaced_one_machine_at_a_time(
+@pytest.mark.irreversible
+def test_control_plane_is_replaced_and_a_node_replacement_is_rolled_back(
     cluster: Cluster, api: Callable[..., Any]
 ) -> None:
     before = {m.name: m.identity for m in cluster.lab.dir.machines()}
@@ -326,17 +331,11 @@ def test_control_plane_is_replaced_one_machine_at_a_time(
     assert len(after) == len(before)
     assert {b["host"] for b in cluster.complete_status()["balancer"]} == set(after) - set(before)
     assert api("GET", "/version")["gitVersion"] == f"v{NEW}"
+    assert_node_replacement_is_rolled_back_after_a_crash(cluster)
 
 
-def test_node_replacement_is_rolled_back_after_a_crash(cluster: Cluster) -> None:
-    """pawl is killed after it deletes an old Node object but before it removes the machine.
-
-    This test comes last because it needs the upgraded control plane.
-    """
-    if versions(cluster)["api"] != {NEW}:
-        first = cluster.operator()
-        first.plan("--to", NEW, "--only", "control-plane")
-        first.run()
+def assert_node_replacement_is_rolled_back_after_a_crash(cluster: Cluster) -> None:
+    """pawl is killed after it deletes an old Node object but before it removes the machine."""
     workers = sorted(n["name"] for n in cluster.complete_status()["nodes"])
     pawl = cluster.operator()
     pawl.plan("--to", NEW, "--only", "nodes", "--strategy", "nodes=replace")

@@ -22,7 +22,7 @@ from support.lab.fault_injection import (
     upgrade_order,
 )
 from support.lab.journal_checks import may_fail
-from support.lab.pawl_process import PawlRun, held
+from support.lab.pawl_process import PawlRun
 
 ETCD_UPGRADE = ("--only", "etcd", "--etcd", NEW)
 
@@ -34,20 +34,27 @@ def test_leader_changes_between_the_check_and_the_stop(etcd_cluster: Cluster) ->
     pawl = cluster.operator_with_plan(2)
     host = upgrade_order(pawl)[0]
     with Writer(cluster) as writer:
-        run = PawlRun(pawl, hold=["after test-restore", f"before stop {host}/"])
+        run = PawlRun(
+            pawl, hold=["after test-restore", f"before stop {host}/", f"before start {host}/"]
+        )
         run.until_held()
-        term = cluster.lead(host)
+        cluster.lead(host)
         run.go()
         run.until_held()
         moved = run.done("move-leader")
         assert moved, "leadership must move before the stop"
         assert all(m.startswith(f"{host} to ") for m in moved), moved
-        assert cluster.has_left(host, term)
-        term = cluster.lead(host)
+        assert cluster.leader() != host
+        cluster.lead(host)
+        writer.has_written(10)
+        run.go()
+        run.until_held()
+        down = [h for h in cluster.hosts() if cluster.active(h, "etcd") != "active"]
+        assert down == [host], "only one member may be stopped"
         writer.has_written(10)
         run.go()
         stop_after_upgrade_of(run, host)
-        assert cluster.has_left(host, term)
+        assert cluster.leader() != host
         writer.has_written(10)
     assert writer.lost() == set()
     assert cluster.etcd_versions()[host] == NEW
@@ -78,34 +85,17 @@ def test_second_member_fails_while_one_is_stopped(etcd_cluster: Cluster) -> None
 def hold_before_leader_transfer(cluster: Cluster) -> tuple[PawlRun, str, str]:
     """Hold a run just before it transfers leadership away from its last member.
 
-    A disk stall can trigger an election first. In that case, reset the members and try again.
-
     Return the run, the member and the transferee.
     """
-    for _ in range(3):
-        old = cluster.old_members(1)
-        cluster.lead(old[-1])
-        pawl = cluster.operator_with_plan(1)
-        if not any("/move-leader/" in step["id"] for step in pawl.steps):
-            continue
-        run = PawlRun(pawl, hold=["after test-restore", "before move-leader"])
-        run.until_held()
-        last = upgrade_order(pawl)[-1]
-        cluster.lead(last)
-        run.go()
-        event = run.find_event(held)
-        if event is not None and event["target"].startswith(f"{last} to "):
-            return run, last, str(event["target"]).rpartition(" ")[2]
-        if event is not None:
-            run.go()
-        assert run.finish() == 0, run.diagnostics()
-    raise AssertionError("an election moved the leader in all three attempts")
+    last = cluster.old_members(1)[-1]
+    cluster.lead(last)
+    run = PawlRun(cluster.operator_with_plan(1), hold=[f"before move-leader {last} to "])
+    return run, last, str(run.until_held()["target"]).rpartition(" ")[2]
 
 
 def test_transferee_fails_during_the_leader_transfer(etcd_cluster: Cluster) -> None:
     cluster = etcd_cluster
     run, leader, dead = hold_before_leader_transfer(cluster)
-    _, term = cluster.leadership()
     cluster.lab.power_off(dead)
     run.go()
     try:
@@ -116,7 +106,7 @@ def test_transferee_fails_during_the_leader_transfer(etcd_cluster: Cluster) -> N
         assert dead not in [m.rpartition(" ")[2] for m in others]
         versions = cluster.etcd_versions(down={dead})
         assert versions[leader] == OLD, "the last member waits, so rollback is still possible"
-        assert cluster.has_left(leader, term)
+        assert cluster.leader() != leader
     finally:
         cluster.lab.power_on(dead)
     assert run.finish() == 0, run.diagnostics()
@@ -216,7 +206,9 @@ def test_nospace_alarm_fails_the_run_before_any_member_is_stopped(etcd_cluster: 
         message = "etcd alarm NOSPACE is active: fix its cause and disarm it first"
         assert message in run.all_reasons(), run.diagnostics()
         assert run.done("stop") == []
-        refused = cluster.operator().retry_until(lambda d: d.returncode == 2, "plan", *ETCD_UPGRADE)
+        refused = cluster.operator().ended("plan", *ETCD_UPGRADE)
+        assert refused.returncode == 2, refused.stderr
+        assert "PAWL-E003" in refused.stderr
         assert refused.stdout == ""
     finally:
         cluster.etcdctl("etcd-2", "alarm", "disarm")

@@ -56,7 +56,7 @@ def test_all_configuration_errors_are_reported_together(
     path = tmp_path / "pawl.yaml"
     path.write_text(yaml.safe_dump(data))
     for command in (("run",), ("plan", "--etcd", "3.6"), ("status",)):
-        argv = Pawl(path).argv(*command)
+        argv = Pawl(etcd_cluster.lab, path).argv(*command)
         done = subprocess.run(argv, capture_output=True, text=True, check=False)
         assert done.returncode == 4
         for sentence in (
@@ -89,7 +89,7 @@ def test_checksum_mismatch_of_one_binary_installs_nothing(
     broken.chmod(0o755)
     pawl = cluster.operator(artifacts={"local": str(tmp_path), "sources": ["local"]})
     before = start_times(cluster)
-    planned = pawl.ended("plan", *ETCD_UPGRADE)
+    planned = pawl.when_healthy("plan", *ETCD_UPGRADE)
     assert planned.returncode == 4, "it must fail before the approval"
     assert "etcdutl has SHA-256" in planned.stderr
     assert "No files were imported" in planned.stderr
@@ -112,6 +112,7 @@ def test_second_concurrent_run_is_rejected_on_any_runner(etcd_cluster: Cluster) 
     run.kill()
     assert run.done("snapshot", "stop", "switch", "start") == []
     assert start_times(etcd_cluster) == before
+    first("abort")  # releases the Lease for the next test
 
 
 def test_upgrade_works_with_a_root_login(etcd_cluster: Cluster) -> None:
@@ -288,7 +289,8 @@ def test_plan_rejects_a_host_whose_clock_is_an_hour_off(etcd_cluster: Cluster) -
     script = "#!/bin/sh\nexec /usr/bin/date -d '+3600 seconds' \"$@\"\n"
     cluster.write("etcd-2", fake, script, "755")
     try:
-        refused = cluster.operator().retry_until(lambda d: d.returncode == 2, "plan", *ETCD_UPGRADE)
+        refused = cluster.operator().when_healthy("plan", *ETCD_UPGRADE)
+        assert refused.returncode == 2, refused.stderr
         match = re.search(
             r"PAWL-H005 host etcd-2: has a clock offset of \+(\d+\.\d) s \(limit 1\.0 s\)\.",
             refused.stderr,

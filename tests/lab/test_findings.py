@@ -8,7 +8,7 @@ import shlex
 import ssl
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -89,7 +89,7 @@ def lab(lab_maker: LabMaker) -> Lab:
 
 @pytest.fixture(scope="module")
 def pawl(lab: Lab) -> Pawl:
-    return Pawl(lab.dir.config)
+    return Pawl(lab)
 
 
 @pytest.fixture(scope="module")
@@ -152,20 +152,19 @@ def without_flags(lab: Lab, machine: str, component: str) -> None:
     run_on(lab, machine, f"mv {file}.before {file}; systemctl restart {component}")
 
 
-def refused(pawl: Pawl, expected: Callable[[str], bool] = lambda reason: True) -> list[str]:
-    """Return the plan's refusal reasons once all data is available and every reason is expected."""
-    end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
-    while True:
-        reasons = list(pawl.json("plan", *TO, ok=(2, 3))["refused"])
-        if all(expected(r) and not r.startswith(tuple(UNAVAILABLE_DATA_CODES)) for r in reasons):
-            return reasons
-        assert time.monotonic() < end, "\n".join(reasons)
-        time.sleep(1)
+def refused(pawl: Pawl) -> list[str]:
+    """Return the reasons why the plan is refused although the cluster is healthy."""
+    result = pawl.when_healthy("plan", *TO, "-o", "json")
+    assert result.returncode == 2, result.stdout + result.stderr
+    reasons = list(json.loads(result.stdout)["refused"])
+    assert [r for r in reasons if r.startswith(tuple(UNAVAILABLE_DATA_CODES))] == []
+    return reasons
 
 
 def wait_for_plan(pawl: Pawl) -> dict[str, Any]:
     """Return the plan once the restarted components, nodes and workloads are healthy again."""
-    result = pawl.retry_until(lambda d: d.returncode == 0, "plan", *TO, "-o", "json")
+    result = pawl.when_healthy("plan", *TO, "-o", "json")
+    assert result.returncode == 0, result.stdout + result.stderr
     return dict(json.loads(result.stdout))
 
 
@@ -252,7 +251,8 @@ def test_breaking_changes_are_found_before_the_first_step(
     send(api, "GET", "/readyz")
     # Once the restarted components are healthy, only the clients in the audit log remain, including
     # the one that wrote the object. These need a waiver.
-    left = refused(pawl, lambda r: r.startswith("PAWL-S001") and "clients/" in r)
+    left = refused(pawl)
+    assert all(r.startswith("PAWL-S001") and "clients/" in r for r in left), "\n".join(left)
     assert any("velero-server/v1.9" in r for r in left), "\n".join(left)
     waivers = Path(lab.dir.config).parent / ".pawl-waivers.yaml"
     waivers.write_text(

@@ -30,6 +30,8 @@ from support.conversions import lint_conversion
 from support.paths import FIXTURES
 from support.versioned_apiserver import api_server
 
+pytestmark = pytest.mark.conda
+
 Object = dict[str, Any]
 Pair = tuple[Api, Api]
 """An API and its replacement."""

@@ -15,7 +15,6 @@ import yaml
 from lab.cluster import Lab
 from lab.kubeadm.mirror import default_tags
 from support.binaries import binaries
-from support.failed_requests import failed_requests
 from support.lab.fault_injection import Cluster
 from support.lab.journal_checks import may_fail
 from support.lab.kubeadm import (
@@ -27,6 +26,7 @@ from support.lab.kubeadm import (
 )
 from support.lab.machines import ssh, wait_until_serving
 from support.lab.pawl_process import Pawl, PawlRun
+from support.lab.version_results import assert_no_user_impact
 from support.pki import Credential, encoded
 
 STATIC = {"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
@@ -95,7 +95,7 @@ def test_plan_rejects_expired_kubelet_certificate(kubeadm_lab: Lab, tmp_path: Pa
         if {"control-plane", "worker"} & set(host["roles"]):
             assert any(f"CN=system:node:{host['name']}" in subject for subject in rotated)
     with expired_kubelet_certificate(cluster, "worker-1"):
-        refused = pawl.retry_until(lambda done: done.returncode != 3, "plan", "--to", "1.37.0")
+        refused = pawl.when_healthy("plan", "--to", "1.37.0")
     assert refused.returncode == 2
     output = " ".join((refused.stdout + refused.stderr).split())
     assert f"PAWL-H003 certificate {KUBELET_CONF} on worker-1" in output
@@ -200,18 +200,15 @@ HEALTH = {"kind": "health", "host": "", "detection_time": 4}
 HAPROXY = "/etc/haproxy/haproxy.cfg"
 STRICT = (
     "sed -i.before -e '/option redispatch/d' -e 's/retries 3/retries 0/' "
-    "-e 's/inter 500ms fastinter 250ms downinter 500ms rise 1 fall 2/inter 1s rise 1 fall 3/' "
+    "-e 's/downinter 500ms //' "
     f"{HAPROXY} && grep -q 'inter 1s rise 1 fall 3' {HAPROXY} && systemctl restart haproxy"
 )
 """Makes HAProxy behave like a cloud load balancer. It does not retry a refused connection on
 another server, and it needs three failed checks to remove a server."""
 
 
-def test_no_request_fails_behind_a_load_balancer_that_only_checks_readyz(
-    kubeadm_lab: Lab, tmp_path: Path
-) -> None:
+def assert_no_request_fails_if_the_load_balancer_only_checks_readyz(cluster: Cluster) -> None:
     """The run stops before finalization, so the new API servers emulate the old minor version."""
-    cluster = Cluster(kubeadm_lab, tmp_path)
     cluster.ssh("lb", STRICT)
     try:
         pawl = cluster.operator(load_balancer=HEALTH, probes=PROBES)
@@ -232,16 +229,18 @@ def test_no_request_fails_behind_a_load_balancer_that_only_checks_readyz(
         assert servers == {("1.37.0", "1.36")}
         measured = pawl.measured()
         assert next(probe for probe in measured.probes if probe.name == "api new").requests > 100
-        assert failed_requests(measured, cluster.balancer_outages(), excuse_elections=False) == []
+        assert_no_user_impact(measured)
     finally:
         cluster.ssh("lb", f"mv {HAPROXY}.before {HAPROXY} && systemctl restart haproxy")
 
 
+@pytest.mark.irreversible
 def test_full_upgrade_that_is_killed_midway_loses_nothing(kubeadm_lab: Lab, tmp_path: Path) -> None:
-    """Continues from the API servers that the previous test left. The workers and add-ons are then
+    """Continues from the API servers that an aborted run left. The workers and add-ons are then
     rolled back, and upgraded again on new machines. Two hosts have no crictl."""
     policy = {"limits": {"min_api_servers": 2}}
     cluster = Cluster(kubeadm_lab, tmp_path)
+    assert_no_request_fails_if_the_load_balancer_only_checks_readyz(cluster)
     pawl = cluster.operator(policy=policy, probes=PROBES)
     config = kubeadm_config(cluster)
     del config["apiServer"]["extraArgs"]  # as if pawl had set the shutdown flags

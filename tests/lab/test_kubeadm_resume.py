@@ -1,4 +1,4 @@
-"""The real upgrade in `make test`: a kubeadm cluster under load, with pawl killed midway."""
+"""Upgrade a kubeadm cluster under load, starting from `pawl init`, with pawl killed midway."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from lab.cluster import Lab
+from support.lab.discovery import initialized_pawl
 from support.lab.fault_injection import Cluster
 from support.lab.kubeadm import PROBES, assert_killed_upgrade_resumes, images
 from support.versions import NEW, OLD
@@ -22,6 +23,12 @@ def test_killed_upgrade_resumes_without_losing_writes_or_requests(
         "resume", layout="kubeadm", kubernetes=OLD, etcd_to=("3.6",), control_planes=3, workers=2
     )
     cluster = Cluster(lab, tmp_path)
-    pawl = cluster.operator(policy={"limits": {"min_api_servers": 2}}, probes=PROBES)
+    pawl = initialized_pawl(
+        lab,
+        tmp_path,
+        policy={"limits": {"min_api_servers": 2}},
+        load_balancer={"drain_timeout": 4},
+        probes=PROBES,
+    )
     assert_killed_upgrade_resumes(cluster, pawl, NEW)
     assert images(cluster, "kube-system", "k8s-app=kube-proxy") == {f"kube-proxy:v{NEW}"}

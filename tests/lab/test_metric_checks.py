@@ -166,7 +166,7 @@ def settings(lab: Lab) -> Callable[..., Pawl]:
         config["policy"] |= {"metric_checks": gates, "packs": [str(p) for p in packs]}
         config["policy"]["soak"] |= {"node": soak, "final": soak}
         lab.dir.config.write_text(yaml.safe_dump(config))
-        return Pawl(lab.dir.config)
+        return Pawl(lab)
 
     return change
 

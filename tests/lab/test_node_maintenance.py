@@ -11,11 +11,12 @@ import pytest
 from lab.machines.host import containerd_version
 from lab.versions import CONTAINERD
 from pawl.core.model.version import release_prefix
-from support.failed_requests import failed_requests
 from support.lab.fault_injection import Cluster, eventually
+from support.lab.health import wait_until_healthy
 from support.lab.kubeadm import KUBECTL, PROBES
 from support.lab.machines import LabMaker
 from support.lab.pawl_process import Event, Pawl, PawlRun
+from support.lab.version_results import assert_no_user_impact
 from support.versions import NEW, OLD
 
 pytestmark = pytest.mark.alone
@@ -97,10 +98,7 @@ def test_one_drain_upgrades_kubernetes_and_containerd_and_reboots(
         ]
         assert cluster.ssh(node, "cat", HOOK_LOG).splitlines() == expected
 
-    measured = pawl.measured()
-    assert measured.etcd is not None
-    assert measured.watch is not None
-    assert (measured.etcd.lost, measured.watch.missed) == (0, 0)
+    assert_no_user_impact(pawl.measured())
 
     # Only the registry settings lead to this image, which no worker has pulled.
     assert cluster.ssh("worker-1", "cat", CONFIG) == config
@@ -114,8 +112,6 @@ def test_one_drain_upgrades_kubernetes_and_containerd_and_reboots(
         node: (OLD, old_containerd)
     }
     assert_runs_pods(cluster, node)
-    # This is last, because a machine that is short of CPU fails it for other reasons.
-    assert failed_requests(measured) == []
     lab.down()
 
 
@@ -148,7 +144,8 @@ def test_containerd_packages_are_installed_and_rolled_back(
         cluster.ssh(node, "apt-mark", "hold", "containerd")
     out = tmp_path / "plan.json"
     words = ("maintain", "--containerd", CONTAINERD, "--out", str(out))
-    pawl.retry_until(lambda done: done.returncode == 0, *words)
+    wait_until_healthy(lab)
+    pawl(*words)
     pawl.digest = json.loads(out.read_text())["digest"]
     pawl("approve", pawl.digest)
     pawl.run()

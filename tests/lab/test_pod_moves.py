@@ -20,7 +20,6 @@ pytestmark = pytest.mark.alone
 
 
 def test_every_pod_moves_once_without_user_impact(lab_maker: Callable[..., Lab]) -> None:
-    """Failures while the test host itself was stalled are not caused by a move, and are ignored."""
     lab = lab_maker("move", start=False)
     with NodeReplacement(lab) as replacement:
         measurement = replacement.measure(NodeReplacement.pawl)
@@ -33,9 +32,9 @@ def test_every_pod_moves_once_without_user_impact(lab_maker: Callable[..., Lab])
     assert {name: metrics[name] for name in ZERO} == dict.fromkeys(ZERO, 0), context
     for probe in measurement.probes.values():
         assert probe.sent > 50, context
-        assert [f for f in probe.failures if not measurement.overlaps_stall(*f)] == [], context
+        assert probe.failures == [], context
     surging = measurement.availability.surging
     gaps = [(a, b) for a, b, app in measurement.availability.gaps if app in surging]
-    assert sum(b - a for a, b in gaps if not measurement.overlaps_stall(a, b)) < 0.05, context
+    assert sum(b - a for a, b in gaps) < 0.05, context
     assert metrics["peak concurrent starts / limit"] <= 1.0, context
     assert len(measurement.redis.samples) > 50, context

@@ -15,8 +15,8 @@ from pawl.core.report import evidence as ev
 from pawl.core.report.measured import measure
 from pawl.core.report.report import Report
 from pawl.core.verify.prober import process
-from support.failed_requests import failed_requests
 from support.lab.probe_environment import STARTUP_TIMEOUT_SECONDS, ProbeEnvironment
+from support.lab.version_results import assert_no_user_impact
 
 pytestmark = pytest.mark.alone
 
@@ -56,7 +56,7 @@ def test_restart_of_a_drained_api_server_is_recorded_and_loses_nothing(
     assert measured.exited_cleanly
     assert measured.etcd is not None
     assert measured.watch is not None
-    assert failed_requests(measured) == []
+    assert_no_user_impact(measured)
     assert (measured.etcd.lost, measured.etcd.failed) == (0, 0)
     assert measured.etcd.read_back_from == 3
     assert "e0" in [span.host for span in measured.etcd.down], "the restart was detected"

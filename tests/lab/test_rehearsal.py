@@ -18,17 +18,15 @@ from typing import Any
 
 import msgspec
 import pytest
-import yaml
 
 from lab.cluster import Lab
 from lab.probe import APPLY, Prober, wait
 from lab.workloads import NAMESPACE
 from pawl.core.model.rehearsal import Rehearsal, Verdict
-from support.lab.discovery import run_init
-from support.lab.fault_injection import QUICK, Cluster, eventually, merged
+from support.lab.discovery import initialized_pawl
+from support.lab.fault_injection import Cluster, eventually
 from support.lab.kubeadm import KUBECTL
 from support.lab.machines import LabMaker
-from support.lab.pawl_process import Pawl
 
 pytestmark = pytest.mark.alone
 
@@ -96,21 +94,6 @@ def admission_webhook(lab: Lab) -> Iterator[list[str]]:
             server.shutdown()
 
 
-def initialized_pawl(lab: Lab, directory: Path) -> Pawl:
-    """Run `pawl init`, and add only the lab's artifact sources, a policy and a state directory."""
-    known, written = run_init(lab, directory)
-    additions = {
-        "artifacts": msgspec.to_builtins(known.artifacts),
-        "policy": merged(QUICK, {"require_rehearsal": True, "timeouts": {"read": 15}}),
-        "state": str(directory / "state"),
-    }
-    config = directory / "pawl.yaml"
-    config.write_text(yaml.safe_dump(merged(written, additions)))
-    pawl = Pawl(config)
-    pawl.minors = (OLD.rpartition(".")[0], NEW.rpartition(".")[0])
-    return pawl
-
-
 def workloads_by_pod(cluster: Cluster) -> dict[str, str]:
     """Return the workload ("Kind namespace/name") of each pod by UID, except for static pods."""
     found = {}
@@ -141,7 +124,8 @@ def test_upgrade_restarts_exactly_the_workloads_that_the_rehearsal_predicted(
     cluster.ssh("cp-1", "test -s /var/log/kubernetes/audit.log")
 
     with admission_webhook(lab) as admitted:
-        pawl = initialized_pawl(lab, tmp_path)
+        pawl = initialized_pawl(lab, tmp_path, policy={"require_rehearsal": True})
+        pawl.minors = (OLD.rpartition(".")[0], NEW.rpartition(".")[0])
         digest = pawl.create_plan("--to", NEW, "--only", "control-plane", "--etcd", "keep")
         assert "pawl rehearse" in pawl.ended("approve", digest).stderr
         before = workloads_by_pod(cluster)

@@ -18,16 +18,15 @@ from pawl.core.model.events import AnyEvent, EffectDone, RunStarted
 from pawl.core.model.replay import fold
 from pawl.core.ports.journal import Journal
 from pawl.core.verify.prober import process
-from support.failed_requests import failed_requests
 from support.lab.fault_injection import NEW, Cluster, eventually
 from support.lab.pawl_process import COMMAND_TIMEOUT_SECONDS, Pawl
+from support.lab.version_results import assert_no_user_impact
 from support.postgres import Postgres
 from support.step_order import failures, out_of_order
 
 pytestmark = pytest.mark.alone
 
-PROBES = {"baseline": 2, "timeout": 60, "etcd_writes_per_second": 50}
-"""A long timeout, so that slow requests on a busy test host do not count as lost."""
+PROBES = {"baseline": 2, "etcd_writes_per_second": 50}
 
 
 class Machine:
@@ -108,7 +107,4 @@ def test_both_upgrades_complete_although_one_worker_is_killed(
         assert set(cluster.etcd_versions().values()) == {NEW}
         assert failures(events(journal)) == []
         assert out_of_order(journal.plan(pawl.digest), events(journal)) == []
-        measured = pawl.measured()
-        assert failed_requests(measured, cluster.balancer_outages()) == []
-        assert measured.etcd is not None
-        assert measured.etcd.lost == 0
+        assert_no_user_impact(pawl.measured())

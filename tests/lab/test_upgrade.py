@@ -29,7 +29,6 @@ KILLS: tuple[tuple[str, str, str], ...] = (
     ("effect-intended", "add-machine", "worker-"),
     ("effect-done", "cordon", "worker-"),
 )
-MAY_BE_DONE = ("effect-intended", "move-leader", "etcd-")
 
 
 def at(instant: tuple[str, str, str], event: Event) -> bool:
@@ -39,10 +38,6 @@ def at(instant: tuple[str, str, str], event: Event) -> bool:
         and event["effect"] == effect
         and str(event["target"]).startswith(target)
     )
-
-
-def matches_any(instants: list[tuple[str, str, str]], event: Event) -> bool:
-    return any(at(instant, event) for instant in instants)
 
 
 def custom_taints(node: dict[str, Any]) -> list[str]:
@@ -61,19 +56,10 @@ def test_upgrade_completes_after_a_kill_in_every_phase(cluster: Lab, tmp_path: P
     before = pawl.complete_status()
     pawl.plan("--to", KUBERNETES, "--etcd", ETCD, "--strategy", "nodes=replace")
     events: list[Event] = []
-    killed = 0
-    left = list(KILLS)
-    while left:
-        # A disk stall can move the leader before pawl does, which skips that kill point.
-        now = left[: 2 if left[0] == MAY_BE_DONE else 1]
+    for instant in KILLS:
         run = PawlRun(pawl, "--no-probe")
-        met = run.kill_at(partial(matches_any, now))
+        assert run.kill_at(partial(at, instant)), f"{instant} was not reached\n{run.diagnostics()}"
         events += run.seen
-        if met is None:
-            break
-        killed += 1
-        left = left[next(i for i, instant in enumerate(now) if at(instant, met)) + 1 :]
-    assert killed >= 8, f"only {killed} of {len(KILLS)} kill points were reached"
     run = PawlRun(pawl, "--no-probe")
     assert run.finish() == 0, run.diagnostics()
     events += run.seen

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import signal
 from collections.abc import Callable
 from pathlib import Path
@@ -11,6 +10,7 @@ import pytest
 
 from lab.cluster import Lab
 from lab.versions import ETCD
+from support import versions
 from support.lab.fault_injection import Cluster, upgrade_order
 from support.lab.kubeadm import PROBES
 from support.lab.pawl_process import PawlRun
@@ -18,16 +18,15 @@ from support.lab.version_results import assert_no_user_impact, record
 
 OLD, NEW = ETCD["3.4"], ETCD["3.5"]
 
-pytestmark = [
-    pytest.mark.alone,
-    pytest.mark.skipif(not shutil.which("micromamba"), reason="etcd 3.4 needs micromamba"),
-]
+pytestmark = [pytest.mark.alone, pytest.mark.conda]
 
 
 def test_etcd_3_4_rolls_back_one_member_and_upgrades_without_user_impact(
     lab_maker: Callable[..., Lab], tmp_path: Path
 ) -> None:
-    cluster = Cluster(lab_maker("etcd34", etcd=OLD, etcd_members=3), tmp_path)
+    cluster = Cluster(
+        lab_maker("etcd34", kubernetes=versions.OLD, etcd=OLD, etcd_members=3), tmp_path
+    )
     pawl = cluster.operator(probes=PROBES)
     before, member_ids = pawl.complete_status(), cluster.member_ids()
     all_old = dict.fromkeys(cluster.hosts(), OLD)

@@ -2,24 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from lab.cluster import Lab
-from lab.probe import NotReady, wait
-from support.lab.pawl_process import RECOVERY_TIMEOUT_SECONDS, Pawl
+from support.lab.health import wait_until_healthy
+from support.lab.pawl_process import Pawl
 
 
 def test_the_labs_workloads_are_classified_and_their_edge_is_found(small_lab: Lab) -> None:
-    pawl = Pawl(small_lab.dir.config)
-    inventory: dict[str, Any] = {}
-
-    def seen() -> bool:
-        inventory.update(pawl.json("workloads", "--surge", "all", ok=(0, 1, 3)))
-        if not inventory["complete"]:
-            raise NotReady(str(inventory["unread"]))
-        return True
-
-    wait("a complete list of the workloads", seen, RECOVERY_TIMEOUT_SECONDS)
+    wait_until_healthy(small_lab)
+    pawl = Pawl(small_lab)
+    inventory = pawl.json("workloads", "--surge", "all", ok=(0, 1))
+    assert inventory["complete"]
     found = {w["key"].partition("/")[2]: w for w in inventory["workloads"]}
     assert {k: (w["kind"], w["method"]) for k, w in found.items()} == {
         "Deployment/web": ("Deployment", "surge"),

@@ -25,10 +25,13 @@ state { method = method.aes_gcm.own }
 plan { method = method.aes_gcm.own }
 """
 
-pytestmark = pytest.mark.skipif(
-    shutil.which(*TOFU) is None,
-    reason="no `tofu` in PATH: micromamba create -p DIR -c conda-forge opentofu",
-)
+pytestmark = [
+    pytest.mark.conda,
+    pytest.mark.skipif(
+        shutil.which(*TOFU) is None,
+        reason="no `tofu` in PATH: micromamba create -p DIR -c conda-forge opentofu",
+    ),
+]
 
 
 def test_opentofu_plans_get_the_same_verdicts() -> None:

@@ -31,7 +31,7 @@ from support.source_cluster import (
     webhook,
 )
 
-pytestmark = needs_sandbox
+pytestmark = [needs_sandbox, pytest.mark.conda]
 STATEFUL_SETS = ("StatefulSet shop/db0", "StatefulSet shop/db1")
 Prepare = Callable[..., Inputs]
 SHOP = Source(version="1.33.4", extra=extensions())

@@ -9,8 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from pawl.core.model.errors import PawlError
-
 
 def binaries(component: str, version: str, into: Path) -> Path:
     """Return a directory with the component's binaries, or skip the test if they are not cached."""
@@ -33,10 +31,7 @@ def binaries(component: str, version: str, into: Path) -> Path:
         versions = await artifact_store(LAB_ARTIFACTS).resolver.local_versions(component)
         return version in [str(v) for v in versions]
 
-    try:
-        if not asyncio.run(is_cached()):
-            pytest.skip(f"{component} {version} is not cached; see `tools/artifacts`")
-        asyncio.run(fetch())
-    except PawlError as error:
-        pytest.skip(str(error))
+    if not asyncio.run(is_cached()):
+        pytest.skip(f"{component} {version} is not cached; see `tools/artifacts`")
+    asyncio.run(fetch())
     return into

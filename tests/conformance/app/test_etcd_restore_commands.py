@@ -194,7 +194,11 @@ def rig(tmp_path: Path) -> Iterator[Rig]:
 
 @pytest.mark.parametrize(
     ("old", "new", "missing"),
-    [(OLD, NEW, ""), (OLD, NEW, "etcdutl"), (OLDEST, OLD, "etcdctl")],
+    [
+        (OLD, NEW, ""),
+        (OLD, NEW, "etcdutl"),
+        pytest.param(OLDEST, OLD, "etcdctl", marks=pytest.mark.conda),
+    ],
 )
 def test_rollback_script_restores_data_and_binary_and_verifies_them(
     rig: Rig, old: str, new: str, missing: str
@@ -278,6 +282,7 @@ def test_restore_command_resumes_and_recovers_a_cluster_that_is_down(rig: Rig) -
 
 
 @pytest.mark.parametrize("missing", ["", "etcdctl"])
+@pytest.mark.conda
 def test_commands_save_and_restore_a_snapshot_of_etcd_3_4(rig: Rig, missing: str) -> None:
     rig.install(OLDEST, without=missing)
     rig.start(OLDEST)
@@ -289,7 +294,7 @@ def test_commands_save_and_restore_a_snapshot_of_etcd_3_4(rig: Rig, missing: str
     assert rig.values() == {"then"}
 
 
-@pytest.mark.parametrize("version", [OLDEST, OLD])
+@pytest.mark.parametrize("version", [pytest.param(OLDEST, marks=pytest.mark.conda), OLD])
 def test_snapshot_is_verified_with_etcdctl_if_there_is_no_etcdutl(rig: Rig, version: str) -> None:
     rig.install(version)
     rig.start(version)

@@ -7,35 +7,44 @@ import sys
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import yaml
 
 from lab.cluster import Lab
 from pawl.core.adapters.config import load_config
 from pawl.core.model.settings.config import Config
-from support.lab.fault_injection import eventually
+from support.lab.fault_injection import QUICK, merged
+from support.lab.health import wait_until_healthy
+from support.lab.pawl_process import Pawl
 
 
 def pawl(at: Path, *argv: str) -> str:
-    """Run pawl and return its output, retrying while a busy lab is only partly readable."""
-    output: list[str] = []
-
-    def read() -> bool:
-        done = subprocess.run(
-            [sys.executable, "-m", "pawl", *argv],
-            cwd=at, capture_output=True, text=True, check=False,
-        )  # fmt: skip
-        assert done.returncode in (0, 1, 3), done.stderr
-        output[:] = [done.stdout]
-        return done.returncode != 3
-
-    eventually(f"pawl {argv[0]} is complete", read)
-    return output[0]
+    """Run pawl and return its output."""
+    command = [sys.executable, "-m", "pawl", *argv]
+    done = subprocess.run(command, cwd=at, capture_output=True, text=True, check=False)
+    assert done.returncode in (0, 1), done.stdout + done.stderr
+    return done.stdout
 
 
 def run_init(lab: Lab, at: Path) -> tuple[Config, dict[str, Any]]:
     """Run `pawl init` and return the lab's own configuration and the generated pawl.yaml."""
+    wait_until_healthy(lab)
     known = load_config(lab.dir.config)
     ssh = known.ssh
     login = ("--ssh-user", ssh.user, "--ssh-key", ssh.key, "--known-hosts", ssh.known_hosts)
     pawl(at, "init", "--kubeconfig", known.api.kubeconfig, *login)
     return known, yaml.safe_load((at / "pawl.yaml").read_text())
+
+
+def initialized_pawl(lab: Lab, directory: Path, **over: Any) -> Pawl:
+    """Run `pawl init`, and add only the lab's artifact sources, a policy, a state directory and
+    the settings in `over`."""
+    known, written = run_init(lab, directory)
+    additions = {
+        "artifacts": msgspec.to_builtins(known.artifacts),
+        "policy": merged(QUICK, {"timeouts": {"read": 15}, "soak": {"final": 5}}),
+        "state": str(directory / "state"),
+    }
+    config = directory / "pawl.yaml"
+    config.write_text(yaml.safe_dump(merged(written, merged(additions, over))))
+    return Pawl(lab, config)

@@ -28,7 +28,7 @@ import yaml
 from lab.cluster import Lab
 from pawl import open_session
 from pawl.core.adapters.etcd import EtcdReader
-from support.failed_requests import Outage, balancer_outages
+from support.lab.api_user import ApiUser
 from support.lab.fake_artifacts import build_fake_artifact
 from support.lab.pawl_process import RECOVERY_TIMEOUT_SECONDS, Event, Pawl, PawlRun
 
@@ -110,7 +110,7 @@ class Cluster:
         path = directory / "pawl.yaml"
         path.write_text(yaml.safe_dump(merged(data, merged(usual, over))))
         path.chmod(0o600)
-        return Pawl(path, isolated=state is not None, **(environment or {}))
+        return Pawl(self.lab, path, isolated=state is not None, **(environment or {}))
 
     def elsewhere(self) -> Pawl:
         """Return a pawl instance that behaves as if it ran on another workstation."""
@@ -138,11 +138,11 @@ class Cluster:
     def status(self) -> Any:
         """Return the current cluster state, which may be incomplete because of an injected
         fault."""
-        return Pawl(self.lab.dir.config).status()
+        return Pawl(self.lab).status()
 
     def complete_status(self) -> Any:
         """Wait until the entire cluster state can be read, and return it."""
-        return Pawl(self.lab.dir.config).complete_status()
+        return Pawl(self.lab).complete_status()
 
     # -- machines
 
@@ -169,12 +169,9 @@ class Cluster:
         assert done.returncode == 0, f"{line} on {machine}: {done.stdout}{done.stderr}"
         return done.stdout.strip()
 
-    def balancer_outages(self) -> list[Outage]:
-        """Return the intervals in which HAProxy had no API server.
-
-        On an overloaded machine, all API servers can miss the /readyz timeout at the same time.
-        """
-        return balancer_outages(self.ssh("lb", "journalctl -u haproxy --no-pager -o short-unix"))
+    def api_user(self) -> ApiUser:
+        """Return a context manager that fails if a client of the load balancer sees an error."""
+        return ApiUser(str(self.lab.spec.network.load_balancer), self.lab.dir.pki)
 
     def write(self, machine: str, path: str, text: str, mode: str = "644") -> None:
         self.ssh(
@@ -244,51 +241,33 @@ class Cluster:
         host."""
         return {host: str(m["version"]) for host, m in self.members(down).items()}
 
-    def leadership(self) -> tuple[str, int]:
-        """Wait until etcd has a leader, and return its host and Raft term."""
-        found: list[tuple[str, int]] = []
+    def leader(self) -> str:
+        """Wait until etcd has a leader, and return its host."""
+        found: list[str] = []
 
         def one() -> bool:
-            found[:] = [
-                (host, m["term"]) for host, m in self._read_members().items() if m["leader"]
-            ]
+            found[:] = [host for host, m in self._read_members().items() if m["leader"]]
             return len(found) == 1
 
         eventually("etcd has exactly one leader", one)
         return found[0]
-
-    def leader(self) -> str:
-        return self.leadership()[0]
-
-    def has_left(self, host: str, term: int) -> bool:
-        """Return whether `host` has lost the etcd leadership that it held in `term`.
-
-        A stalled disk can cause an election that returns leadership to the host. In that case the
-        term has advanced by at least two.
-        """
-        leader, now = self.leadership()
-        return leader != host or now >= term + 2
 
     def member_ids(self) -> dict[str, int]:
         """Return each host's etcd member ID as a decimal number, as the JSON gateway expects."""
         listed = json.loads(self.etcdctl("etcd-1", "member", "list", "-w", "json"))
         return {m["name"]: m["ID"] for m in listed["members"]}
 
-    def lead(self, host: str) -> int:
-        """Transfer etcd leadership to `host` with `etcdctl move-leader`, and return the Raft
-        term."""
-        terms: list[int] = []
+    def lead(self, host: str) -> None:
+        """Transfer etcd leadership to `host` with `etcdctl move-leader`."""
 
         def leads() -> bool:
-            leader, term = self.leadership()
+            leader = self.leader()
             if leader != host:
                 member = f"{self.member_ids()[host]:x}"
                 self.ran(leader, f". /etc/profile.d/pawl.sh; etcdctl move-leader {member}")
-            terms.append(term)
             return leader == host
 
         eventually(f"{host} leads", leads)
-        return terms[-1]
 
     def raise_alarm(self, host: str, alarm: str) -> None:
         """Raise an alarm through the etcd API, as a member does when it exceeds its storage

@@ -9,9 +9,9 @@ from typing import Any
 
 import yaml
 
-from support.failed_requests import failed_requests
 from support.lab.fault_injection import Cluster
 from support.lab.pawl_process import Event, Pawl, PawlRun
+from support.lab.version_results import assert_no_user_impact
 
 KUBECTL = ("kubectl", "--kubeconfig=/etc/kubernetes/admin.conf")
 PROBES = {"etcd_writes_per_second": 15, "service_per_second": 1}
@@ -58,10 +58,11 @@ def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str) -> 
     """Upgrade to `target`, kill pawl while an etcd member is down, resume, and check the result."""
     before = pawl.complete_status()
     pawl.plan("--to", target, "--etcd", "3.6.14", "--strategy", "nodes=in-place")
-    killed = PawlRun(pawl)
-    assert killed.kill_at(is_second_member_stop), killed.diagnostics()
-    run = PawlRun(pawl)
-    assert run.finish() == 0, run.diagnostics()
+    with cluster.api_user():
+        killed = PawlRun(pawl)
+        assert killed.kill_at(is_second_member_stop), killed.diagnostics()
+        run = PawlRun(pawl)
+        assert run.finish() == 0, run.diagnostics()
 
     after = pawl.complete_status()
     ids = {m["host"]: m["member_id"] for m in before["members"]}
@@ -70,8 +71,9 @@ def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str) -> 
     servers = {(a["version"], a["emulation_version"]) for a in after["api_servers"]}
     assert servers == {(target, target.rpartition(".")[0])}
     assert {c["version"] for c in after["controllers"]} == {target}
-    assert {n["kubelet"] for n in after["nodes"]} == {target}
-    assert not any(n["unschedulable"] for n in after["nodes"])
+    nodes = json.loads(cluster.ssh("cp-1", *KUBECTL, "get", "nodes", "-o", "json"))["items"]
+    assert {n["status"]["nodeInfo"]["kubeletVersion"] for n in nodes} == {f"v{target}"}
+    assert [n["metadata"]["name"] for n in nodes if n["spec"].get("unschedulable")] == []
     assert {b["admin"] for b in after["balancer"]} == {"ready"}
     for host in ("cp-1", "cp-2", "cp-3"):
         assert manifest_drift(cluster, host, target) == []
@@ -83,8 +85,4 @@ def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str) -> 
     )
     assert set(done.values()) == {1}, done.most_common(3)
 
-    measured = pawl.measured()
-    assert measured.etcd is not None
-    assert measured.watch is not None
-    assert (measured.etcd.lost, measured.watch.missed) == (0, 0)
-    assert failed_requests(measured, cluster.balancer_outages()) == []
+    assert_no_user_impact(pawl.measured())

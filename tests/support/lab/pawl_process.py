@@ -26,12 +26,14 @@ import anyio
 import msgspec
 import pytest
 
+from lab.cluster import Lab
 from pawl import open_session, status
 from pawl.cli.main import main
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.report.measured import ProbeResults
 from pawl.core.verify.prober import process as prober
 from support.lab import journal_checks
+from support.lab.health import wait_until_healthy
 from support.versions import NEWEST, OLD_MINOR
 
 Event = dict[str, Any]
@@ -39,10 +41,8 @@ BREAKPOINT_SCRIPT = Path(__file__).with_name("run_with_breakpoints.py")
 COMMAND_TIMEOUT_SECONDS = 1800.0
 """Seconds after which a command is considered hung. Runs take minutes, or longer on a shared
 host."""
-RETRYABLE_PLAN_EXIT_CODES = (2, 3)
-"""Exit codes of `pawl plan` when the plan is rejected or the cluster state is incomplete."""
 RECOVERY_TIMEOUT_SECONDS = 180.0
-"""Seconds allowed for a cluster to recover from an injected fault or a stall."""
+"""Seconds allowed for a cluster to recover from an injected fault."""
 IN_PROCESS_COMMANDS = ("plan", "changelog", "approve")
 """Commands that run inside the test process, because process startup would dominate their time."""
 RUNNING: list[subprocess.Popen[str]] = []
@@ -72,12 +72,15 @@ def _stop_probers() -> None:
 class Pawl:
     """Runs pawl commands with a fixed `--config` option."""
 
-    def __init__(self, config: Path, *, isolated: bool = False, **environment: str) -> None:
+    def __init__(
+        self, lab: Lab, config: Path | None = None, *, isolated: bool = False, **environment: str
+    ) -> None:
         """With `isolated`, run every command in a separate process so that nothing stays open
-        afterward."""
-        self.config = config
+        afterward. `config` defaults to the lab's own pawl.yaml."""
+        self._lab = lab
+        self.config = config or lab.dir.config
         self._here = () if isolated or environment else IN_PROCESS_COMMANDS
-        journal_checks.CONFIGS.add(config)
+        journal_checks.CONFIGS.add(self.config)
         self.environment = {**os.environ, "PYTHONUNBUFFERED": "1", **environment}
         self.minors = (OLD_MINOR, NEWEST[1].rpartition(".")[0])
         """The minor versions between which `plan` acknowledges release notes."""
@@ -108,19 +111,10 @@ class Pawl:
             env=self.environment,
         )
 
-    def retry_until(
-        self, is_expected: Callable[[subprocess.CompletedProcess[str]], bool], *words: str
-    ) -> subprocess.CompletedProcess[str]:
-        """Repeat a command until its result satisfies `is_expected`, and return that result.
-
-        A command can fail temporarily because of a leader election, a probe timeout or pods that
-        are starting.
-        """
-        end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
-        while not is_expected(done := self.ended(*words)):
-            assert time.monotonic() < end, _describe_failure(words, done)
-            time.sleep(1)
-        return done
+    def when_healthy(self, *words: str) -> subprocess.CompletedProcess[str]:
+        """Wait until independent checks find the cluster healthy, then run a command once."""
+        wait_until_healthy(self._lab)
+        return self.ended(*words)
 
     def status(self) -> Any:
         """Return the output of `pawl status -o json`, which may be incomplete.
@@ -150,8 +144,7 @@ class Pawl:
         return json.loads(self(*words, "-o", "json", ok=ok))
 
     def plan(self, *words: str, approve: Sequence[str] | None = None) -> str:
-        """Create a plan as soon as the cluster is healthy enough, approve it, and return its
-        digest.
+        """Create a plan as soon as the cluster is healthy, approve it, and return its digest.
 
         Grants the approvals in `approve`, or all approvals by default.
         """
@@ -165,16 +158,13 @@ class Pawl:
         """Create a plan without approving it, and return its digest. Acknowledges the release notes
         that require manual review."""
         out = self.config.parent / f"plan-{time.monotonic_ns()}.json"
-
-        def is_expected(done: subprocess.CompletedProcess[str]) -> bool:
-            notes = re.findall(r"PAWL-K001 release note (\S+)", done.stdout + done.stderr)
-            if notes:
-                acks = [word for note in notes for word in ("--ack", note)]
-                ack_options = ("--by", "lab", "--note", "nothing of it here")
-                self("changelog", *self.minors, *acks, *ack_options, ok=(0, 2, 3))
-            return done.returncode not in RETRYABLE_PLAN_EXIT_CODES
-
-        result = self.retry_until(is_expected, "plan", *words, "--out", str(out))
+        command = ("plan", *words, "--out", str(out))
+        result = self.when_healthy(*command)
+        if notes := re.findall(r"PAWL-K001 release note (\S+)", result.stdout + result.stderr):
+            acks = [word for note in notes for word in ("--ack", note)]
+            ack_options = ("--by", "lab", "--note", "nothing of it here")
+            self("changelog", *self.minors, *acks, *ack_options, ok=(0, 2, 3))
+            result = self.when_healthy(*command)
         assert result.returncode == 0, _describe_failure(words, result)
         plan = json.loads(out.read_text())
         self.digest, self.steps = str(plan["digest"]), plan["steps"]

@@ -62,6 +62,7 @@ def flag_errors(binary: Path, flags: tuple[str, ...]) -> tuple[str, ...]:
     )
 
 
+@pytest.mark.conda
 def test_flags_of_3_4_that_3_5_rejects_have_rules(
     etcd_binaries: dict[str, Path], tmp_path: Path
 ) -> None:

@@ -172,7 +172,10 @@ HARNESSES = (
 )
 
 
-@pytest.fixture(params=HARNESSES, ids=lambda h: h.name)
+@pytest.fixture(
+    params=[pytest.param(HARNESSES[0], marks=pytest.mark.conda), *HARNESSES[1:]],
+    ids=lambda h: h.name,
+)
 def harness(request: pytest.FixtureRequest) -> Harness:
     return request.param
 
@@ -239,6 +242,7 @@ def test_checksum_mismatch_fails_the_fetch(
     assert not (tmp_path / "into" / "kubelet").exists()
 
 
+@pytest.mark.conda
 def test_conda_forge_lists_only_complete_releases(tmp_path: Path, stack: ExitStack) -> None:
     assert anyio.run(conda_serving(tmp_path, stack).releases) == {Version.parse(AVAILABLE)}
     assert anyio.run(CondaForge(micromamba=str(tmp_path / "no-micromamba")).releases) == set()

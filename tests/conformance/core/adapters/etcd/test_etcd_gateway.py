@@ -225,16 +225,13 @@ def older(tmp_path: Path) -> Path:
     return binaries("etcd", "3.5.33", tmp_path) / "etcd"
 
 
+@pytest.mark.parametrize("cluster", ["3.6.14"], indirect=True, scope="function")
 async def test_downgrade_by_one_minor_version_can_be_canceled(
     gateway: Gateway, cluster: Cluster, port: GatewayEtcd, older: Path
 ) -> None:
     """The first member already runs 3.5 when the downgrade is canceled. On that member the call
     would take effect but never return.
-
-    This test leaves the cluster with mixed versions, so it must be the last one to use it.
     """
-    if not (await members(gateway, cluster))[0].storage_version:
-        pytest.skip("storage versions came with 3.6")
     with pytest.raises(StepFailed, match="invalid downgrade"):
         await port.downgrade("validate", "3.3")
     await port.downgrade("validate", "3.5")

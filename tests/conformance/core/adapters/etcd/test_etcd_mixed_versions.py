@@ -20,7 +20,7 @@ from pawl.core.model.version import Minor
 from support.binaries import binaries
 from support.etcd_cluster import HOSTS, Cluster
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.conda]
 RELEASES = ("3.4.16", "3.5.33", "3.6.14", "3.7.0")
 
 
@@ -90,9 +90,10 @@ async def rig(cluster: Cluster) -> AsyncIterator[Rig]:
     await instance.gateway.aclose()
 
 
-async def test_hashes_are_equal_at_every_step_from_3_4_to_3_7(rig: Rig) -> None:
+@pytest.mark.parametrize("last", [RELEASES[2], pytest.param(RELEASES[3], marks=pytest.mark.full)])
+async def test_hashes_are_equal_at_every_step_from_3_4(rig: Rig, last: str) -> None:
     seen, previous = set(), RELEASES[0]
-    for release in RELEASES[1:]:
+    for release in RELEASES[1 : RELEASES.index(last) + 1]:
         for host in HOSTS:
             await rig.restart(host, release)
             await rig.members(release if host is HOSTS[-1] else previous)

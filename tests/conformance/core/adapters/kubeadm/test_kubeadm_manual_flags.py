@@ -72,6 +72,7 @@ def test_kubeadm_flags_are_distinguished_from_manual_flags(
         assert manual_flags(component, changed, config) == ("--v",)
 
 
+@pytest.mark.conda
 @pytest.mark.parametrize("version", ["1.24.3", "1.30.3"])
 def test_flags_of_an_old_kubeadm_are_not_reported_as_manual_edits(
     version: str, tmp_path: Path

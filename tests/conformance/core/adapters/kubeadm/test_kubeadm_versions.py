@@ -172,10 +172,18 @@ async def rig(api: Api, tmp_path: Path) -> AsyncIterator[Rig]:
 @pytest.mark.parametrize(
     ("version", "api_version", "coredns"),
     [
-        ("1.24.3", "v1beta3", "k8s.gcr.io/coredns/coredns:v1.8.6"),
-        ("1.25.3", "v1beta2", "registry.k8s.io/coredns/coredns:v1.9.3"),
-        ("1.30.3", "v1beta3", "registry.k8s.io/coredns/coredns:v1.11.1"),
-        ("1.31.4", "v1beta3", "registry.k8s.io/coredns/coredns:v1.11.3"),
+        pytest.param(
+            "1.24.3", "v1beta3", "k8s.gcr.io/coredns/coredns:v1.8.6", marks=pytest.mark.conda
+        ),
+        pytest.param(
+            "1.25.3", "v1beta2", "registry.k8s.io/coredns/coredns:v1.9.3", marks=pytest.mark.conda
+        ),
+        pytest.param(
+            "1.30.3", "v1beta3", "registry.k8s.io/coredns/coredns:v1.11.1", marks=pytest.mark.conda
+        ),
+        pytest.param(
+            "1.31.4", "v1beta3", "registry.k8s.io/coredns/coredns:v1.11.3", marks=pytest.mark.conda
+        ),
     ],
 )
 async def test_kubeadm_without_upgrade_phases_keeps_every_setting(
