@@ -103,6 +103,9 @@ def keygen(path: Path, kind: str = "ed25519") -> None:
 START = f"""\
 mount --bind "$1" {MOUNT_POINT}
 for file in passwd sudoers; do mount --bind {MOUNT_POINT}/$file /etc/$file; done
+# Hide the container runtime of the test host.
+for dir in /run/containerd /run/crio; do [ ! -d $dir ] || mount -t tmpfs tmpfs $dir; done
+[ ! -e /usr/bin/crictl ] || mount --bind /dev/null /usr/bin/crictl
 exec "$0" -D -e -f {MOUNT_POINT}/sshd_config
 """
 

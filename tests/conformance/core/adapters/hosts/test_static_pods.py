@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import shutil
 import stat
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -299,8 +298,6 @@ async def test_image_that_could_run_an_unverified_binary_is_rejected(
 async def test_host_without_crictl_is_read_from_its_manifests(
     connections: Connections, layout: LayoutConfig, server: SshConfig
 ) -> None:
-    if shutil.which("crictl") or Path("/run/containerd/containerd.sock").exists():
-        pytest.skip("this machine has a container runtime")
     (Path(server.key).parent / "sshd-bin/crictl").unlink()
     host = await HostReader(connections, layout, "/nonexistent", 10.0).read(H1)
     assert host.missing_tools == ("crictl",)
