@@ -1,7 +1,6 @@
 """API server, load balancer and node faults, and both control plane strategies, in one lab.
 
-Each test starts from a healthy cluster that runs the old release. No other lab runs at the same
-time, because the short timeouts that trigger a rollback also apply to the rollback itself.
+Each test starts from a healthy cluster that runs the old release.
 """
 
 from __future__ import annotations
@@ -25,8 +24,6 @@ BROKEN, UNUSED = f"{OLD_MINOR}.9", f"{OLD_MINOR}.8"
 """Patch releases whose binaries the tests replace with scripts."""
 BUDGET = workloads._API_PATHS["PodDisruptionBudget"].format(namespace="pawl-lab", name="web")
 WEB = "/api/v1/namespaces/pawl-lab/pods?labelSelector=app%3Dweb"
-
-pytestmark = pytest.mark.alone
 
 
 @pytest.fixture

@@ -247,7 +247,7 @@ def test_full_upgrade_that_is_killed_midway_loses_nothing(kubeadm_lab: Lab, tmp_
     set_kubeadm_config(cluster, config)
     for host in ("cp-2", "worker-1"):
         cluster.ssh(host, "mv $(command -v crictl) /root/crictl")
-    assert_killed_upgrade_resumes(cluster, pawl, "1.37.0")
+    assert_killed_upgrade_resumes(cluster, pawl, "1.37.0", etcd="3.6.14")
 
     add_ons = "k8s-app in (kube-proxy, kube-dns)"
     assert images(cluster, "kube-system", add_ons) == {"kube-proxy:v1.37.0", "coredns:v1.14.6"}

@@ -19,6 +19,7 @@ pytestmark = pytest.mark.alone
 def test_killed_upgrade_resumes_without_losing_writes_or_requests(
     lab_maker: Callable[..., Lab], tmp_path: Path
 ) -> None:
+    """Each etcd member restarts with its kubelet. The fault suites cover etcd upgrades."""
     lab = lab_maker(
         "resume", layout="kubeadm", kubernetes=OLD, etcd_to=("3.6",), control_planes=3, workers=2
     )
@@ -28,7 +29,7 @@ def test_killed_upgrade_resumes_without_losing_writes_or_requests(
         tmp_path,
         policy={"limits": {"min_api_servers": 2}},
         load_balancer={"drain_timeout": 4},
-        probes=PROBES,
+        probes=PROBES | {"api_per_second": 1},
     )
-    assert_killed_upgrade_resumes(cluster, pawl, NEW)
+    assert_killed_upgrade_resumes(cluster, pawl, NEW, etcd="keep")
     assert images(cluster, "kube-system", "k8s-app=kube-proxy") == {f"kube-proxy:v{NEW}"}

@@ -11,14 +11,14 @@ from http.client import HTTPException, HTTPResponse, HTTPSConnection
 from pathlib import Path
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
-INTERVAL_SECONDS = 1.0
+READ_INTERVAL_SECONDS, WRITE_INTERVAL_SECONDS = 0.2, 2.0
 TIMEOUT_SECONDS = 30.0
 MAX_RETRIES = 10
 """How often client-go repeats a request whose response has a Retry-After header."""
 
 
 class ApiUser:
-    """Creates ConfigMaps and watches them, for the duration of a `with` block.
+    """Creates, lists and watches ConfigMaps for the duration of a `with` block.
 
     The block fails if a request failed, if the watch missed a ConfigMap, or if the watch's
     connection broke. An API server that shuts down gracefully ends each watch with a complete
@@ -39,11 +39,12 @@ class ApiUser:
         self._created: set[str] = set()
         self._watched: set[str] = set()
         self._failures: list[str] = []
-        self._stop_writes, self._stop_watch = threading.Event(), threading.Event()
+        self._stop_writes, self._stop_reads = threading.Event(), threading.Event()
 
     def __enter__(self) -> None:
-        self._writer = self._repeat(self._create, self._stop_writes)
-        self._repeat(self._watch, self._stop_watch)
+        self._writer = self._repeat(self._create, WRITE_INTERVAL_SECONDS, self._stop_writes)
+        self._repeat(self._list, READ_INTERVAL_SECONDS, self._stop_reads)
+        self._repeat(self._watch, READ_INTERVAL_SECONDS, self._stop_reads)
 
     def __exit__(self, error_type: object, *_: object) -> None:
         self._stop_writes.set()
@@ -51,21 +52,23 @@ class ApiUser:
         end = time.monotonic() + TIMEOUT_SECONDS
         while not error_type and self._created - self._watched and time.monotonic() < end:
             time.sleep(0.1)
-        self._stop_watch.set()
+        self._stop_reads.set()
         if not error_type:
             assert not self._failures, "\n".join(["API requests failed:", *self._failures])
             assert self._created, "nothing was measured"
             stored = json.load(self._request("GET", self._path))["items"]
             assert {item["metadata"]["name"] for item in stored} == self._created == self._watched
 
-    def _repeat(self, operation: Callable[[], None], stop: threading.Event) -> threading.Thread:
+    def _repeat(
+        self, operation: Callable[[], None], seconds: float, stop: threading.Event
+    ) -> threading.Thread:
         def loop() -> None:
             while not stop.is_set():
                 try:
                     operation()
                 except Exception as error:
                     self._failures.append(f"{time.strftime('%X')} {operation.__name__}: {error!r}")
-                stop.wait(INTERVAL_SECONDS)
+                stop.wait(seconds)
 
         thread = threading.Thread(target=loop, daemon=True)
         thread.start()
@@ -93,6 +96,9 @@ class ApiUser:
         body = json.dumps({"metadata": {"name": name, "labels": {self._label: ""}}})
         self._request("POST", CONFIG_MAPS, body).read()
         self._created.add(name)
+
+    def _list(self) -> None:
+        self._request("GET", "/api/v1/namespaces?resourceVersion=0").read()
 
     def _watch(self) -> None:
         """Watch until the server ends the response. Like an informer, list again after 410 Gone."""

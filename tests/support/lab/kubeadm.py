@@ -54,10 +54,10 @@ def is_second_member_stop(event: Event) -> bool:
     )
 
 
-def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str) -> None:
+def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str, etcd: str) -> None:
     """Upgrade to `target`, kill pawl while an etcd member is down, resume, and check the result."""
     before = pawl.complete_status()
-    pawl.plan("--to", target, "--etcd", "3.6.14", "--strategy", "nodes=in-place")
+    pawl.plan("--to", target, "--etcd", etcd, "--strategy", "nodes=in-place")
     with cluster.api_user():
         killed = PawlRun(pawl)
         assert killed.kill_at(is_second_member_stop), killed.diagnostics()
@@ -67,7 +67,8 @@ def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str) -> 
     after = pawl.complete_status()
     ids = {m["host"]: m["member_id"] for m in before["members"]}
     assert {m["host"]: m["member_id"] for m in after["members"]} == ids
-    assert {m["version"] for m in after["members"]} == {"3.6.14"}
+    expected = {m["version"] for m in before["members"]} if etcd == "keep" else {etcd}
+    assert {m["version"] for m in after["members"]} == expected
     servers = {(a["version"], a["emulation_version"]) for a in after["api_servers"]}
     assert servers == {(target, target.rpartition(".")[0])}
     assert {c["version"] for c in after["controllers"]} == {target}
