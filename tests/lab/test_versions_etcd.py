@@ -1,4 +1,4 @@
-"""Upgrade an external etcd 3.4 cluster under the prober's load. Only `make test-full` runs this."""
+"""Upgrade an external etcd 3.4 cluster under the prober's load."""
 
 from __future__ import annotations
 
@@ -7,9 +7,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from lab.cluster import Lab
 from lab.versions import ETCD
+from pawl.core.report.measured import ProbeResults
 from support import versions
 from support.lab.fault_injection import Cluster, upgrade_order
 from support.lab.kubeadm import PROBES
@@ -17,15 +19,33 @@ from support.lab.pawl_process import PawlRun
 from support.lab.version_results import assert_no_user_impact, record
 
 OLD, NEW = ETCD["3.4"], ETCD["3.5"]
+WRITES = ("create", "patch", "delete")
 
 pytestmark = [pytest.mark.alone, pytest.mark.conda]
 
 
-def test_etcd_3_4_rolls_back_one_member_and_upgrades_without_user_impact(
+def assert_only_announced_impact(measured: ProbeResults, run: PawlRun) -> None:
+    """Compare a run that stopped only 3.4 members with the user impact that its plan announces.
+
+    On SIGTERM, etcd 3.4.16 closes its client connections at once, and the API server does not
+    repeat a write. Each stop can therefore fail the one write that a probe has in flight.
+    """
+    stops = [e for e in run.seen if e.get("effect") == "stop"]
+    started = {e["target"]: e["at"] for e in stops if e["event"] == "effect-intended"}
+    spans = [(started[e["target"]], e["at"]) for e in stops if e["event"] == "effect-done"]
+    probes = []
+    for probe in measured.probes:
+        writes = [r for r in probe.slowest if r.op in WRITES and r.error == "status 500"]
+        aborted = sum(any(a <= r.at + r.ms / 1000 <= b for r in writes) for a, b in spans)
+        probes.append(replace(probe, failed=probe.failed - aborted))
+    assert_no_user_impact(replace(measured, probes=tuple(probes)))
+
+
+def test_etcd_3_4_rolls_back_one_member_and_upgrades_with_the_announced_impact(
     lab_maker: Callable[..., Lab], tmp_path: Path
 ) -> None:
     cluster = Cluster(
-        lab_maker("etcd34", kubernetes=versions.OLD, etcd=OLD, etcd_members=3), tmp_path
+        lab_maker("etcd34", kubernetes=versions.OLD, etcd=OLD, etcd_members=3, workers=0), tmp_path
     )
     pawl = cluster.operator(probes=PROBES)
     before, member_ids = pawl.complete_status(), cluster.member_ids()
@@ -44,7 +64,7 @@ def test_etcd_3_4_rolls_back_one_member_and_upgrades_without_user_impact(
     pawl("rollback", "--yes")
     assert cluster.etcd_versions() == all_old
     assert cluster.etcdctl(first, "get", "written-through-3.5", "--print-value-only") == "yes"
-    assert_no_user_impact(pawl.measured(str(stop["run"])))
+    assert_only_announced_impact(pawl.measured(str(stop["run"])), run)
     assert_no_user_impact(pawl.measured())
 
     pawl.plan("--etcd", NEW)
@@ -54,5 +74,5 @@ def test_etcd_3_4_rolls_back_one_member_and_upgrades_without_user_impact(
     assert {(m["version"], m["cluster_version"]) for m in after["members"]} == {(NEW, "3.5.0")}
     assert cluster.member_ids() == member_ids
     measured = pawl.measured()
-    assert_no_user_impact(measured)
+    assert_only_announced_impact(measured, run)
     record("etcd-3.4-3.5", "systemd", before, after, measured, "with a rollback of one member")
