@@ -61,6 +61,7 @@ from pawl.core.verify.prober import process
 MANUAL_SCRIPT = Path(__file__).with_name("_manual_kubeadm.py")
 METHODS = ("pawl", "prepared", "manual", "killed")
 FROM, TO, ETCD = "1.36.0", "1.37.0", "3.7.0"
+TARGET = ("--to", TO, "--etcd", ETCD, *intermediate_releases("3.6", ETCD))
 CREATED = re.compile(r"ContainerMetadata{Name:([\w-]+),[^}]*} returns container id")
 DOWNTIME_THRESHOLD_SECONDS = 1.0
 """Seconds without a response after which the API counts as down. The probe interval is 0.1 s."""
@@ -96,18 +97,10 @@ def run_visibly(*argv: str) -> None:
     subprocess.run(argv, check=True, stdout=sys.stderr)
 
 
-def create_approved_plan(path: Path) -> list[str]:
+def create_approved_plan(path: Path, target: Sequence[str] = TARGET) -> list[str]:
     """Create a plan, grant all of its approvals, and return the command that runs it."""
     config, file = ("--config", str(path)), path.parent / "plan.json"
-    target = (
-        "--to",
-        TO,
-        "--etcd",
-        ETCD,
-        *intermediate_releases("3.6", ETCD),
-        "--strategy",
-        "nodes=in-place",
-    )
+    target = (*target, "--strategy", "nodes=in-place")
     for attempts_left in reversed(range(PLAN_ATTEMPTS)):
         try:
             run_visibly(*PAWL, "plan", *config, *target, "--out", str(file))
