@@ -21,6 +21,7 @@ from importlib import resources
 from pathlib import Path
 
 from lab.shell import run
+from lab.sources.gomodule import compiler_flags
 from lab.store import write
 from pawl.core.adapters.files import flock
 from pawl.core.model.architectures import to_goarch
@@ -37,8 +38,10 @@ IMAGES: dict[str, tuple[str, Sequence[str]]] = {
 _REDIS = Path("/usr/bin/redis-server")
 
 
-def ensure(cache: Path) -> Path:
+def ensure(cache: Path, go_cache: Path | None = None) -> Path:
     """Return the path of the image archive, building it if it is not cached.
+
+    `go_cache` is the GOCACHE of an earlier build, which saves compiling the standard library again.
 
     Raises:
         ArtifactError: Go or redis-server is not installed.
@@ -52,7 +55,7 @@ def ensure(cache: Path) -> Path:
     archive = cache / "containers" / f"lab-{digest.hexdigest()[:20]}.tar"
     with flock(cache / "containers" / ".lock"):
         if not archive.exists():
-            program = _compile(source, cache)
+            program = _compile(source, cache, go_cache)
             write(labapp_binary(archive), program, 0o755)
             layers = {
                 "app": layer({"/labapp": program}),
@@ -67,7 +70,7 @@ def labapp_binary(archive: Path) -> Path:
     return archive.with_suffix("")
 
 
-def _compile(source: Path, cache: Path) -> bytes:
+def _compile(source: Path, cache: Path, go_cache: Path | None) -> bytes:
     if shutil.which("go") is None:
         raise ArtifactError("the Go toolchain is missing; install Go to build the lab's workloads")
     with tempfile.TemporaryDirectory(dir=cache) as work:
@@ -79,9 +82,11 @@ def _compile(source: Path, cache: Path) -> bytes:
             "CGO_ENABLED": "0",
             "GOTOOLCHAIN": "local",
             "GOFLAGS": "-buildvcs=false",
+            **({"GOCACHE": str(go_cache)} if go_cache and go_cache.is_dir() else {}),
         }
+        flags = ("-trimpath", *compiler_flags("labapp"), "-ldflags", "-s -w")
         done = subprocess.run(
-            ["go", "build", "-trimpath", "-ldflags", "-s -w", "-o", str(out), "."],
+            ["go", "build", *flags, "-o", str(out), "."],
             cwd=Path(work, "labapp"),
             env=environment,
             capture_output=True,

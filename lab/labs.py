@@ -6,6 +6,7 @@ import sys
 
 import anyio
 
+from lab import archive
 from lab.artifacts import lab_store
 from lab.cluster import Lab
 from lab.kubeadm import mirror
@@ -61,7 +62,9 @@ def prefetch(lab: LabSpec) -> None:
     if failures:
         raise failures[0]
     if has_fetched:
-        GoModules(store.cache.root).clean()
+        builds = GoModules(store.cache.root)
+        archive.ensure(cache_home() / "lab", builds.build_cache)
+        builds.clean()
 
 
 def open_lab(name: str) -> Lab:

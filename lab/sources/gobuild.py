@@ -21,6 +21,7 @@ import msgspec
 from lab.sources import plugins
 from lab.sources.gomodule import (
     TAGS,
+    compiler_flags,
     go_at_least,
     go_directive,
     link_flags,
@@ -103,6 +104,11 @@ class GoModules:
                 await anyio.to_thread.run_sync(remove_tree, self._root)
             return provided
 
+    @property
+    def build_cache(self) -> Path:
+        """The private GOCACHE, which exists between a build with `keep` and `clean`."""
+        return self._root / "build"
+
     def clean(self) -> int:
         """Remove the private caches unless a build is using them; return the bytes freed."""
         with flock(self._lock, wait=False) as locked:
@@ -140,6 +146,7 @@ class GoModules:
             counter = PackageCounter(f"building {request.project} {request.version}", report)
             listed = await go.run(
                 *("list", "-mod=mod", "-trimpath", "-deps", "-f", "{{.Stale}}"),
+                *compiler_flags(request.project),
                 *("-tags", TAGS.get(request.project, "")),
                 *packages.values(),
                 line=counter.downloading,
@@ -152,7 +159,7 @@ class GoModules:
             async with counter.watching(outputs):
                 await go.run(
                     *("build", "-mod=mod", "-v", "-trimpath", "-buildvcs=false"),
-                    *("-gcflags", "all=-dwarf=false"),
+                    *compiler_flags(request.project),
                     *("-ldflags", link_flags(request.project, request.version)),
                     *("-tags", TAGS.get(request.project, "")),
                     *("-o", f"{into}{os.sep}"),

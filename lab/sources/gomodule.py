@@ -26,12 +26,23 @@ NONE: Mapping[str, str] = MappingProxyType({})
 TAGS = {"cri-o": "containers_image_openpgp exclude_graphdriver_btrfs"}
 """Go build tags that remove a project's dependency on the GPGME and btrfs C libraries."""
 
+_CLIENTS = ("coredns", "cri-tools")
 _GO = re.compile(r"^go\s+(\d+(?:\.\d+){1,2})\s*$", re.MULTILINE)
 _STAGING = re.compile(r"\b(k8s\.io/[\w.-]+) v0\.0\.0(?=\s|$)")
 _GODEBUG = re.compile(r"^godebug\s+(?:\([^)]*\)|\S+)\s*$", re.MULTILINE)
 _REPLACED = re.compile(
     r"^\s*(?:replace\s+)?(\S+(?: v\S+)?) => ([^\s./]\S*\.\S*/\S+ v\S+)\s*$", re.MULTILINE
 )
+
+
+def compiler_flags(project: str) -> tuple[str, ...]:
+    """Return the `go build` options that shorten the compilation of a project.
+
+    CoreDNS and crictl spend most of their build on the Kubernetes client libraries, but little of
+    their run time, so those libraries are not optimized.
+    """
+    unoptimized = ("-gcflags=k8s.io/...=-dwarf=false -N -l",)
+    return ("-gcflags=all=-dwarf=false", *(unoptimized if project in _CLIENTS else ()))
 
 
 def go_directive(go_mod: str) -> str:
