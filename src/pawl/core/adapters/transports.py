@@ -26,6 +26,9 @@ would never notice, because it sends nothing.
 """
 KEEPALIVE_PROBES = 15
 """The number of consecutive unanswered TCP keepalive probes after which a connection is closed."""
+POOL_LIMITS = httpx2.Limits(max_connections=100, max_keepalive_connections=40, keepalive_expiry=20)
+"""Idle connections stay open for longer than the control loop's polling interval. With the default
+of 5 s, each poll would repeat about 20 TLS handshakes."""
 
 
 def keepalive_transport(
@@ -40,7 +43,12 @@ def keepalive_transport(
         (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, KEEPALIVE_PROBES),
     ]
     return httpx2.AsyncHTTPTransport(
-        verify=context, trust_env=False, proxy=proxy, socket_options=options, http2=http2
+        verify=context,
+        trust_env=False,
+        proxy=proxy,
+        socket_options=options,
+        http2=http2,
+        limits=POOL_LIMITS,
     )
 
 

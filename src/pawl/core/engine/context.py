@@ -36,6 +36,8 @@ waiting."""
 POLL_SECONDS = 0.2
 """The default pause between polls of the cluster state. A poll itself takes 50-500 ms, depending on
 how much it reads, which limits the load on the cluster."""
+MAX_POLL_SECONDS = 1.0
+"""The pause up to which polling slows down during a long wait."""
 READ_ATTEMPTS, READ_RETRY_SECONDS = 3, 2.0
 """The maximum number of attempts to read all workloads, and the seconds between attempts."""
 CHECK_THEN_ACT_ATTEMPTS = 3
@@ -43,6 +45,14 @@ CHECK_THEN_ACT_ATTEMPTS = 3
 host. Each attempt is allowed more time than the previous one."""
 HOSTS_ONLY: frozenset[StatePart] = frozenset()
 """An empty selection of cluster state parts. Pass it as `parts` to poll only the named hosts."""
+
+
+def poll_pause(every: float, waited: float) -> float:
+    """Return the seconds until the next poll of a wait that has lasted `waited` seconds.
+
+    The pause is at least `every`. Slowing down prolongs a wait by at most a third.
+    """
+    return max(every, min(waited / 3, MAX_POLL_SECONDS))
 
 
 class WaitTimeout(StepFailed):
@@ -248,12 +258,13 @@ class Context:
         Returns:
             None on success, or the last reason if `seconds` have passed.
         """
-        deadline = self.now() + seconds
+        started = self.now()
+        deadline = started + seconds
         while reason := await check():
             self.waiting(reason)
             if self.now() >= deadline:
                 break
-            await self.sleep(every)
+            await self.sleep(poll_pause(every, self.now() - started))
         return reason
 
     async def wait_until_stable(
@@ -305,7 +316,7 @@ class Context:
             hosts: The hosts to refresh.
             seconds: The timeout.
             times: The number of consecutive polls in which the condition must hold.
-            every: The polling interval in seconds.
+            every: The initial polling interval in seconds (see `poll_pause`).
             abort_if: Ends the wait early by returning a reason, for example a crash loop.
             interruptible: Whether the run may be stopped during this wait.
             parts: The parts of the cluster state that `condition` and `abort_if` read, other than
@@ -316,8 +327,9 @@ class Context:
         Raises:
             WaitTimeout: The timeout passed, or `abort_if` returned a reason.
         """
-        deadline = self.now() + seconds
-        successes, hosts_due = 0, self.now()
+        started = self.now()
+        deadline = started + seconds
+        successes, hosts_due = 0, started
         while True:
             if interruptible:
                 self.safe_point()
@@ -335,4 +347,5 @@ class Context:
                 self.waiting(reason)
                 if read_hosts and self.now() >= deadline:
                     raise WaitTimeout(f"{reason} This did not change for {seconds:.0f} s.")
-            await self.sleep(every if reason else max(0.0, began + every - self.now()))
+            pause = poll_pause(every, self.now() - started)
+            await self.sleep(pause if reason else max(0.0, began + every - self.now()))

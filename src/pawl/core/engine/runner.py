@@ -51,7 +51,7 @@ from pawl.core.ports.lock import LocalLock, LockRecord
 T = TypeVar("T")
 TICK_SECONDS = 1.0
 """The seconds between observations of the cluster while the run is waiting."""
-BUSY_TICK_SECONDS = 5.0
+BUSY_TICK_SECONDS = 10.0
 """The seconds between the control loop's observations of the cluster while a step is running. The
 step makes its own observations, and the loop wakes up as soon as it ends."""
 MAX_STATE_AGE_SECONDS = 1.0
@@ -276,7 +276,7 @@ class Runner:
                         unhealthy=decision.unhealthy,
                         approval=decision.approval,
                     )
-            await self._sleep(decision)
+            await self._sleep(decision, steps)
             if self._active.fatal is not None or self._fence.lost is not None:
                 continue
             for_cluster = isinstance(decision, Wait) and decision.until is not None
@@ -287,13 +287,17 @@ class Runner:
         rather than wait for it."""
         return not self._wait_for_approval and not self._active.steps and decision.until is None
 
-    async def _sleep(self, decision: object) -> None:
-        """Sleep until a step ends or the next poll of the cluster state is due."""
+    async def _sleep(self, decision: object, steps: StepRunner) -> None:
+        """Sleep until a step ends or must be canceled, or the next poll of the cluster is due."""
         seconds = BUSY_TICK_SECONDS if self._active.steps else TICK_SECONDS
         if isinstance(decision, Wait) and decision.until is not None:
             seconds = min(TICK_SECONDS, max(0.1, decision.until - self._tools.clock.now()))
         with anyio.move_on_after(seconds):
-            await self._active.over.wait()
+            while not self._active.over.is_set():
+                with anyio.move_on_after(TICK_SECONDS):
+                    await self._active.over.wait()
+                if self._fence.lost or (self._active.cancelable and steps.stop_reason()):
+                    return
 
     def _record_completed_steps(self, view: RunState, state: ClusterState) -> RunState:
         """Record in the journal the steps whose intended result the cluster already has, and return

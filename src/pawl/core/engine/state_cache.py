@@ -11,7 +11,12 @@ import anyio
 from pawl.core.engine.active_steps import ActiveSteps
 from pawl.core.engine.host_outages import HostOutages
 from pawl.core.engine.observation_history import ObservationHistory
-from pawl.core.model.actions import ReplaceEtcdMachine, RetireControlPlane, RetireNode
+from pawl.core.model.actions import (
+    ReplaceEtcdMachine,
+    RetireControlPlane,
+    RetireNode,
+    StageBinaries,
+)
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.observer import ALL_PARTS, Observer
 
@@ -75,9 +80,17 @@ class StateCache:
         running = self._live.steps.values()
         is_removing_machine = any(isinstance(s.action, MACHINE_REMOVALS) for s in running)
         interval = FULL_INTERVAL_SECONDS if running and not is_removing_machine else idle_interval
-        if anyio.current_time() - self._fully_observed_at >= interval or _is_incomplete(state):
-            return await self.observe_all(state)
         hosts = self._live.hosts()
+        # A restarting etcd member or API server cannot be read, which a full poll would not change.
+        is_restarting = any(
+            state.member(host) or state.api_server(host)
+            for step in running
+            if not isinstance(step.action, StageBinaries)
+            for host in step.action.affected_hosts
+        )
+        is_due = anyio.current_time() - self._fully_observed_at >= interval
+        if is_due or (_is_incomplete(state) and not is_restarting):
+            return await self.observe_all(state)
         touched, self._touched = self._touched | hosts, hosts
         self._live.over = anyio.Event()
         state = await self._observer.refresh(state, *sorted(touched))

@@ -245,7 +245,7 @@ async def _wait_for_idle(ctx: Context, balancer: Balancer, entry: BalancerMember
     drained_at = last_connection_at = ctx.now()
     last_count: int | None = None
     while True:
-        _drain_blocker(host, await ctx.observe(parts=SERVING))
+        _drain_blocker(host, await ctx.observe(parts=frozenset({"balancer"})))
         count = await balancer.connection_count(entry.name)
         now = ctx.now()
         if count is None or count != last_count:

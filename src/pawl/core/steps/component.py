@@ -40,7 +40,7 @@ from pawl.core.steps import binaries, staging, startup, startup_failure
 from pawl.core.steps.reachability import unreachable_reason, wait_for_host
 from pawl.core.steps.startup_failure import CRASHES
 
-HOST_POLL_SECONDS = 1.0
+HOST_POLL_SECONDS = 2.0
 """The interval in seconds for polling a host while a component with its own health endpoint starts.
 Each poll uses about 0.1 s of the host's CPU time (measured), which slows down the start."""
 MAX_OBSERVATIONS = 12

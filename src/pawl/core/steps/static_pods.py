@@ -29,6 +29,11 @@ from pawl.core.steps.component import (
 from pawl.core.steps.reachability import wait_for_host
 
 PARTS: frozenset[StatePart] = api_server.SERVING | etcd_health.ETCD
+_HEALTH_PARTS: dict[str, frozenset[StatePart]] = {
+    "etcd": etcd_health.ETCD,
+    api_server.COMPONENT: frozenset({"api"}),
+}
+"""The parts of the cluster state that show the health of a single static pod."""
 FILE_CHECK_SECONDS = 20.0
 """The seconds (the kubelet's fileCheckFrequency) that pawl waits for a new kubelet to restart a
 static pod. A pod that has not been restarted by then keeps running, as happens in a patch upgrade.
@@ -96,7 +101,7 @@ async def start_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
                 host,
                 seconds=max(ctx.timeouts.member_healthy, ctx.timeouts.apiserver_ready),
                 abort_if=start_failure_check(found, name),
-                parts=PARTS,
+                parts=_HEALTH_PARTS.get(name, PARTS),
                 hosts_every=0.0 if name in CONTROLLERS else HOST_POLL_SECONDS,
             )
         except WaitTimeout as late:

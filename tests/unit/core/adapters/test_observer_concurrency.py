@@ -24,10 +24,11 @@ class SlowHostReader:
     """A fake HostReader whose reads get slower as more of them run concurrently."""
 
     def __init__(self) -> None:
-        self.now = self.most = 0
+        self.now = self.most = self.reads = 0
 
     async def read(self, host: HostConfig, known: Host | None = None) -> Host:
         self.now += 1
+        self.reads += 1
         self.most = max(self.most, self.now)
         await asyncio.sleep(0.05 * self.now)
         self.now -= 1
@@ -55,6 +56,32 @@ def test_many_hosts_are_observed_without_timeouts() -> None:
     assert len(state.hosts) == len(HOSTS)
     assert state.complete
     assert reader.most == live.MAX_CONCURRENT_HOSTS
+
+
+def test_concurrent_polls_share_a_read_that_starts_after_them() -> None:
+    reader = SlowHostReader()
+
+    async def poll() -> None:
+        none: Any = None
+        observer = LiveObserver(
+            SimCluster().config,
+            inventory=Inventory(HOSTS[:1]),
+            hosts=reader,  # type: ignore[arg-type]
+            etcd=none,
+            kube=none,
+            balancer=none,
+            clock=VirtualClock(),
+        )
+
+        async def after(seconds: float) -> None:
+            await asyncio.sleep(seconds)
+            nothing = ClusterState(cluster="sim", taken_at=0.0)
+            assert (await observer.refresh(nothing, parts=frozenset())).hosts[0].reachable
+
+        await asyncio.gather(*map(after, (0.0, 0.01, 0.02, 0.03)))
+
+    run_virtual(poll())
+    assert (reader.reads, reader.most) == (2, 1)
 
 
 def test_open_file_limit_is_raised_for_many_host_connections() -> None:

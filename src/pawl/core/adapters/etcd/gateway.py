@@ -23,7 +23,7 @@ from pawl.core.adapters.bounded import (
 )
 from pawl.core.adapters.deadlines import describe_request_failure, http_timeout
 from pawl.core.adapters.etcd import grpc_hash
-from pawl.core.adapters.transports import TransportFactory, default_transport
+from pawl.core.adapters.transports import TransportFactory, default_transport, keepalive_transport
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts import compaction
 from pawl.core.model.settings.access import EtcdConfig
@@ -165,7 +165,7 @@ class Gateway:
             verify=context,
             trust_env=False,
             timeout=http_timeout(timeout),
-            transport=transport_factory(context),
+            transport=transport_factory(context) or keepalive_transport(context),
         )
 
     async def members(self, url: str) -> MemberList:

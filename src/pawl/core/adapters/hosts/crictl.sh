@@ -33,17 +33,28 @@ fi
 	filter='labels."io.cri-containerd.kind"==container' last=''
 	for word; do
 		[ "$last" != --label ] || filter="$filter,labels.\"${word%%=*}\"==\"${word#*=}\""
+		[ "$last" != --name ] || filter="$filter,labels.\"io.kubernetes.container.name\"~=\"$word\""
 		last=$word
 	done
-	field() { printf '%s\n' "$info" | sed -n "s/^ *\"$1\": \"\\([^\"]*\\)\".*/\\1/p" | head -n 1; }
+	describe() { # ID: store the container's relevant fields in $info
+		info=$(ctr containers info "$1" 2>/dev/null |
+			grep -E '^ *"(CreatedAt|Image|Snapshotter|io.kubernetes.(pod|container).name|[vV]alue)": "')
+	}
+	field() { # NAME: store the first value of a field of $info in $value, without starting a process
+		value=${info#*\""$1"\": \"}
+		[ "$value" != "$info" ] || value=''
+		value=${value%%\"*}
+	}
 	running() { printf '%s\n' "$tasks" | grep -q "^$1 .* RUNNING"; }
 	snapshotter() { # the one that existing containers use
-		info=$(ctr containers info "$(ctr containers ls -q "$filter" | head -n 1)" 2>/dev/null)
-		field Snapshotter | grep . || echo overlayfs
+		describe "$(ctr containers ls -q "$filter" | head -n 1)"
+		field Snapshotter
+		echo "${value:-overlayfs}"
 	}
 	case "$1 ${2-}" in
 	'ps -q')
-		ids=$(ctr containers ls -q "$filter") && tasks=$(ctr tasks ls) || exit
+		ids=$(ctr containers ls -q "$filter") || exit
+		[ -z "$ids" ] || tasks=$(ctr tasks ls) || exit
 		for id in $ids; do
 			! running "$id" || echo "$id"
 		done
@@ -53,16 +64,20 @@ fi
 		comma=''
 		echo '{"containers": ['
 		for id in $ids; do
-			info=$(ctr containers info "$id" 2>/dev/null) || continue # removed in the meantime
+			describe "$id" || continue # removed in the meantime
 			state=EXITED
 			! running "$id" || state=RUNNING
 			# The CRI plugin keeps the restart count in a base64-encoded extension.
 			attempt=$(printf '%s\n' "$info" | sed -n 's/^ *"[vV]alue": "\([A-Za-z0-9+/=]*\)".*/\1/p' |
 				base64 -d 2>/dev/null | grep -ao '"attempt":[0-9]\{1,9\}' | head -n 1)
+			field io.kubernetes.pod.name && pod_name=$value
+			field io.kubernetes.container.name && container_name=$value
+			field Image && image_name=$value
+			field CreatedAt
 			printf '%s{"id": "%s", "metadata": {%s}, "state": "CONTAINER_%s", "createdAt": "%s",\n' \
-				"$comma" "$id" "$attempt" "$state" "$(date -d "$(field CreatedAt)" +%s%N)"
+				"$comma" "$id" "$attempt" "$state" "$(date -d "$value" +%s%N)"
 			printf '"imageRef": "%s", "labels": {"io.kubernetes.pod.name": "%s", "io.kubernetes.container.name": "%s"}}\n' \
-				"$(field Image)" "$(field io.kubernetes.pod.name)" "$(field io.kubernetes.container.name)"
+				"$image_name" "$pod_name" "$container_name"
 			comma=,
 		done
 		echo ']}'

@@ -5,8 +5,10 @@
 set -eu
 image=$1 component=$2 into=$3 pull=$4
 shift 4
-{ [ -z "$pull" ] && identity "$image" >/dev/null; } || crictl pull "$image" >/dev/null || identity "$image" >/dev/null
-id=$(identity "$image")
+if [ -n "$pull" ] || ! id=$(identity "$image"); then
+	crictl pull "$image" >/dev/null || true
+	id=$(identity "$image")
+fi
 store=$(crictl imagefsinfo)
 images=$(printf '%s\n' "$store" | sed -n 's/.*"\(\/[^"]*-images\)".*/\1/p' | head -n 1)
 if [ -n "$images" ]; then

@@ -9,7 +9,12 @@
 # TASKS and IMAGES: the "tasks" and "in-use" values of the previous poll, so that unchanged containers and images are omitted.
 LC_ALL=C
 export LC_ALL
-emit() { printf '%s' "$1"; shift; for v in "$@"; do printf '\t%s' "$v"; done; printf '\n'; }
+emit() { # one write per line, because each write can become an SSH packet
+	row=$1
+	shift
+	for v; do row="$row	$v"; done
+	printf '%s\n' "$row"
+}
 root=$1 epoch=$2 disks=$3 full=$4 etcd_member=$5 known=$6 images=$7
 shift 7
 
@@ -25,7 +30,8 @@ is_replacing_containerd() { # pawl has stopped the kubelet, and containerd is do
 }
 
 # The clock must come first: pawl compares it with the arrival time of the first byte.
-emit clock "$(date +%s.%N)"
+now=$(date +%s.%N)
+emit clock "$now"
 for tool in base64 find flock grep sed sha256sum stat timeout; do
 	command -v "$tool" >/dev/null || emit missing-tool "$tool"
 done
@@ -61,7 +67,7 @@ for disk in $disks; do
 done
 IFS=$old_ifs
 
-units='' links='' directories='' pods=''
+units='' links='' directories='' pods='' checksums=''
 while [ $# -ge 4 ]; do
 	component=$1 unit=$2 flags=$3 executable=$4
 	shift 4
@@ -70,7 +76,7 @@ while [ $# -ge 4 ]; do
 	if [ -n "$unit" ]; then
 		units="$units $unit"
 	else
-		pods="$pods $component"
+		pods="$pods|$component"
 		[ ! -e "$flags" ] || emit placed "$component" "$(stat -c %Z -- "$flags")"
 		next=$epoch.stopped/$component/pod.yaml # the manifest for the next start, saved by guard.sh
 		[ ! -e "$next" ] || [ "$flags" -nt "$next" ] || flags=$next
@@ -97,15 +103,16 @@ while [ $# -ge 4 ]; do
 		[ -r "$root/$component/$version/.checksums" ] || continue
 		directories="$directories $root/$component/$version"
 		while IFS= read -r line; do
-			emit checksums "$component" "$version" "$line"
+			checksums="${checksums}checksums	$component	$version	$line
+"
 		done <"$root/$component/$version/.checksums"
 	done
 	[ -r "$flags" ] || continue
 	emit flags "$component" ''
-	while IFS= read -r line || [ -n "$line" ]; do
-		emit flags "$component" "$line"
-	done <"$flags"
+	sed "s/^/flags	$component	/" <"$flags" # `read` would make one system call per byte
+	echo
 done
+printf '%s' "$checksums"
 
 # shellcheck disable=SC2086
 [ -z "$links$directories" ] || find $links $directories -maxdepth 1 \
@@ -116,19 +123,25 @@ if [ -n "$pods" ]; then
 	# containerd has had time to update its status. CRI-O is always queried, even if the host used containerd before.
 	tasks=''
 	[ -S /run/crio/crio.sock ] || tasks=$(stat -c %.Y /run/containerd/io.containerd.runtime.v2.task/k8s.io 2>/dev/null)
+	if [ -n "$tasks" ] && [ "$((${now%.*} - ${tasks%.*}))" -le 10 ]; then
+		tasks=''
+		# ctr has no status to update, and listing its containers is ten times cheaper than describing them.
+		if [ "${cri_client-}" = ctr ] && listed=$(ctr -n k8s.io containers ls -q && ctr -n k8s.io tasks ls); then
+			tasks=$(printf '%s\n' "$listed" | sort | cksum)
+		fi 2>/dev/null
+	fi
 	if [ -z "${cri_client-}" ]; then
 		tasks=''
 	elif [ -z "$tasks" ] || [ "$tasks" != "$known" ]; then
 		# Only the kubelet sets these labels, so they reliably identify the pods in kube-system.
-		set -- ps -a -o json --label io.kubernetes.pod.namespace=kube-system
+		set -- ps -a -o json --label io.kubernetes.pod.namespace=kube-system --name "^(${pods#|})\$"
 		# crictl prints the error, and the output stays incomplete, unless pawl is replacing containerd.
 		containers=$(crictl "$@" 2>/dev/null) || is_replacing_containerd || containers=$(crictl "$@") || exit 0
-		emit containers "$(printf '%s' "$containers" | base64 | tr -d '\n')"
+		emit containers "$(printf '%s' "$containers" | base64 -w0)"
 		in_use=$(printf '%s' "$containers" | grep -o '"imageRef": *"[^"]*"' | sort -u | cksum)
 		emit in-use "$in_use"
-		[ "$in_use" = "$images" ] || emit images "$(crictl images -o json 2>/dev/null | base64 | tr -d '\n')"
+		[ "$in_use" = "$images" ] || emit images "$(crictl images -o json 2>/dev/null | base64 -w0)"
 		case $containers in '' | *CONTAINER_CREATED*) tasks='' ;; esac
-		[ -z "$tasks" ] || [ "$(($(date +%s) - ${tasks%.*}))" -gt 10 ] || tasks=''
 	fi
 	emit tasks "$tasks"
 fi

@@ -62,6 +62,13 @@ reject_link() {
 	[ ! -L "$1" ] || fail 74 "$1 is a symbolic link, which is not allowed for staged files: remove the link"
 }
 
+verify_file() { # DIRECTORY NAME SHA256
+	reject_link "$1/$2"
+	[ -n "$2" ] && [ -n "$3" ] && [ "$(digest "$1/$2")" = "$3" ] && return
+	rm -f -- "$1/.checksums"
+	fail 74 "${2:-the content} in $1 does not match the approved checksum"
+}
+
 # verify DIRECTORY: verify its files against the SHA-256 list on stdin. The checksums are saved in .checksums with
 # the size and ctime of each file. A ctime cannot be forged, so facts.sh does not need to hash a file again
 # until it changes. Failure to save them is ignored, because a full disk must not prevent a rollback.
@@ -72,8 +79,7 @@ verify() {
 	wanted=$(cat)
 	stamps=$(find "$1" -maxdepth 1 -type f -printf '%f\t%s.%C@\n')
 	printf '%s\n' "$wanted" | while read -r sum name; do
-		reject_link "$1/$name"
-		[ -n "$name" ] && [ "$(digest "$1/$name")" = "$sum" ] || fail 74 "${name:-the content} in $1 does not match the approved checksum"
+		verify_file "$1" "$name" "$sum"
 	done || exit 74
 	{ printf '%s\n' "$wanted" "$stamps" >"$1/.checksums.new" && mv -f -- "$1/.checksums.new" "$1/.checksums"; } 2>/dev/null ||
 		rm -f -- "$1/.checksums.new"
@@ -414,7 +420,8 @@ kubeadm) # DIRECTORY ARG...: verify and run the kubeadm in DIRECTORY, and print 
 	# for each file in its working directory, an empty line, and the SHA-256 list. The list is last, so that truncated
 	# input fails verification. The output goes to a file first, so that kubeadm survives a lost connection.
 	input=$(cat) binary=$1/kubeadm log=$epoch_file.kubeadm.log work=$epoch_file.kubeadm
-	printf '%s\n' "$input" | sed -n '/^$/,$ { /./p; }' | verify "$1"
+	reject_link "$1"
+	verify_file "$1" kubeadm "$(printf '%s\n' "$input" | sed -n '/^$/,$ s/  kubeadm$//p')"
 	shift
 	umask 077
 	rm -rf -- "$work"

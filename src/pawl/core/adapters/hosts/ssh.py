@@ -55,7 +55,8 @@ SOCKET_SAMPLES = 20
 """The number of times to list a host's TCP connections, at intervals of 0.1 s."""
 _PEER = re.compile(r"^[0-9a-fA-F.:%\w]{3,64}:\d{1,5}$", re.MULTILINE)
 _QUERY_SOCKET = scripts.load("query_socket")
-_READ = '[ ! -e "$1" ] || cat -- "$1"'
+_READ = '[ ! -e "$1" ] || { printf +; exec cat -- "$1"; }'
+"""A script that prints "+" and the content of a file, or nothing if the file does not exist."""
 _PENDING_CHANGE = re.compile(
     r"^(stopped|drained) ([\w.:@-]+) (\d{1,10}) ?([\w.+-]*)$", re.MULTILINE
 )
@@ -213,7 +214,7 @@ class SshHosts:
 
     async def plan_status(self, host: str, digest: str) -> PlanStatus | None:
         path = f"{self._layout.epoch_file}.plans/{digest}"
-        text = (await self.query(host, ["/bin/sh", "-c", _READ, "sh", path])).strip()
+        text = (await self.query(host, ["/bin/sh", "-c", _READ, "sh", path]))[1:].strip()
         return "running" if text == "running" else "ended" if text == "ended" else None
 
     async def listens(self, host: str, port: int) -> bool | None:
@@ -371,16 +372,13 @@ class SshHosts:
         if result.code != 0:
             raise StepFailed(f"{path} on {host} cannot be read: {result.error_line}")
         if not result.out:
-            exists = await self.connections.query(
-                host, ["test", "-e", path], timeout=self.call_seconds
-            )
-            return "" if exists.code == 0 else None
+            return None
         if "\ufffd" in result.out:
             raise StepFailed(
                 f"{path} on {host} is not valid UTF-8, so editing it would corrupt it. Convert "
                 "the file to UTF-8."
             )
-        return result.out
+        return result.out[1:]
 
     async def write_file(
         self, host: str, path: str, before: str | None, after: str, epoch: int

@@ -8,6 +8,7 @@ state between observations.
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Awaitable, Collection, Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import TypeVar
@@ -40,6 +41,7 @@ from pawl.core.model.settings.machines import HostConfig
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.observer import ALL_PARTS, StatePart
+from pawl.core.ports.shared_call import SharedCall
 
 T = TypeVar("T")
 HOST_TIMEOUT_FACTOR = 6
@@ -79,6 +81,10 @@ class LiveObserver:
         self._balancer = balancer
         self._clock = clock
         self._host_limit = asyncio.Semaphore(MAX_CONCURRENT_HOSTS)
+        self._host_reads = defaultdict[tuple[str, bool], SharedCall[tuple[Host, list[Unread]]]](
+            SharedCall
+        )
+        """Combines the concurrent reads of a host, by host name and whether the read is full."""
 
     async def observe(self, known: ClusterState | None = None) -> ClusterState:
         taken_at = self._clock.now()
@@ -199,13 +205,22 @@ class LiveObserver:
         """Read the state of the given hosts. Slowly changing data, such as certificates, is reused
         from the earlier results in `known` unless `full` is set."""
 
-        async def read_host(host: HostConfig) -> Host:
+        async def read_once(host: HostConfig, before: Host | None) -> tuple[Host, list[Unread]]:
+            errors: list[Unread] = []
             silent = Host(name=host.name, address=host.address, roles=host.roles, pool=host.pool)
             async with self._host_limit:  # the timeout starts after the semaphore is acquired
-                read = self._hosts.read(host, None if full else known.get(host.name))
-                return await self._read_source(
-                    f"host {host.name}", read, silent, failures, HOST_TIMEOUT_FACTOR
+                read = self._hosts.read(host, before)
+                found = await self._read_source(
+                    f"host {host.name}", read, silent, errors, HOST_TIMEOUT_FACTOR
                 )
+            return found, errors
+
+        async def read_host(host: HostConfig) -> Host:
+            before = None if full else known.get(host.name)
+            shared = self._host_reads[host.name, before is None]
+            found, errors = await shared.call(lambda _: read_once(host, before))
+            failures.extend(errors)
+            return found
 
         return tuple(await asyncio.gather(*(read_host(h) for h in hosts)))
 

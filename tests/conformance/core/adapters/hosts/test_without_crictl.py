@@ -91,7 +91,7 @@ def test_containers_and_their_versions_are_listed(socket: Path) -> None:
     listings = [
         run(socket, f"{pods.CRICTL_PRELUDE}crictl {command}").stdout
         for command in (
-            "ps -a -o json --label io.kubernetes.pod.namespace=kube-system",
+            "ps -a -o json --label io.kubernetes.pod.namespace=kube-system --name '^(a|etcd)$'",
             "images -o json",
         )
     ]

@@ -11,6 +11,7 @@ from __future__ import annotations
 import base64
 import binascii
 from collections.abc import Mapping
+from functools import lru_cache
 from importlib import resources
 from typing import Any, TypeVar
 
@@ -122,18 +123,8 @@ def facts_of(
         "logs": f"tail /var/log/pods/kube-system_{component}-*/{component}/*.log",
         "since": running.since if running else placed.get(component, 0.0),
     }
-    try:
-        manifest = Manifest(text, component)
-    except StepFailed:
-        image = ""
-    else:
-        image = manifest.image
-        facts |= {
-            "selected_version": manifest.version,
-            "flags": manifest.flags,
-            "grace": manifest.grace,
-        }
-        facts["pulls"] = manifest.pulls
+    image, desired = _desired_state(text, component)
+    facts |= desired
     if running:
         facts["running_version"] = runtime.version(running, image)
     elif not runtime.queried and component in placed:
@@ -146,6 +137,22 @@ def facts_of(
     else:
         facts["state"] = "stopping" if running else "down"
     return facts
+
+
+@lru_cache(maxsize=64)
+def _desired_state(text: str, component: str) -> tuple[str, Mapping[str, Any]]:
+    """Return a manifest's image and its fields of `Installed`, which are empty if it is invalid.
+    Cached because every poll reads the same manifests."""
+    try:
+        manifest = Manifest(text, component)
+    except StepFailed:
+        return "", {}
+    return manifest.image, {
+        "selected_version": manifest.version,
+        "flags": manifest.flags,
+        "grace": manifest.grace,
+        "pulls": manifest.pulls,
+    }
 
 
 def _restarts(found: list[Container], placed: float) -> int:

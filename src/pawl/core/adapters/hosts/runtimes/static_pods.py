@@ -17,6 +17,7 @@ import asyncio
 import posixpath
 import time
 from collections.abc import Sequence
+from functools import partial
 
 from pawl.core.adapters.artifacts.catalog import COMPONENTS
 from pawl.core.adapters.hosts import flagcheck, hashing, scripts
@@ -33,7 +34,8 @@ from pawl.core.model.settings.layout import KUBEADM_FLAGS, KUBELET_CONFIG, Layou
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.ports.hosts import Delivery, HostRelease, StagedFile
 
-POLL_SECONDS = 0.2
+POLL_SECONDS = 0.5
+"""The pause between queries of the container runtime, each of which takes 25 ms of CPU time."""
 POD_CLEANUP_SECONDS = 2.0
 """Seconds that the kubelet needs to clean up a static pod after its container exits.
 
@@ -95,16 +97,15 @@ class StaticPods:
             await self._units.stage(host, component, version, files, epoch)
             return
         image = await self._image(host, await self._manifest(host, component), version)
+        extracted = False
 
         async def extract_binaries(directory: str) -> None:
+            nonlocal extracted
             names, seconds = [f.name for f in files], self._timeouts.stage
-            for pull in (False, True):  # on a checksum mismatch, pull the image and retry
-                lacks = await images.extract(
-                    self._hosts, host, image, component, directory, names, seconds, pull=pull
-                )
-                found = await self._units.directory_checksums(host, directory)
-                if all(f.name in lacks or found.get(f.name) == f.sha256 for f in files):
-                    break
+            lacks = await images.extract(
+                self._hosts, host, image, component, directory, names, seconds, pull=extracted
+            )
+            extracted = True
             for file in (f for f in files if f.name in lacks):
                 if file.path is None:
                     raise StepFailed(
@@ -116,9 +117,14 @@ class StaticPods:
         same = await images.matches_staged(
             self._hosts, host, image, self._directory(component, version)
         )
-        await self._units.stage_with(
-            host, component, version, files, epoch, extract_binaries, force=not same
-        )
+        stage = partial(self._units.stage_with, host, component, version, files, epoch)
+        try:
+            await stage(extract_binaries, force=not same)
+        except StepFailed as error:
+            if not extracted or isinstance(error, Temporary):
+                raise
+            # The host's copy of the image failed verification, so pull the image and retry.
+            await stage(extract_binaries, force=True)
 
     async def checksums(self, host: str, component: str, version: str) -> FileChecksums:
         staged = await self._units.checksums(host, component, version)

@@ -207,11 +207,7 @@ class Units:
 
     async def _staged_checksums(self, host: str, component: str, version: str) -> FileChecksums:
         """Return the checksums of a version's files under `layout.root` on a host."""
-        return await self.directory_checksums(host, self._directory(component, version))
-
-    async def directory_checksums(self, host: str, directory: str) -> FileChecksums:
-        """Return the checksums of the files in a directory on a host."""
-        argv = ["/bin/sh", "-c", hashing.LISTING, "sh", directory]
+        argv = ["/bin/sh", "-c", hashing.LISTING, "sh", self._directory(component, version)]
         return hashing.parse_checksums(
             await self._hosts.query(host, argv, seconds=hashing.TIMEOUT_SECONDS)
         )

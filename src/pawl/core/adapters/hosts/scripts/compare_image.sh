@@ -2,5 +2,8 @@
 # usage: sh -c SCRIPT sh IMAGE DIRECTORY pull|"" (after image_id.sh)
 set -e
 [ -s "$2/.image" ] || exit 0
-identity "$1" >/dev/null || [ -z "$3" ] || crictl pull "$1" >/dev/null
-[ "$(identity "$1")" = "$(cat -- "$2/.image")" ] && echo same || echo other
+if ! id=$(identity "$1") && [ -n "$3" ]; then
+	crictl pull "$1" >/dev/null
+	id=$(identity "$1") || true
+fi
+[ "$id" = "$(cat -- "$2/.image")" ] && echo same || echo other

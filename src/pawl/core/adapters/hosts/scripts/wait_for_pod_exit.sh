@@ -1,7 +1,7 @@
 # usage: sh -c SCRIPT sh COMPONENT POD (after pod.sh)
-pid=$(pid) tenths=0
-while [ -n "$pid" ] && [ -e "/proc/$pid" ] && [ "$tenths" -lt 50 ]; do
-	sleep 0.1
-	tenths=$((tenths + 1))
+pid=$(pid) turns=0
+while [ -n "$pid" ] && [ -e "/proc/$pid" ] && [ "$turns" -lt 20 ]; do
+	sleep 0.25
+	turns=$((turns + 1))
 done
 running

@@ -19,7 +19,6 @@ largest=1048576
 newline='
 '
 
-encode() { base64 | tr -d '\n'; }
 emit() { printf '%s\t%s\t%s\t%s\t%s\n' "$1" "$2" "$3" "${4-}" "${5-}"; }
 
 readable() { # MODE PATH: prints the status and fails if the file cannot be read
@@ -36,14 +35,14 @@ readable() { # MODE PATH: prints the status and fails if the file cannot be read
 }
 
 text() { # PATH
-	! readable text "$1" || emit text "$1" ok "$(encode <"$1")"
+	! readable text "$1" || emit text "$1" ok "$(base64 -w0 <"$1")"
 }
 
 pem() { # NAME CONTENT. printf is a builtin, so the content appears in no process list.
 	key=none certificates=''
 	case $2 in
 	*'PRIVATE KEY-----'*'-----END '*'PRIVATE KEY-----'*)
-		key=$(printf '%s\n' "$2" | openssl pkey -pubout -passin pass: 2>/dev/null | encode)
+		key=$(printf '%s\n' "$2" | openssl pkey -pubout -passin pass: 2>/dev/null | base64 -w0)
 		key=${key:-present}
 		;;
 	*'PRIVATE KEY-----'*) key=truncated ;;
@@ -51,7 +50,7 @@ pem() { # NAME CONTENT. printf is a builtin, so the content appears in no proces
 	# Keys are deleted first, because the range of a truncated certificate would include them.
 	case $2 in *'-----BEGIN CERTIFICATE-----'*)
 		certificates=$(printf '%s\n' "$2" | sed -n -e '/BEGIN.*PRIVATE KEY/,/END.*PRIVATE KEY/d' \
-			-e '/-----BEGIN CERTIFICATE-----/,/-----END CERTIFICATE-----/p' | encode)
+			-e '/-----BEGIN CERTIFICATE-----/,/-----END CERTIFICATE-----/p' | base64 -w0)
 		;;
 	esac
 	emit pem "$1" ok "$certificates" "$key"
@@ -124,7 +123,7 @@ yaml() { # PATH
 			*) status=unknown ;;
 			esac
 		done
-		emit yaml "$1" $status "$(printf '%s' "$redacted" | encode)"
+		emit yaml "$1" $status "$(printf '%s' "$redacted" | base64 -w0)"
 	}
 }
 
@@ -134,7 +133,7 @@ listing() { # MODE NAME: reads paths from standard input
 		text "$path"
 		paths=$paths$path$newline
 	done
-	emit "$1" "$2" ok "$(printf '%s' "$paths" | encode)"
+	emit "$1" "$2" ok "$(printf '%s' "$paths" | base64 -w0)"
 }
 
 unit() { # UNIT
@@ -143,7 +142,7 @@ unit() { # UNIT
 	for path in "/etc/systemd/system/$1.d"/*.conf; do
 		[ ! -e "$path" ] || properties="$properties${newline}DropInPaths=$path"
 	done
-	emit unit "$1" ok "$(printf '%s' "$properties" | encode)"
+	emit unit "$1" ok "$(printf '%s' "$properties" | base64 -w0)"
 	printf '%s\n' "$properties" | while IFS= read -r line; do
 		case $line in
 		FragmentPath=?* | DropInPaths=?*) for path in ${line#*=}; do text "$path"; done ;;
@@ -167,7 +166,7 @@ while [ $# -ge 2 ]; do
 		if [ ! -e "$name" ]; then
 			emit "$mode" "$name" missing
 		elif [ "$mode" = path ]; then
-			emit path "$name" ok "$(readlink -f -- "$name" | encode)"
+			emit path "$name" ok "$(readlink -f -- "$name" | base64 -w0)"
 		elif [ "$mode" = drop-ins ]; then
 			find "$name/" -name '*.conf' ! -type d 2>/dev/null | listing "$mode" "$name"
 		else
