@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import contextlib
 import gc
-import os
 import sys
 from pathlib import Path
 
@@ -21,10 +19,6 @@ def cli() -> int:
     parser.add_argument("--max-hours", type=float, default=None, help="exit after this many hours")
     parser.add_argument("--holder", default="", help="identity of the process running the upgrade")
     arguments = parser.parse_args()
-    with contextlib.suppress(OSError):
-        # Use real-time scheduling if permitted. A prober that waits for CPU time reports its own
-        # stalls as downtime. It needs about an eighth of one core.
-        os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))
     gc.freeze()
     try:
         config = read_config(arguments.config)
