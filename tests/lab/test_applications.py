@@ -12,15 +12,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 
 from lab.kubeadm.releases import PAUSE
 from support.binaries import binaries
-from support.lab.discovery import run_init
-from support.lab.fault_injection import QUICK, Cluster, eventually, merged
+from support.lab.discovery import initialized_pawl
+from support.lab.fault_injection import Cluster, eventually
 from support.lab.kubeadm import KUBECTL
 from support.lab.machines import LabMaker
-from support.lab.pawl_process import Pawl, PawlRun
+from support.lab.pawl_process import PawlRun
 from support.versions import OLD
 
 pytestmark = pytest.mark.alone
@@ -186,14 +185,6 @@ def cluster(shared_cluster: Cluster) -> Cluster:
     return cluster
 
 
-def initialize(cluster: Cluster, directory: Path, **settings: Any) -> Pawl:
-    """Run `pawl init`, and add short soaks and `settings` to its pawl.yaml."""
-    _, written = run_init(cluster.lab, directory)
-    settings |= {"policy": {"soak": QUICK["soak"]}, "state": str(directory / "state")}
-    (directory / "pawl.yaml").write_text(yaml.safe_dump(merged(written, settings)))
-    return Pawl(directory / "pawl.yaml")
-
-
 def test_add_on_that_breaks_the_pod_network_pauses_the_run_and_is_rolled_back(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -206,7 +197,7 @@ def test_add_on_that_breaks_the_pod_network_pauses_the_run_and_is_rolled_back(
         "install": [str(binary), "apply", "-f", "cni-{version}.yaml"],
         "dry_run": ["--dry-run=server"],
     }
-    pawl = initialize(cluster, tmp_path, add_ons=[add_on])
+    pawl = initialized_pawl(cluster.lab, tmp_path, add_ons=[add_on])
     pawl.plan("--to", OLD, "--etcd", "keep")
 
     run = PawlRun(pawl, "--no-probe")
@@ -227,7 +218,7 @@ def test_slow_stateful_set_and_single_replica_keep_serving_while_all_workers_are
     cluster: Cluster, tmp_path: Path
 ) -> None:
     hook = {"name": "noop", "when": "after_drain", "run_on": "host", "command": ["true"]}
-    pawl = initialize(cluster, tmp_path, hooks=[hook])
+    pawl = initialized_pawl(cluster.lab, tmp_path, hooks=[hook])
     out = tmp_path / "plan.json"
     pawl("maintain", "--hook", "noop", "--pool", "default", "--out", str(out))
     pawl.digest = json.loads(out.read_text())["digest"]
