@@ -29,7 +29,7 @@ def test_killed_upgrade_resumes_without_losing_writes_or_requests(
         tmp_path,
         policy={"limits": {"min_api_servers": 2}},
         load_balancer={"drain_timeout": 4},
-        probes=PROBES | {"api_per_second": 1},
+        probes=PROBES,
     )
     assert_killed_upgrade_resumes(cluster, pawl, NEW, etcd="keep")
     assert images(cluster, "kube-system", "k8s-app=kube-proxy") == {f"kube-proxy:v{NEW}"}

@@ -1,6 +1,6 @@
 """Upgrade real kubeadm clusters of old and new releases under the prober's load.
 
-Only `make test-full` runs these tests. Their recorded results (see version_results.py) are the
+Only `make test-extended` runs these tests. Their recorded results (see version_results.py) are the
 "tested on a real cluster" entries of docs/reference/support.md.
 """
 
