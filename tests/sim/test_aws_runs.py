@@ -159,7 +159,7 @@ async def test_group_does_not_terminate_an_api_server_drained_from_the_load_bala
 @virtual
 async def test_patch_release_machines_do_not_emulate_an_older_minor() -> None:
     """The replaced machines were launched with emulation and were finalized later."""
-    cluster = AwsCluster(workers=1)
+    cluster = AwsCluster(workers=1, elections=None)  # the second plan needs an etcd leader
     patch = msgspec.structs.replace(REPLACED, kubernetes="1.37.1")
     for run, target in (("run-1", REPLACED), ("run-2", patch)):
         result = await run_plan(cluster, build_plan(cluster, target), run=run)

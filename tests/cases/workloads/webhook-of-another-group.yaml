@@ -1,4 +1,6 @@
 # The cert-manager webhook matches all resources in its own API group, but not pods.
+# Its requests can fail during the drain, but it cannot block the drain.
+# expect: W109 warning
 # expect: W113 warning
 # expect: method web evict
 ---

@@ -280,7 +280,8 @@ async def add_node(action: AddNode, ctx: Context) -> str:
     daemonset_note = await wait_for_daemonsets(ctx, action.machine)
     proxy_note = await _wait_for_kube_proxy(ctx, action.machine)
     await require_pod_network(ctx, action.machine)
-    await uncordon(ctx, action.machine)
+    if (node := (await observe_nodes(ctx)).node(action.machine)) and node.cordoned_by:
+        await uncordon(ctx, action.machine)  # A failed network check has cordoned it.
     # It must still be Ready.
     await ctx.until(ready, seconds=ctx.timeouts.node_ready, interruptible=True, parts=NODES)
     return f"node {action.machine} is Ready at {action.target}{proxy_note}{daemonset_note}."
