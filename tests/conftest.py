@@ -47,7 +47,9 @@ def postgres() -> Iterator[Postgres]:
     """Yield a PostgreSQL server shared by all tests. Each test must use unique cluster names."""
     pytest.importorskip("psycopg", reason="psycopg is missing: pip install '.[fleet]'")
     if SERVER is None:
-        pytest.skip("PostgreSQL is missing: apt-get install postgresql (`make test-cluster` does it)")
+        pytest.skip(
+            "PostgreSQL is missing: apt-get install postgresql (`make test-cluster` does it)"
+        )
     server = Postgres()
     yield server
     server.remove()

@@ -40,7 +40,7 @@ STARTED = replace(
 )
 
 
-MISSING = Wait(approvals.plan_blocker(PLAN, RunState(), PolicyConfig()))
+MISSING = Wait(approvals.plan_blocker(PLAN, RunState(), PolicyConfig()), needs_operator=True)
 """The campaign's decision when only the approval is missing."""
 
 

@@ -20,6 +20,8 @@ T = TypeVar("T")
 
 EPOCH = 1_800_000_000.0
 """The Unix time at virtual time zero (2027-01-15)."""
+THREAD_WAIT_SECONDS = 10.0
+"""Real seconds that an idle simulation waits for a worker thread before it reports a deadlock."""
 MAX_LAG_SECONDS = 0.5
 """Maximum lag, in real seconds, that the simulator makes up for after it falls behind the requested
 speed."""
@@ -30,7 +32,7 @@ class Deadlock(RuntimeError):
 
 
 class _JumpingSelector(selectors.SelectSelector):
-    """An I/O selector for the event loop that never blocks. Waiting for `timeout` seconds advances
+    """An I/O selector for the event loop that skips delays. Waiting for `timeout` seconds advances
     the virtual clock instead."""
 
     def __init__(self) -> None:
@@ -41,7 +43,7 @@ class _JumpingSelector(selectors.SelectSelector):
         if timeout == 0:
             # Tasks are ready to run. File descriptors are polled only before time advances.
             return []
-        ready = super().select(0)
+        ready = super().select(THREAD_WAIT_SECONDS if timeout is None else 0)
         if ready:
             return ready
         if timeout is None:

@@ -28,6 +28,9 @@ class FakeProber:
     def runs(self) -> bool:
         return self.calls[-1:] == ["start"]
 
+    def records(self, start: float, end: float) -> tuple[()]:
+        return ()
+
 
 class ServiceProber(FakeProber):
     """A running prober for the service "web". `error` returns the result of a request at a Unix
