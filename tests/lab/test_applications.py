@@ -22,8 +22,6 @@ from support.lab.machines import LabMaker
 from support.lab.pawl_process import PawlRun
 from support.versions import OLD
 
-pytestmark = pytest.mark.alone
-
 WORKERS = ("worker-1", "worker-2")
 NODE_PORTS = {"store": 30090, "single": 30091}
 SERVICE = """

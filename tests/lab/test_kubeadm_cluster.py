@@ -31,8 +31,6 @@ from support.pki import Credential, encoded
 
 STATIC = {"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
 
-pytestmark = pytest.mark.alone
-
 
 def test_nodes_are_ready_and_the_control_plane_runs_as_static_pods(kubeadm_lab: Lab) -> None:
     wait_until_serving(kubeadm_lab)

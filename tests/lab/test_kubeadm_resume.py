@@ -5,15 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-import pytest
-
 from lab.cluster import Lab
 from support.lab.discovery import initialized_pawl
 from support.lab.fault_injection import Cluster
 from support.lab.kubeadm import PROBES, assert_killed_upgrade_resumes, images
 from support.versions import NEW, OLD
-
-pytestmark = pytest.mark.alone
 
 
 def test_killed_upgrade_resumes_without_losing_writes_or_requests(

@@ -42,8 +42,6 @@ checks:
   - {name: postcondition, when: [after], run: ["true"]}
 """
 
-pytestmark = pytest.mark.alone
-
 
 @pytest.fixture(scope="module")
 def lab(lab_maker: Callable[..., Lab]) -> Lab:

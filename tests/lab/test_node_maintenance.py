@@ -6,8 +6,6 @@ import json
 from collections import Counter
 from pathlib import Path
 
-import pytest
-
 from lab.machines.host import containerd_version
 from lab.versions import CONTAINERD
 from pawl.core.model.version import release_prefix
@@ -18,8 +16,6 @@ from support.lab.machines import LabMaker
 from support.lab.pawl_process import Event, Pawl, PawlRun
 from support.lab.version_results import assert_no_user_impact
 from support.versions import NEW, OLD
-
-pytestmark = pytest.mark.alone
 
 NODES = ("cp-1", "cp-2", "cp-3", "worker-1", "worker-2")
 POINTS = ("before_drain", "after_drain", "before_uncordon", "after_uncordon")

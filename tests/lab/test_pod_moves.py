@@ -9,14 +9,11 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 
-import pytest
 from node_replacement import NodeReplacement, details, metrics_of
 
 from lab.cluster import Lab
 
 ZERO = ("PDB violations", "pods moved to an old node")
-
-pytestmark = pytest.mark.alone
 
 
 def test_every_pod_moves_once_without_user_impact(lab_maker: Callable[..., Lab]) -> None:

@@ -18,8 +18,6 @@ from pawl.core.verify.prober import process
 from support.lab.probe_environment import STARTUP_TIMEOUT_SECONDS, ProbeEnvironment
 from support.lab.version_results import assert_no_user_impact
 
-pytestmark = pytest.mark.alone
-
 
 @pytest.fixture
 def rig(tmp_path: Path) -> Iterator[ProbeEnvironment]:

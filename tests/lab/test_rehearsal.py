@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-import pytest
 
 from lab.cluster import Lab
 from lab.probe import APPLY, Prober, wait
@@ -27,8 +26,6 @@ from support.lab.discovery import initialized_pawl
 from support.lab.fault_injection import Cluster, eventually
 from support.lab.kubeadm import KUBECTL
 from support.lab.machines import LabMaker
-
-pytestmark = pytest.mark.alone
 
 OLD, NEW = "1.33.4", "1.34.0"
 SECRET = "value-that-must-stay-in-the-cluster"

@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
 import yaml
 
 from lab.cluster import Lab
@@ -23,8 +22,6 @@ from support.lab.pawl_process import COMMAND_TIMEOUT_SECONDS, Pawl
 from support.lab.version_results import assert_no_user_impact
 from support.postgres import Postgres
 from support.step_order import failures, out_of_order
-
-pytestmark = pytest.mark.alone
 
 PROBES = {"baseline": 2, "etcd_writes_per_second": 50}
 

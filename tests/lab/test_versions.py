@@ -23,8 +23,6 @@ from support.lab.kubeadm import KUBECTL, PROBES, images, kubeadm_config
 from support.lab.pawl_process import PawlRun
 from support.lab.version_results import assert_no_user_impact, record
 
-pytestmark = pytest.mark.alone
-
 
 class Upgrade(NamedTuple):
     """One plan: the Kubernetes minors, and the etcd minors before and after (pawl's default)."""

@@ -21,7 +21,7 @@ from support.lab.version_results import assert_no_user_impact, record
 OLD, NEW = ETCD["3.4"], ETCD["3.5"]
 WRITES = ("create", "patch", "delete")
 
-pytestmark = [pytest.mark.alone, pytest.mark.conda]
+pytestmark = pytest.mark.conda
 
 
 def assert_only_announced_impact(measured: ProbeResults, run: PawlRun) -> None:
