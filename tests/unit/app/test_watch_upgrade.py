@@ -148,9 +148,6 @@ class FakeProber:
     def records(self, start: float, end: float) -> list[ev.AnyRecord]:
         return records(start, end + 1)
 
-    def records(self, start: float, end: float) -> tuple[()]:
-        return ()
-
 
 class Api:
     """A fake observer that responds a given number of times and then fails."""
