@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from heapq import heappop, heappush
 
 from pawl.core.decision import gate_condition
-from pawl.core.model.actions import AddNode, ConvergeEtcd, PointOfNoReturn
+from pawl.core.model.actions import ConvergeEtcd, PointOfNoReturn
 from pawl.core.model.actions.action import is_unread
 from pawl.core.model.actions.checkpoints import Gate
 from pawl.core.model.facts.cluster import ClusterState
@@ -186,7 +186,7 @@ def _is_satisfied(step: Step, view: RunState, state: ClusterState, changed: int)
     if not history.done:
         # The cluster state does not show whether a check or the last hooks have run.
         ends_with_checks = (
-            action.maintenance or isinstance(action, AddNode) or NODE_BOUND in history.milestones
+            action.maintenance or action.ENDS_WITH_CHECKS or NODE_BOUND in history.milestones
         )
         must_run = isinstance(action, ConvergeEtcd) or (history.attempts and ends_with_checks)
         return not must_run and not history.running and action.is_complete(state) is True

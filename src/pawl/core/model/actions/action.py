@@ -36,6 +36,8 @@ class Action(
     machines on two cores) or, for a step that mostly waits, the length of that wait."""
     SECONDS_WITHOUT_DRAIN: ClassVar[float] = 0.0
     """The expected duration in seconds, excluding the time to drain the node's pods."""
+    ENDS_WITH_CHECKS: ClassVar[bool] = False
+    """Whether an interrupted step runs again even if the cluster already shows its result."""
     MUST_PERSIST: ClassVar[bool] = False
     """Whether the step's end state must still hold when the whole plan is complete."""
     NON_DISRUPTIVE: ClassVar[bool] = False

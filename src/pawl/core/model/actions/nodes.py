@@ -28,6 +28,7 @@ _OUR_CORDON = markers.OWNER_PREFIX + "projected"
 class AddNode(AddMachine, frozen=True, kw_only=True, tag="add-node"):
     """Create a worker. The step is complete when its node is Ready at version `target`."""
 
+    ENDS_WITH_CHECKS = True
     SECONDS = 3.5
 
     def is_complete(self, state: ClusterState) -> bool | None:
