@@ -61,7 +61,7 @@ def _kubeadm_upgrade(source: str, target: str, artifacts: str = "cluster") -> di
 _PYTHON_ONLY = ("tests/sim", "tests/property", "tests/unit", "tests/web")
 _REAL_SOFTWARE = ("tests/conformance", "tests/security")
 _REHEARSAL_INCIDENTS = "tests/slow/test_rehearsal_incidents.py"
-_FAULTS = _labs("faults_control_plane", "faults_operator", "faults_etcd", "faults_replace")
+_FAULTS = _labs("faults_operator", "faults_etcd", "faults_replace")
 
 TEST = Tier(
     "Static checks, and the tests that need only Python",
@@ -75,7 +75,7 @@ CLUSTER = Tier(
         Suite("system", _PYTHON_ONLY, "system"),
         Suite("conformance", ("tests/slow", *_REAL_SOFTWARE), "not full"),
     ),
-    exclusive_labs=_labs("kubeadm_resume", "applications"),
+    exclusive_labs=_labs("kubeadm_resume", "applications", "faults_control_plane"),
     parallel_labs=_FAULTS,
     artifacts="cluster",
     newest=False,
@@ -133,7 +133,11 @@ SHARDS = {
         suites=(Suite("conformance", _REAL_SOFTWARE),),
         artifacts="runtimes",
     ),
-    "faults": Tier("The fault suites with the newest releases", parallel_labs=_FAULTS),
+    "faults": Tier(
+        "The fault suites with the newest releases",
+        exclusive_labs=_labs("faults_control_plane"),
+        parallel_labs=_FAULTS,
+    ),
     "builds": Tier(
         "Building etcd and regenerating the release data from source",
         suites=(

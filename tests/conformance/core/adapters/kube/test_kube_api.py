@@ -228,7 +228,7 @@ async def test_eviction_uses_the_pod_uid_and_respects_the_pdb(
     assert result.retry
     assert result.why
     (read,) = (await KubeReader(client).read(())).budgets
-    assert not read.observed  # no controller runs here
+    assert (read.name, read.allowed, read.expected) == ("web", 0, 0)  # no controller runs here
     await client.send("DELETE", f"{path}/web", None, IgnoredResponse)
     assert (await kube.evict(found)).ok
     assert (await kube.evict(found)).ok
