@@ -137,7 +137,16 @@ class Site:
         lock.release()
         stamp: dict[str, Any] = {"run": self.run, "epoch": 1}
         plan, operator = self.plan.digest, note.holder
-        self.journal.append(RunStarted(at=at, plan=plan, operator=operator, waits=waits, **stamp))
+        self.journal.append(
+            RunStarted(
+                at=at,
+                plan=plan,
+                operator=operator,
+                waits=waits,
+                is_rollback=self.plan.is_rollback,
+                **stamp,
+            )
+        )
         for number, step in enumerate(self.plan.steps[: steps + 1]):
             at += 20.0
             self.journal.append(StepStarted(at=at, step=step.id, attempt=1, why=step.why, **stamp))
