@@ -47,6 +47,7 @@ import msgspec
 from _kills import repeated_work, run_with_kills
 from rolling_upgrade import PAWL, call, format_cell, ssh_of
 
+from lab.config import use_high_probe_rates
 from lab.labs import LAB_COMMAND
 from lab.versions import intermediate_releases
 from pawl.core.adapters.config import load_config
@@ -273,6 +274,7 @@ def run_benchmark(args: argparse.Namespace, method: str) -> dict[str, Any]:
     try:
         call(*LAB_COMMAND, "up", "--name", args.lab, "--layout", "kubeadm", *options, quiet=True)
         path = Path(call(*LAB_COMMAND, "config", "--name", args.lab).strip())
+        use_high_probe_rates(path)
         time.sleep(args.settle)
         with_kills = partial(
             upgrade_with_kills, kills=args.kills, seed=args.seed, seconds=args.seconds

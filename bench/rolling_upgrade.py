@@ -37,6 +37,7 @@ from typing import Any
 import _step_baseline
 
 from lab.artifacts import FETCH
+from lab.config import use_high_probe_rates
 from lab.labs import LAB_COMMAND
 from lab.versions import intermediate_releases
 from pawl.core.adapters.config import load_config
@@ -201,6 +202,7 @@ def run_benchmark(
     )
     try:
         path = Path(call(*LAB_COMMAND, "config", "--name", lab).strip())
+        use_high_probe_rates(path)
         config = load_config(path)
         handle = process.start(config, process.directory(Path(config.state)))
         try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import cast
 
 import msgspec
@@ -31,6 +32,13 @@ from pawl.core.model.settings.policy import (
 from pawl.core.model.settings.probes import ProbesConfig, ServiceProbe
 
 # Soak times are short, because a lab tests the order of steps and checks, not long-term health.
+HIGH_PROBE_RATES = {
+    "api_per_second": 10,
+    "service_per_second": 5,
+    "etcd_writes_per_second": 50,
+    "idle_per_second": 50,
+}
+"""The probe settings of benchmarks and fault tests, which must detect the briefest failures."""
 _SOAK = SoakConfig(etcd=10, control_plane=10, node=5, add_on=5, final=5)
 
 # Blocking health checks would need a soak long enough to measure new pods, so they only report.
@@ -136,3 +144,10 @@ def save(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> None:
         data = {**existing, "hosts": data["hosts"]}
     head = f"# Written by `tools/lab` for the lab {lab.name!r}.\n"
     write(directory.config, head + yaml.safe_dump(data, sort_keys=False), 0o600)
+
+
+def use_high_probe_rates(path: Path) -> None:
+    """Add `HIGH_PROBE_RATES` to a pawl.yaml file."""
+    settings = yaml.safe_load(path.read_text())
+    settings["probes"] = settings.get("probes", {}) | HIGH_PROBE_RATES
+    path.write_text(yaml.safe_dump(settings, sort_keys=False))

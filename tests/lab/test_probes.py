@@ -82,7 +82,7 @@ def test_external_upgrade_is_watched_with_only_a_kubeconfig(
     rig: ProbeEnvironment, tmp_path: Path
 ) -> None:
     """The command kills one of two API servers, and the other keeps serving."""
-    script = f"kill {rig.running['api-1'].pid}; sleep 3; exit 6"
+    script = f"kill {rig.running['api-1'].pid}; sleep 8; exit 6"
     out = tmp_path / "report"
     argv = [sys.executable, "-m", "pawl", "watch-upgrade", "--after", "1", "--out", str(out)]
     argv += ["--kubeconfig", str(rig.directory / "kubeconfig"), "--", "sh", "-c", script]

@@ -137,10 +137,10 @@ class SlowRequestProber:
     def records(self, start: float, end: float) -> list[evidence.AnyRecord]:
         ticks = [evidence.Tick(at=end - 2 + n, control_ms=1, loop_ms=1, cpu=0) for n in range(3)]
         slow = evidence.Request(at=end - 1, probe="api new", op="get", ms=1900, status=200)
-        wrote = evidence.EtcdWrite(at=end - 1, writer=1, seq=1, ms=2, revision=7, endpoint="etcd-1")
-        read = evidence.ReadBack(
-            at=end, endpoint="etcd-1", revision=7, acked=1, lost=self.lost, wrong=0
+        wrote = evidence.EtcdWrite(
+            at=end - 1, writer=1, version=1, ms=2, revision=7, endpoint="etcd-1"
         )
+        read = evidence.ReadBack(at=end, endpoint="etcd-1", lost=self.lost)
         return [*ticks, slow, wrote, read]
 
 

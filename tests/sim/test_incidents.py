@@ -143,7 +143,7 @@ async def test_unplanned_etcd_member_outage_is_an_incident() -> None:
         for offset, up in ((0.5, False), (1.5, True))
         for host in ("etcd-1", "etcd-2")
     ]
-    write = evidence.EtcdWrite(at=start, writer=0, seq=0, ms=2.0, revision=7, endpoint="etcd-3")
+    write = evidence.EtcdWrite(at=start, writer=0, version=0, ms=2.0, revision=7, endpoint="etcd-3")
     assert kinds(build(plan, events, measure([write, *records], start, end))) == [
         ("etcd member outage", "etcd-1")
     ]

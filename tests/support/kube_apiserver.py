@@ -11,8 +11,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import msgspec
 import yaml
 
+from pawl.core.model.settings.config import Config
 from support.binaries import binaries
 from support.pki import Authority
 from support.ports import free_ports
@@ -33,8 +35,23 @@ class Api:
         self.crt = crt
 
 
+def prober_config(api: Api, **probes: float) -> Config:
+    """Return a configuration with which the prober reaches the API server and its etcd."""
+    files = {"ca": "ca.crt", "cert": "admin.crt", "key": "admin.key"}
+    etcd = {key: str(api.kubeconfig.with_name(name)) for key, name in files.items()}
+    settings = {
+        "cluster": "t",
+        "hosts": [{"name": "cp-1", "address": "127.0.0.1", "roles": ["control-plane", "etcd"]}],
+        "ssh": {"key": "none", "known_hosts": "none"},
+        "etcd": {**etcd, "client_port": api.etcd_port},
+        "api": {"endpoint": api.url, "kubeconfig": str(api.kubeconfig)},
+        "probes": {"timeout": 60, **probes},
+    }
+    return msgspec.convert(settings, Config)
+
+
 @contextmanager
-def api_server(d: Path) -> Iterator[Api]:
+def api_server(d: Path, *etcd_flags: str) -> Iterator[Api]:
     """Run etcd and an API server until the context exits, with their files in the directory `d`."""
     etcd = binaries("etcd", "3.5.33", d / "bin") / "etcd"
     server = binaries("kube-apiserver", OLD, d / "bin") / "kube-apiserver"
@@ -44,7 +61,7 @@ def api_server(d: Path) -> Iterator[Api]:
     client, tls, peer, secure = free_ports(4)
     processes = [
         subprocess.Popen(
-            [etcd, f"--data-dir={d}/etcd", "--unsafe-no-fsync",
+            [etcd, f"--data-dir={d}/etcd", "--unsafe-no-fsync", *etcd_flags,
              f"--listen-client-urls=http://127.0.0.1:{client},https://127.0.0.1:{tls}",
              f"--cert-file={crt}", f"--key-file={key}", f"--trusted-ca-file={authority.ca}",
              f"--advertise-client-urls=http://127.0.0.1:{client}",

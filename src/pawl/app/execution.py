@@ -25,7 +25,7 @@ from pawl.core.model.events import Aborted, RunEnded
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, WAITING
 from pawl.core.ports.lock import Locked, check_free
-from pawl.core.ports.prober import Prober
+from pawl.core.ports.prober import Load, Prober
 
 StopListener = Callable[[StopRequest, anyio.CancelScope], Coroutine[Any, Any, None]]
 """A task that listens for stop requests during a run. Calling `StopRequest.request` ends the run at
@@ -168,7 +168,7 @@ async def run_with_prober(
     """Run an upgrade by calling `execute`, while a background prober measures the cluster's
     availability from before the first step.
 
-    The prober stops when the run finishes. If the run can be resumed, the prober keeps running and
+    The prober stops when the run finishes. If the run can be resumed, it only reads until
     the next `pawl run` or `pawl resume` adopts it. Before a new run, a newly started prober
     measures a baseline for `probes.baseline` seconds. A rollback skips the baseline and proceeds
     even if the prober fails to start.
@@ -189,6 +189,7 @@ async def run_with_prober(
     except Locked:
         raise  # the process that took the lock now uses the prober and will stop it
     except BaseException:
+        prober.set_load(Load.PAUSED)
         state = read_run_state(cluster.journal, run)
         if state.outcome in ENDED or not (state.run or was_running):
             await stop_prober(cluster)
@@ -205,6 +206,7 @@ async def _start_prober(
     new = not prober.runs()
     try:
         await prober.start()
+        prober.set_load(Load.FULL)
     except PawlError as error:
         if not plan.is_rollback:
             raise PawlError(f"{error}\nTo run without the prober, pass --no-probe") from error
@@ -219,7 +221,7 @@ async def _stop_prober_unless_needed(cluster: Cluster, run: str, progress: Progr
     """Stop the availability prober if the run has finished, is waiting for a maintenance window, or
     has changed nothing.
 
-    Otherwise, report that the prober is still sending traffic.
+    Otherwise, suspend its writes, and report that it is still running.
     """
     if cluster.prober is None or not cluster.prober.runs():
         return
@@ -229,8 +231,9 @@ async def _stop_prober_unless_needed(cluster: Cluster, run: str, progress: Progr
     if view.outcome in (*ENDED, WAITING) or not changed:
         await stop_prober(cluster)
     else:
+        cluster.prober.set_load(Load.PAUSED)
         progress.on_message(
-            "the prober keeps running until the run finishes. To stop it: pawl probe stop"
+            "the prober sends only reads until the run continues. To stop it: pawl probe stop"
         )
 
 

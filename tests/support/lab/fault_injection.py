@@ -26,6 +26,7 @@ import msgspec
 import yaml
 
 from lab.cluster import Lab
+from lab.config import HIGH_PROBE_RATES
 from pawl import open_session
 from pawl.core.adapters.etcd import EtcdReader
 from support.lab.api_user import ApiUser
@@ -106,7 +107,7 @@ class Cluster:
         directory = self._directory / f"operator-{self._made}"
         directory.mkdir()
         data = yaml.safe_load(self.lab.dir.config.read_text())
-        usual = {"policy": QUICK, "state": str(state or self._state)}
+        usual = {"policy": QUICK, "probes": HIGH_PROBE_RATES, "state": str(state or self._state)}
         path = directory / "pawl.yaml"
         path.write_text(yaml.safe_dump(merged(data, merged(usual, over))))
         path.chmod(0o600)

@@ -24,6 +24,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from lab.artifacts import LAB_ARTIFACTS
+from lab.config import HIGH_PROBE_RATES
 from pawl.core.adapters.artifacts.factory import artifact_store
 from pawl.core.model.settings.config import Config
 from support.ports import free_ports
@@ -257,7 +258,7 @@ class ProbeEnvironment:
             },
             "api": {"endpoint": server, "kubeconfig": str(self.directory / "kubeconfig")},
             # Real failures are reported immediately; slow responses on a busy host must not count.
-            "probes": {"timeout": 60},
+            "probes": {"timeout": 60, **HIGH_PROBE_RATES},
         }
         self.config = msgspec.convert(config, Config)
 

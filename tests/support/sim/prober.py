@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from pawl.core.ports.prober import Load
 from pawl.core.report.evidence import Request
 from pawl.simulator.world import World
 
@@ -15,12 +16,16 @@ class FakeProber:
 
     def __init__(self) -> None:
         self.calls: list[str] = []
+        self.loads: list[Load] = []
 
     async def start(self) -> None:
         self.calls.append("start")
 
     async def stop(self) -> None:
         self.calls.append("stop")
+
+    def set_load(self, load: Load) -> None:
+        self.loads.append(load)
 
     async def keep(self) -> None:
         return

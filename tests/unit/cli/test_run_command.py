@@ -52,6 +52,7 @@ from pawl.core.model.settings.probes import ProbesConfig
 from pawl.core.planning.planner import plan as planned
 from pawl.core.planning.rollback.paths import RollbackOption
 from pawl.core.ports.lock import Locked, LockRecord
+from pawl.core.ports.prober import Load
 from pawl.output.live import LiveView, PlainLines, screen_for
 from pawl.simulator import dry_run
 from pawl.simulator.checksums import plan_with_checksums
@@ -457,6 +458,9 @@ class Prober:
         self.orders.append("stop")
         self._runs = False
 
+    def set_load(self, load: Load) -> None:
+        self.load = load
+
     async def keep(self) -> None:
         return
 
@@ -506,11 +510,12 @@ def _run_with_prober(
 def test_prober_stops_with_a_completed_run_and_is_reported_otherwise(
     workspace: Workspace, outcome: str, orders: list[str]
 ) -> None:
-    """The operator must be warned if the prober keeps writing to etcd."""
+    """The operator must be warned if the prober keeps running, and it must stop writing."""
     prober = Prober()
     reported = _run_with_prober(workspace, workspace.plan, outcome, prober)
     assert prober.orders == orders
     assert any("pawl probe stop" in line for line in reported) == prober.runs()
+    assert (prober.load is Load.PAUSED) == prober.runs()
 
 
 def test_run_refused_before_any_change_stops_the_prober(workspace: Workspace) -> None:

@@ -82,6 +82,11 @@ class RunJournal:
             )
         self.listener.progress(step, why)
 
+    @property
+    def last_view(self) -> RunState:
+        """Return the most recent result of `view`, without reading the journal."""
+        return self._view
+
     def view(self) -> RunState:
         """Return the current state of the run according to the journal.
 

@@ -34,6 +34,7 @@ from pawl.core.engine.fence import Fence
 from pawl.core.engine.finalizer import RunFinalizer
 from pawl.core.engine.host_outages import HostOutages
 from pawl.core.engine.monitors import Monitors
+from pawl.core.engine.prober_load import regulate_prober
 from pawl.core.engine.recovery import Recovery
 from pawl.core.engine.run_journal import RunJournal, RunListener
 from pawl.core.engine.run_scope import RunScope
@@ -201,6 +202,8 @@ class Runner:
         try:
             async with anyio.create_task_group() as group:
                 group.start_soon(self._fence.keep)
+                if (prober := self._tools.prober) and prober.runs():
+                    group.start_soon(regulate_prober, prober, self._run)
                 watchers = Monitors(group, self._run)
                 steps = StepRunner(group, self._run, self._executor, watchers, self._stop.reason)
                 result = await operation(steps, watchers)

@@ -233,6 +233,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """The rate limits for moving pods off the nodes that are drained."""
     concurrency: tuple[PoolConcurrency, ...] = ()
     """The concurrency limit of each worker pool, for display. The steps' slots enforce it."""
+    probe_load: tuple[str, ...] = ()
+    """The test traffic that the prober sends during the run, for display."""
     binaries: tuple[Binaries, ...] = ()
     """The checksums of every file that the plan installs or may roll back to. A plan made from a
     saved state has none, so it can be reviewed but not run."""

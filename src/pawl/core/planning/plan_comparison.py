@@ -83,6 +83,7 @@ def _comparable(plan: Plan) -> Plan:
         rolling_restarts=(),
         downtime=(),
         concurrency=(),
+        probe_load=(),
         binaries=(),
         steps=steps,
         digest="",

@@ -161,6 +161,7 @@ def plan(
         hooks=maintenance.used_hooks(steps, config),
         pace=config.policy.pace,
         concurrency=tuple(draft.concurrency.values()),
+        probe_load=config.probes.describe_load(),
         binaries=facts.binaries,
         restarts=restarts.count_pod_restarts(steps, state),
         graceful_stops=draft.graceful_stops,

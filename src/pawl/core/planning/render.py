@@ -130,6 +130,8 @@ def summary(plan: Plan) -> list[str]:
     if plan.api_outages:
         lines.append(f"API downtime: {api_downtime(plan)}.")
     lines += (f"Concurrency: {line}." for line in concurrency(plan))
+    if plan.probe_load:
+        lines.append(f"Test traffic: {single_line('; '.join(plan.probe_load))}.")
     return lines + points_of_no_return(plan)
 
 

@@ -4,9 +4,20 @@ cluster during an upgrade and records the results."""
 from __future__ import annotations
 
 from collections.abc import Iterable
+from enum import StrEnum
 from typing import Protocol
 
 from pawl.core.report.evidence import AnyRecord
+
+
+class Load(StrEnum):
+    """How much traffic the prober sends to the Kubernetes API and to etcd."""
+
+    FULL = "full"
+    IDLE = "idle"
+    """Each probe is limited to `probes.idle_per_second`."""
+    PAUSED = "paused"
+    """Like `IDLE`, but without writes."""
 
 
 class Prober(Protocol):
@@ -21,6 +32,13 @@ class Prober(Protocol):
     async def stop(self) -> None:
         """Stop the process that measures cluster availability, and wait until it has verified its
         test writes to etcd."""
+        ...
+
+    def set_load(self, load: Load) -> None:
+        """Change the running prober's load. Never raises.
+
+        After the first call, the prober changes to `Load.PAUSED` if a minute passes without one.
+        """
         ...
 
     async def keep(self) -> None:

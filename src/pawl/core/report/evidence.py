@@ -1,9 +1,9 @@
 """The output format of the prober, which sends synthetic traffic during an upgrade (one JSON record
 per line), and statistics over its records.
 
-A record is a JSON array whose first element is its type tag, because at 200 records per second
-field names would take up most of the file. Times are Unix times and durations are milliseconds.
-Records are written in order of completion, not in order of `at`.
+A record is a JSON array whose first element is its type tag, because at up to 200 records per
+second field names would take up most of the file. Times are Unix times and durations are
+milliseconds. Records are written in order of completion, not in order of `at`.
 
 The prober writes a `Tick` every second as a heartbeat. A second without a tick was *not measured*,
 and a report must never show it as free of errors.
@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
-FORMAT = 1
+FORMAT = 2
 STALL_MS = 100.0
 """Latency in milliseconds above which a request counts as stalled."""
 
@@ -69,16 +69,21 @@ class Request(Record, frozen=True, kw_only=True, tag="r"):
 
 
 class EtcdWrite(Record, frozen=True, kw_only=True, tag="w"):
-    """One unique probe write to etcd. `revision` is the revision that etcd acknowledged, or 0."""
+    """One probe write to etcd.
+
+    `revision` is the revision that etcd acknowledged, or 0. `version` counts the writes to the
+    writer's key. `lost` is the number of earlier acknowledged writes that this one found missing.
+    """
 
     writer: int
-    seq: int
+    version: int
     ms: float
     revision: int
     endpoint: str
     tries: int = 1
     rules: tuple[str, ...] = ()
     error: str = ""
+    lost: int = 0
 
     @property
     def ok(self) -> bool:
@@ -136,34 +141,33 @@ class Tick(Record, frozen=True, kw_only=True, tag="t"):
     control_ms: float
     loop_ms: float
     cpu: float
-    echoes: int = 0
 
 
 class ReadBack(Record, frozen=True, kw_only=True, tag="b"):
-    """The result of reading all acknowledged probe writes back from one etcd member, at a fixed
-    revision, when the prober stops."""
+    """The result of verifying a prober's keys on one etcd member when the prober stops writing.
+    `lost` includes the losses that its writes have already found."""
 
     endpoint: str
-    revision: int
-    acked: int
     lost: int
-    wrong: int
-    first_lost: str = ""
     error: str = ""
 
 
 class OrphanedWrites(Record, frozen=True, kw_only=True, tag="l"):
-    """The etcd writes of an earlier prober that exited without verifying them.
+    """The probe keys that one etcd member had at `revision`, when a prober started.
 
-    `held` lists the writes that all members had at `revision`, as (writer, first, last) ranges of
-    sequence numbers. `writes` matches the earlier prober's `Started` record. The keys were deleted
-    after this check.
+    `versions` maps "WRITES/WRITER" to the key's version, where WRITES is from a `Started` record.
     """
 
-    writes: str
-    endpoints: tuple[str, ...]
+    endpoint: str
     revision: int
-    held: tuple[tuple[int, int, int], ...]
+    versions: dict[str, int]
+
+
+class Writing(Record, frozen=True, kw_only=True, tag="p"):
+    """The prober has suspended its writes for these reasons, or resumed them if both are false."""
+
+    paused: bool
+    near_quota: bool
 
 
 class HashSeen(Record, frozen=True, kw_only=True, tag="h"):
@@ -207,6 +211,7 @@ AnyRecord = (
     | Tick
     | ReadBack
     | OrphanedWrites
+    | Writing
     | HashSeen
     | Note
     | Stopped

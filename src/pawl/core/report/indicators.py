@@ -22,7 +22,7 @@ P99_MS = 1000.0
 sig-scalability/slos/api_call_latency.md)."""
 SLOW_REQUESTS = 5
 """The number of requests per probe that may be slower than `SLOW_MS` before the latency indicator
-fails. This is half a second of traffic at the default rate, so a stall is detected even if the run
+fails. This is 2.5 seconds of traffic at the default rate, so a stall is detected even if the run
 is too long for it to affect the 99th percentile."""
 WRITE_STALL_MS = 2000.0
 """The gap between acknowledged etcd writes, in milliseconds, above which the report counts a write
@@ -65,7 +65,7 @@ def _indicator(name: str, value: str, target: str, ok: bool | None, description:
 
 
 def evaluate_indicators(
-    measured: ProbeResults | None, *, unreverted_changes: int | None
+    measured: ProbeResults | None, *, unreverted_changes: int | None, etcd_rounds: int = 1
 ) -> tuple[Indicator, ...]:
     """Return all service level indicators of a run in the order that the report shows them,
     including those that were not measured.
@@ -74,9 +74,14 @@ def evaluate_indicators(
         measured: The prober's results, or None if it did not run.
         unreverted_changes: The number of temporary changes that pawl has not reverted, or None if
             another tool performed the upgrade.
+        etcd_rounds: The number of times that the plan restarts each etcd member. Every round needs
+            one leadership transfer.
     """
     probes = {probe.name: probe for probe in measured.probes} if measured else {}
-    indicators = [_coverage(measured), *_etcd((measured and measured.etcd) or EtcdStats())]
+    indicators = [
+        _coverage(measured),
+        *_etcd((measured and measured.etcd) or EtcdStats(), etcd_rounds),
+    ]
     for name, label in (("api new", "new connections"), ("api reused", "reused connections")):
         probe = probes.pop(name, ProbeStats(name=name))
         label = f"API through the load balancer, {label}"
@@ -115,7 +120,7 @@ def _coverage(measured: ProbeResults | None) -> Indicator:
     )
 
 
-def _etcd(etcd: EtcdStats) -> Iterator[Indicator]:
+def _etcd(etcd: EtcdStats, rounds: int) -> Iterator[Indicator]:
     wrote = etcd.acked + etcd.failed > 0
     none_lost = etcd.acked > 0 and etcd.lost == 0 and not etcd.read_back_errors
     lost = _indicator(
@@ -134,11 +139,11 @@ def _etcd(etcd: EtcdStats) -> Iterator[Indicator]:
     yield _write_stalls(etcd)
     changes = etcd.leader_changes
     description = f"etcd's leader changed {'once' if changes == 1 else f'{changes} times'}"
-    yield _at_most_one("etcd leader changes", changes, description)
+    yield _at_most(rounds, "etcd leader changes", changes, description)
     description = (
         f"at most {counted(etcd.max_members_down or 0, 'etcd member', 'were')} down at once"
     )
-    down = _at_most_one("etcd members down at once", etcd.max_members_down, description)
+    down = _at_most(1, "etcd members down at once", etcd.max_members_down, description)
     longest = max((outage.seconds for outage in etcd.down), default=0.0)
     if longest >= LONG_OUTAGE:
         down = replace(down, value=f"{down.value}, for up to {format_duration(longest)}")
@@ -157,8 +162,10 @@ def _etcd(etcd: EtcdStats) -> Iterator[Indicator]:
     yield replace(consistency, data_integrity=True)
 
 
-def _at_most_one(name: str, count: int | None, description: str) -> Indicator:
-    return _indicator(name, str(count), "≤ 1", None if count is None else count <= 1, description)
+def _at_most(limit: int, name: str, count: int | None, description: str) -> Indicator:
+    return _indicator(
+        name, str(count), f"≤ {limit}", None if count is None else count <= limit, description
+    )
 
 
 def _watch(watch: WatchStats) -> Indicator:

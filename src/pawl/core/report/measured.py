@@ -10,7 +10,7 @@ from __future__ import annotations
 import itertools
 import math
 from array import array
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
 import msgspec
@@ -34,6 +34,7 @@ from pawl.core.report.evidence import (
     Unreadable,
     WatchOpened,
     WatchSeen,
+    Writing,
     down_intervals,
     leader_changes,
     max_concurrently_down,
@@ -81,8 +82,7 @@ class EtcdStats(msgspec.Struct, frozen=True, kw_only=True):
     """Statistics of etcd from a client's point of view.
 
     Attributes:
-        lost: Acknowledged writes that are missing or have a different value on a member, or None if
-            the writes were not read back.
+        lost: Acknowledged writes that are missing on a member, or None if they were not read back.
         idle_seconds: Seconds in which the prober was running but sent no writes.
     """
 
@@ -141,17 +141,16 @@ R = TypeVar("R", bound=Record)
 class _ProberRecords:
     """The records of one prober process.
 
-    etcd writes are too numerous to keep as objects, so only their numbers are stored. The
+    etcd writes are too numerous to keep as objects, so only the last ones are stored. The
     infrequent record types are kept in `by_type`.
     """
 
     def __init__(self, started_at: float) -> None:
         self.warm_up_end = started_at + WARM_UP
         self.overlaps_interval = False
-        self.has_writes = False
-        self.acked = array("q")
-        """The (writer, sequence number, revision) of each probe write that etcd acknowledged, as a
-        flat array."""
+        self.last_writes: dict[int, EtcdWrite] = {}
+        """The last acknowledged write of each writer."""
+        self.lost = 0
         self.by_type: dict[type, list[Any]] = {}
 
     def only(self, kind: type[R]) -> list[R]:
@@ -223,13 +222,12 @@ class _RecordAggregator:
             self.write_activity.add(w.at, w.ms)
             self.stalled += w.ms > STALL_MS
             self.failed += not (w.ok or self.is_announced("etcd", w.at))
+        prober.lost += w.lost
         if not w.ok:
             return
-        prober.has_writes = True
+        prober.last_writes[w.writer] = w
         if inside:
             self.acks.append(acked_at)
-        if w.at <= self.end:
-            prober.acked.extend((w.writer, w.seq, w.revision))
         if max(self.baseline.start, prober.warm_up_end) <= acked_at < self.baseline.end:
             self.acks_before.append(acked_at)
 
@@ -333,8 +331,15 @@ def _etcd(
     statuses = sorted((s for s in aggregator.all(MemberStatus) if s.at <= end), key=lambda s: s.at)
     if not aggregator.acks and not aggregator.failed and not statuses:
         return None
-    gaps = write_gaps(aggregator.acks, (*holes, *aggregator.announced.get("etcd", ())))
-    read_backs = [_read_back(p, aggregator.all(OrphanedWrites)) for p in probers if p.has_writes]
+    suspended = _suspensions(aggregator, lambda w: w.paused or w.near_quota)
+    paused = _suspensions(aggregator, lambda w: w.paused)
+    gaps = write_gaps(aggregator.acks, (*holes, *suspended, *aggregator.announced.get("etcd", ())))
+    writers = [p for p in probers if p.last_writes]
+    read_backs = [_read_back(p, aggregator.all(OrphanedWrites)) for p in writers]
+    lost = sum(
+        max([p.lost, *(b.lost for b in (*results, *p.only(ReadBack)))])
+        for p, results in zip(writers, read_backs, strict=True)
+    )
     successful = [[b for b in results if not b.error] for results in read_backs]
     names = {s.member_id: s.host for s in statuses}
     terms = leader_changes(statuses)
@@ -353,8 +358,8 @@ def _etcd(
         acked=len(aggregator.acks),
         failed=aggregator.failed,
         stalled=aggregator.stalled,
-        idle_seconds=aggregator.write_activity.idle_seconds(start, end, holes, rate),
-        lost=_total_lost([[b.lost + b.wrong for b in results] for results in successful]),
+        idle_seconds=aggregator.write_activity.idle_seconds(start, end, (*holes, *paused), rate),
+        lost=lost if lost or (successful and all(successful)) else None,
         read_back_from=min(map(len, successful), default=0),
         read_back_errors=tuple(
             f"{b.endpoint}: {b.error}" for results in read_backs for b in results if b.error
@@ -380,49 +385,38 @@ def _etcd(
     )
 
 
-def _read_back(prober: _ProberRecords, orphaned: Sequence[OrphanedWrites]) -> Sequence[ReadBack]:
-    """Return, for each etcd member, the result of reading back the keys that one prober process
-    wrote.
-
-    The writes were read back either by that prober or by a later prober of the same upgrade, which
-    then deleted them. Writes made after that check cannot be verified.
-    """
-    names = {s.writes for s in prober.only(Started) if s.writes}
-    checks = [check for check in orphaned if check.writes in names]
-    if not checks:
-        return prober.only(ReadBack)
-    rows: dict[int, list[range]] = {}
-    for check in checks:
-        for writer, first, last in check.held:
-            rows.setdefault(writer, []).append(range(first, last + 1))
-    missing = [
-        revision
-        for writer, seq, revision in zip(*(prober.acked[i::3] for i in range(3)), strict=True)
-        if not any(seq in row for row in rows.get(writer, ()))
+def _suspensions(
+    aggregator: _RecordAggregator, applies: Callable[[Writing], bool]
+) -> list[Interval]:
+    """Return the intervals in which a prober had suspended its writes for a matching reason."""
+    return [
+        Interval(change.at, following.at)
+        for prober in aggregator.probers
+        for change, following in itertools.pairwise(
+            [*prober.only(Writing), *prober.only(Tick)[-1:]]
+        )
+        if isinstance(change, Writing) and applies(change)
     ]
-    newest = max(checks, key=lambda check: check.revision)
-    lost = sum(revision <= newest.revision for revision in missing)
-    if missing and not lost:
-        return ()
-    result = ReadBack(
-        at=newest.at,
-        endpoint="",
-        revision=newest.revision,
-        acked=len(prober.acked) // 3,
-        lost=lost,
-        wrong=0,
-    )
-    return [result] * len(newest.endpoints)
 
 
-def _total_lost(lost_per_member: Sequence[Sequence[int]]) -> int | None:
-    """Return the total number of acknowledged etcd writes that were lost. For each prober process,
-    this counts the etcd member that lacks the most of its writes.
+def _read_back(prober: _ProberRecords, orphaned: Sequence[OrphanedWrites]) -> Sequence[ReadBack]:
+    """Return, for each etcd member, the result of verifying the last writes of one prober process.
 
-    Returns None if no loss was found but at least one prober did not verify its writes.
+    If that prober was killed, the result comes from a later one. A key that the later prober did
+    not find may have expired, and is therefore not verified.
     """
-    total = sum(max(counts, default=0) for counts in lost_per_member)
-    return total if total or (lost_per_member and all(lost_per_member)) else None
+    writes = prober.last_writes.values()
+    last = max(writes, key=lambda w: w.at)
+    if own := {b.endpoint: b for b in prober.only(ReadBack) if b.at >= last.at}:
+        return list(own.values())
+    expected = {f"{s.writes}/{w.writer}": w.version for s in prober.only(Started) for w in writes}
+    revision = max(w.revision for w in writes)
+    results = {}
+    for seen in orphaned:
+        if expected and seen.revision >= revision and expected.keys() <= seen.versions.keys():
+            lost = prober.lost + sum(max(0, v - seen.versions[key]) for key, v in expected.items())
+            results[seen.endpoint] = ReadBack(at=seen.at, endpoint=seen.endpoint, lost=lost)
+    return list(results.values())
 
 
 def _hashes_equal(hashes_by_prober: Sequence[Sequence[HashSeen]]) -> bool | None:
@@ -445,5 +439,6 @@ def _gap_before(aggregator: _RecordAggregator) -> float | None:
     if len(acks) < MIN_BASELINE_REQUESTS:
         return None
     unmeasured = unmeasured_intervals((t.at for t in aggregator.all(Tick)), min(acks), max(acks))
-    gaps = write_gaps(acks, unmeasured)
+    suspended = _suspensions(aggregator, lambda w: w.paused or w.near_quota)
+    gaps = write_gaps(acks, (*unmeasured, *suspended))
     return round(gaps[0].seconds * 1000, 1) if gaps else None

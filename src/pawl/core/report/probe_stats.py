@@ -17,7 +17,7 @@ from pawl.core.report.evidence import STALL_MS, Interval, Request, percentile, u
 
 BUCKETS = 240
 """Number of time buckets in the latency chart of a probe."""
-MIN_BASELINE_REQUESTS = 20
+MIN_BASELINE_REQUESTS = 10
 """Minimum number of requests before the run that is needed to compute a baseline latency."""
 SLOW_MS = 2000.0
 """Latency in milliseconds above which a request counts as slow. This is twice the one-second

@@ -7,6 +7,7 @@ can never make a report look better.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from itertools import chain
 from typing import Literal
@@ -14,6 +15,7 @@ from typing import Literal
 import msgspec
 
 from pawl.core.model import actions
+from pawl.core.model.actions.etcd_member import EtcdMemberAction
 from pawl.core.model.events import (
     AnyEvent,
     Approved,
@@ -214,7 +216,9 @@ def build(
     changes = list_temporary_changes(events)
     drains = drain_times(events)
     figures = evaluate_indicators(
-        measured, unreverted_changes=sum(r.reverted_at is None for r in changes)
+        measured,
+        unreverted_changes=sum(r.reverted_at is None for r in changes),
+        etcd_rounds=_etcd_rounds(plan),
     )
     gates = _metric_evaluation(events)
     failed = gates.why if gates and gates.verdict == "fail" else ""
@@ -287,6 +291,12 @@ def _rollback_note(events: Sequence[AnyEvent]) -> list[str]:
         f"When the run stopped: {description}"
         for description in decode_evidence(events, paths.EVIDENCE, str)[-1:]
     ]
+
+
+def _etcd_rounds(plan: Plan) -> int:
+    """Return the highest number of times that the plan restarts an etcd member, or at least 1."""
+    upgrades = Counter(s.action.host for s in plan.steps if isinstance(s.action, EtcdMemberAction))
+    return max(1, plan.restarts.get("etcd", 0), *upgrades.values())
 
 
 def _metric_evaluation(events: Sequence[AnyEvent]) -> MetricEvaluation | None:

@@ -1,7 +1,7 @@
 """Several runners probe one cluster, with a real kube-apiserver and etcd.
 
-When another runner takes over the upgrade, the old prober stops without disturbing the new one. In
-a fleet, the new prober also reads back the keys that the others wrote.
+When another runner takes over the upgrade, the old prober stops without disturbing the new one. The
+new prober also reads back the keys of a killed one.
 """
 
 from __future__ import annotations
@@ -15,20 +15,17 @@ from pathlib import Path
 from typing import Any
 
 import anyio
-import msgspec
-import pytest
 
 from pawl.core.adapters.clock import SystemClock
 from pawl.core.adapters.kube import ApiLease, KubeClient
-from pawl.core.model.settings.config import Config
 from pawl.core.ports.lease import LeaseRecord
-from pawl.core.report.evidence import AnyRecord, ReadBack, Request, Stopped, parse
+from pawl.core.report.evidence import AnyRecord, EtcdWrite, ReadBack, Request, Stopped, parse
 from pawl.core.report.measured import measure
 from pawl.core.verify.prober import process
 from pawl.core.verify.prober.api import NAMESPACE
-from pawl.core.verify.prober.etcdclient import PREFIX, b64
+from pawl.core.verify.prober.etcdclient import PREFIX, b64, unb64
 from pawl.core.verify.prober.takeover import POLL_SECONDS
-from support.kube_apiserver import Api, api_server
+from support.kube_apiserver import Api, api_server, prober_config
 
 LOST, ONE, TWO = "lost/boot/1/7/70", "one/boot/1/7/70", "two/boot/1/7/70"
 
@@ -52,38 +49,25 @@ async def is_namespace_deleted(api: Api) -> bool:
     return found is not None and "deletionTimestamp" in found["metadata"]
 
 
-def probe_key_count(api: Api) -> int:
-    """Return the number of prober keys in etcd."""
-    body = {"key": b64(PREFIX), "range_end": b64(f"{PREFIX}~"), "count_only": True}
+def probe_keys(api: Api) -> list[Any]:
+    """Return the prober's keys in etcd."""
+    body = {"key": b64(PREFIX), "range_end": b64(f"{PREFIX}~")}
     with urllib.request.urlopen(f"{api.etcd}/v3/kv/range", json.dumps(body).encode()) as response:
-        return int(json.load(response).get("count", 0))
+        return list(json.load(response)["kvs"])
 
 
 def evidence(handle: process.Handle) -> tuple[AnyRecord, ...]:
     return tuple(parse(handle.path.read_bytes().splitlines()))
 
 
-@pytest.mark.parametrize("store", ["", "postgresql://fleet"])
 def test_prober_stops_after_a_takeover_and_leaves_the_namespace_to_its_successor(
-    tmp_path: Path, store: str
+    tmp_path: Path,
 ) -> None:
     with api_server(tmp_path) as api:
-        settings = {
-            "cluster": "t",
-            "store": store,
-            "hosts": [{"name": "cp-1", "address": "127.0.0.1", "roles": ["control-plane", "etcd"]}],
-            "ssh": {"key": "none", "known_hosts": "none"},
-            "etcd": {
-                "ca": str(tmp_path / "ca.crt"),
-                "cert": str(tmp_path / "admin.crt"),
-                "key": str(tmp_path / "admin.key"),
-                "client_port": api.etcd_port,
-            },
-            "api": {"endpoint": api.url, "kubeconfig": str(api.kubeconfig)},
-            "probes": {"timeout": 60},
-        }
-        config = msgspec.convert(settings, Config)
+        config = prober_config(api)
         killed = process.start(config, tmp_path / "lost", holder=LOST)
+        while not any(isinstance(r, EtcdWrite) for r in evidence(killed)):
+            time.sleep(0.1)
         os.kill(killed.pid, signal.SIGKILL)
         first = process.start(config, tmp_path / "one", holder=ONE)
         second = process.start(config, tmp_path / "two", holder=TWO)
@@ -103,13 +87,13 @@ def test_prober_stops_after_a_takeover_and_leaves_the_namespace_to_its_successor
         for handle in (first, second):
             assert [r for r in evidence(handle) if isinstance(r, Request) and not r.ok] == []
         assert anyio.run(is_namespace_deleted, api), "the last prober deletes it"
-        if not store:  # Each runner stores its evidence locally, so no report combines both.
-            assert [r.lost for r in evidence(first) if isinstance(r, ReadBack)] == [0]
-            return
-        assert probe_key_count(api) == 0
+        assert [r.lost for r in evidence(first) if isinstance(r, ReadBack)] == [0]
+        left = probe_keys(api)
+        assert len({unb64(pair["key"]).split("/")[2] for pair in left}) == 1
+        assert all(pair["lease"] for pair in left), "the keys of the killed prober expire"
         records = [r for handle in (killed, first, second) for r in evidence(handle)]
         measured = measure(records, records[0].at, time.time())
         assert measured
         assert measured.etcd
         assert (measured.etcd.lost, measured.etcd.read_back_from) == (0, 1)
-        assert not any(isinstance(r, ReadBack) for h in (killed, first) for r in evidence(h))
+        assert not any(isinstance(r, ReadBack) for r in evidence(killed))

@@ -69,7 +69,7 @@ def control_plane(down: range) -> list[ev.AnyRecord]:
     """Return the prober's records of a single control plane node that restarts etcd twice."""
     records: list[ev.AnyRecord] = [*requests("api new", down), *requests("api reused", down)]
     for at in range(100, 400):
-        write = ev.EtcdWrite(at=at, writer=0, seq=at, ms=2.0, revision=at, endpoint="a")
+        write = ev.EtcdWrite(at=at, writer=0, version=at, ms=2.0, revision=at, endpoint="a")
         records.append(replace(write, revision=0, error="refused") if at in down else write)
     records.append(ev.WatchSeen(at=down.start, name="x", version="1", lag_ms=9e3, missed=True))
     return records + [

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import pytest
@@ -56,7 +55,7 @@ def test_term_is_one_leader_change_however_many_members_report_it() -> None:
 
 
 def test_lost_writes_are_unknown_without_a_read_back() -> None:
-    write = ev.EtcdWrite(at=1.0, writer=0, seq=0, ms=2.0, revision=7, endpoint="e")
+    write = ev.EtcdWrite(at=1.0, writer=0, version=0, ms=2.0, revision=7, endpoint="e")
     measured = measure([write], 0.0, 2.0)
     assert measured is not None
     assert measured.etcd is not None
@@ -71,14 +70,14 @@ def _prober(at: float, hash_: int, *, ends: bool = True, lost: int = 0) -> list[
         ev.Started(at=at, cluster="c", pid=1, version="1", probes={"etcd": 1.0})
     ]
     for i in range(9):
-        write = ev.EtcdWrite(at=at + i, writer=0, seq=i, ms=2.0, revision=int(at) + i, endpoint="e")
+        write = ev.EtcdWrite(
+            at=at + i, writer=0, version=i, ms=2.0, revision=int(at) + i, endpoint="e"
+        )
         found += [write, ev.Tick(at=at + i, control_ms=1, loop_ms=1, cpu=i / 10)]
     if ends:
         revision = int(at) + 9
         for name in "abc":
-            back = ev.ReadBack(
-                at=at + 9, endpoint=name, revision=revision, acked=9, lost=0, wrong=0
-            )
+            back = ev.ReadBack(at=at + 9, endpoint=name, lost=0)
             found.append(msgspec.structs.replace(back, lost=lost if name == "b" else 0))
             found.append(
                 ev.HashSeen(
@@ -119,29 +118,58 @@ def test_writes_of_a_killed_prober_are_not_verified_by_the_next_one() -> None:
 
 
 @pytest.mark.parametrize(
-    ("observations", "lost"),
+    ("revision", "versions", "lost"),
     [
-        ([("one", 209, (0, 0, 8))], 0),
-        ([("one", 209, (0, 0, 3), (0, 5, 8))], 1),
-        ([("one", 104, (0, 0, 3)), ("one", 209, (0, 4, 8))], 0),
-        ([("one", 103, (0, 0, 3))], None),
-        ([("another", 209, (0, 0, 8))], 9),
+        (209, {"one/0": 8}, 0),
+        (209, {"one/0": 7}, 1),
+        (209, {"one/0": 11}, 0),
+        (103, {"one/0": 3}, None),
+        (209, {"another/0": 8}, None),
     ],
-    ids=["all", "one is lost", "in two polls", "written since", "of another prober"],
+    ids=["all", "one is lost", "unrecorded writes", "written since", "expired"],
 )
 def test_writes_of_a_killed_prober_are_verified_by_an_orphan_read_back(
-    observations: list[tuple[Any, ...]], lost: int | None
+    revision: int, versions: dict[str, int], lost: int | None
 ) -> None:
-    """The reader deletes the keys, so a later read-back by the killed prober is not a loss."""
-    started, *writes = _prober(100.0, 1, lost=9)
+    started, *writes = _prober(100.0, 1, ends=False)
     records = [msgspec.structs.replace(started, writes="one"), *writes, *_prober(200.0, 2)]
-    for name, revision, *held in observations:
-        reported = {"at": 209.0, "endpoints": ("a", "b", "c"), "writes": name}
-        records.append(ev.OrphanedWrites(revision=revision, held=tuple(held), **reported))
+    records.append(ev.OrphanedWrites(at=200, endpoint="a", revision=revision, versions=versions))
     measured = measure(records, 100.0, 208.0)
     assert measured is not None
     assert measured.etcd is not None
     assert measured.etcd.lost == lost
+
+
+def test_loss_that_a_write_found_is_reported_although_the_prober_was_killed() -> None:
+    write = ev.EtcdWrite(at=108, writer=0, version=5, ms=2, revision=9, endpoint="e", lost=4)
+    reported = _indicators([*_prober(100.0, 1, ends=False), write], 100.0, 108.0)
+    assert [f.value for f in reported if f.name == WRITES_LOST] == ["4 of 10"]
+
+
+@pytest.mark.parametrize(("paused", "ok"), [(True, True), (False, None)])
+def test_suspended_writes_are_no_stall_and_are_inconclusive_only_near_the_quota(
+    paused: bool, ok: bool | None
+) -> None:
+    records = [
+        *_prober(100.0, 1, ends=False),
+        ev.Writing(at=108.5, paused=paused, near_quota=not paused),
+        *(ev.Tick(at=at, control_ms=1, loop_ms=1, cpu=0) for at in range(109, 200)),
+        ev.Writing(at=199.5, paused=False, near_quota=False),
+        *_prober(200.0, 1)[1:],
+    ]
+    reported = {f.name: f.ok for f in _indicators(records, 100.0, 208.0)}
+    assert reported["etcd write stalls"]
+    assert reported["etcd writes failed by their deadline"] is ok
+
+
+@pytest.mark.parametrize(("rounds", "ok"), [(1, False), (2, True)])
+def test_each_round_of_etcd_restarts_allows_one_leader_change(rounds: int, ok: bool) -> None:
+    terms = [
+        ev.MemberStatus(at=t, host="a", member_id="a", version="3.6.4", leader_id=leader, term=t)
+        for t, leader in enumerate("aba", 1)
+    ]
+    reported = evaluate_indicators(measure(terms, 0, 9), unreverted_changes=0, etcd_rounds=rounds)
+    assert [f.ok for f in reported if f.name == "etcd leader changes"] == [ok]
 
 
 def test_loss_is_reported_even_if_another_member_is_unreachable() -> None:
@@ -168,7 +196,7 @@ def test_probe_that_ended_early_is_inconclusive() -> None:
         if at <= 150.0:
             records += [
                 ev.Request(at=at, probe="api reused", op="get", ms=2.0, status=200),
-                ev.EtcdWrite(at=at, writer=0, seq=int(at), ms=2.0, revision=7, endpoint="e"),
+                ev.EtcdWrite(at=at, writer=0, version=int(at), ms=2.0, revision=7, endpoint="e"),
             ]
     reported = {f.name: f for f in _indicators(records, 100.0, 300.0)}
     assert reported["API through the load balancer, new connections: requests failed"].ok

@@ -95,8 +95,8 @@ def test_run_without_etcd_writes_reports_no_loss() -> None:
     """This happens with `ssh.forward`, where only an earlier run's prober wrote and read back."""
     earlier: list[ev.AnyRecord] = [
         ev.MemberStatus(at=50.0, host="a", member_id="a", version="3.6.8", leader_id="a", term=2),
-        ev.EtcdWrite(at=51.0, writer=0, seq=0, ms=2.0, revision=7, endpoint="a"),
-        ev.ReadBack(at=52.0, endpoint="a", revision=9, acked=1, lost=0, wrong=0),
+        ev.EtcdWrite(at=51.0, writer=0, version=0, ms=2.0, revision=7, endpoint="a"),
+        ev.ReadBack(at=52.0, endpoint="a", lost=0),
     ]
     ticks = [ev.Tick(at=100.0 + i, control_ms=1, loop_ms=1, cpu=i / 10) for i in range(16)]
     report = model.build(PLAN, run(), measure([*earlier, *ticks], 100.0, 115.0))
@@ -205,7 +205,7 @@ def test_etcd_write_stall_is_a_gap_longer_than_two_election_timeouts(gap: float,
         ev.Tick(at=100.0 + i, control_ms=1, loop_ms=1, cpu=0) for i in range(16)
     ]
     records += [
-        ev.EtcdWrite(at=at, writer=0, seq=n, ms=2.0, revision=7 + n, endpoint="a")
+        ev.EtcdWrite(at=at, writer=0, version=n, ms=2.0, revision=7 + n, endpoint="a")
         for n, at in enumerate((110.0, 110.1, 110.1 + gap))
     ]
     report = model.build(PLAN, run(), measure(records, 100.0, 115.0))
@@ -234,7 +234,7 @@ def test_failed_requests_are_listed_with_the_delay_of_the_prober() -> None:
 
 
 def test_latency_limit_assumes_zero_without_a_baseline() -> None:
-    report = _measured(before=1500.0, during=1550.0, lead=2.0)
+    report = _measured(before=1500.0, during=1550.0, lead=1.0)
     assert "the 99th percentile was 1,550 ms" in report.verdict.summary
 
 

@@ -36,7 +36,9 @@ def test_probe_continues_after_an_error_and_reports_it_once() -> None:
             raise ValueError("not JSON")
 
     async def ten_seconds() -> None:
-        probe = asyncio.create_task(restart_on_error(lambda: every(0.5, request), errors.append))
+        probe = asyncio.create_task(
+            restart_on_error(lambda: every(lambda: 0.5, request), errors.append)
+        )
         await asyncio.sleep(10)
         probe.cancel()
 

@@ -21,10 +21,11 @@ from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.fleet import Fleet
 from pawl.core.report.evidence import AnyRecord, Request, Started, Stopped
 from pawl.core.verify.prober import process
-from pawl.core.verify.prober.etcd import MAX_FAST_REDIALS, MemberWatch
+from pawl.core.verify.prober.etcd import MemberWatch
 from pawl.core.verify.prober.etcdclient import Gateway
 from pawl.core.verify.prober.prober import Prober
 from pawl.core.verify.prober.sink import Sink
+from pawl.core.verify.prober.throttle import Throttle
 from pawl.core.verify.prober.transport import DialFailed
 from pawl.simulator.virtual import run_virtual
 from support.pki import credentials
@@ -43,7 +44,7 @@ def test_prober_exits_when_the_cluster_stops_responding(tmp_path: Path) -> None:
     credentials(tmp_path)
     out = tmp_path / "evidence.jsonl"
     config = msgspec.yaml.decode(UNREACHABLE_CONFIG.replace("DIR", str(tmp_path)), type=Config)
-    anyio.run(Prober(config, Sink(out), unresponsive_seconds=2.0).run)
+    anyio.run(Prober(config, Sink(out), tmp_path / "load", unresponsive_seconds=2.0).run)
     records = [msgspec.json.decode(line, type=AnyRecord) for line in out.read_bytes().splitlines()]
     last = records[-1]
     assert isinstance(last, Stopped)
@@ -62,11 +63,11 @@ def test_member_that_stays_down_is_redialed_less_often(tmp_path: Path) -> None:
 
     async def watch_for_five_minutes(sink: Sink) -> None:
         with anyio.move_on_after(300):
-            await MemberWatch("cp-1", gateway, sink).run()
+            await MemberWatch("cp-1", gateway, sink, Throttle(tmp_path, sink, (), 1), 50).run()
 
     with closing(Sink(tmp_path / "evidence.jsonl")) as sink:
         run_virtual(watch_for_five_minutes(sink))
-    assert MAX_FAST_REDIALS < gateway.calls < 2 * MAX_FAST_REDIALS
+    assert 30 * 50 < gateway.calls < 60 * 50
 
 
 def test_prober_status_summarizes_its_records(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from pathlib import Path
 
@@ -50,10 +49,9 @@ class Leases(ApiClient):
 def test_prober_exits_after_another_runner_takes_the_lease(
     before: list[tuple[str, int] | None],
 ) -> None:
-    client, here = Leases(*before, (ELSEWHERE, 3), (HERE, 4)), asyncio.Event()
-    assert run_virtual(wait_for_takeover(client, HERE, here)) == ELSEWHERE
+    client = Leases(*before, (ELSEWHERE, 3), (HERE, 4))
+    assert run_virtual(wait_for_takeover(client, HERE)) == ELSEWHERE
     assert client.left == [(HERE, 4)]
-    assert here.is_set() == any(lease and lease[0].startswith("one/") for lease in before)
 
 
 def test_writes_of_another_prober_are_recognized(tmp_path: Path) -> None:

@@ -21,6 +21,10 @@ from pawl.core.model.facts.flags import (
 )
 from pawl.core.model.version import Minor, minor_of
 
+DEFAULT_QUOTA = 2 * 1024**3
+"""etcd's default database size quota in bytes, which applies if `--quota-backend-bytes` is 0 or
+unset (etcd docs, system limits). A negative flag value disables the quota (etcd,
+server/storage/quota.go)."""
 EXPERIMENTAL_PREFIX = "--experimental-"
 GATES = "--feature-gates"
 GATED = {

@@ -8,6 +8,9 @@ from msgspec import Meta
 
 from pawl.core.model.settings.section import Seconds, Section
 
+MAX_ETCD_KEYS = 6
+"""The maximum number of keys that the prober writes directly to etcd."""
+
 
 class ServiceProbe(Section, frozen=True, kw_only=True):
     """A workload to which the prober sends HTTP requests, each on a new connection.
@@ -34,13 +37,15 @@ class ProbesConfig(Section, frozen=True, kw_only=True):
 
     services: tuple[ServiceProbe, ...] = ()
     """Workloads to probe."""
-    api_per_second: Annotated[float, Meta(ge=0)] = 10.0
+    api_per_second: Annotated[float, Meta(ge=0)] = 2.0
     """Kubernetes API requests per second on new connections. The prober sends the same number on
     persistent connections."""
-    service_per_second: Annotated[float, Meta(ge=0)] = 5.0
+    service_per_second: Annotated[float, Meta(ge=0)] = 2.0
     """Requests per second to each probed service."""
-    etcd_writes_per_second: Annotated[float, Meta(ge=0)] = 50.0
+    etcd_writes_per_second: Annotated[float, Meta(ge=0)] = 5.0
     """etcd writes per second. 0 disables the test writes."""
+    idle_per_second: Annotated[float, Meta(ge=1)] = 1.0
+    """Upper limit for the API and etcd rates while nothing is changing, such as during a soak."""
     timeout: Seconds = 10.0
     """Time after which a probe request counts as failed."""
     baseline: Seconds = 10.0
@@ -48,3 +53,13 @@ class ProbesConfig(Section, frozen=True, kw_only=True):
     baseline."""
     max_hours: Annotated[float, Meta(gt=0)] = 12.0
     """Hours after which the prober exits automatically."""
+
+    def describe_load(self) -> tuple[str, ...]:
+        """Return short phrases that state the prober's highest load, for the plan."""
+        api, etcd = 2 * self.api_per_second, self.etcd_writes_per_second
+        services = f"{self.service_per_second:g} requests/s to each probed service"
+        return (
+            f"up to {api:g} API requests/s and {etcd:g} etcd writes/s ({MAX_ETCD_KEYS} keys)",
+            *([services] if self.services else []),
+            "no writes while the run is paused",
+        )

@@ -17,11 +17,6 @@ from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 from pawl.core.release_data.etcd_rules import RemovedEtcdFlag
 
-DEFAULT_QUOTA = 2 * 1024**3
-"""etcd's default database size quota in bytes, which applies if `--quota-backend-bytes` is 0 or
-unset (etcd docs, system limits). A negative flag value disables the quota (etcd,
-server/storage/quota.go)."""
-
 
 def _version(member: EtcdMember) -> Version | None:
     return Version.parse(member.version) if member.version else None
@@ -141,7 +136,7 @@ def quota(facts: Facts) -> Iterator[Finding]:
     ratio = facts.config.policy.limits.etcd_quota_ratio
     for m in facts.state.members:
         settings = facts.state.installed(m.host, "etcd").etcd_settings
-        limit = parse_int(settings.value("--quota-backend-bytes")) or DEFAULT_QUOTA
+        limit = parse_int(settings.value("--quota-backend-bytes")) or etcd_flags.DEFAULT_QUOTA
         expected = m.db_in_use if facts.target.defragment_etcd else m.db_size
         if settings.error is None and expected > ratio * limit > 0:
             yield finding(

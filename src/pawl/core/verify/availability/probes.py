@@ -15,7 +15,7 @@ PREFIX = "service "
 """The start of the name of every service probe."""
 WINDOW_SECONDS = 10.0
 MAX_FAILURE_RATIO = 0.05
-"""The fraction of recent requests that may fail, which tolerates two at the default rate."""
+"""The fraction of recent requests that may fail, which tolerates one at the default rate."""
 TAIL_BYTES = 1 << 18
 """The bytes to read at the end of the prober's output, which cover about 40 seconds."""
 

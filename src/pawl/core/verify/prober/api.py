@@ -10,16 +10,19 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import secrets
 import time
-from collections.abc import Iterator
-from dataclasses import dataclass, field
+from collections import deque
+from dataclasses import dataclass
+from functools import partial
 
 import msgspec
 
-from pawl.core.report.evidence import WatchOpened, WatchSeen
+from pawl.core.report.evidence import Note, WatchOpened, WatchSeen
 from pawl.core.verify.prober.apiclient import AGENT, ApiClient, Pool, RequestOutcome
 from pawl.core.verify.prober.pacing import every
 from pawl.core.verify.prober.sink import Sink
+from pawl.core.verify.prober.throttle import POLL_SECONDS, Throttle
 from pawl.core.verify.prober.transport import (
     MAX_RESPONSE_BYTES,
     AttemptFailed,
@@ -74,11 +77,39 @@ def config_map(name: str, value: str) -> bytes:
     )
 
 
-async def ensure_namespace(client: ApiClient) -> RequestOutcome:
-    metadata = {"name": NAMESPACE, "labels": {MADE_BY: "probe"}}
-    body = {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}
-    request = HttpRequest("POST", "/api/v1/namespaces", msgspec.json.encode(body), JSON)
-    return await client.request("create namespace", request, expect=(201, 409))
+class ProbeNamespace:
+    """Creates the probe namespace whenever writes start, because another prober can delete it."""
+
+    def __init__(self, client: ApiClient, sink: Sink, throttle: Throttle) -> None:
+        self._client, self._sink, self._throttle = client, sink, throttle
+        self._is_prepared = False
+
+    @property
+    def may_write(self) -> bool:
+        return self._is_prepared and self._throttle.may_write
+
+    async def run(self) -> None:
+        while True:
+            if not self._throttle.may_write:
+                self._is_prepared = False
+            elif not self._is_prepared:
+                await self._prepare()
+                self._is_prepared = True
+            await asyncio.sleep(POLL_SECONDS)
+
+    async def _prepare(self) -> None:
+        """Create the namespace, and retry while an old one is terminating."""
+        metadata = {"name": NAMESPACE, "labels": {MADE_BY: "probe"}}
+        body = {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}
+        create = HttpRequest("POST", "/api/v1/namespaces", msgspec.json.encode(body), JSON)
+        trial = HttpRequest("POST", f"{CONFIGMAPS}?dryRun=All", config_map("trial", ""), JSON)
+        for _ in range(30):
+            await self._client.request("create namespace", create, (201, 409))
+            if (await self._client.request("create", trial, (201, 409))).record.ok:
+                return
+            await asyncio.sleep(0.5)
+        text = f"could not set up the namespace {NAMESPACE}; the API probes will fail"
+        self._sink.write(Note(at=time.time(), probe="api", text=text))
 
 
 async def remove_namespace(client: ApiClient) -> RequestOutcome:
@@ -97,7 +128,7 @@ async def remove_namespace(client: ApiClient) -> RequestOutcome:
     return await client.request("delete namespace", request, expect=(200, 202, 404))
 
 
-OTHER_PROBER_IDLE_SECONDS = 2.0
+OTHER_PROBER_IDLE_SECONDS = 5.0
 """Seconds without a write from another prober after which that prober is assumed to be gone."""
 
 
@@ -171,68 +202,83 @@ LIST = HttpRequest("GET", f"{CONFIGMAPS}?resourceVersion=0")
 resourceVersion, API servers from 1.31 check the cache's freshness with etcd at most every 100 ms
 (the cacher's progressRequestPeriod). Such a list can take 100 ms or more on an idle cluster, which
 would hide a stall. The GET probe is served from etcd."""
+GET = HttpRequest("GET", "/api/v1/namespaces/kube-system")
+WRITERS, NAMES_PER_WRITER = 5, 8
+"""Names are reused, which limits the number of ConfigMaps that failed requests can leave behind."""
 
 
 @dataclass
-class ApiProbe:
-    """Sends API requests at a fixed rate: half reads (alternating GET and LIST), half writes.
+class _Writer:
+    """Creates, patches and deletes one ConfigMap after another. `position` counts these steps."""
 
-    Reads are open-loop. Writes come from several writers, each of which creates, patches and
-    deletes one object at a time, so a stalled write blocks only its own writer.
+    prefix: str
+    position: int = 0
+
+    @property
+    def name(self) -> str:
+        return f"{self.prefix}-{self.position // 3 % NAMES_PER_WRITER}"
+
+    def request(self) -> tuple[str, HttpRequest, tuple[int, ...]]:
+        """Return the next operation's name, its request and its expected status codes."""
+        path = f"{CONFIGMAPS}/{self.name}"
+        patch = msgspec.json.encode({"data": {"value": secrets.token_hex(4)}})
+        create = HttpRequest("POST", CONFIGMAPS, config_map(self.name, "new"), JSON)
+        return (
+            ("create", create, (201, 409)),
+            ("patch", HttpRequest("PATCH", path, patch, MERGE), (200,)),
+            ("delete", HttpRequest("DELETE", path), (200,)),
+        )[self.position % 3]
+
+    def abandon_object(self) -> None:
+        self.position += 3 - self.position % 3
+
+
+class ApiProbe:
+    """Sends API requests in an open loop: half reads (alternating GET and LIST), half writes.
+
+    Several writers take turns, so a stalled write blocks only its own writer. A read replaces a
+    write if all writers are blocked or writes are suspended.
     """
 
-    name: str
-    client: ApiClient
-    sink: Sink
-    ledger: WatchTracker
-    per_second: float
-    writers: int = 5
-    read_count: int = 0
-    made: Iterator[int] = field(default_factory=itertools.count)
-    """A counter that gives each Kubernetes object that the probe creates a unique name."""
+    def __init__(
+        self, name: str, client: ApiClient, sink: Sink, ledger: WatchTracker, space: ProbeNamespace
+    ) -> None:
+        self._client, self._sink, self._ledger, self._namespace = client, sink, ledger, space
+        self._reads = itertools.cycle((("get", GET), ("list", LIST)))
+        self._is_write = itertools.cycle((False, True))
+        self._free = deque(_Writer(f"{ledger.owner}-{name}-{n}") for n in range(WRITERS))
 
-    async def run(self) -> None:
+    async def run(self, throttle: Throttle, per_second: float) -> None:
         """Send probe requests to the Kubernetes API until canceled."""
-        if self.per_second <= 0:
+        if per_second > 0:
+            await every(partial(throttle.interval, per_second), self.send)
+
+    async def send(self) -> None:
+        """Send and record the next request."""
+        if not self._namespace.may_write:
+            for writer in self._free:  # the namespace may be deleted before writes resume
+                writer.position -= writer.position % 3
+        elif next(self._is_write) and self._free:
+            writer = self._free.popleft()
+            try:
+                return await self._write(writer)
+            finally:
+                self._free.append(writer)
+        return self._sink.write((await self._client.request(*next(self._reads))).record)
+
+    async def _write(self, writer: _Writer) -> None:
+        op, request, expect = writer.request()
+        outcome = await self._client.request(op, request, expect)
+        self._sink.write(outcome.record)
+        if not outcome.record.ok or outcome.answer is None:
+            writer.abandon_object()
             return
-        half = 2 / self.per_second
-        async with asyncio.TaskGroup() as group:
-            group.create_task(every(half, self._read))
-            for i in range(self.writers):
-                group.create_task(self._writer(half * self.writers, (i + 0.5) * half))
-
-    async def _read(self) -> None:
-        self.read_count += 1
-        if self.read_count % 2:
-            outcome = await self.client.request("get", HttpRequest("GET", f"{CONFIGMAPS}/kept"))
-        else:
-            outcome = await self.client.request("list", LIST)
-        self.sink.write(outcome.record)
-
-    async def _writer(self, spacing: float, offset: float) -> None:
-        loop = asyncio.get_running_loop()
-        due = loop.time() + offset
-        for number in self.made:
-            name = f"{self.ledger.owner}-{self.name.replace(' ', '-')}-{number}"
-            path = f"{CONFIGMAPS}/{name}"
-            patch = msgspec.json.encode({"data": {"value": "patched"}})
-            steps: list[tuple[str, HttpRequest, tuple[int, ...]]] = [
-                ("create", HttpRequest("POST", CONFIGMAPS, config_map(name, "new"), JSON), (201,)),
-                ("patch", HttpRequest("PATCH", path, patch, MERGE), (200,)),
-                ("delete", HttpRequest("DELETE", path), (200,)),
-            ]
-            for op, request, expect in steps:
-                await asyncio.sleep(max(0.0, due - loop.time()))
-                due = max(due + spacing, loop.time())
-                outcome = await self.client.request(op, request, expect)
-                self.sink.write(outcome.record)
-                if not outcome.record.ok or outcome.answer is None:
-                    break
-                if op == "delete":
-                    self.ledger.record_write(name, "")
-                else:
-                    written = _object.decode(outcome.answer.body)
-                    self.ledger.record_write(name, written.metadata.resourceVersion)
+        if op == "delete":
+            self._ledger.record_write(writer.name, "")
+        elif outcome.answer.status != 409:  # 409: the object is left from an earlier attempt
+            written = _object.decode(outcome.answer.body)
+            self._ledger.record_write(writer.name, written.metadata.resourceVersion)
+        writer.position += 1
 
 
 MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.05, 1.0

@@ -1,7 +1,7 @@
 """The control probe measures the prober's own latency, to separate it from cluster latency.
 
-Ten times per second, it opens a TCP connection to an echo server in the same process. It also
-measures event loop lag with a 20 ms timer. The worst value of each is recorded once per second as a
+Once per second, it opens a TCP connection to an echo server in the same process. It also
+measures event loop lag with a 100 ms timer. The worst value of each is recorded every second as a
 `Tick`. If another probe shows 80 ms and the control probe shows 75 ms in the same second, the
 prober's host was overloaded and the cluster was not slow.
 """
@@ -14,8 +14,8 @@ import time
 from pawl.core.report.evidence import Tick
 from pawl.core.verify.prober.sink import Sink
 
-ECHO_SECONDS = 0.1
-TIMER_SECONDS = 0.02
+ECHO_SECONDS = 1.0
+TIMER_SECONDS = 0.1
 
 
 class ControlProbe:
@@ -25,7 +25,6 @@ class ControlProbe:
         self._sink = sink
         self._max_echo_ms = 0.0
         self._max_lag_ms = 0.0
-        self._echoes = 0
 
     async def run(self) -> None:
         server = await asyncio.start_server(self._echo, "127.0.0.1", 0)
@@ -52,7 +51,6 @@ class ControlProbe:
                 writer.write(b"!")
                 await reader.readexactly(1)
                 writer.close()
-                self._echoes += 1
             except (OSError, asyncio.IncompleteReadError):
                 pass
             self._max_echo_ms = max(self._max_echo_ms, (time.monotonic() - started) * 1000)
@@ -74,9 +72,7 @@ class ControlProbe:
                     control_ms=round(self._max_echo_ms, 2),
                     loop_ms=round(self._max_lag_ms, 2),
                     cpu=round(time.process_time(), 2),
-                    echoes=self._echoes,
                 )
             )
             self._max_echo_ms = self._max_lag_ms = 0.0
-            self._echoes = 0
             await asyncio.to_thread(self._sink.flush)

@@ -7,8 +7,10 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 
-async def every(seconds: float, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-    """Start `work` at a fixed interval, without waiting for earlier calls to finish (open loop).
+async def every(
+    interval: Callable[[], float], work: Callable[[], Coroutine[Any, Any, None]]
+) -> None:
+    """Start `work` every `interval()` seconds, without waiting for earlier calls (open loop).
 
     A closed loop would stop sending requests while the cluster stalls, and so hide the requests
     that users would have made ("coordinated omission"). At most 200 calls run concurrently. All are
@@ -24,7 +26,7 @@ async def every(seconds: float, work: Callable[[], Coroutine[Any, Any, None]]) -
                 task = group.create_task(work())
                 pending.add(task)
                 task.add_done_callback(pending.discard)
-            due = max(due + seconds, loop.time())
+            due = max(due + interval(), loop.time())
 
 
 async def restart_on_error(

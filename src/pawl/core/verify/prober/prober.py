@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
 import os
 import secrets
 import signal
@@ -14,7 +13,6 @@ from collections.abc import Callable, Coroutine
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
-from zlib import crc32
 
 import msgspec
 
@@ -26,16 +24,13 @@ from pawl.core.report.evidence import Note, Started, Stopped
 from pawl.core.verify.prober import api, etcd, kubeconfig, services
 from pawl.core.verify.prober.apiclient import ApiClient, Pool
 from pawl.core.verify.prober.control import ControlProbe
-from pawl.core.verify.prober.etcdclient import UPGRADE_PREFIX, Gateway
+from pawl.core.verify.prober.etcd_writes import WriteProbe
+from pawl.core.verify.prober.etcdclient import Gateway
 from pawl.core.verify.prober.pacing import restart_on_error
 from pawl.core.verify.prober.sink import Sink
-from pawl.core.verify.prober.takeover import machine_of, wait_for_takeover
-from pawl.core.verify.prober.transport import AttemptFailed, HttpRequest
+from pawl.core.verify.prober.takeover import wait_for_takeover
+from pawl.core.verify.prober.throttle import LOAD_FILE, Throttle
 
-MAX_ETCD_WRITERS = 6
-"""Maximum number of concurrent etcd writers, which is two per member of a typical cluster."""
-MIN_WRITES_PER_WRITER = 5.0
-"""Writes per second for each writer. A low `probes.etcd_writes_per_second` needs fewer writers."""
 UNRESPONSIVE_SECONDS = 1800.0
 """Time without any response after which the prober assumes that the cluster is gone, and exits."""
 
@@ -56,6 +51,7 @@ class Prober:
         self,
         config: Config,
         sink: Sink,
+        load_file: Path,
         holder: str = "",
         *,
         unresponsive_seconds: float = UNRESPONSIVE_SECONDS,
@@ -66,9 +62,7 @@ class Prober:
         self._holder = holder
         self._unresponsive_seconds = unresponsive_seconds
         self._name = secrets.token_hex(3)
-        machine = f"{crc32(machine_of(holder).encode()):08x}"
-        self._machine = f"{UPGRADE_PREFIX}{machine}-" if holder else ""
-        self._run = f"{self._machine}{int(time.time())}-{self._name}"
+        self._run = f"{int(time.time())}-{self._name}"
         self._deadline = config.probes.timeout
         access = kubeconfig.load(Path(config.api.kubeconfig), config.api.endpoint)
         self._pools = [Pool(access), Pool(access), Pool(access)]
@@ -76,7 +70,8 @@ class Prober:
         self._etcd_hosts = [(h.name, h.address) for h in members]
         self._stop = asyncio.Event()
         self._stop_reason = "the maximum run time was reached"
-        self._running_here, self._taken_over = asyncio.Event(), False
+        names = [member.name for member in members]
+        self._throttle = Throttle(load_file, sink, names, config.probes.idle_per_second)
 
     @cached_property
     def _etcd_context(self) -> ssl.SSLContext:
@@ -123,39 +118,37 @@ class Prober:
         fresh = ApiClient(new_pool, "api new", fresh=True, deadline=self._deadline)
         reused = ApiClient(reused_pool, "api reused", fresh=False, deadline=self._deadline)
         helper = ApiClient(helper_pool, "api prober", fresh=False, deadline=self._deadline)
-        await self._prepare(helper)
+        namespace = api.ProbeNamespace(helper, self._sink, self._throttle)
         ledger = api.WatchTracker(self._sink, self._name)
         watch = api.Watch(reused_pool, self._sink, ledger, helper)
         nodes = services.NodeList(helper)
-        writers = etcd.Writers(
-            self._run,
-            self._gateways,
-            self._sink,
-            count=min(MAX_ETCD_WRITERS, math.ceil(writes / MIN_WRITES_PER_WRITER)),
-            per_second=writes,
-            deadline=self._deadline,
+        writers = WriteProbe(
+            self._run, self._gateways, self._sink, per_second=writes, deadline=self._deadline
         )
         watchers += [
             self._supervise("watch", watch.run),
             self._supervise("watch ledger", watch.sweep),
             self._supervise("control", ControlProbe(self._sink).run),
+            self._supervise("throttle", self._throttle.run),
+            self._supervise("etcd", writers.record_orphaned_writes),
         ]
         if self._holder:
             watchers.append(self._supervise("lease", partial(self._stop_on_takeover, helper)))
-        probes_running: list[asyncio.Task[None]] = []
+        probes_running = [self._supervise("api", namespace.run)]
         if any(s.node_port for s in p.services):
             watchers.append(self._supervise("nodes", nodes.run))
         for host, gateway in self._named_gateways():
-            member = etcd.MemberWatch(host, gateway, self._sink)
+            member = etcd.MemberWatch(host, gateway, self._sink, self._throttle, writes)
             watchers.append(self._supervise(f"member {host}", member.run))
         try:
             await asyncio.wait_for(watch.ready.wait(), self._deadline)
         except TimeoutError:
             self._note("watch", "the watch could not be opened at startup; retrying")
         for name, client in (("new", fresh), ("reused", reused)):
-            probe = api.ApiProbe(f"api {name}", client, self._sink, ledger, p.api_per_second)
-            probes_running.append(self._supervise(probe.name, probe.run))
-        probes_running.append(self._supervise("etcd", writers.run))
+            probe = api.ApiProbe(name, client, self._sink, ledger, namespace)
+            send = partial(probe.run, self._throttle, p.api_per_second)
+            probes_running.append(self._supervise(f"api {name}", send))
+        probes_running.append(self._supervise("etcd", partial(writers.run, self._throttle)))
         for s in p.services:
             service = services.ServiceProber(
                 s, nodes, self._sink, per_second=p.service_per_second, deadline=self._deadline
@@ -170,13 +163,14 @@ class Prober:
         probes: list[asyncio.Task[None]],
         watchers: list[asyncio.Task[None]],
         ledger: api.WatchTracker,
-        writers: etcd.Writers,
+        writers: WriteProbe,
         helper: ApiClient,
     ) -> None:
         await _cancel(probes)
         await ledger.wait_for_pending()
-        if not self._taken_over:
-            await self._read_back(writers)
+        await writers.read_back()
+        await etcd.record_hashes(self._gateways(), self._sink)
+        await writers.delete_keys()
         await _cancel(watchers)
         if ledger.is_only_prober():
             removed = await api.remove_namespace(helper)
@@ -186,22 +180,6 @@ class Prober:
             pool.close()
         self._sink.write(Stopped(at=time.time(), why=self._stop_reason))
         self._sink.close()
-
-    async def _read_back(self, writers: etcd.Writers) -> None:
-        """Read back the keys that this prober wrote to etcd, to verify that none was lost. If
-        several machines share the journal, also verify the keys of earlier probers on other
-        machines."""
-        members = self._named_gateways()
-        await etcd.read_back(members, self._run, writers.acked, self._sink)
-        await etcd.record_hashes([gateway for _, gateway in members], self._sink)
-        ranges = [(writer, 0, len(acked)) for writer, acked in enumerate(writers.acked)]
-        if why := await etcd.try_delete_keys(members, self._run, ranges):
-            self._note("etcd", f"the keys under /pawl-probe/{self._run}/ were not removed: {why}")
-        if self._running_here.is_set() and self._config.store:
-            try:
-                await etcd.collect_orphaned_writes(members, self._machine, self._sink)
-            except (AttemptFailed, TimeoutError) as failure:
-                self._note("etcd", f"could not verify the writes of other probers: {failure}")
 
     async def _stop_if_abandoned(self) -> None:
         """Stop the prober if its output file is deleted or the cluster appears to be gone.
@@ -217,30 +195,9 @@ class Prober:
                 return self.stop(f"the cluster has not responded for {format_duration(silence)}")
 
     async def _stop_on_takeover(self, client: ApiClient) -> None:
-        """Stop the prober when another machine takes over the upgrade and starts its own prober.
-
-        In a fleet, reports combine the records of both probers, and the new prober verifies this
-        prober's writes.
-        """
-        new_holder = await wait_for_takeover(client, self._holder, self._running_here)
-        self._taken_over = bool(self._config.store)
+        """Stop the prober when another machine takes over the upgrade and starts its own."""
+        new_holder = await wait_for_takeover(client, self._holder)
         self.stop(f"{new_holder} has taken over the upgrade")
-
-    async def _prepare(self, helper: ApiClient) -> None:
-        """Create the probe namespace and ConfigMap, retrying if an old namespace is terminating."""
-        for _ in range(30):
-            namespace = await api.ensure_namespace(helper)
-            if self._stop.is_set():
-                return
-            if namespace.record.ok:
-                request = HttpRequest(
-                    "POST", api.CONFIGMAPS, api.config_map("kept", "kept"), api.JSON
-                )
-                created = await helper.request("create", request, (201, 409))
-                if created.record.ok:
-                    return
-            await asyncio.sleep(0.5)
-        self._note("api", "could not set up the namespace pawl-probe; the API probes will fail")
 
     def _note(self, probe: str, text: str) -> None:
         self._sink.write(Note(at=time.time(), probe=probe, text=text))
@@ -264,7 +221,7 @@ async def main(config: Config, out: Path, max_hours: float | None = None, holder
         probes = msgspec.structs.replace(config.probes, max_hours=max_hours)
         config = msgspec.structs.replace(config, probes=probes)
     sink = Sink(out)
-    prober = Prober(config, sink, holder)
+    prober = Prober(config, sink, out.with_name(LOAD_FILE), holder)
     loop = asyncio.get_running_loop()
     for number, name in ((signal.SIGTERM, "stopped"), (signal.SIGINT, "interrupted")):
         loop.add_signal_handler(number, prober.stop, name)

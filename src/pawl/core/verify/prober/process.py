@@ -14,6 +14,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import anyio.to_thread
@@ -23,7 +24,9 @@ from msgspec.structs import replace
 from pawl.core.model.errors import PawlError
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import PolicyConfig
+from pawl.core.ports.prober import Load
 from pawl.core.report import evidence
+from pawl.core.verify.prober.throttle import LOAD_FILE
 
 PID_FILE = "prober.json"
 CONFIG_FILE = "cluster.json"
@@ -32,8 +35,7 @@ START_SECONDS = 40.0
 """The timeout for a newly started prober process to record its first second of measurements. Python
 imports alone take 1 s on a busy host."""
 STOP_SECONDS = 300.0
-"""Timeout for the prober to verify its etcd writes and exit. Verification takes about 1 s per
-100,000 writes per member, and deletion takes as long. Twelve hours produce two million writes."""
+"""Timeout for the prober to verify its etcd writes and exit, even if members do not respond."""
 
 TAIL_BYTES = 1 << 16
 """Number of bytes at the end of a probe file that always include one complete record."""
@@ -107,6 +109,7 @@ def start(
         for n in range(1000)
         if not (p := out_dir / f"probe-{stamp}{f'-{n}' if n else ''}.ndjson").exists()
     )
+    (out_dir / LOAD_FILE).unlink(missing_ok=True)
     config_file = out_dir / CONFIG_FILE
     # The prober needs no policy, and a fleet run's policy may not be valid in a pawl.yaml.
     _save(config_file, replace(config, policy=PolicyConfig()))
@@ -174,6 +177,10 @@ class ProberProcess:
         if handle := running(self._out_dir):
             await anyio.to_thread.run_sync(stop, handle)
 
+    def set_load(self, load: Load) -> None:
+        with suppress(OSError):  # a full disk must not affect the upgrade
+            (self._out_dir / LOAD_FILE).write_text(load)
+
     async def keep(self) -> None:
         return
 
@@ -200,7 +207,7 @@ class ProberProcess:
 def _first_and_last(path: Path) -> tuple[evidence.AnyRecord, ...]:
     """Return the first record and the last few records of a probe file.
 
-    This avoids parsing every file: each run leaves about 20 MB per hour, and a report needs only
+    This avoids parsing every file: each run leaves about 5 MB per hour, and a report needs only
     one or two files.
     """
     with path.open("rb") as file:

@@ -2,8 +2,7 @@
 
 client-go retries up to ten times and waits 1 s after a retryable error ("artificial Retry-After").
 Only a GET is retried after a lost connection. A 429 or 5xx is retried for any verb if the response
-has a Retry-After header. The prober's etcd writes can always be retried, because each has a unique
-key and value.
+has a Retry-After header.
 
 Sources: golang.org/x/net/http2 `shouldRetryRequest`; net/http `persistConn.shouldRetryRequest`;
 k8s.io/client-go v0.37 rest/request.go (`isErrRetryableFunc`) and rest/with_retry.go.

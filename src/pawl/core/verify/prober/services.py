@@ -91,7 +91,7 @@ class ServiceProber:
 
     async def run(self) -> None:
         if self._per_second > 0:
-            await every(1 / self._per_second, self._send_request)
+            await every(lambda: 1 / self._per_second, self._send_request)
 
     def _targets(self) -> list[_Target]:
         found: list[_Target]

@@ -31,11 +31,10 @@ def machine_of(holder: str) -> str:
     return holder.rsplit("/", 2)[0] + "/"
 
 
-async def wait_for_takeover(client: ApiClient, holder: str, running_here: asyncio.Event) -> str:
+async def wait_for_takeover(client: ApiClient, holder: str) -> str:
     """Wait until a process on another machine acquires the Lease, and return its identity.
 
-    A previous holder that has not reacquired the Lease does not count. `running_here` is set once
-    the Lease is held on the same machine as `holder`.
+    A previous holder that has not reacquired the Lease does not count.
     """
     machine = machine_of(holder)
     known_epoch: int | None = None
@@ -46,10 +45,7 @@ async def wait_for_takeover(client: ApiClient, holder: str, running_here: asynci
         if found.record.ok and found.answer:
             lease = msgspec.json.decode(found.answer.body, type=_Lease).spec
             current_holder, epoch = lease.holder or "", lease.epoch or 0
-            if current_holder.startswith(machine):
-                running_here.set()
-                known_epoch = epoch
-            elif known_epoch is None:
+            if current_holder.startswith(machine) or known_epoch is None:
                 known_epoch = epoch
             elif current_holder and epoch > known_epoch:
                 return current_holder
