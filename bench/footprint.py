@@ -129,7 +129,7 @@ def main() -> None:
     for revision in () if args.table else args.revisions:
         with tempfile.TemporaryDirectory() as scratch:
             select_revision(revision, scratch)
-            metrics = measure_upgrade(args.lab, args.keep)
+            metrics = measure_upgrade(args.lab, args.keep and args.keep / Path(revision).name)
         with args.results.open("a") as file:
             file.write(json.dumps({"revision": revision, "metrics": metrics}) + "\n")
     print(table([json.loads(line) for line in args.results.read_text().splitlines()]))
