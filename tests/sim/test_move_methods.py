@@ -1,4 +1,4 @@
-"""Tests that a drain moves pods as the plan says, and causes no unannounced downtime."""
+"""Tests that a drain moves pods with the planned method, and causes no unannounced downtime."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from math import inf
 import pytest
 from msgspec.structs import replace
 
+from pawl.app.plan import Goal, plan_with_state
+from pawl.app.report import report_on
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION
 from pawl.core.engine.effects import Effect
 from pawl.core.model.errors import Refused
@@ -24,9 +26,11 @@ from support.sim.harness import Crash, plan_with_drain_forecast, resume, run_pla
 WORKERS = ("worker-1", "worker-2", "worker-3")
 
 
-def cluster_with(*workloads: Deployment, at_once: int = 1) -> SimCluster:
+def cluster_with(*workloads: Deployment, at_once: int = 1, workers: int = 3) -> SimCluster:
     """Return a cluster with the default drain timeout of 15 minutes."""
-    cluster = with_deployments(*workloads, pace=Pace(), limits=LimitConfig(max_unavailable=at_once))
+    cluster = with_deployments(
+        *workloads, pace=Pace(), limits=LimitConfig(max_unavailable=at_once), workers=workers
+    )
     policy = replace(cluster.config.policy, timeouts=TimeoutConfig())
     cluster.config = replace(cluster.config, policy=policy)
     return cluster
@@ -34,6 +38,12 @@ def cluster_with(*workloads: Deployment, at_once: int = 1) -> SimCluster:
 
 def plan_of(cluster: SimCluster) -> Plan:
     return plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
+
+
+async def checked_plan_of(cluster: SimCluster) -> Plan:
+    """Return the plan of `pawl plan`, which includes dry runs of the restarts."""
+    goal = Goal(kubernetes=prepare_node_upgrade(cluster).kubernetes, only=("nodes",))
+    return (await plan_with_state(cluster.session(), goal))[0]
 
 
 async def complete(cluster: SimCluster, plan: Plan) -> None:
@@ -302,3 +312,61 @@ async def test_workflow_pod_that_is_not_ready_does_not_stall_the_drain() -> None
     after_preflight(cluster, start_workflow)
     await complete(cluster, plan_of(cluster))
     assert len(times(cluster, "evict")) == 2
+
+
+@virtual
+async def test_denied_restart_is_planned_as_an_announced_eviction() -> None:
+    app = Deployment("shop", "app", 1, service=True, restart_denial="only Argo CD may edit this")
+    cluster = cluster_with(app)
+    plan = await checked_plan_of(cluster)
+    (found,) = [f for f in plan.findings if f.code == "PAWL-W113"]
+    assert "only Argo CD may edit this" in found.message
+    assert (plan.rolling_restarts, [d.cause for d in plan.downtime]) == ((), ["eviction"])
+    await complete(cluster, plan)
+
+
+@virtual
+async def test_denied_restart_with_a_strict_pdb_blocks_the_plan() -> None:
+    with pytest.raises(Refused, match=r"PAWL-W101 .* rejects a rolling restart: frozen"):
+        await checked_plan_of(cluster_with(Deployment("a", "b", 1, 1, restart_denial="frozen")))
+
+
+@pytest.mark.parametrize(
+    ("new_pod", "outcome", "results"),
+    [("ready", "done", set()), ("standby", "done", {"announced"}), ("crashing", "paused", set())],
+)
+@virtual
+async def test_leader_is_evicted_only_if_its_replacement_is_on_standby(
+    new_pod: str, outcome: str, results: set[str]
+) -> None:
+    app = Deployment("shop", "app", 1, service=True, elects_leader=True)
+    cluster = cluster_with(app)
+    plan, world = await checked_plan_of(cluster), cluster.world
+    assert "PAWL-W124" in {f.code for f in plan.findings}
+
+    def elect() -> None:
+        leader, *others = world.pods.pods_of(app)
+        leader.ready_at = min(leader.ready_at, world.now + 15)
+        for pod in others if new_pod != "ready" else ():
+            is_backing_off = new_pod == "crashing" and world.now % 30 < 20
+            pod.ready_at, pod.waiting = inf, "CrashLoopBackOff" if is_backing_off else ""
+        world.later(1.0, elect)
+
+    elect()
+    assert (await run_plan(cluster, plan)).outcome == outcome
+    assert bool(times(cluster, "evict")) is (new_pod == "standby")
+    assert {row.result for row in report_on(cluster.session()).applications} == results
+
+
+@virtual
+async def test_node_of_a_primary_is_not_cordoned_while_its_operator_moves() -> None:
+    database = Deployment("db", "pg", 2, kind="Cluster")
+    operator = Deployment("system", "pg-operator", 1, starts=100.0)
+    cluster = cluster_with(database, operator, at_once=2, workers=4)
+    pods = cluster.world.pods
+    primary, replica = pods.pods_of(database)
+    primary.primary, primary.node, replica.node = True, "worker-4", "worker-4"
+    pods.pods_of(operator)[0].node = "worker-2"
+    await complete(cluster, plan_of(cluster))
+    restarted, (*_, third, last) = times(cluster, "restart")[0], times(cluster, "cordon")
+    assert third < restarted + operator.starts <= last

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from pawl.app.restart_checks import with_restart_checks
 from pawl.core.drain.inventory.facts import CONTROL_PLANE, Workloads
 from pawl.core.drain.planning.move_plan import MovePlan
 from pawl.core.drain.planning.planner import plan_pod_moves
@@ -29,6 +30,7 @@ async def read_workloads(config: Path | None) -> WorkloadSnapshot:
 
     async with open_session(config) as session:
         facts = await session.workloads.read()
+        facts = await with_restart_checks(session.kube, facts, [n.name for n in facts.nodes])
         return WorkloadSnapshot(
             facts, session.config.policy, session.config.machines.can_add_machines
         )

@@ -57,10 +57,10 @@ def prepare_node_replacement(cluster: SimCluster) -> Target:
 
 
 def with_deployments(
-    *deployments: Deployment, pace: Pace, limits: LimitConfig | None = None
+    *deployments: Deployment, pace: Pace, limits: LimitConfig | None = None, workers: int = 3
 ) -> SimCluster:
     """Return a cluster that runs only the given Deployments, with all pods Ready."""
-    cluster = fast_cluster()
+    cluster = SimCluster(policy=FAST_POLICY, workers=workers)
     policy = replace(FAST_POLICY, pace=pace, limits=limits or LimitConfig())
     cluster.config = replace(cluster.config, policy=policy)
     pods = cluster.world.pods

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Protocol
 import anyio
 from msgspec.structs import replace
 
+from pawl.app.restart_checks import with_restart_checks
 from pawl.check.changelog.applicability import evaluate_notes
 from pawl.check.changelog.facts import ApiFacts, Facts
 from pawl.check.changelog.shipped import UrgentNotes, urgent
@@ -21,7 +22,7 @@ from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.waive import Waiver as LintWaiver
 from pawl.check.ports.inventory import InventoryCluster
 from pawl.check.ports.scan import AuditLogs, ScannableCluster
-from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
+from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains, nodes_to_drain
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.model import waivers
 from pawl.core.model.dates import iso_date
@@ -178,6 +179,7 @@ class PreflightCollector:
             facts = await self.session.workloads.read()
         except Unreachable as error:
             return DrainForecast(unread=(Unread(source="workloads", why=str(error)),))
+        facts = await with_restart_checks(self.session.kube, facts, nodes_to_drain(state, target))
         policy = self.session.config.policy
         return forecast_drains(
             facts, state, target, pace=policy.pace, eviction_timeout=policy.timeouts.eviction

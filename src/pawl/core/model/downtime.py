@@ -6,7 +6,7 @@ from typing import Literal
 
 import msgspec
 
-DowntimeCause = Literal["eviction", "node-bound", "switchover"]
+DowntimeCause = Literal["eviction", "node-bound", "switchover", "leader-election"]
 
 
 class AnnouncedDowntime(msgspec.Struct, frozen=True, kw_only=True, order=True):
@@ -19,7 +19,8 @@ class AnnouncedDowntime(msgspec.Struct, frozen=True, kw_only=True, order=True):
         workload: The pods' top-level owner, as "namespace/Kind/name".
         cause: "eviction" if its last Ready pod stops before a replacement is Ready, "node-bound"
             if that pod must wait for its own node, or "switchover" if an operator replaces a
-            primary, which interrupts writes although other pods stay Ready.
+            primary, which interrupts writes although other pods stay Ready. "leader-election"
+            permits the eviction of a leader whose rolling restart stalls.
         seconds: The predicted duration of one outage.
         nodes: The drained nodes that ran the affected pods when the plan was made.
         services: The Services that select the workload, as "namespace/Service/name".
@@ -32,6 +33,11 @@ class AnnouncedDowntime(msgspec.Struct, frozen=True, kw_only=True, order=True):
     nodes: tuple[str, ...] = ()
     services: tuple[str, ...] = ()
     dependents: tuple[str, ...] = ()
+
+    @property
+    def is_predicted(self) -> bool:
+        """Return whether the outage is likely. Most pods are also Ready while on standby."""
+        return self.cause != "leader-election"
 
     def covers(self, subject: str) -> bool:
         """Return whether this explains an outage of a workload or Service (namespace/Kind/name)."""

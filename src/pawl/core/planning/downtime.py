@@ -44,7 +44,9 @@ def with_downtime(
     findings: Iterable[Finding], downtime: Iterable[AnnouncedDowntime]
 ) -> tuple[Finding, ...]:
     """Add the predicted duration to each finding that announces downtime."""
-    durations = {(FINDING_CODES[d.cause], d.workload): format_duration(d.seconds) for d in downtime}
+    durations = {
+        (FINDING_CODES.get(d.cause), d.workload): format_duration(d.seconds) for d in downtime
+    }
     return tuple(
         replace(f, message=f"{f.message} Predicted downtime: {duration} per drain.")
         if (duration := durations.get((f.code, f.subject)))

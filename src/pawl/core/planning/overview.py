@@ -50,7 +50,8 @@ def _key_facts(plan: Plan) -> list[tuple[str, str]]:
         ("Duration", render.duration(plan)),
         ("API downtime", render.api_downtime(plan) if plan.api_outages else "none expected"),
     ]
-    if down := [f"{d.workload} (about {format_duration(d.seconds)})" for d in plan.downtime]:
+    predicted = (d for d in plan.downtime if d.is_predicted)
+    if down := [f"{d.workload} (about {format_duration(d.seconds)})" for d in predicted]:
         facts.append(("App downtime", f"{abbreviate(down)}, per drain"))
     restarts = [s for s in plan.steps if s.phase == "control-plane" and _has_impact(s)]
     restarts.sort(key=lambda s: not isinstance(s.action, ApiServerAction))

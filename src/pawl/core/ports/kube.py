@@ -174,6 +174,14 @@ class Kube(Protocol):
         annotation to the timestamp `at`. Return the API server's error if it rejects that."""
         ...
 
+    async def restart_denial(self, workload: str) -> str | None:
+        """Send a restart as a server-side dry run, and return why it would fail, or None."""
+        ...
+
+    async def lease_holders(self) -> list[str]:
+        """Return the holder identities of all Leases, except for the heartbeats of nodes."""
+        ...
+
     async def replica_status(self, workload: str) -> ReplicaStatus:
         """Return the state of the pods that a workload ("namespace/Kind/name") of any kind owns.
         The pods are read after the workload, and never from a cache."""

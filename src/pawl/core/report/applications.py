@@ -104,7 +104,7 @@ class RunOutages:
             rows += [self._row(probe.name, span) for span in probe.outages]
             rows += [self._explained(probe.name, s, causes) for s in probe.announced_outages]
         seen = {row.application for row in rows}
-        predictions = {a.workload: a.seconds for a in self._plan.downtime}
+        predictions = {a.workload: a.seconds for a in self._plan.downtime if a.is_predicted}
         if self._plan.api_downtime:
             predictions[API] = sum(self._plan.api_downtime.values())
         rows += [

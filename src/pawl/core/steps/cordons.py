@@ -5,6 +5,7 @@ from __future__ import annotations
 from pawl.core.drain.execution.drain import drain
 from pawl.core.drain.execution.drain_messages import DrainTimeout
 from pawl.core.drain.execution.node_markers import leave_load_balancers, observe_nodes
+from pawl.core.drain.execution.switchovers import wait_for_operators
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import markers
@@ -56,6 +57,7 @@ async def cordon(ctx: Context, name: str) -> None:
     if node is not None and node.unschedulable:
         await set_scale_down(ctx, name, disabled=True)
         return  # Already cordoned, by pawl or by another owner.
+    await wait_for_operators(ctx, name)
     async with ctx.effect("cordon", name, on_host=False):
         await ctx.tools.kube.cordon(name, ctx.owner)
 

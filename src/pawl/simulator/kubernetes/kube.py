@@ -48,10 +48,21 @@ class SimKube(SimPort):
         world = await self._call_api()
         for d in world.pods.deployments:
             if d.key == workload:
+                if d.restart_denial:
+                    return d.restart_denial
                 d.revision += 1
                 world.changed("restart", f"{d.name} {d.revision}")
                 world.trigger("after", "restart", d.name)
         return None
+
+    async def restart_denial(self, workload: str) -> str | None:
+        deployments = (await self._call_api()).pods.deployments
+        return next((d.restart_denial for d in deployments if d.key == workload), None)
+
+    async def lease_holders(self) -> list[str]:
+        pods = (await self._call_api()).pods
+        leaders = (p for d in pods.deployments if d.elects_leader for p in pods.pods_of(d)[:1])
+        return [f"{p.name}_{p.uid}" for p in leaders]
 
     async def replica_status(self, workload: str) -> ReplicaStatus:
         return (await self._call_api()).pods.replica_status(workload)

@@ -98,6 +98,8 @@ class Deployment:
             by ordinal, and recreate a pod only after it has terminated.
         volumes: For each ordinal, the node that holds its local volume.
         service: Whether a Service of the same name selects its pods.
+        restart_denial: The error with which admission control rejects a rolling restart.
+        elects_leader: Whether its oldest pod holds a Lease.
     """
 
     namespace: str
@@ -117,6 +119,8 @@ class Deployment:
     kind: str = "Deployment"
     volumes: tuple[str, ...] = ()
     service: bool = False
+    restart_denial: str | None = None
+    elects_leader: bool = False
     annotations: dict[str, str] = field(default_factory=dict)
     revision: int = 0
     temporary_changes: dict[str, str] = field(default_factory=dict)

@@ -9,12 +9,12 @@ from typing import Any
 
 from pawl.core.adapters.kube.client import KubeClient, KubeDenied, KubeRefused
 from pawl.core.adapters.kube.kubeadm_config import for_version, with_api_server_flags
-from pawl.core.adapters.kube.objects import Attachment, IgnoredResponse, PodMetrics
+from pawl.core.adapters.kube.objects import Attachment, IgnoredResponse, LeaseObject, PodMetrics
 from pawl.core.adapters.kube.paths import namespaced_path, object_path, segment
 from pawl.core.adapters.kube.pods import CORDONED_BY, pod_of
 from pawl.core.adapters.kube.replicas import RESTARTED_AT, replica_status
 from pawl.core.adapters.kube.watch import LAST_WAIT, OnChange, watch
-from pawl.core.drain.inventory.api_objects import ConfigMapPart, NodePart
+from pawl.core.drain.inventory.api_objects import ConfigMapPart, ControllerPart, NodePart
 from pawl.core.drain.inventory.api_pods import MovingPod
 from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.drain.inventory.quantity import MILLI, parse
@@ -28,6 +28,8 @@ CLUSTER_CONFIGURATION_KEY = "ClusterConfiguration"
 """The key in the kubeadm-config ConfigMap that holds the ClusterConfiguration as YAML."""
 CONFLICT_ATTEMPTS = 5
 OVERLAPPING = "This pod has more than one PodDisruptionBudget"
+WEBHOOK_FAILURE = "failed calling webhook"
+_LEASES = "/apis/coordination.k8s.io/v1/leases"
 _BUDGET = re.compile(r"disruption budget (\S+) ")
 
 
@@ -155,16 +157,29 @@ class ApiKube:
             return _eviction_result(error)
         return EvictionResult(ok=True)
 
-    async def restart(self, workload: str, at: str) -> str | None:
+    async def restart(self, workload: str, at: str, *, dry_run: bool = False) -> str | None:
         body = {"spec": {"template": {"metadata": {"annotations": {RESTARTED_AT: at}}}}}
         path = object_path(*workload.split("/", 2))
         try:
-            await self._client.done("PATCH", path, body, 404, patch=True)
-        except Unreachable:
-            raise
+            patched = await self._client.send(
+                "PATCH", path, body, ControllerPart, patch=True, dry_run=dry_run
+            )
         except KubeRefused as error:
-            return error.failure.message or str(error)
+            is_webhook_down = dry_run and WEBHOOK_FAILURE in error.failure.message
+            if isinstance(error, Unreachable) and not is_webhook_down:
+                raise
+            return None if error.code == 404 else error.failure.message or str(error)
+        if RESTARTED_AT not in (patched.spec.template.metadata.annotations or {}):
+            return f"admission control removes the annotation {RESTARTED_AT}"
         return None
+
+    async def restart_denial(self, workload: str) -> str | None:
+        return await self.restart(workload, "1970-01-01T00:00:00Z", dry_run=True)
+
+    async def lease_holders(self) -> list[str]:
+        selector = {"fieldSelector": "metadata.namespace!=kube-node-lease"}
+        leases = await self._client.list_all(_LEASES, LeaseObject, selector)
+        return [lease.spec.holder for lease in leases if lease.spec.holder]
 
     async def replica_status(self, workload: str) -> ReplicaStatus:
         return await replica_status(self._client, workload)

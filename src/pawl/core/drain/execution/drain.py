@@ -287,8 +287,9 @@ class _Drain:
                 status = stuck if p.pending else "is running to completion"
                 self.reasons[p.uid] = f"pod {p.namespace}/{p.name} {status}"
             elif len(due) < MAX_CONCURRENT_EVICTIONS and await self._begin_move(p, settings):
-                if p.uid in self.ctx.drains.restarting:
-                    self.reasons[p.uid] = await self.restarts.advance(p, settings)
+                is_restarting = p.uid in self.ctx.drains.restarting
+                if is_restarting and (why := await self.restarts.advance(p, settings)):
+                    self.reasons[p.uid] = why
                 else:
                     await self.changes.apply(p, settings)
                     due.append(p)
@@ -300,15 +301,15 @@ class _Drain:
         ctx = self.ctx
         if p.uid in self.moves:
             return True
-        if settings.is_operator and (why := self.switchovers.operator_blocker()):
-            self.reasons[p.uid], self.holds_operator = why, True
-            return False
         await self.dependency_load.slow_down(settings)
         if self.next_try.get(p.uid, 0.0) > ctx.now() or not self._throttle_allows(p, settings):
             return False
         status = await ctx.tools.kube.replica_status(p.workload)
         # Another drain may have taken the slot during the request. Nothing is awaited after this.
         if not self._throttle_allows(p, settings):
+            return False
+        if settings.is_operator and (why := self.switchovers.operator_blocker()):
+            self.reasons[p.uid], self.holds_operator = why, True
             return False
         is_ready = p.uid in status.ready_uids
         if is_ready and settings.method == "restart":
@@ -408,11 +409,13 @@ class _Drain:
                 since=self.ctx.now(),
                 expected=settings.seconds,
                 needs=tuple(name for name, _ in settings.needs),
+                is_operator=settings.is_operator,
             ),
         )
 
     def _cancel_move(self, uid: str) -> None:
         self.moves.pop(uid, None)
+        self.ctx.drains.restarting.discard(uid)
         self.ctx.drains.throttle.forget([uid])
         self._wake_waiting_drains()
 

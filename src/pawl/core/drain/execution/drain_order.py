@@ -14,6 +14,7 @@ from collections.abc import Collection, Sequence
 from functools import partial
 
 import msgspec
+from msgspec.structs import replace
 
 from pawl.core.drain.inventory.classify import may_be_operator
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method
@@ -22,6 +23,7 @@ from pawl.core.drain.inventory.owners import BUILT_IN
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.obstacles import Resolution
 from pawl.core.drain.planning.planner import DrainPlanner
+from pawl.core.drain.planning.restart_rules import describe_denial
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import PawlError
 from pawl.core.model.plan import Plan
@@ -49,6 +51,7 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
         must_stay_up: Whether evicting its last Ready pod would cause unannounced downtime.
         node_bound: Whether a replacement pod is predicted to fit on no other node.
         is_operator: Whether it may be a Kubernetes operator.
+        may_evict_leader: Whether the plan announces an eviction in case its restart stalls.
     """
 
     workload: str
@@ -66,6 +69,7 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
     must_stay_up: bool = False
     node_bound: bool = False
     is_operator: bool = False
+    may_evict_leader: bool = False
 
 
 class DrainOrder:
@@ -133,6 +137,10 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
     databases = {d.workload for d in ctx.plan.downtime if d.cause == "switchover"}
     databases |= {w.key for w in move_plan.workloads if w.has_switchover}
     drains = _workload_drains(move_plan, facts, ctx.plan, broken)
+    for key in (w.key for w in move_plan.workloads if w.moving):
+        is_unplanned = drains[key].method == "restart" and key not in ctx.plan.rolling_restarts
+        if is_unplanned and (denial := await ctx.tools.kube.restart_denial(key)):
+            drains[key] = replace(drains[key], method="evict", why=describe_denial(denial))
     return DrainOrder(ctx.plan, drains, {key for key in databases if broken.get(key, 2) > 1})
 
 
@@ -186,7 +194,8 @@ def _workload_drains(
     served = {key for keys in backends.values() for key in keys}
     webhooks = {key for hook in facts.hooks for key in backends.get(hook.service, ())}
     restarts = set(plan.rolling_restarts)
-    announced = {d.workload for d in plan.downtime if d.cause != "switchover"}
+    announced = {d.workload for d in plan.downtime if d.cause in ("eviction", "node-bound")}
+    leaders = {d.workload for d in plan.downtime if d.cause == "leader-election"}
 
     def method(w: WorkloadPlan) -> Method:
         # The extra pod of a restart in progress uses quota and capacity, and is not Ready.
@@ -225,6 +234,8 @@ def _workload_drains(
             must_stay_up=must_stay_up(w),
             node_bound=placed[w.key] < w.moving,
             is_operator=w.moving > 0 and may_be_operator(controllers[w.key], w.key in webhooks),
+            may_evict_leader=w.key in leaders
+            and MOVE_ANNOTATION not in controllers[w.key].annotations,
             budgets=tuple(b.partition("/")[2] for b in w.budgets),
         )
         for w in move_plan.workloads

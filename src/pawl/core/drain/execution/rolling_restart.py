@@ -15,7 +15,7 @@ from pawl.core.ports.kube import Pod
 
 STARTUP_MARGIN = 3
 """A running pod gets this many times its predicted startup time to become Ready, in addition to
-twice `policy.pace.unschedulable_timeout`."""
+twice `policy.pace.unschedulable_timeout`, or half of it for a standby."""
 
 
 class RollingRestarts:
@@ -27,11 +27,14 @@ class RollingRestarts:
         """Each restarted Deployment's restart annotation from before the restart."""
         self._states: dict[str, tuple[object, float]] = {}
         """The state of each Deployment's rollout, and the time at which it last changed."""
+        self._failed: set[str] = set()
+        """The Deployments whose new pod has failed. Between crashes, it looks like a standby."""
         self.ready_uids: set[str] = set()
         """All pods that were seen Ready. The set grows while the rollouts make progress."""
 
-    async def advance(self, pod: Pod, settings: WorkloadDrain) -> str:
+    async def advance(self, pod: Pod, settings: WorkloadDrain) -> str | None:
         """Restart the pod's Deployment if necessary, and return why the pod is still on its node.
+        Return None if the plan announces the eviction of a leader, and that eviction is due.
 
         Raises:
             DrainTimeout: The restart was rejected or reverted, or makes no progress.
@@ -54,6 +57,13 @@ class RollingRestarts:
             ctx.now() - self._states[workload][1],
             ctx.drains.pace.unschedulable_timeout,
         )
+        if status.failure:
+            self._failed.add(workload)
+        is_standby = status.starting and not (status.initializing or workload in self._failed)
+        is_late = waited >= timeout / 2 + STARTUP_MARGIN * settings.seconds
+        if settings.may_evict_leader and is_standby and is_late:
+            ctx.waiting(f"evicting the leader of {workload}: {format_readiness(status)}")
+            return None
         if not (status.pending or status.failure):
             timeout = 2 * timeout + STARTUP_MARGIN * settings.seconds
         # Pulling an image can take any time, so only the timeout of the drain limits it.

@@ -15,6 +15,17 @@ MAX_WAIT_SECONDS = 120.0
 """The longest wait for one switchover. Some databases switch only when the primary is evicted."""
 
 
+async def wait_for_operators(ctx: Context, node: str) -> None:
+    """Delay the cordon of a node that runs a primary while another drain is moving an operator."""
+    drains = ctx.drains
+    while moving := [s.workload for s in drains.throttle.starting.values() if s.is_operator]:
+        if not any(p.primary and p.node == node for p in drains.cache.pods.values()):
+            return
+        ctx.safe_point()
+        ctx.waiting(f"{node} runs a database primary, and is cordoned after {moving[0]} has moved")
+        await ctx.sleep(1.0)
+
+
 class Switchovers:
     """The switchovers that one node's drain waits for. `databases` are the workloads that have a
     primary and replicas."""
@@ -31,6 +42,7 @@ class Switchovers:
         busy = drains.busy_nodes()
         pods = [p for p in drains.cache.pods.values() if p.workload in self._databases]
         settled = {p.workload for p in pods if p.primary and p.ready and p.node not in busy}
+        self._since = {name: at for name, at in self._since.items() if name not in settled}
         for database in sorted({p.workload for p in pods} - settled):
             if now - self._since.setdefault(database, now) < MAX_WAIT_SECONDS:
                 return f"operators do not move until {database} has switched its primary"

@@ -251,6 +251,7 @@ class Controller(FrozenStruct, frozen=True, kw_only=True):
         suspended: Whether the controller currently creates no pods, which includes a finished Job.
         owner: "Kind/name" of the object that owns the controller, such as a CronJob or a custom
             resource.
+        restart_denial: The error of a dry run of its rolling restart.
     """
 
     kind: str
@@ -278,6 +279,8 @@ class Controller(FrozenStruct, frozen=True, kw_only=True):
     backoff_limit: int = 6
     ignores_disruption: bool = False
     deadline: float | None = None
+    restart_denial: str | None = None
+    elects_leader: bool = False
 
     @property
     def key(self) -> str:

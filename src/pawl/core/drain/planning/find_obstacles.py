@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from pawl.core.drain.inventory.classify import can_switch_over, class_of, operator_of
-from pawl.core.drain.inventory.constraints import Method, MoveConstraints
+from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method, MoveConstraints
 from pawl.core.drain.inventory.facts import Claim, Controller, Pod, PodShape
 from pawl.core.drain.inventory.pdb_analysis import PdbAnalysis
 from pawl.core.drain.inventory.quantity import format_bytes
@@ -208,6 +208,24 @@ def downtime_obstacles(
             severity=Severity.WARNING,
             nodes=nodes,
             downtime="switchover",
+        )
+
+
+def leader_obstacles(controller: Controller, moving: Sequence[Pod]) -> Iterable[Obstacle]:
+    """Announce the eviction that completes the restart of a pod that is Ready only as the leader.
+    The API does not show whether a readiness probe depends on the leader election."""
+    is_probed = controller.shape.has_readiness_probe
+    has_chosen = MOVE_ANNOTATION in controller.annotations
+    if moving and controller.elects_leader and is_probed and not has_chosen:
+        yield Obstacle(
+            code="W124",
+            workload=controller.key,
+            message="uses leader election. If its new pod runs but does not become Ready, pawl "
+            "evicts the old pod, and the workload is down until the new pod is the leader.",
+            remedy=f"To pause the run instead, annotate it with {MOVE_ANNOTATION}=restart.",
+            severity=Severity.INFO,
+            nodes=(moving[0].node,),
+            downtime="leader-election",
         )
 
 

@@ -21,7 +21,7 @@ from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.node_groups import NodeGroup, node_groups
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.drain.planning.planner import plan_pod_moves
-from pawl.core.drain.planning.predicted_times import SWITCHOVER_SECONDS
+from pawl.core.drain.planning.predicted_times import ELECTION_SECONDS, SWITCHOVER_SECONDS
 from pawl.core.drain.planning.scenario import (
     Scenario,
     is_only_node,
@@ -177,6 +177,7 @@ def _downtime(move_plan: MovePlan, obstacles: Sequence[Obstacle]) -> tuple[Annou
         clients[edge.dependency].add(edge.client)
     seconds = {w.key: w.seconds for w in move_plan.workloads}
     found = {}
+    handovers = {"switchover": SWITCHOVER_SECONDS, "leader-election": ELECTION_SECONDS}
     # Waiting for a node takes longest, so that cause replaces any other.
     for o in sorted(obstacles, key=lambda o: o.downtime == "node-bound"):
         if not o.downtime or not o.nodes:
@@ -189,7 +190,7 @@ def _downtime(move_plan: MovePlan, obstacles: Sequence[Obstacle]) -> tuple[Annou
         found[o.workload] = AnnouncedDowntime(
             workload=o.workload,
             cause=o.downtime,
-            seconds=SWITCHOVER_SECONDS if o.downtime == "switchover" else seconds[o.workload],
+            seconds=handovers.get(o.downtime, seconds[o.workload]),
             nodes=o.nodes,
             services=tuple(sorted(s.replace("/", "/Service/") for s in services)),
             dependents=tuple(sorted(affected - {o.workload})),

@@ -17,6 +17,7 @@ from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method, MoveC
 from pawl.core.drain.inventory.facts import Controller, FrozenStruct, Pod
 from pawl.core.drain.planning.find_obstacles import (
     downtime_obstacles,
+    leader_obstacles,
     operator_obstacles,
     overlapping_pdb_obstacles,
     pdb_obstacle,
@@ -75,7 +76,7 @@ def choose_method(
     obstacles = [*pod_obstacles(controller, moving, constraints)]
     if kind in ("Job", "CronJob"):
         return _job(controller, kind, moving, constraints, obstacles)
-    reason = restart_reason(controller, all_pods, constraints)
+    reason = restart_reason(controller, all_pods, constraints.budgets)
     unsafe = strategy_blocker(controller, all_pods, constraints)
     blocker = unsafe or state_blocker(controller, all_pods, constraints) or unschedulable_reason
     method: Method = "evict"
@@ -100,6 +101,8 @@ def choose_method(
     lost = max_unavailable_pods(controller) if restarts else at_once
     if not restarts:
         obstacles += downtime_obstacles(controller, moving, all_pods, blocker or why)
+    elif not resolutions:  # No PDB forbids the eviction.
+        obstacles += leader_obstacles(controller, moving)
     choice = controller.annotations.get(MOVE_ANNOTATION, "evict")
     if choice not in ("evict", method):
         obstacles.append(

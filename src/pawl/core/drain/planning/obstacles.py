@@ -49,6 +49,7 @@ CODES: dict[str, str] = {
     "W121": "a pod is down until its node is upgraded",
     "W122": "a broken StatefulSet pod keeps later pods from restarting",
     "W123": "a requested move method cannot be used",
+    "W124": "a restarted pod may be Ready only as the leader",
 }
 """The title of each finding code that `pawl workloads` reports. The codes are described in
 docs/reference/findings.md."""

@@ -35,6 +35,8 @@ ATTACH_SECONDS = 15.0
 """The estimated seconds to attach a volume to the new node."""
 SWITCHOVER_SECONDS = 15.0
 """The estimated write outage of a database switchover. CloudNativePG 1.27 needed 9 to 13 s."""
+ELECTION_SECONDS = 30.0
+"""The estimated seconds for a leader to stop, its Lease (15 s) to expire, and a probe to pass."""
 BOOT_SECONDS = 60.0
 """The estimated seconds for a new machine to become a Ready node."""
 MACHINE_REMOVAL_SECONDS = 15.0

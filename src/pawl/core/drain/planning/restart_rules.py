@@ -12,23 +12,25 @@ from pawl.core.drain.inventory.classify import operator_of
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, MoveConstraints
 from pawl.core.drain.inventory.facts import Controller, Pod
 from pawl.core.drain.inventory.owners import HASH
+from pawl.core.drain.inventory.pdb_analysis import PdbIndex
 from pawl.core.drain.inventory.quantity import resolve_int_or_percent
 from pawl.core.drain.planning.find_obstacles import claims_of
+from pawl.core.model.text import single_line
 
 DEFAULT_ROLLING_SHARE = "25%"
 """The apps/v1 default for a Deployment's maxSurge and maxUnavailable."""
 SINGLE_NODE_ACCESS_MODES = {"ReadWriteOnce", "ReadWriteOncePod"}
 
 
-def restart_reason(c: Controller, pods: Sequence[Pod], constraints: MoveConstraints) -> str | None:
+def restart_reason(c: Controller, pods: Sequence[Pod], pdbs: PdbIndex) -> str | None:
     """Return why a workload's pods should not be evicted, or None if eviction is sufficient."""
     if c.annotations.get(MOVE_ANNOTATION) == "restart":
         return f"Its annotation {MOVE_ANNOTATION} requests a rolling restart."
     if c.replicas == 1:
         return "An eviction would remove its only pod."
-    if any(pdb.max_allowed == 0 for pdb in constraints.budgets.selecting(pods)):
+    if any(pdb.max_allowed == 0 for pdb in pdbs.selecting(pods)):
         return "Its PDB never allows an eviction."
-    if any(len(constraints.budgets.by_pod.get(p.key, ())) > 1 for p in pods):
+    if any(len(pdbs.by_pod.get(p.key, ())) > 1 for p in pods):
         return "The Eviction API rejects its pods, because several PDBs select them."
     return None
 
@@ -55,6 +57,8 @@ def strategy_blocker(
             f"A rolling restart would stop {lost} of {c.replicas} pods first, unless the "
             "Deployment's strategy has maxSurge: 1 and maxUnavailable: 0."
         )
+    if c.restart_denial:
+        return describe_denial(c.restart_denial)
     if c.pinned and c.shape.host_ports:
         return f"A second pod on {c.pinned} cannot use the same host port."
     for s in (s for s in constraints.hash_selectors if s.namespace == c.namespace):
@@ -67,6 +71,11 @@ def strategy_blocker(
                 "the volume until it is detached from the first."
             )
     return None
+
+
+def describe_denial(error: str) -> str:
+    """Return the reason for evicting a Deployment whose dry-run restart failed with `error`."""
+    return f"The API server rejects a rolling restart: {single_line(error).rstrip('.')}."
 
 
 def state_blocker(c: Controller, pods: Sequence[Pod], constraints: MoveConstraints) -> str | None:

@@ -43,6 +43,7 @@ class PodStart(FrozenStruct, frozen=True, kw_only=True):
     since: float
     expected: float = 0.0
     needs: tuple[str, ...] = ()
+    is_operator: bool = False
 
 
 class Throttle:
