@@ -12,7 +12,7 @@ from pawl.app.operator_commands import abort, accept_regressions
 from pawl.core.engine.run_journal import RunListener, read_run_state
 from pawl.core.model.actions import PointOfNoReturn, Soak, UpgradeNode, VerifyUpgrade
 from pawl.core.model.errors import PawlError, Refused
-from pawl.core.model.events import AnyEvent, RunEnded, StepStarted, decode_evidence
+from pawl.core.model.events import AnyEvent, RunEnded, StepDone, StepStarted, decode_evidence
 from pawl.core.model.outages import Coverage, outages
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import TimeoutConfig
@@ -32,7 +32,7 @@ from support.sim.harness import (
     run_plan,
     virtual,
 )
-from support.sim.prober import ServiceProber
+from support.sim.prober import RunningProber
 from support.sim.rollback import roll_back
 
 APP, SERVICE, METRICS = "dev/Deployment/app", "dev/Service/app", "v1beta1.metrics.k8s.io"
@@ -117,13 +117,62 @@ async def test_soak_of_a_cni_upgrade_uses_the_probed_services(
     probes = ProbesConfig(services=(ServiceProbe(name="web", node_port=30080),))
     cluster.config = replace(cluster.config, probes=probes)
     session, start = cluster.session(), cluster.world.now + starts_in
-    prober = ServiceProber(cluster.world, lambda at: error if 0 < at - start < seconds else "")
+    prober = RunningProber(cluster.world, lambda at: error if 0 < at - start < seconds else "")
     session.prober = prober  # type: ignore[assignment]
     result = await run_plan(cluster, build_plan(cluster, CNI), session=session)
     assert (result.outcome, regressions(cluster)) == (
         "paused" if paused_for else "done",
         paused_for,
     )
+
+
+async def run_probed(cluster: SimCluster, plan: Plan, prober: RunningProber) -> RunEnded:
+    session = cluster.session()
+    session.prober = prober  # type: ignore[assignment]
+    return await run_plan(cluster, plan, session=session)
+
+
+@pytest.mark.parametrize(
+    ("probe", "error", "paused_for"),
+    [
+        ("api new", "status 500", {"Kubernetes API": 0}),
+        ("etcd", "timeout", {"etcd": 0}),
+        pytest.param("etcd", None, {}, id="suspended writes"),
+    ],
+)
+@virtual
+async def test_soak_uses_the_api_and_etcd_probes(
+    probe: str, error: str | None, paused_for: dict[str, int]
+) -> None:
+    cluster = with_add_ons(cluster_with(), CILIUM)
+    start = cluster.world.now + 10
+    prober = RunningProber(cluster.world, lambda at: error if at > start else "", probe)
+    result = await run_probed(cluster, build_plan(cluster, CNI), prober)
+    assert (result.outcome == "done", regressions(cluster)) == (not paused_for, paused_for)
+
+
+@pytest.mark.parametrize("end", ["stop", "crash"])
+@virtual
+async def test_crashed_prober_pauses_a_soak_and_a_stopped_one_is_noted(end: str) -> None:
+    cluster = with_add_ons(cluster_with(), CILIUM)
+    prober = RunningProber(cluster.world, lambda _: "")
+    cluster.world.later(10, lambda: prober.calls.append(end))
+    await run_probed(cluster, build_plan(cluster, CNI), prober)
+    assert regressions(cluster) == ({"the prober": 0} if end == "crash" else {})
+    notes = [e.note for e in cluster.journal.events(RUN) if isinstance(e, StepDone)]
+    assert any("the prober has stopped" in note for note in notes) is (end == "stop")
+
+
+@virtual
+async def test_failed_requests_during_an_announced_api_outage_do_not_pause() -> None:
+    cluster = cluster_with(control_planes=1)
+    world, stops = cluster.world, list[float]()
+    world.on("after", "stop", "cp-1/kube-apiserver", lambda w: stops.append(w.now))
+    prober = RunningProber(
+        world, lambda at: "refused" if any(0 < at - s < 80 for s in stops) else "", "api new"
+    )
+    result = await run_probed(cluster, build_plan(cluster, CONTROL_PLANE), prober)
+    assert (result.outcome, bool(stops)) == ("done", True), result.why
 
 
 @pytest.mark.parametrize("kind", [Soak, PointOfNoReturn, UpgradeNode, VerifyUpgrade])

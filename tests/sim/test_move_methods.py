@@ -362,11 +362,54 @@ async def test_leader_is_evicted_only_if_its_replacement_is_on_standby(
 async def test_node_of_a_primary_is_not_cordoned_while_its_operator_moves() -> None:
     database = Deployment("db", "pg", 2, kind="Cluster")
     operator = Deployment("system", "pg-operator", 1, starts=100.0)
-    cluster = cluster_with(database, operator, at_once=2, workers=4)
+    cluster = cluster_with(database, operator, at_once=2, workers=6)
     pods = cluster.world.pods
     primary, replica = pods.pods_of(database)
-    primary.primary, primary.node, replica.node = True, "worker-4", "worker-4"
-    pods.pods_of(operator)[0].node = "worker-2"
+    primary.primary, primary.node, replica.node = True, "worker-6", "worker-6"
+    pods.pods_of(operator)[0].node = "worker-4"
     await complete(cluster, plan_of(cluster))
-    restarted, (*_, third, last) = times(cluster, "restart")[0], times(cluster, "cordon")
-    assert third < restarted + operator.starts <= last
+    restarted, (*_, previous, last) = times(cluster, "restart")[0], times(cluster, "cordon")
+    assert previous < restarted + operator.starts <= last
+
+
+@pytest.mark.parametrize("minimum", [None, 1])
+@virtual
+async def test_deployment_that_is_scaled_to_one_pod_during_a_drain_is_restarted(
+    minimum: int | None,
+) -> None:
+    app = Deployment("shop", "app", 2, minimum, after="cache", service=True)
+    cluster = cluster_with(Deployment("shop", "cache", 3, starts=20.0), app)
+    pods, plan = cluster.world.pods, plan_of(cluster)
+
+    def scale_down() -> None:
+        app.replicas = 1
+        pods.end(next(p.uid for p in pods.pods_of(app) if p.node != "worker-1"))
+
+    cluster.world.on("after", "cordon", "worker-1", lambda world: world.later(10.0, scale_down))
+    await complete(cluster, plan)
+    assert pods.lowest["app"] == 1
+
+
+@virtual
+async def test_failing_rollout_of_a_dependency_does_not_stall_its_clients() -> None:
+    cache = Deployment("shop", "cache", 2)
+    cluster = cluster_with(cache, Deployment("shop", "app", 3, after="cache"))
+    pods = cluster.world.pods
+
+    def deploy_bad_image(world: World) -> None:
+        cache.revision, cache.starts = 1, inf
+        world.settle()
+        for pod in pods.pods_of(cache):
+            pod.node = "worker-1"
+
+    cluster.world.on("after", "cordon", "worker-3", deploy_bad_image)
+    await complete(cluster, plan_of(cluster))
+
+
+@virtual
+async def test_new_workload_with_a_pod_that_never_starts_does_not_stall_a_drain() -> None:
+    cluster, workload = cluster_with(), store(*WORKERS, "lost-node")
+    workload.starts = 0.0
+    after_preflight(cluster, lambda world: world.pods.deployments.append(workload))
+    await complete(cluster, plan_of(cluster))
+    assert cluster.world.pods.lowest["store"] == 2

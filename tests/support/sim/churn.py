@@ -7,6 +7,7 @@ from math import inf
 
 from msgspec.structs import replace
 
+from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import DaemonSet, Deployment, SimPod
@@ -41,6 +42,11 @@ class Churn:
         name, pick = f"app{next(self._world.pods.numbers)}", self._random.choice
         app = Deployment("team", name, pick((1, 2, 4)), starts=pick((2.0, 5.0, 20.0, 90.0)))
         app.surges = pick((True, True, False))
+        app.service = True
+        if (
+            not app.surges
+        ):  # With one replica, it cannot move without downtime, which needs consent.
+            app.annotations[MOVE_ANNOTATION] = "evict"
         self._apps.append(app)
         self._world.pods.deployments.append(app)
         self._world.services.append(SimService(name, f"team/Deployment/{name}"))

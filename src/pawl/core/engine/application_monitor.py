@@ -45,6 +45,7 @@ class ApplicationMonitor:
         self._group, self._run, self._cache = group, run, cache
         self._recovery_seconds = max(OUTAGE_SECONDS, run.tools.config.policy.recovery_timeout)
         self._applications = Applications(add_on_workloads(run.tools.config))
+        self._probes = probes.ProbeHealth(run.tools.prober, run.tools.config.probes)
         self._tracker: Tracker | None = None
         self._is_active = self._is_restored = False
         self._changed = anyio.Event()
@@ -115,11 +116,33 @@ class ApplicationMonitor:
             why = self._cache.failure(APPLICATION_KINDS) or ""
             problem = f"{UNREADABLE} cannot be read: {why.rstrip('.')}."
             is_lasting = now - self._unreadable[0] >= limit
-            found = [r for r in found if r.subject.startswith(probes.PREFIX)]
+            found = [r for r in found if probes.is_probe(r.subject)]
             found.append(Regression(subject=UNREADABLE, problem=problem, is_lasting=is_lasting))
         accepted = self._run.record.view().accepted_regressions
         found = [r for r in found if r.healthy < accepted.get(r.subject, inf)]
         return sorted(found, key=lambda r: (not r.is_lasting, r.healthy, r.subject))
+
+    def tolerated_ready(self, workload: str) -> int | None:
+        """Return the Ready pods to expect of a workload that was already unhealthy or whose
+        regression an operator has accepted. Return None if all its pods must be Ready."""
+        accepted = self._run.record.view().accepted_regressions
+        if workload in accepted or self._tracker is None:
+            return accepted.get(workload)
+        if self._unreadable and UNREADABLE in accepted:
+            return 0
+        return self._tracker.tolerated_ready(workload, anyio.current_time())
+
+    def is_degraded(self, workload: str) -> bool:
+        """Return whether a workload was below its baseline at the last evaluation."""
+        return self._tracker is not None and workload in self._tracker.degraded
+
+    def replicas(self, workload: str) -> int | None:
+        """Return the replica count of a Deployment, StatefulSet or DaemonSet, or None."""
+        return self._applications.replicas(workload)
+
+    def prober_gap(self) -> str:
+        """Return a note if the prober has stopped during this process, or ""."""
+        return "the prober has stopped and sent no requests." if self._probes.has_stopped else ""
 
     def _on_change(self, old: object, new: object) -> None:
         self._applications.update(old, new)
@@ -152,7 +175,7 @@ class ApplicationMonitor:
         is_readable = self._check_coverage()
         if not is_readable and not self._is_restored:
             return
-        states = self._probed_services(tracker)
+        states = self._probe_states(tracker)
         if not self._is_restored:
             cordoned = self._circumstances().in_progress
             for subject, baseline in tracker.baseline.items():
@@ -160,7 +183,7 @@ class ApplicationMonitor:
         subjects = applications.take_changed() | tracker.unsettled if is_readable else set()
         if subjects or states or not self._is_restored:
             self._is_restored, run = True, self._circumstances()
-            for subject in sorted(s for s in subjects if not s.startswith(probes.PREFIX)):
+            for subject in sorted(s for s in subjects if not probes.is_probe(s)):
                 states[subject] = applications.availability(subject, run)
             for outage in tracker.update(states, run):
                 self._record(outage.EVIDENCE, outage)
@@ -168,14 +191,16 @@ class ApplicationMonitor:
                 applications.end_drain(subject)
         self._save_baseline(tracker.baseline)
 
-    def _probed_services(self, tracker: Tracker) -> dict[str, Availability]:
+    def _probe_states(self, tracker: Tracker) -> dict[str, Availability]:
         tools, now = self._run.tools, anyio.current_time()
         if now - self._probed_at < 2 * TICK_SECONDS:
             return {}
         self._probed_at = now
-        states = probes.probed_services(tools.prober, tools.config.probes, tools.clock.now())
-        stopped = (s for s in tracker.unsettled if s.startswith(probes.PREFIX))
-        return dict.fromkeys(stopped, Availability()) | states
+        is_announced = now - self._api_outage_at < API_RECOVERY_SECONDS
+        states = self._probes.states(tools.clock.now(), is_api_outage_announced=is_announced)
+        return (
+            dict.fromkeys(filter(probes.is_probe, tracker.unsettled), probes.NOT_MEASURED) | states
+        )
 
     def _check_coverage(self) -> bool:
         """Return whether the watches work, and journal a change that lasts longer than a tick."""

@@ -217,12 +217,6 @@ class Context:
         this change to the cluster."""
         return self._record.intended(owner.removeprefix(OWNER_PREFIX), effect, target)
 
-    def unhealthy_before(self) -> dict[str, int]:
-        """Return the Ready pods of each workload that was unhealthy at this run's preflight, or
-        whose regression an operator has accepted."""
-        view = self._record.view()
-        return view.unhealthy_before | view.accepted_regressions
-
     @property
     def accepted_regressions(self) -> frozenset[str]:
         """Return the subjects of the application regressions that an operator has accepted."""

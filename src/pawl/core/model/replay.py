@@ -38,7 +38,6 @@ from pawl.core.model.run_state import (
     ENDED,
     GATES,
     MOVES,
-    UNHEALTHY,
     USED_UP,
     WAITING,
     Activity,
@@ -265,9 +264,6 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
             return replace(view, quarantined={**view.quarantined, event.node: event.why})
         case Evidence(name=name, data=data) if name == USED_UP:
             return replace(view, approvals=tuple(a for a in view.approvals if a[0] != data))
-        case Evidence(name=name) if name == UNHEALTHY:
-            counts = decode_evidence([event], UNHEALTHY, dict[str, int])
-            return replace(view, unhealthy_before=counts[0] if counts else {})
         case Evidence(name=name) if name == DELETED_NODES:
             found = decode_evidence([event], DELETED_NODES, tuple[str, ...])
             return replace(view, deleted_nodes=sum(found, view.deleted_nodes))

@@ -36,9 +36,6 @@ DELETED_NODES = "deleted-nodes"
 """The name of the journal entry that lists the deleted nodes for which the run has paused."""
 STALLED_ROLLOUT = "stalled-kube-proxy-rollout"
 """The name of the journal entry that lists the NotReady nodes that stall the kube-proxy rollout."""
-UNHEALTHY = "unhealthy-workloads"
-"""The name of the journal entry that lists the workloads that were already unhealthy during the
-preflight checks."""
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):
@@ -155,8 +152,6 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     aborted: str = ""
     aborted_by: str = ""
     interrupted: tuple[str, ...] = ()
-    unhealthy_before: dict[str, int] = {}
-    """The workloads ("namespace/Kind/name") that were unhealthy at preflight."""
     regressions: dict[str, int] = {}
     """The healthy replicas of each application for which the run is paused."""
     accepted_regressions: dict[str, int] = {}

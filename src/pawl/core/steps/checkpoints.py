@@ -34,7 +34,7 @@ from pawl.core.model.facts.cluster import ClusterState, Installed
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import abbreviate, counted
-from pawl.core.model.run_state import LEFT_OUT, UNHEALTHY, RunState
+from pawl.core.model.run_state import LEFT_OUT, RunState
 from pawl.core.model.settings.config import Config
 from pawl.core.model.similar_findings import describe_unread
 from pawl.core.model.version import Version
@@ -152,12 +152,6 @@ async def _run_preflight_checks(ctx: Context) -> tuple[list[str], bool, str]:
         for x in (unplanned_changes(ctx.plan.temporary_changes, moves) if moves else ())
     ]
     reasons += expired
-    unhealthy = {
-        f"{w.namespace}/{w.kind}/{w.name}": w.ready for w in state.workloads if w.ready < w.desired
-    }
-    unhealthy.update(moves.unhealthy_ready if moves else {})
-    if unhealthy and not reasons:
-        ctx.evidence(UNHEALTHY, unhealthy)
     warnings = sum(f.severity is Severity.WARNING for f in findings)
     note = f"preflight checks passed; {counted(warnings, 'warning')}."
     return reasons, is_recoverable, note
@@ -245,6 +239,7 @@ async def soak(action: Soak, ctx: Context) -> str:
             if action.scope == "add-on":
                 await require_pod_network(ctx)
             condition = await _require_condition(action, ctx)
+            blocker = blocker or ctx.applications.prober_gap()
             suffix = f", but {blocker}" if blocker else "."
             return f"{action.seconds:.0f} s without a regression{condition}{suffix}"
         if blocker and not is_final and remaining <= -extension:

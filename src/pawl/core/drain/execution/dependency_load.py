@@ -46,14 +46,17 @@ class DependencyLoad:
 def dependency_blocker(ctx: Context, settings: WorkloadDrain, node_returns: bool) -> str | None:
     """Describe a pod of the workload's dependencies that is not Ready, or return None.
 
-    Clients of a dependency do not move while one of its pods is not Ready.
+    Clients of a dependency do not move while one of its pods is not Ready. An additional pod,
+    such as that of a failing rollout, does not count.
     """
-    if not settings.dependencies:
+    moving = {start.workload for start in ctx.drains.throttle.starting.values()}
+    weakened = {w for w in settings.dependencies if w in moving or ctx.applications.is_degraded(w)}
+    if not weakened:
         return None
     for p in ctx.drains.cache.unready_pods.values():
         if node_returns and not p.node:
             continue  # The pod is Pending until this node is uncordoned.
         starting = p.owner and not (p.terminating or p.finished)
-        if starting and p.workload in settings.dependencies:
+        if starting and p.workload in weakened:
             return f"{p.namespace}/{p.name} of {p.workload} is not Ready"
     return None

@@ -16,6 +16,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from pawl.core.drain.execution import unavailable_pods
 from pawl.core.drain.execution.dependency_load import DependencyLoad, dependency_blocker
 from pawl.core.drain.execution.drain_messages import (
@@ -281,6 +283,8 @@ class _Drain:
         candidates.sort(key=lambda p: (p.priority, p.primary, p.ready, p.namespace, p.name))
         due: list[Pod] = []
         for p in candidates:
+            if p.uid in self.blocked_since or p.uid in self.blocking_pdbs:
+                await self._replan_if_scaled(p)
             settings = self.order.of(p)
             if self.order.runs_to_completion(p):
                 stuck = "belongs to a Job and has not started; delete the pod if it cannot start"
@@ -294,6 +298,14 @@ class _Drain:
                     await self.changes.apply(p, settings)
                     due.append(p)
         await self._evict(due)
+
+    async def _replan_if_scaled(self, p: Pod) -> None:
+        """Choose the method for a blocked pod again if its workload has been scaled down."""
+        old, replicas = self.order.of(p), self.ctx.applications.replicas(p.workload)
+        if replicas is not None and replicas < old.replicas:
+            new = (await drain_order(self.ctx, self.node)).of(p)
+            if new.replicas:  # Otherwise, the workloads could not be read.
+                self.order.workloads[p.workload] = replace(new, tier=old.tier)
 
     async def _begin_move(self, p: Pod, settings: WorkloadDrain) -> bool:
         """Return whether a pod may move now. If so, reserve its slot in the limit on concurrent pod

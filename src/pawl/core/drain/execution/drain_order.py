@@ -46,7 +46,7 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
         needs: The throttle slots that a moving pod occupies, each with its limit.
         budgets: The names of the PDBs that select its pods.
         ready: The maximum number of Ready pods that a drain waits for. It is lower than the replica
-            count for a workload that was unhealthy before the run.
+            count for a workload that was already unhealthy.
         why: The reason for the method.
         must_stay_up: Whether evicting its last Ready pod would cause unannounced downtime.
         node_bound: Whether a replacement pod is predicted to fit on no other node.
@@ -58,6 +58,7 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
     tier: int
     method: Method
     max_concurrent: int
+    replicas: int = 0
     seconds: float = 0.0
     dependencies: tuple[str, ...] = ()
     needs: tuple[tuple[str, int], ...] = ()
@@ -79,7 +80,7 @@ class DrainOrder:
     def __init__(
         self, plan: Plan, workloads: dict[str, WorkloadDrain], databases: Collection[str] = ()
     ) -> None:
-        self._plan, self._workloads, self.databases = plan, workloads, databases
+        self._plan, self.workloads, self.databases = plan, workloads, databases
 
     def of(self, pod: Pod) -> WorkloadDrain:
         """Return the drain settings of the pod's workload.
@@ -88,7 +89,7 @@ class DrainOrder:
         """
         key = pod.workload
         method: Method = "wait" if pod.owner.startswith("Job/") else "evict"
-        return self._workloads.get(key) or WorkloadDrain(
+        return self.workloads.get(key) or WorkloadDrain(
             workload=key,
             tier=LAST_TIER,
             method=method,
@@ -111,15 +112,7 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
 
     If the workloads cannot be read, log the reason and evict all pods without ordering.
     """
-    unordered = DrainOrder(
-        ctx.plan,
-        {
-            key: WorkloadDrain(
-                workload=key, tier=LAST_TIER, method="evict", max_concurrent=1, ready=n
-            )
-            for key, n in ctx.unhealthy_before().items()
-        },
-    )
+    unordered = DrainOrder(ctx.plan, {})
     try:
         facts, planner = await ctx.drains.planning.call(partial(_read_workloads, ctx), node)
     except PawlError as error:
@@ -158,20 +151,21 @@ async def _read_workloads(
 
 
 def _already_broken(move_plan: MovePlan, ctx: Context) -> dict[str, int]:
-    """Return the workloads that were unhealthy before the run and still are, each with the number
-    of pods that were Ready.
+    """Return the unhealthy workloads that the drain does not wait for, each with its Ready pods.
 
     A workload that fails during the run is not included, because the upgrade may be the cause. A
     rollback tolerates every unhealthy workload.
     """
     failing = {o.workload for o in move_plan.obstacles if o.code == "W117"}
-    before = ctx.unhealthy_before()
-    return {
-        w.key: before.get(w.key, w.ready)
-        for w in move_plan.workloads
-        if (w.key in before or ctx.plan.is_rollback)
-        and (w.key in failing or (w.method != "wait" and w.ready < w.replicas))
-    }
+    broken = {}
+    for w in (w for w in move_plan.workloads if w.key in failing or w.ready < w.replicas):
+        if w.kind == "Job" or w.method == "wait":
+            broken.update({w.key: 0} if w.key in failing else {})
+        elif ctx.plan.is_rollback:
+            broken[w.key] = w.ready
+        elif (ready := ctx.applications.tolerated_ready(w.key)) is not None:
+            broken[w.key] = ready
+    return broken
 
 
 def _workload_drains(
@@ -222,6 +216,7 @@ def _workload_drains(
             method=method(w),
             ready=0 if is_batch(w) else broken.get(w.key, ALL_READY),
             max_concurrent=1 if w.prefers_restart else w.max_concurrent,
+            replicas=w.replicas,
             seconds=w.seconds,
             dependencies=tuple(p for p in w.dependencies if p not in broken),
             needs=(

@@ -27,10 +27,12 @@ def remaining_ready(ctx: Context, status: ReplicaStatus) -> int:
 def is_at_limit(ctx: Context, pod: Pod, settings: WorkloadDrain, status: ReplicaStatus) -> bool:
     """Return whether too many pods of a workload are unavailable to evict this Ready pod.
 
-    Pods that were broken before the run do not count. Neither do unschedulable pods that wait for
-    this node, because they cannot start before the drain ends.
+    Pods that have never worked during the run do not count. Neither do unschedulable pods that wait
+    for this node, because they cannot start before the drain ends.
     """
     expected, ready = min(status.desired, settings.ready), remaining_ready(ctx, status)
+    if (tolerated := ctx.applications.tolerated_ready(pod.workload)) is not None:
+        expected = min(expected, max(tolerated, status.ready))
     unavailable = expected - ready
     # After a scale-up, a ReplicaSet's pods can wait for this node without having been evicted.
     is_only_drain = not ctx.quarantined and ctx.drains.busy_nodes() <= {pod.node}

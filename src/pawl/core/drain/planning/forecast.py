@@ -52,7 +52,6 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
             Ready.
         unhealthy: The workloads with pods that are not Ready, each with the Services that select
             it.
-        unhealthy_ready: The number of Ready pods of each of those workloads.
         downtime: The expected outages, without the time for which a pod waits for its node.
         undrained: The outages if a node that is not drained reboots or restarts containerd.
         node_groups: The groups of nodes that must not all be drained at once.
@@ -64,7 +63,6 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
 
     drain_seconds: dict[str, float] = {}
     unhealthy: dict[str, tuple[str, ...]] = {}
-    unhealthy_ready: dict[str, int] = {}
     downtime: tuple[AnnouncedDowntime, ...] = ()
     undrained: tuple[AnnouncedDowntime, ...] = ()
     rolling_restarts: tuple[str, ...] = ()
@@ -148,7 +146,6 @@ def forecast_drains(
     return DrainForecast(
         drain_seconds={node: round(w.move_seconds, 1) for w in move_plan.waves for node in w.old},
         unhealthy=unhealthy,
-        unhealthy_ready={w.key: w.ready for w in move_plan.workloads if w.key in unhealthy},
         downtime=_downtime(move_plan, move_plan.obstacles),
         undrained=_downtime(move_plan, _undrained_workloads(facts, state)),
         rolling_restarts=tuple(sorted(w.key for w in moving if w.method == "restart")),

@@ -161,6 +161,11 @@ class Applications:
         if workloads:
             self._backends[subject] = workloads
 
+    def replicas(self, workload: str) -> int | None:
+        """Return the replica count of a Deployment, StatefulSet or DaemonSet, or None."""
+        controller = self._controllers.get(workload)
+        return controller.desired if controller else None
+
     def end_drain(self, subject: str) -> None:
         """Stop attributing the subject's missing pods to the drains so far."""
         self._drained_from.pop(subject, None)

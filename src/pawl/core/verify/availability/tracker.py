@@ -18,6 +18,8 @@ OUTAGE_SECONDS = 60.0
 settings needs up to 10 seconds to pass again, and an APIService is rechecked every 30 seconds."""
 STABLE_SECONDS = 120.0
 """Seconds after which an improvement, such as a new workload, becomes part of the baseline."""
+NEW_POD_SECONDS = 300.0
+"""Seconds for which drains wait for the pods of a new or scaled-up workload to become Ready."""
 MIN_OUTAGE_SECONDS = 1.0
 """Shorter outages are not recorded. Pods and their controllers have separate watches, so a
 scale-down can briefly look like an outage."""
@@ -82,13 +84,17 @@ class Tracker:
         """The stable replicas that would replace a subject's baseline, and since when."""
         self._outages = {o.subject: o for o in outages if o.ended is None}
         self._recorded = dict(self._outages)
-        self._drain_downtime_at = -inf
+        self._drain_downtime_at = self._node_downtime_at = -inf
+        self._shortfalls: dict[str, tuple[int, float]] = {}
+        """The working replicas of each subject that has never had all of them, and since when."""
+        self._is_first_update = True
 
     def update(self, states: Mapping[str, Availability], run: Circumstances) -> list[Outage]:
         """Process the current state of some subjects, and return the outage records to journal."""
         records = []
         for subject, state in states.items():
             required = self._update_baseline(subject, state, run.now).required(state.desired)
+            self._update_shortfall(subject, state, required, run.now)
             is_rollout = state.is_rolling and state.healthy
             if state.healthy < required and not is_rollout:
                 self._degrade(subject, state, run)
@@ -99,7 +105,7 @@ class Tracker:
             is_waiting = subject in self.degraded or subject in self._candidates
             is_unsettled = is_waiting or state.stable < state.healthy
             (self.unsettled.add if is_unsettled else self.unsettled.discard)(subject)
-        self._is_new = False
+        self._is_new = self._is_first_update = False
         return records
 
     def is_lasting(self, subject: str, now: float) -> bool:
@@ -109,7 +115,21 @@ class Tracker:
         # Any application may depend on one that a drain has taken down.
         if now - max(found.explained_at, self._drain_downtime_at) >= OUTAGE_SECONDS + announced:
             return True
-        return now - found.since >= self._recovery_seconds + announced
+        since = found.since if found.state.healthy else max(found.since, self._node_downtime_at)
+        return now - since >= self._recovery_seconds + announced
+
+    def tolerated_ready(self, subject: str, now: float) -> int | None:
+        """Return the Ready pods of a workload whose other pods have never worked, or None."""
+        ready, since = self._shortfalls.get(subject, (0, inf))
+        return ready if now - since >= NEW_POD_SECONDS else None
+
+    def _update_shortfall(
+        self, subject: str, state: Availability, required: int, now: float
+    ) -> None:
+        before, since = self._shortfalls.pop(subject, (0, -inf if self._is_first_update else now))
+        ready = max(state.healthy, required, before if state.drained_from else 0)
+        if ready < state.desired:
+            self._shortfalls[subject] = ready, since
 
     def _update_baseline(self, subject: str, state: Availability, now: float) -> Baseline:
         baseline = self.baseline.get(subject, Baseline())
@@ -143,6 +163,8 @@ class Tracker:
             found.explained_at = run.now
         if state.is_down and state.drained_from and not state.has_failed:
             self._drain_downtime_at = run.now
+            if found.awaits_node:
+                self._node_downtime_at = run.now
 
     def _update_outage(
         self, subject: str, state: Availability, run: Circumstances
