@@ -96,6 +96,12 @@ SHARDS = {
         exclusive_labs=_labs("init+kubeadm_cluster"),
         artifacts="runtimes",
     ),
+    "ecosystem": Tier(
+        "A kubeadm upgrade with flannel, Traefik, CloudNativePG, metrics-server and Argo CD",
+        exclusive_labs=_labs("ecosystem"),
+        artifacts="cluster",
+        newest=False,
+    ),
     "maintenance": Tier(
         "Hooks, reboots and containerd upgrades",
         exclusive_labs=_labs("node_maintenance"),

@@ -90,10 +90,8 @@ class CondaForge:
             )
         packages = sorted({f"{PACKAGES[c.name]}=={request.version}" for c in request.components})
         report(ArtifactProgress(text=f"installing {request} from conda-forge", transient=True))
-        prefix = into / "environment"
-        options = ("--yes", "--no-deps", "--skip-run-link-scripts", "--prefix", str(prefix))
         try:
-            await self._run(into / "root", "create", *options, *packages)
+            prefix = await self.install(into, *packages)
         except SourceUnavailable as error:
             if _CHECKSUM_MISMATCH.search(str(error)):
                 raise ArtifactError(
@@ -108,6 +106,13 @@ class CondaForge:
             c.name: Files({name: paths[name] for name in c.binaries}, VERIFIED_BY)
             for c in request.components
         }
+
+    async def install(self, into: Path, *packages: str) -> Path:
+        """Install packages below `into` without their dependencies, and return the prefix."""
+        prefix = into / "environment"
+        options = ("--yes", "--no-deps", "--skip-run-link-scripts", "--prefix", str(prefix))
+        await self._run(into / "root", "create", *options, *packages)
+        return prefix
 
     async def releases(self) -> set[Version]:
         """Return the Kubernetes releases for which the channel has all packages.

@@ -118,14 +118,20 @@ class GoModules:
             remove_tree(self._root)
             return freed
 
+    async def toolchain(self, work: Path, **environment: str) -> Go:
+        """Return a go command that runs in `work`, uses this source's caches and verifies
+        downloads."""
+        go = Go(self._go, work, self._environment() | environment)
+        await self._require_checksum_database(go)
+        return go
+
     async def _build(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
         await anyio.to_thread.run_sync(self._ensure_disk_space, request)
         work = self._root / "work"
         remove_tree(work)
         work.mkdir(parents=True)
-        go = Go(self._go, work, self._environment())
         try:
-            await self._require_checksum_database(go)
+            go = await self.toolchain(work)
             upstream, go_sum_text, module_dirs = await self._download_upstream(go, request, report)
             await self._require_go_version(go, request, upstream)
             changed = {}

@@ -51,6 +51,11 @@ def go_directive(go_mod: str) -> str:
     return match[1] if match else "1.16"
 
 
+def replacements(go_mod: str) -> list[str]:
+    """Return a go.mod's replacements as "OLD => NEW VERSION", except those by local directories."""
+    return [f"{match[1]} => {match[2]}" for match in _REPLACED.finditer(go_mod)]
+
+
 def go_at_least(installed: str, required: str) -> bool:
     """Return whether a Go version ("1.26.8", "go1.24.1", "1.27rc1") is at least `required`."""
     return _go_key(installed) >= _go_key(required)
@@ -95,7 +100,7 @@ def throwaway_go_mod(
         )
         required += [f"\t{name} {staging_version}" for name in staging]
         replaced = [f"\t{name} => {name} {staging_version}" for name in staging]
-        replaced += [f"\t{m[1]} => {m[2]}" for m in _REPLACED.finditer(text)]
+        replaced += [f"\t{replacement}" for replacement in replacements(text)]
         lines += ["replace (", *replaced, ")", ""]
     lines += [f"replace {module} => {directory}" for module, directory in changed.items()]
     lines += ["require (", *required, ")"]

@@ -217,10 +217,7 @@ def test_slow_stateful_set_and_single_replica_keep_serving_while_all_workers_are
 ) -> None:
     hook = {"name": "noop", "when": "after_drain", "run_on": "host", "command": ["true"]}
     pawl = initialized_pawl(cluster.lab, tmp_path, hooks=[hook])
-    out = tmp_path / "plan.json"
-    pawl("maintain", "--hook", "noop", "--pool", "default", "--out", str(out))
-    pawl.digest = json.loads(out.read_text())["digest"]
-    pawl("approve", pawl.digest)
+    pawl.plan_maintenance("--hook", "noop", "--pool", "default")
     before = {pod["metadata"]["uid"] for pod in pods(cluster)}
 
     with client(cluster, "store") as store, client(cluster, "single") as single:

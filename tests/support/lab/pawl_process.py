@@ -170,6 +170,14 @@ class Pawl:
         self.digest, self.steps = str(plan["digest"]), plan["steps"]
         return self.digest
 
+    def plan_maintenance(self, *words: str) -> None:
+        """Create a plan with `pawl maintain`, and approve it."""
+        out = self.config.parent / "maintenance.json"
+        self("maintain", *words, "--out", str(out))
+        plan = json.loads(out.read_text())
+        self.digest, self.steps = str(plan["digest"]), plan["steps"]
+        self("approve", self.digest)
+
     def measured(self, *run: str) -> ProbeResults:
         """Return the prober's measurements of the given run, or else of the newest one."""
         return msgspec.convert(self.json("report", *run, ok=(0, 1, 3))["measured"], ProbeResults)

@@ -1,0 +1,84 @@
+"""Build and cache the third-party applications of the `ecosystem` shard.
+
+The Go projects are unmodified, but differ from their official binaries in two ways that shorten the
+build: they share one version of each library, and they are not optimized. Their release manifests
+come from the same Go modules. Traefik comes from conda-forge.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shutil
+from pathlib import Path
+
+import anyio
+
+from lab.artifacts import lab_store
+from lab.sources.conda import CondaForge
+from lab.sources.gobuild import GoModules
+from lab.sources.gomodule import go_directive, replacements
+from pawl.core.adapters.files import cache_home, flock, remove_tree
+
+TRAEFIK = "3.7.1"
+PROJECTS = {
+    "flannel": ("github.com/flannel-io/flannel", "0.27.4", "", "Documentation/kube-flannel.yml"),
+    "cloudnative-pg": (
+        *("github.com/cloudnative-pg/cloudnative-pg", "1.27.1"),
+        *("/cmd/manager", "releases/cnpg-1.27.1.yaml"),
+    ),
+    "metrics-server": ("sigs.k8s.io/metrics-server", "0.8.0", "/cmd/metrics-server", "manifests"),
+    "argocd": ("github.com/argoproj/argo-cd/v3", "3.2.0", "/cmd", "manifests/core-install.yaml"),
+}
+"""The Go module, version, main package and manifest path of each project."""
+_FLAGS = (
+    *("-mod=mod", "-trimpath", "-buildvcs=false", "-tags=netgo,osusergo", "-ldflags=-s -w"),
+    *("-gcflags=all=-dwarf=false -N -l", "-gcflags=std=-dwarf=false"),
+)
+
+
+def ensure() -> Path:
+    """Return the directory with bin/PROJECT and manifests/PROJECT. Build it if it is not cached.
+
+    Raises:
+        GoFailed: A module could not be downloaded, verified or compiled.
+        SourceUnavailable: micromamba is missing or could not install Traefik.
+    """
+    cache = cache_home()
+    key = hashlib.sha256(repr((TRAEFIK, PROJECTS, _FLAGS)).encode()).hexdigest()[:20]
+    directory, draft = cache / "ecosystem" / key, cache / "ecosystem" / "draft"
+    with flock(directory.with_name(".lock")):
+        if not directory.exists():
+            remove_tree(draft)
+            for name in ("bin", "manifests", "work"):
+                (draft / name).mkdir(parents=True)
+            conda = CondaForge(lab_store().cache.root)
+            prefix = anyio.run(conda.install, draft / "work", f"traefik=={TRAEFIK}")
+            shutil.copy(prefix / "bin/traefik", draft / "bin")
+            builds = GoModules(directory.parent, go_cache=os.environ.get("PAWL_GO_CACHE", ""))
+            anyio.run(_build, builds, draft)
+            remove_tree(draft / "work")
+            draft.rename(directory)
+            builds.clean()
+    return directory
+
+
+async def _build(builds: GoModules, draft: Path) -> None:
+    go = await builds.toolchain(draft / "work", CGO_ENABLED="1")  # flannel contains C code
+    sources = {}
+    for name, (module, version, _, manifest) in PROJECTS.items():
+        await go.run("mod", "download", f"{module}@v{version}")
+        listed = await go.run("list", "-m", "-f", "{{.Dir}}", f"{module}@v{version}")
+        sources[name] = Path(listed.strip())
+        copy = shutil.copytree if (sources[name] / manifest).is_dir() else shutil.copy
+        copy(sources[name] / manifest, draft / "manifests" / name)
+    # Argo CD imports k8s.io/kubernetes, so its go.mod pins all Kubernetes libraries.
+    argocd = (sources["argocd"] / "go.mod").read_text()
+    lines = ["module pawl.invalid/build", f"go {go_directive(argocd)}"]
+    lines += [f"require {module} v{version}" for module, version, _, _ in PROJECTS.values()]
+    lines += [f"replace {replacement}" for replacement in replacements(argocd)]
+    (draft / "work/go.mod").write_text("\n".join(lines) + "\n")
+    packages = {name: module + package for name, (module, _, package, _) in PROJECTS.items()}
+    await go.run("list", "-mod=mod", "-deps", *packages.values())  # selects the shared versions
+    for name, package in packages.items():
+        await go.run("build", *_FLAGS, "-o", str(draft / "bin" / name), package)
