@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import secrets
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -145,11 +146,15 @@ def _adapt(item: Object) -> Object:
     name = item["metadata"]["name"]
     if name == "argocd-cm":  # With this default of Argo CD 2, pods have the tracking label too.
         item["data"]["application.resourceTrackingMethod"] = "label"
+    if name == "argocd-secret":  # The core installation has no API server to generate this key.
+        item["stringData"] = {"server.secretkey": secrets.token_hex()}
     for container in _containers([item]):
         # The binaries are not optimized, and all nodes share the host's CPUs.
         container.get("resources", {}).pop("limits", None)
         for probe in container.keys() & {"startupProbe", "readinessProbe", "livenessProbe"}:
             container[probe]["timeoutSeconds"] = 5
+        if name.startswith("argocd-"):  # The official image sets this user.
+            container["securityContext"]["runAsUser"] = 999
         if name == "metrics-server":
             container["args"].append("--kubelet-insecure-tls")
         if name in ("kube-flannel-ds", "argocd-repo-server"):
