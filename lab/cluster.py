@@ -147,7 +147,7 @@ class Lab:
         if requested is None:
             return self.dir.read()  # raises Refused with the names of existing labs
         with flock(self.dir.root / ".lock"):
-            taken = {LabDir(self.dir.root, n).read().index for n in labs(self.dir.root)}
+            taken = {LabDir(self.dir.root, n).index() for n in labs(self.dir.root)}
             taken |= set(network.used_indexes())
             free = [i for i in range(MAX_LABS) if i not in taken]
             if not free:

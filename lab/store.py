@@ -172,6 +172,10 @@ class LabDir:
                 [f"there is no lab {self.name!r} (labs: {known}); create it with `tools/lab up`"]
             ) from None
 
+    def index(self) -> int:
+        """Return the lab's address index, even if another version of this code created the lab."""
+        return int(msgspec.json.decode(self.spec_file.read_bytes())["index"])
+
     def save(self, spec: LabSpec) -> None:
         write(self.spec_file, msgspec.json.format(msgspec.json.encode(spec)))
 

@@ -63,3 +63,9 @@ def test_lab_stays_locked_until_its_files_are_deleted(tmp_path: Path) -> None:
         lab.spec_file.touch()
         lab.remove()
     assert not lab.path.exists()
+
+
+def test_index_is_read_from_a_lab_with_an_unknown_layout(tmp_path: Path) -> None:
+    (tmp_path / "other").mkdir()
+    (tmp_path / "other/lab.json").write_text('{"index": 3, "layout": "unknown"}')
+    assert LabDir(tmp_path, "other").index() == 3
