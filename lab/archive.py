@@ -55,10 +55,10 @@ def ensure(cache: Path, go_cache: Path | None = None) -> Path:
     archive = cache / "containers" / f"lab-{digest.hexdigest()[:20]}.tar"
     with flock(cache / "containers" / ".lock"):
         if not archive.exists():
-            program = _compile(source, cache, go_cache)
-            write(labapp_binary(archive), program, 0o755)
+            binary = _compile(source, cache, go_cache)
+            write(labapp_binary(archive), binary, 0o755)
             layers = {
-                "app": layer({"/labapp": program}),
+                "app": layer({"/labapp": binary}),
                 "redis": layer({str(p): p.read_bytes() for p in runtime_files(_REDIS)}),
             }
             write(archive, _archive(layers))

@@ -17,10 +17,6 @@ from support.sim.harness import plan_with_drain_forecast, run_plan, virtual
 
 PER_NODE_LISTS = {PATHS["Node"], "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"}
 """Lists that have one entry per node and are read on every poll."""
-PRE_REMOVAL_LISTS = {
-    PATHS[kind] for kind in ("VolumeAttachment", "PersistentVolume", "PersistentVolumeClaim")
-}
-"""Lists that are read before a machine is removed. The API cannot filter them by node."""
 
 
 async def count_list_requests(
@@ -45,5 +41,5 @@ async def test_draining_a_node_needs_no_cluster_wide_list(tmp_path: Path, strate
     many, six = await count_list_requests(tmp_path / "many", 6, strategy)
     assert (two, six) == (2, 6)
     assert few[PATHS["Pod"]], "the run sent no requests to the API"
-    more = {path: n - few[path] for path, n in many.items() if path not in PRE_REMOVAL_LISTS}
+    more = {path: n - few[path] for path, n in many.items()}
     assert {path: n for path, n in more.items() if n > 0} == {}

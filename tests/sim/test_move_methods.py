@@ -413,3 +413,33 @@ async def test_new_workload_with_a_pod_that_never_starts_does_not_stall_a_drain(
     after_preflight(cluster, lambda world: world.pods.deployments.append(workload))
     await complete(cluster, plan_of(cluster))
     assert cluster.world.pods.lowest["store"] == 2
+
+
+@pytest.mark.parametrize("recreates", [True, False])
+@virtual
+async def test_pod_that_an_operator_has_not_recreated_counts_as_unavailable(
+    recreates: bool,
+) -> None:
+    database = Deployment("db", "pg", 3, kind="Cluster", service=True)
+    cluster = cluster_with(database)
+    plan, world = plan_of(cluster), cluster.world
+    first, _, last = world.pods.pods_of(database)
+    first.node, last.node = last.node, first.node
+
+    def stop_operator(world: World) -> None:
+        database.replicas = 2
+        world.later(200.0, lambda: setattr(database, "replicas", 2 + recreates))
+
+    world.on("after", "evict", "db/pg-2", stop_operator)
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, world.pods.lowest["pg"]) == ("done" if recreates else "paused", 2)
+    assert recreates or "has not recovered on worker-1: 2 of 3 are Ready" in result.why
+
+
+@virtual
+async def test_endless_job_is_evicted_if_its_annotation_allows_that() -> None:
+    job = Deployment("ml", "train", 1, kind="Job", annotations={MOVE_ANNOTATION: "evict"})
+    cluster = cluster_with(job)
+    plan = plan_of(cluster)
+    assert "PAWL-W118" not in {f.code for f in plan.findings}
+    await complete(cluster, plan)

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from pawl.app.fleet.launch import LAUNCH_FILE, Launcher, backoff_until
 from pawl.app.operator_commands import record_plan_author
-from pawl.app.report import IMPACT_EVIDENCE
+from pawl.app.report import IMPACT_EVIDENCE, record_unannounced_outages
 from pawl.app.wiring import open_session
 from pawl.core.adapters.config.fleet import load_fleet
 from pawl.core.adapters.store import SqliteJournal
@@ -34,7 +34,7 @@ from pawl.core.engine.identity import holder_identity
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.events import Approved, Evidence, RunEnded, RunStarted
-from pawl.core.model.outages import Outage
+from pawl.core.model.outages import Outage, Regression
 from pawl.core.report.indicators import Indicator
 from pawl.fleet.scheduler import StartDecision, StartNow, Wait
 from pawl.web import pages
@@ -664,5 +664,54 @@ def test_rollback_and_outages_are_not_shown_as_a_success(tmp_path: Path) -> None
             page = (await client.get("/cluster/dev")).text
             assert "Unannounced downtime: shop/StatefulSet/&lt;store&gt; (35 s)" in page
             assert "Affected applications" in page
+
+    anyio.run(run)
+
+
+def add_evidence(site: Site, name: str, value: object) -> None:
+    data = msgspec.json.encode(value).decode()
+    site.journal.append(Evidence(at=time.time(), run=site.run, name=name, data=data))
+
+
+def test_approver_can_accept_a_regression_with_a_reason(tmp_path: Path) -> None:
+    site = Site(tmp_path, "dev").planned().approved().with_started_run(3, alive=False)
+    add_evidence(site, Regression.EVIDENCE, [Regression(subject="a/Deployment/b", problem="Down.")])
+    site.ended("paused", "The application health check failed.")
+    form = {"plan": site.plan.digest, "run": site.run, "resumes": "0", "reason": "INC-1"}
+
+    async def run() -> None:
+        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
+            for change, group, status in (
+                ({}, "guests", 403),
+                ({"reason": " "}, "leads", 409),
+                ({"resumes": "7"}, "leads", 409),
+                ({}, "leads", 303),
+            ):
+                assert "Accept the regression" in (await client.get("/cluster/dev")).text
+                response = await client.post(
+                    "/cluster/dev/accept", data=form | change, headers={"X-Forwarded-Groups": group}
+                )
+                assert response.status_code == status
+            assert "Accept the regression" not in (await client.get("/cluster/dev")).text
+
+    anyio.run(run)
+    assert read_run_state(site.journal, site.run).accepted_regressions == {"a/Deployment/b": 0}
+
+
+def test_outage_that_only_the_prober_saw_is_shown_in_the_list_and_the_table(tmp_path: Path) -> None:
+    site = Site(tmp_path, "dev").with_probe_results(failed=30).with_completed_run()
+    board = make_board(tmp_path)
+
+    async def run() -> None:
+        await board.poll()
+        await record_unannounced_outages(board.clusters["dev"].session, site.run)
+        await board.clusters["dev"].open()
+        async with client_with_running_board(board) as client:
+            with anyio.fail_after(60):
+                while "Affected applications" not in (await client.get("/cluster/dev")).text:
+                    await anyio.sleep(0.1)
+            page = (await client.get("/")).text
+            assert "done with outage" in page
+            assert "service web (" in page
 
     anyio.run(run)

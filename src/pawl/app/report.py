@@ -18,11 +18,13 @@ from pawl.core.engine.run_journal import APPROVALS
 from pawl.core.model.errors import PawlError
 from pawl.core.model.events import Approved, Evidence, RunStarted, decode_evidence
 from pawl.core.model.replay import fold
+from pawl.core.model.run_state import UNANNOUNCED_DOWNTIME
 from pawl.core.ports.journal import Journal
 from pawl.core.report.applications import Downtime, RunOutages
 from pawl.core.report.indicators import Indicator
 from pawl.core.report.measured import ProbeResults, measure
 from pawl.core.report.report import Report, baseline_interval, build, measurement_window
+from pawl.core.report.verdict import total_downtime
 from pawl.core.verify.analysis.pack import Outcome, not_passed
 
 if TYPE_CHECKING:  # importing this at runtime would load the whole upgrade engine
@@ -115,11 +117,20 @@ async def record_user_impact(cluster: Cluster, run: str) -> None:
     )
 
 
-async def unannounced_outages(cluster: Cluster, run: str) -> tuple[Downtime, ...]:
-    """Return the outages of a run that are incidents. Prober records are read in a thread."""
+async def record_unannounced_outages(cluster: Cluster, run: str) -> tuple[Downtime, ...]:
+    """Return the outages of a run that are incidents, and journal a summary of them for the fleet
+    overview."""
+    outages = tuple(r for r in (await read_report(cluster, run)).applications if r.is_incident)
+    if outages:
+        data, now = msgspec.json.encode(total_downtime(outages)).decode(), cluster.clock.now()
+        cluster.journal.append(Evidence(at=now, run=run, name=UNANNOUNCED_DOWNTIME, data=data))
+    return outages
+
+
+async def read_report(cluster: Cluster, run: str) -> Report:
+    """Return the report on a run, like `report_on`, but read the prober's records in a thread."""
     read = _report_builder(cluster, run)
-    report = await to_thread.run_sync(read) if cluster.prober else read()
-    return tuple(row for row in report.applications if row.is_incident)
+    return await to_thread.run_sync(read) if cluster.prober else read()
 
 
 def report_on(cluster: Cluster, run: str = "") -> Report:

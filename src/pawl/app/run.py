@@ -19,7 +19,7 @@ from pawl.app.execution import (
 from pawl.app.fleet.launch import has_live_runner
 from pawl.app.monitoring import monitored, with_heartbeat
 from pawl.app.progress import SILENT, Progress, RunResult
-from pawl.app.report import record_user_impact, unannounced_outages
+from pawl.app.report import record_unannounced_outages, record_user_impact
 from pawl.app.rollback import roll_back_if_checks_failed
 from pawl.app.selection import require_same_cluster, require_unfinished, select_run
 from pawl.core.decision import approvals
@@ -162,7 +162,7 @@ async def _run(
     result = await monitored(cluster, run, progress, execute)
     if result.ended and cluster.config.store:
         await record_user_impact(cluster, run)
-    if result.done and (outages := await unannounced_outages(cluster, run)):
+    if result.done and (outages := await record_unannounced_outages(cluster, run)):
         progress.on_message(
             f"unannounced downtime: {total_downtime(outages)}; see pawl report {run}"
         )

@@ -5,16 +5,18 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
 from typing import Protocol
 
 import anyio
 from msgspec.structs import replace
 
+from pawl.app.outage_recorder import OutageRecorder
 from pawl.core.engine.concurrent import first_exception
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.clock import Clock
+from pawl.core.ports.kube import Kube
 from pawl.core.ports.observer import Observer, StatePart
 from pawl.core.ports.prober import Prober
 from pawl.core.report.external_upgrade import ExternalCommand, build_external_report
@@ -58,6 +60,7 @@ class WatchedCluster:
     clock: Clock
     prober: Prober
     observer: Observer
+    kube: Kube
     before: float
     gating: MetricCheckSetup | None = None
     check_interval_seconds: float = 30.0
@@ -85,14 +88,17 @@ async def watch(
     poller = _ClusterPoller(
         cluster, await cluster.observer.observe(), notify
     )  # fails early if unreachable
+    recorder = OutageRecorder(cluster.kube, clock)
     await prober.start()
     try:
         if new and cluster.before:
             notify(f"measuring the baseline for {cluster.before:g} s")
             await clock.sleep(cluster.before)
-        with command:
-            start = clock.now()
+        with ExitStack() as stack:
             async with anyio.create_task_group() as group:
+                await recorder.start(group)
+                stack.enter_context(command)
+                start = clock.now()
                 group.start_soon(poller.keep)
                 group.start_soon(poller.evaluate_forever)
                 code = await command.run()
@@ -116,7 +122,9 @@ async def watch(
     )
     records = prober.records(min(start, execution.baseline_interval.start), until)
     measured = measure(records, start, until, execution.baseline_interval)
-    return code, build_external_report(run, execution, poller.states, measured, poller.evaluation)
+    return code, build_external_report(
+        run, execution, poller.states, measured, poller.evaluation, recorder.events
+    )
 
 
 def new_id(at: float) -> str:

@@ -11,6 +11,7 @@ import msgspec
 from pawl.app.check.api_only import KubeconfigCluster, open_cluster
 from pawl.app.session.complete import Session
 from pawl.app.watch_upgrade import WatchedCluster
+from pawl.core.adapters.kube import ApiKube
 from pawl.core.adapters.observer.by_api import ApiObserver
 from pawl.core.model.settings.access import ApiConfig
 from pawl.core.model.settings.config import Config
@@ -39,6 +40,7 @@ async def open_watched(
                 clock=cluster.clock,
                 prober=cluster.prober,
                 observer=cluster.observer,
+                kube=cluster.kube,
                 before=cluster.config.probes.baseline,
                 gating=cluster.health_checks,
                 check_interval_seconds=cluster.config.policy.metric_checks.interval,
@@ -53,6 +55,7 @@ def _from_kubeconfig(cluster: KubeconfigCluster, evidence: Path) -> WatchedClust
         clock=cluster.clock,
         prober=process.ProberProcess(config, process.directory(evidence.resolve())),
         observer=ApiObserver(cluster.client, config.cluster, cluster.clock),
+        kube=ApiKube(cluster.client),
         before=config.probes.baseline,
     )
 

@@ -16,7 +16,7 @@ from pawl.fleet.scheduler import StartDecision, Wait
 from pawl.web.access import Forbidden, Permissions
 from pawl.web.dashboard_cluster import DashboardCluster
 
-ACTIONS = ("approve", "run", "run-now", "pause", "resume", "abort")
+ACTIONS = ("approve", "accept", "run", "run-now", "pause", "resume", "abort")
 
 
 def perform_action(
@@ -46,9 +46,10 @@ def perform_action(
         Forbidden: The user lacks permission for the action.
         PawlError: The form refers to an outdated plan or run. Nothing is changed.
     """
-    if action == "approve" and permissions.approval_blocker:
+    is_approval = action in ("approve", "accept")
+    if is_approval and permissions.approval_blocker:
         raise Forbidden(permissions.approval_blocker)
-    if action != "approve" and not permissions.operate:
+    if not is_approval and not permissions.operate:
         raise Forbidden(f"{by or 'An anonymous user'} does not have permission to operate runs.")
     session, why = cluster.session, form.get("reason", "").strip()
     current = cluster.status
@@ -68,7 +69,7 @@ def perform_action(
         operator_commands.accept(session, blocker, by=by, why=why)
         return
     run, plan = current.run, session.journal.plan(digest)
-    if action in ("pause", "resume", "abort") and not run:
+    if action in ("accept", "pause", "resume", "abort") and not run:
         raise PawlError("This plan has not been started.")
     match action:
         case "approve":
@@ -84,8 +85,10 @@ def perform_action(
             _launch(cluster, plan, launcher)
         case "pause":
             operator_commands.pause(session, run, why=why, by=by)
-        case "resume" if form.get("resumes") != str(cluster.view.resumes):
+        case "accept" | "resume" if form.get("resumes") != str(cluster.view.resumes):
             raise PawlError("The run has been resumed since this page was loaded. Reload the page.")
+        case "accept":
+            operator_commands.accept_regressions(session, run, by=by, why=why)
         case "resume":
             operator_commands.resume(session, run, by=by)
             _launch(cluster, plan, launcher)

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import msgspec
 
-from pawl.core.decision.cluster_status import ClusterStatus
+from pawl.core.decision.cluster_status import COMPLETED, ClusterStatus
 from pawl.core.model.plan import Plan
+from pawl.core.model.plural import abbreviate
 from pawl.core.model.run_state import RunState
 from pawl.core.scheduling.forecast import Forecast
 from pawl.core.scheduling.windows import DAY, FOREVER, format_time_short
@@ -104,7 +105,7 @@ class ActionButton(msgspec.Struct, frozen=True, kw_only=True):
 
 def action_buttons(context: ActionContext) -> tuple[ActionButton, ...]:
     """Return the operator actions that are currently available, most likely action first."""
-    if context.status.kind in ("done", "rolled-back", "idle"):
+    if context.status.kind in (*COMPLETED, "idle"):
         return ()
     buttons = (
         [_pause_button(context)]
@@ -112,6 +113,21 @@ def action_buttons(context: ActionContext) -> tuple[ActionButton, ...]:
         else _start_buttons(context)
     )
     return (*buttons, _abort_button(context)) if context.view.run else tuple(buttons)
+
+
+def acceptance_buttons(view: RunState) -> tuple[ActionButton, ...]:
+    """Return the button that accepts the regressions for which a run is paused, if any."""
+    accepted = view.accepted_regressions
+    subjects = [name for name, healthy in view.regressions.items() if accepted.get(name) != healthy]
+    button = ActionButton(
+        action="accept",
+        label="Accept the regression",
+        description=f"The run no longer waits for {abbreviate(subjects)}. Resume it afterward. The "
+        "report still lists any outage.",
+        reason_label="Reason for accepting",
+        reason_required=True,
+    )
+    return (button,) if subjects else ()
 
 
 def describe_approval(context: ActionContext) -> str:

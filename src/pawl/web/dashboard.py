@@ -25,7 +25,7 @@ from pawl.app.fleet.members import (
 from pawl.app.fleet.notifications import notify_status
 from pawl.app.fleet.tracked_cluster import LOADING
 from pawl.core.adapters.config.fleet import clusters_of
-from pawl.core.decision.cluster_status import KINDS, NEEDS_OPERATOR, Kind
+from pawl.core.decision.cluster_status import COMPLETED, KINDS, NEEDS_OPERATOR, Kind
 from pawl.core.model.errors import PawlError
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
@@ -55,7 +55,7 @@ NOTIFY_DELAY = 60.0
 """Seconds for which a cluster's status must persist before `pawl serve` sends a notification."""
 MAX_NOTIFY_AGE = 86_400.0
 """No notification is sent for a run that finished more than this many seconds ago."""
-NOTIFIED_KINDS = (*NEEDS_OPERATOR, "done")
+NOTIFIED_KINDS = (*NEEDS_OPERATOR, *COMPLETED)
 EMPTY_FLEET = Fleet(clusters=())
 DEFAULT_WAVE = Wave(name="all", clusters=("*",))
 """The wave that is used when `pawl serve` starts runs and fleet.yaml defines no waves. It upgrades
@@ -290,7 +290,7 @@ class Dashboard:
                 ):
                     continue
                 if (
-                    cluster.status.kind in ("done", "rolled-back")
+                    cluster.status.kind in COMPLETED
                     and now - (cluster.view.ended_at or 0.0) > MAX_NOTIFY_AGE
                 ):
                     continue

@@ -3,10 +3,12 @@ demand."""
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 from pathlib import Path
 
 from pawl.app.fleet.tracked_cluster import TrackedCluster
+from pawl.app.report import read_report
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import PawlError
 from pawl.core.model.run_state import ENDED, RunState
@@ -35,6 +37,8 @@ class DashboardCluster(TrackedCluster):
         """Unix time when a user last requested this cluster's page."""
         self.user_impact = UserImpact()
         self._log: RunLog | None = None
+        self._probes_read: tuple[RunLog, int] | None = None
+        self._next_probe_read = 0.0
         self._full_run_state = RunState()
         self._forecast: Forecast | None = None
         self._forecast_is_current = False
@@ -55,7 +59,22 @@ class DashboardCluster(TrackedCluster):
             self.alive or now - self.last_viewed_at < RECENTLY_VIEWED_SECONDS
         ) and self.user_impact.read():
             self.version += 1
+        if now - self.last_viewed_at < RECENTLY_VIEWED_SECONDS:
+            with suppress(PawlError, OSError):  # The next poll retries.
+                await self._read_probe_outages()
         return changed
+
+    async def _read_probe_outages(self) -> None:
+        """Evaluate all probe results of the run if requests have failed. That can take seconds, so
+        it is limited to 5% of the time."""
+        failed, began = sum(p.failed for p in self.user_impact.probes.values()), time.monotonic()
+        if not failed or began < self._next_probe_read or (log := self.run_log()) is None:
+            return
+        if (log, self.version) != self._probes_read:
+            log.set_probe_results((await read_report(self.session, log.run)).measured)
+            self.version += 1
+            self._probes_read = log, self.version
+            self._next_probe_read = began + 20 * (time.monotonic() - began)
 
     def authors(self, plan: str = "") -> frozenset[str]:
         """Return the recorded authors of a plan, by default of the cluster's current plan."""

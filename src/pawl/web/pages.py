@@ -47,6 +47,7 @@ from pawl.web import progress
 from pawl.web.access import Permissions
 from pawl.web.available_actions import (
     ActionContext,
+    acceptance_buttons,
     action_buttons,
     describe_approval,
     describe_start,
@@ -63,6 +64,7 @@ STATUS_LABELS: dict[Kind, tuple[str, str]] = {
     "paused": ("II", "paused"),
     "approval": ("?", "needs approval"),
     "rolled-back": ("↩", "rolled back"),
+    "outage": ("!", "done with outage"),
     "running": ("▶", "running"),
     "waiting": ("○", "waiting"),
     "idle": ("\N{EN DASH}", "nothing planned"),
@@ -232,6 +234,9 @@ def cluster_page(
     describe = describe_goal if planned and planned.is_rollback else describe_target
     log = tracked.run_log()
     downtime = log.downtime if log else ()
+    buttons = action_buttons(context) if context and permissions.operate else ()
+    if context and not permissions.approval_blocker:
+        buttons = (*buttons[:1], *acceptance_buttons(context.view), *buttons[1:])
     values = {
         "applications": application_table(downtime, view.started_at or 0.0, MAX_SIMILAR_ROWS),
         "unannounced": total_downtime([row for row in downtime if row.is_incident]),
@@ -254,7 +259,7 @@ def cluster_page(
         "sent": sum(probe.requests for probe in probes.values()),
         "failed": sum(probe.failed for probe in probes.values()),
         "slowest": max((probe.worst_ms for probe in probes.values()), default=0.0),
-        "buttons": action_buttons(context) if context and permissions.operate else (),
+        "buttons": buttons,
         "launched": launched,
         "alive": tracked.alive,
         "command": update.command if update else "",

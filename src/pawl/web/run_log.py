@@ -21,6 +21,7 @@ from pawl.core.model.outages import Outage
 from pawl.core.model.plan import Plan
 from pawl.core.ports.journal import Journal
 from pawl.core.report.applications import Downtime, RunOutages
+from pawl.core.report.measured import ProbeResults
 from pawl.core.scheduling.windows import zone_of
 from pawl.output.live import PlainLines
 
@@ -37,6 +38,8 @@ class RunLog:
         self.entries: deque[tuple[str, str]] = deque(maxlen=MAX_EVENTS)
         self._plan, self._zone = plan, zone_of(zone)
         self.downtime: tuple[Downtime, ...] = ()
+        self._observed: RunOutages | None = None
+        self._measured: ProbeResults | None = None
         self._outage_events: list[AnyEvent] = []
         self._cursor = 0
         self._printer: PlainLines | None = None
@@ -47,8 +50,8 @@ class RunLog:
         if events:
             self._outage_events += filter(self._affects_downtime, events)
             # The last event advances the duration of ongoing outages.
-            observed = RunOutages(self._plan, [*self._outage_events, events[-1]])
-            self.downtime = observed.downtime(None)
+            self._observed = RunOutages(self._plan, [*self._outage_events, events[-1]])
+            self.downtime = self._observed.downtime(self._measured)
         if self._printer is None:
             done = {e.step for e in events[:-MAX_EVENTS] if isinstance(e, StepDone)}
             self._printer = PlainLines(self._plan, done, sys.stdout)
@@ -56,6 +59,11 @@ class RunLog:
             if text := self._printer.line(event):
                 at = datetime.fromtimestamp(event.at, self._zone)
                 self.entries.appendleft((f"{at:%a %H:%M:%S}", text.strip()))
+
+    def set_probe_results(self, measured: ProbeResults | None) -> None:
+        """Add the outages that only the prober has seen to `downtime`."""
+        self._measured = measured
+        self.downtime = self._observed.downtime(measured) if self._observed else ()
 
     def _affects_downtime(self, event: AnyEvent) -> bool:
         if isinstance(event, Evidence):

@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from pathlib import Path
 
 import anyio
@@ -18,13 +19,18 @@ from pawl.core.adapters.clock import SystemClock
 from pawl.core.adapters.foreground import Foreground
 from pawl.core.model.errors import PawlError, Unreachable
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, Node
+from pawl.core.model.settings.pace import Pace
 from pawl.core.ports.observer import ALL_PARTS, StatePart
+from pawl.core.ports.watch import APPLICATION_KINDS, Listed, WatchEvent
 from pawl.core.report import evidence as ev
 from pawl.core.report import html, markdown
 from pawl.core.report.external_upgrade import ExternalCommand, build_external_report
 from pawl.core.report.measured import measure
 from pawl.core.report.report import Report
 from pawl.core.verify.checks.external_upgrade import upgraded_nodes
+from pawl.simulator.kubernetes.pods import Deployment
+from support.sim.clusters import with_deployments
+from support.sim.harness import virtual
 
 
 def state(at: float, **kubelets: str) -> ClusterState:
@@ -111,7 +117,7 @@ def test_report_shows_the_command_without_its_secrets(words: str, expected: str)
 
 
 def test_verdict_reflects_user_impact_as_well_as_the_exit_code() -> None:
-    assert "ended with exit code 0. Targets were missed" in report(failed=130.0).verdict.summary
+    assert re.search(r"exit code 0\. .* Targets were missed", report(failed=130.0).verdict.summary)
     assert report(failed=130.0).verdict.ok is False
     assert report(failed=80.0).verdict.ok is None, (
         "the failure predates the command, and etcd was not measured"
@@ -167,9 +173,17 @@ class Api:
         return await self.observe()
 
 
+class EmptyCluster:
+    async def watch(self, on_change: Callable[[WatchEvent], None], first_drain: object) -> None:
+        for kind in APPLICATION_KINDS:
+            on_change(Listed(what=kind, items=()))
+
+
 def _watch(words: Sequence[str], prober: FakeProber, api: Api) -> tuple[int, Report, list[str]]:
     messages: list[str] = []
-    cluster = WatchedCluster(clock=SystemClock(), prober=prober, observer=api, before=0.0)
+    cluster = WatchedCluster(
+        clock=SystemClock(), prober=prober, observer=api, kube=EmptyCluster(), before=0.0
+    )
 
     async def scenario() -> tuple[int, Report]:
         command = Foreground(words)
@@ -202,3 +216,30 @@ def test_unchanged_nodes_are_shared_between_observations() -> None:
     kept = _reuse_unchanged_nodes(first, then)
     assert kept == then
     assert [n is old for n, old in zip(kept.nodes, first.nodes, strict=True)] == [True, False]
+
+
+@virtual
+async def test_report_lists_the_applications_that_the_command_took_down() -> None:
+    app = Deployment("shop", "app", 1, starts=20.0, service=True)
+    cluster = with_deployments(app, pace=Pace())
+    session, pods = cluster.session(), cluster.world.pods
+
+    class Drain(nullcontext[None]):
+        argv, wait_for_interrupt = ("kubectl", "drain"), staticmethod(anyio.sleep_forever)
+
+        async def run(self) -> int:
+            pods.end(pods.pods_of(app)[0].uid)
+            return 0
+
+    watched = WatchedCluster(
+        clock=session.clock,
+        prober=FakeProber(),
+        observer=session.observer,
+        kube=session.kube,
+        before=0.0,
+    )
+    _, made = await watch(watched, Drain(), run="r", by="ada", after=40.0, notify=print)
+    (row,) = made.applications
+    assert (row.application, row.observed) == (app.key, pytest.approx(20.0, abs=2.0))
+    assert "Affected applications" in markdown.render(made)
+    assert made.verdict.ok is False

@@ -214,6 +214,15 @@ def test_reviewer_needs_no_credential(tmp_path: Path, capsys: pytest.CaptureFixt
     )
 
 
+def test_plan_from_a_saved_state_reports_that_workloads_were_not_checked(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file, saved = reviewer(tmp_path, cluster())
+    assert command(to="1.37", etcd="3.6", from_state=saved, config=file) == 0
+    out = capsys.readouterr().out
+    assert "Not checked: workloads (planned from a saved state)" in out
+
+
 def test_state_of_another_cluster_is_refused(tmp_path: Path) -> None:
     state = cluster()
     file, saved = reviewer(tmp_path, state)

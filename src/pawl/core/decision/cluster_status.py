@@ -20,12 +20,23 @@ from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.scheduling import scheduling
 
 Kind = Literal[
-    "failed", "stopped", "paused", "approval", "rolled-back", "running", "waiting", "idle", "done"
+    "failed",
+    "stopped",
+    "paused",
+    "approval",
+    "rolled-back",
+    "outage",
+    "running",
+    "waiting",
+    "idle",
+    "done",
 ]
 KINDS: tuple[Kind, ...] = get_args(Kind)
 """The status categories, most urgent first."""
 NEEDS_OPERATOR = KINDS[:5]
 """The status categories in which an upgrade cannot continue without an operator."""
+COMPLETED: tuple[Kind, ...] = ("rolled-back", "outage", "done")
+"""The status categories of a run that has completed all its steps."""
 
 
 class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,6 +84,9 @@ def status_after_run(view: RunState) -> ClusterStatus:
     if view.outcome == "done" and view.is_rollback:
         why = "The upgrade was rolled back. To upgrade again, create a new plan."
         return ClusterStatus(kind="rolled-back", why=why, plan=view.plan, run=view.run)
+    if view.outcome == "done" and view.unannounced_downtime:
+        why = f"The run completed with unannounced downtime: {view.unannounced_downtime}."
+        return ClusterStatus(kind="outage", why=why, plan=view.plan, run=view.run)
     kind: Kind = "done" if view.outcome == "done" else "idle"
     return ClusterStatus(kind=kind, why=view.outcome_why, plan=view.plan, run=view.run)
 

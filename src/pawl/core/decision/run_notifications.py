@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from pawl.core.decision.cluster_status import ClusterStatus, accept_command
+from pawl.core.decision.cluster_status import COMPLETED, ClusterStatus, accept_command
 from pawl.core.model.notification import Notification
 from pawl.core.model.run_state import RunState, resume_command
 from pawl.core.model.settings.watch import RunSubscriberConfig
@@ -58,8 +58,9 @@ def alert_for(status: ClusterStatus, view: RunState) -> RunAlert | None:
         return RunAlert(
             key=f"{plan} {name}", status=f"waits for the approval {name}", command=command
         )
-    if status.kind in ("done", "rolled-back"):
-        what = "is upgraded" if status.kind == "done" else "was rolled back"
+    if status.kind in COMPLETED:
+        what = "was rolled back" if status.kind == "rolled-back" else "is upgraded"
+        what += ", but had an outage" if status.kind == "outage" else ""
         return RunAlert(key=f"{run} done", status=what, command=f"pawl report {run}")
     if not (run or plan) or status.kind not in ("paused", "failed", "stopped"):
         return None

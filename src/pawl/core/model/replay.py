@@ -38,6 +38,7 @@ from pawl.core.model.run_state import (
     ENDED,
     GATES,
     MOVES,
+    UNANNOUNCED_DOWNTIME,
     USED_UP,
     WAITING,
     Activity,
@@ -264,6 +265,8 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
             return replace(view, quarantined={**view.quarantined, event.node: event.why})
         case Evidence(name=name, data=data) if name == USED_UP:
             return replace(view, approvals=tuple(a for a in view.approvals if a[0] != data))
+        case Evidence(name=name) if name == UNANNOUNCED_DOWNTIME:
+            return replace(view, unannounced_downtime="".join(decode_evidence([event], name, str)))
         case Evidence(name=name) if name == DELETED_NODES:
             found = decode_evidence([event], DELETED_NODES, tuple[str, ...])
             return replace(view, deleted_nodes=sum(found, view.deleted_nodes))

@@ -34,6 +34,8 @@ LEFT_OUT = "outdated-nodes"
 """The name of the journal entry that lists the outdated nodes that the plan did not include."""
 DELETED_NODES = "deleted-nodes"
 """The name of the journal entry that lists the deleted nodes for which the run has paused."""
+UNANNOUNCED_DOWNTIME = "unannounced-downtime"
+"""The name of the journal entry that summarizes the unannounced outages of a completed run."""
 STALLED_ROLLOUT = "stalled-kube-proxy-rollout"
 """The name of the journal entry that lists the NotReady nodes that stall the kube-proxy rollout."""
 
@@ -152,6 +154,7 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     aborted: str = ""
     aborted_by: str = ""
     interrupted: tuple[str, ...] = ()
+    unannounced_downtime: str = ""
     regressions: dict[str, int] = {}
     """The healthy replicas of each application for which the run is paused."""
     accepted_regressions: dict[str, int] = {}

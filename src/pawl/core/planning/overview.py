@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from itertools import groupby
 
-from pawl.core.model.actions import PointOfNoReturn
+from pawl.core.model.actions import NodeAction, PointOfNoReturn
 from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plan import Plan, Step
@@ -58,7 +58,10 @@ def _key_facts(plan: Plan) -> list[tuple[str, str]]:
     impact = restarts[0].disruption if restarts else ""
     if impact and not impact.startswith("none") and not plan.api_outages:
         facts.append(("Restart impact", impact))
-    if nodes := {s.action.node for s in plan.steps} - {""}:
+    undrained = {
+        s.action.node for s in plan.steps if isinstance(s.action, NodeAction) and not s.action.drain
+    }
+    if nodes := {s.action.node for s in plan.steps} - {"", *undrained}:
         facts.append(("Drains", f"{counted(len(nodes), 'node')}, respecting PodDisruptionBudgets"))
     facts += (("" if i else "Concurrency", line) for i, line in enumerate(render.concurrency(plan)))
     facts += (("" if i else "Test traffic", single_line(s)) for i, s in enumerate(plan.probe_load))

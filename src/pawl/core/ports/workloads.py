@@ -16,7 +16,7 @@ class WorkloadReader(Protocol):
         ...
 
     async def read_volumes(self) -> Workloads:
-        """Return only the nodes, PersistentVolumes and claims, never from a cache.
+        """Return only the nodes, PersistentVolumes and claims, from the watches if they work.
 
         Raises:
             PawlError: One of these lists could not be read.

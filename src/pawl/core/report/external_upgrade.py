@@ -13,16 +13,23 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from pawl.core.model.errors import PASSWORD
+from pawl.core.model.events import AnyEvent, StepDone, StepStarted
 from pawl.core.model.facts.cluster import ClusterState, Node
+from pawl.core.model.plan import Plan, Source, Target
+from pawl.core.report.applications import RunOutages
 from pawl.core.report.evidence import Interval
 from pawl.core.report.indicators import Indicator, evaluate_indicators
 from pawl.core.report.inventory import compare
 from pawl.core.report.measured import ProbeResults
 from pawl.core.report.report import BASELINE_SECONDS, Report, StepRow
 from pawl.core.report.tracks import tracks_from_observations
-from pawl.core.report.verdict import Outcome, build_verdict
+from pawl.core.report.verdict import Outcome, availability_indicator, build_verdict
 from pawl.core.verify.analysis.results import MetricEvaluation
 
+_NO_PLAN = Plan(
+    cluster="", target=Target(), source=Source(taken_at=0.0, fingerprint="", versions={})
+)
+"""A plan that announces no downtime."""
 _SECRET = re.compile(
     r"""(.*?(?:token|secret|passw|passphrase|credential|api.?key|certificate-key)[^=:]*)([=:]?)""",
     re.I | re.S,
@@ -64,6 +71,7 @@ def build_external_report(
     states: Sequence[ClusterState],
     measured: ProbeResults | None,
     gates: MetricEvaluation | None = None,
+    availability: Sequence[AnyEvent] = (),
 ) -> Report:
     """Build the report for an upgrade that an external command performed.
 
@@ -73,6 +81,7 @@ def build_external_report(
         states: Observations of the cluster from before the command until after it, oldest first.
         measured: The prober's results, or None if it did not run.
         gates: The last evaluation of the metric checks, or None if no metrics are available.
+        availability: The `Outage` and `Coverage` records of the applications.
     """
     outcome: Outcome = "failed" if command.code else "done"
     opening = f"The command ended with exit code {command.code}."
@@ -81,6 +90,13 @@ def build_external_report(
         *_metric_check_indicators(gates),
     )
     before, after = (states[0], states[-1]) if states else (None, None)
+    events = [
+        StepStarted(at=command.start, run=run, step="command", attempt=1, why=""),
+        *availability,
+        StepDone(at=command.until, run=run, step="command"),
+    ]
+    applications = RunOutages(_NO_PLAN, events).downtime(measured)
+    outages = availability_indicator(applications, events, ())
     return Report(
         cluster=before.cluster if before else "",
         run=run,
@@ -92,8 +108,9 @@ def build_external_report(
         outcome=outcome,
         outcome_why=opening,
         resumed=0,
-        verdict=build_verdict(outcome, opening, figures, measured),
-        indicators=figures,
+        verdict=build_verdict(outcome, opening, figures, measured, availability=[outages]),
+        applications=applications,
+        indicators=(outages, *figures),
         phases=(),
         steps=(_command_row(command), *_node_condition_rows(states, command)),
         approvals=(),

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from pawl.core.drain.inventory.owners import is_custom
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint, Unread
 from pawl.core.ports.kube import EvictionResult, ReplicaStatus
@@ -440,7 +441,7 @@ class SimPods:
         return ReplicaStatus(
             ready_uids=frozenset(p.uid for p in live if p.ready_at <= self.world.now),
             desired=d.replicas if d else len(pods),
-            has_scale=d is not None,
+            has_scale=d is not None and not is_custom(d.kind),
             pending=pending,
             starting=tuple(p.name for p in starting),
             failure=next((f"pod {p.name}: {p.waiting}" for p in starting if p.waiting), ""),

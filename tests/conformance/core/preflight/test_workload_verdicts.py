@@ -108,6 +108,8 @@ async def verdicts(
         for name in NODES
     ]
     routes: dict[str, Any] = {path: (200, {"items": listed[kind]}) for kind, path in PATHS.items()}
+    slices = "/apis/discovery.k8s.io/v1/namespaces/ns/endpointslices"
+    routes[slices] = (200, {"items": listed["EndpointSlice"]})
     async with fake_api(directory, routes) as (_, kubeconfig):
         client = KubeClient(kubeconfig, "", 30.0)
         workloads = await ApiWorkloads(client).read()
@@ -392,3 +394,14 @@ async def test_remedy_for_an_operators_pdb_names_the_owning_resource(tmp_path: P
     (blocker,) = [f for f in found.plan if f.is_blocking]
     assert "Cluster/a" in blocker.remedy
     assert "spec.enablePDB" in blocker.remedy
+
+
+@pytest.mark.parametrize(
+    ("ready", "expected"), [([], ["blocker"]), ([False], ["blocker"]), ([False, True], [])]
+)
+async def test_webhook_behind_a_service_without_a_selector_needs_a_ready_endpoint(
+    tmp_path: Path, ready: list[bool], expected: list[str]
+) -> None:
+    endpoints = [{"addresses": ["192.0.2.1"], "conditions": {"ready": r}} for r in ready]
+    objects = [obj("Service"), webhook()[1], obj("EndpointSlice", endpoints=endpoints)]
+    assert severities((await verdicts(tmp_path, objects)).plan, "PAWL-W109") == expected

@@ -15,7 +15,7 @@ from pawl.core.model.text import single_line
 from pawl.core.ports.watch import WatchedController, WatchedEndpoints
 
 ENDPOINT_SLICES = "/apis/discovery.k8s.io/v1/endpointslices"
-_SERVICE_LABEL = "kubernetes.io/service-name"
+SERVICE_LABEL = "kubernetes.io/service-name"
 
 
 class _ControllerSpec(ApiStruct, frozen=True, kw_only=True):
@@ -46,7 +46,7 @@ def controller_of(kind: str, controller: ControllerObject) -> WatchedController:
 
 def endpoints_of(endpoints: EndpointSlice) -> WatchedEndpoints:
     meta = endpoints.metadata
-    service = (meta.labels or {}).get(_SERVICE_LABEL)
+    service = (meta.labels or {}).get(SERVICE_LABEL)
     return WatchedEndpoints(
         name=f"{meta.namespace}/{meta.name}",
         service=f"{meta.namespace}/Service/{service}" if service else "",

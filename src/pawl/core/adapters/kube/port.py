@@ -231,7 +231,7 @@ class ApiKube:
         await self._client.done("DELETE", node_path(node), None, 404)
 
     async def volumes_attached(self, node: str) -> int:
-        attached = await self._client.list_all(PATHS["VolumeAttachment"], Attachment)
+        attached = await self._client.list_all(PATHS["VolumeAttachment"], Attachment, followed=True)
         return sum(a.spec.node_name == node for a in attached)
 
 

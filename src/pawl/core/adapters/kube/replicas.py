@@ -6,8 +6,8 @@ from __future__ import annotations
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.paths import namespaced_path, object_path
 from pawl.core.adapters.kube.pods import workload_of
-from pawl.core.drain.inventory.api_common import ApiStruct, Condition, MetaPart, SelectorPart
-from pawl.core.drain.inventory.api_pods import NodeNamePart, PodStatusPart
+from pawl.core.drain.inventory.api_objects import ControllerPart
+from pawl.core.drain.inventory.api_pods import MovingPod
 from pawl.core.drain.inventory.collector import waiting_reason
 from pawl.core.ports.kube import ReplicaStatus
 
@@ -16,48 +16,20 @@ RESTARTED_AT = "kubectl.kubernetes.io/restartedAt"
 _SCALED = ("Deployment", "ReplicaSet", "ReplicationController", "Rollout", "StatefulSet")
 
 
-class _Template(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
-
-
-class _Spec(ApiStruct, frozen=True, kw_only=True):
-    replicas: int = 1
-    selector: SelectorPart | None = None
-    template: _Template = _Template()
-
-
-class _Status(ApiStruct, frozen=True, kw_only=True):
-    observed_generation: int | str = 0  # Argo Rollouts uses a string.
-    replicas: int = 0
-    updated_replicas: int = 0
-    conditions: tuple[Condition, ...] | None = None
-
-
-class _Controller(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
-    spec: _Spec = _Spec()
-    status: _Status = _Status()
-
-
-class _Pod(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
-    spec: NodeNamePart = NodeNamePart()
-    status: PodStatusPart = PodStatusPart()
-
-
 async def replica_status(client: KubeClient, workload: str) -> ReplicaStatus:
     """Return the state of the pods that a workload ("namespace/Kind/name") owns."""
     namespace, kind, name = workload.split("/", 2)
     found = None
     if kind in _SCALED:
-        found = await client.find(object_path(namespace, kind, name), _Controller, 403)
-    controller = found or _Controller()
+        found = await client.find(object_path(namespace, kind, name), ControllerPart, 403)
+    controller = found or ControllerPart()
     spec, status = controller.spec, controller.status
-    labels = (spec.selector.match_labels if spec.selector else None) or {}
+    labels = (spec.selector or {}).get("matchLabels")
+    labels = labels if isinstance(labels, dict) else {}
     selector = {"labelSelector": ",".join(f"{k}={v}" for k, v in labels.items())}
     pods = [
         p
-        async for page in client.pages(namespaced_path(namespace, "Pod"), _Pod, selector)
+        async for page in client.pages(namespaced_path(namespace, "Pod"), MovingPod, selector)
         for p in page
         if workload_of(p.metadata) == workload and not p.status.finished
     ]
@@ -73,7 +45,7 @@ async def replica_status(client: KubeClient, workload: str) -> ReplicaStatus:
     ]
     return ReplicaStatus(
         ready_uids=frozenset(p.metadata.uid for p in live if p.status.ready),
-        desired=spec.replicas if found else len(pods),
+        desired=(1 if spec.replicas is None else spec.replicas) if found else len(pods),
         has_scale=found is not None,
         pending=next(filter(None, map(_unschedulable_reason, unready)), ""),
         starting=tuple(p.metadata.name for p in unready if not _unschedulable_reason(p)),
@@ -86,7 +58,7 @@ async def replica_status(client: KubeClient, workload: str) -> ReplicaStatus:
     )
 
 
-def _unschedulable_reason(pod: _Pod) -> str | None:
+def _unschedulable_reason(pod: MovingPod) -> str | None:
     """Return the scheduler's message, or None if it has not tried and failed to place the pod."""
     for c in pod.status.conditions or ():
         if (c.type, c.reason) == ("PodScheduled", "Unschedulable") and not pod.spec.node_name:

@@ -11,11 +11,15 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
+from pawl.core.adapters.kube.applications import SERVICE_LABEL, endpoints_of
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
+from pawl.core.adapters.kube.objects import EndpointSlice
+from pawl.core.adapters.kube.paths import segment
 from pawl.core.adapters.kube.watch_cache import ObjectIdentity
 from pawl.core.drain.inventory.collector import KIND_SCHEMAS, WorkloadCollector
-from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.drain.inventory.facts import Service, Workloads
 from pawl.core.drain.inventory.kinds import OPTIONAL, PATHS
 from pawl.core.model.errors import PawlError
 
@@ -34,12 +38,31 @@ class ApiWorkloads:
         self._client = client
 
     async def read(self) -> Workloads:
-        return (await gather_workloads(self._client)).facts()
+        facts = (await gather_workloads(self._client)).facts()
+        backends = {hook.service for hook in facts.hooks if hook.fails_closed}
+        services = [
+            await self._with_endpoints(s) if s.key in backends else s for s in facts.services
+        ]
+        return replace(facts, services=tuple(services))
+
+    async def _with_endpoints(self, service: Service) -> Service:
+        """Add the ready endpoints to a Service without a selector, if they can be read."""
+        if service.selector or service.external_name:
+            return service
+        path = f"/apis/discovery.k8s.io/v1/namespaces/{segment(service.namespace)}/endpointslices"
+        selector = {"labelSelector": f"{SERVICE_LABEL}={service.name}"}
+        try:
+            slices = await self._client.list_all(path, EndpointSlice, selector)
+        except PawlError:  # The application health check reports unreadable EndpointSlices.
+            return service
+        return replace(service, endpoints=tuple(u for s in slices for u in endpoints_of(s).ready))
 
     async def read_volumes(self) -> Workloads:
         gatherer = WorkloadCollector()
         for kind in ("Node", "PersistentVolume", "PersistentVolumeClaim"):
-            gatherer.add(kind, await self._client.list_all(PATHS[kind], KIND_SCHEMAS[kind]))
+            gatherer.add(
+                kind, await self._client.list_all(PATHS[kind], KIND_SCHEMAS[kind], followed=True)
+            )
         return gatherer.facts()
 
 

@@ -464,6 +464,14 @@ class _Drain:
                     )
                     continue
                 unavailable_pods.record_node_bound(ctx, workload, move.ready)
+            elif self.order.of(move.pod).must_stay_up and unavailable_pods.is_short(
+                workload, status, move.ready
+            ):
+                self.reasons[uid] = f"the controller of {workload} has not replaced {move.pod.name}"
+                if not self.node_returns:
+                    continue
+                unavailable_pods.record_node_bound(ctx, workload, move.ready)
+                ctx.drains.missing_pods[workload] = self.node
             del self.moves[uid]
             self.reasons.pop(uid, None)
             ctx.drains.throttle.finish(uid, ctx.now())

@@ -199,7 +199,8 @@ def _workload_drains(
 
     def is_batch(w: WorkloadPlan) -> bool:
         # The pods of a workflow or a Spark driver come and go, and need not be Ready.
-        return controllers[w.key].kind not in BUILT_IN and not (w.readiness or w.key in served)
+        kind = controllers[w.key].kind
+        return kind == "Job" or (kind not in BUILT_IN and not (w.readiness or w.key in served))
 
     def must_stay_up(w: WorkloadPlan) -> bool:
         # Single pods without a Service, such as CI runners, appear at any time after planning.

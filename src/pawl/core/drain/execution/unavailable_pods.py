@@ -7,9 +7,11 @@ step records such workloads in the journal, and waits for them after the uncordo
 from __future__ import annotations
 
 import msgspec
+from msgspec.structs import replace
 
 from pawl.core.drain.execution.drain_messages import format_readiness
 from pawl.core.drain.execution.drain_order import WorkloadDrain
+from pawl.core.drain.inventory.owners import is_custom
 from pawl.core.engine.context import Context
 from pawl.core.model.run_state import NODE_BOUND
 from pawl.core.ports.kube import Pod, ReplicaStatus
@@ -24,12 +26,21 @@ def remaining_ready(ctx: Context, status: ReplicaStatus) -> int:
     return len(status.ready_uids - ctx.drains.throttle.starting.keys())
 
 
+def is_short(workload: str, status: ReplicaStatus, ready: int) -> bool:
+    """Return whether a workload has not returned to `ready` Ready pods. The replica count of a
+    custom controller is unknown, so only the deletion of all its pods counts as a scale-down."""
+    is_unknown = is_custom(workload.split("/")[1]) and not status.has_scale and status.desired
+    return status.ready < (ready if is_unknown else min(ready, status.desired))
+
+
 def is_at_limit(ctx: Context, pod: Pod, settings: WorkloadDrain, status: ReplicaStatus) -> bool:
     """Return whether too many pods of a workload are unavailable to evict this Ready pod.
 
     Pods that have never worked during the run do not count. Neither do unschedulable pods that wait
     for this node, because they cannot start before the drain ends.
     """
+    if ctx.drains.missing_pods.get(pod.workload) in ctx.drains.busy_nodes() - {pod.node}:
+        return True
     expected, ready = min(status.desired, settings.ready), remaining_ready(ctx, status)
     if (tolerated := ctx.applications.tolerated_ready(pod.workload)) is not None:
         expected = min(expected, max(tolerated, status.ready))
@@ -61,7 +72,8 @@ async def wait_for_node_bound_pods(ctx: Context, node: str) -> None:
     async def blocker() -> str | None:
         for workload, ready in _node_bound(ctx).items():
             status = await ctx.tools.kube.replica_status(workload)
-            if status.ready < min(ready, status.desired):
+            if is_short(workload, status, ready):
+                status = replace(status, desired=max(ready, status.desired))
                 ctx.safe_point()
                 return f"{workload} has not recovered on {node}: {format_readiness(status)}"
         return None

@@ -27,7 +27,6 @@ from pawl.core.model.facts.cluster import Taint, UnmanagedNodeKind
 class RollingPart(ApiStruct, frozen=True, kw_only=True):
     max_surge: int | str | None = None
     max_unavailable: int | str | None = None
-    partition: int | None = None
 
 
 class StrategyPart(ApiStruct, frozen=True, kw_only=True):
@@ -54,6 +53,7 @@ class ControllerSpecPart(ApiStruct, frozen=True, kw_only=True):
     ReplicaSet."""
 
     replicas: int | None = None
+    selector: dict[str, Any] | None = None  # A ReplicationController has a plain label map.
     template: TemplatePart = TemplatePart()
     strategy: StrategyPart | None = None
     update_strategy: StrategyPart | None = None
@@ -72,7 +72,9 @@ class ControllerSpecPart(ApiStruct, frozen=True, kw_only=True):
 
 class ControllerStatusPart(ApiStruct, frozen=True, kw_only=True):
     desired_scheduled: int = field(name="desiredNumberScheduled", default=0)
-    active: int = 0
+    observed_generation: int | str = 0  # Argo Rollouts uses a string.
+    replicas: int = 0
+    updated_replicas: int = 0
     conditions: tuple[ConditionPart, ...] | None = None
 
     @property
@@ -138,23 +140,6 @@ class BudgetPart(ApiStruct, frozen=True, kw_only=True):
             if c.type == "DisruptionAllowed" and c.reason == "SyncFailed":
                 return c.message or c.reason
         return ""
-
-
-class ScaleRef(ApiStruct, frozen=True, kw_only=True):
-    api_version: str = ""
-    kind: str = ""
-    name: str = ""
-
-
-class AutoscalerSpecPart(ApiStruct, frozen=True, kw_only=True):
-    target: ScaleRef = field(name="scaleTargetRef", default=ScaleRef())
-    min_replicas: int | None = None
-    max_replicas: int = 1
-
-
-class AutoscalerPart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
-    spec: AutoscalerSpecPart = AutoscalerSpecPart()
 
 
 class ClaimSpecPart(ApiStruct, frozen=True, kw_only=True):

@@ -18,10 +18,9 @@ import msgspec
 from pawl.core.drain.inventory import api_objects as o
 from pawl.core.drain.inventory import convert
 from pawl.core.drain.inventory.api_common import ConditionPart, MetaPart
-from pawl.core.drain.inventory.api_pods import PodPart, PodSpecPart, PodStatusPart
+from pawl.core.drain.inventory.api_pods import PodPart, PodSpecPart, ReadyPart
 from pawl.core.drain.inventory.facts import (
     AdmissionWebhook,
-    Autoscaler,
     Budget,
     Claim,
     ConfigMapReferences,
@@ -61,7 +60,6 @@ KIND_SCHEMAS: dict[str, type[Any]] = {
     "Job": o.ControllerPart,
     "CronJob": o.CronJobPart,
     "PodDisruptionBudget": o.BudgetPart,
-    "HorizontalPodAutoscaler": o.AutoscalerPart,
     "NetworkPolicy": o.PolicyPart,
     "ResourceQuota": o.QuotaPart,
     "ValidatingWebhookConfiguration": o.HooksPart,
@@ -108,7 +106,6 @@ class WorkloadCollector:
         self._pod_counts: dict[str, int] = {}
         self._pods: list[Pod] = []
         self._budgets: list[Budget] = []
-        self._autoscalers: list[Autoscaler] = []
         self._policies: list[NetworkPolicy] = []
         self._quotas: list[Quota] = []
         self._hooks: list[AdmissionWebhook] = []
@@ -165,8 +162,6 @@ class WorkloadCollector:
                 self._index = None
             case "PodDisruptionBudget":
                 self._budgets.append(convert.budget(item))
-            case "HorizontalPodAutoscaler":
-                self._autoscalers.append(convert.autoscaler(item))
             case "NetworkPolicy":
                 self._policies.append(convert.policy(item))
             case "ResourceQuota":
@@ -202,7 +197,6 @@ class WorkloadCollector:
                 self._with_counted_replicas(self._controllers[k]) for k in sorted(self._controllers)
             ),
             budgets=tuple(sorted(self._budgets, key=lambda b: b.key)),
-            autoscalers=tuple(self._autoscalers),
             claims=tuple(self._claims),
             volumes=tuple(self._volumes),
             classes=tuple(self._classes),
@@ -284,7 +278,6 @@ class WorkloadCollector:
             strategy=strategy.type or ("Canary" if strategy.canary else ""),
             max_surge=int_or_percent(rolling.max_surge),
             max_unavailable=int_or_percent(rolling.max_unavailable),
-            partition=rolling.partition or 0,
             ordered=spec.pod_management_policy != "Parallel",
             min_ready=spec.min_ready_seconds,
             paused=spec.paused,
@@ -399,7 +392,7 @@ def _claims(spec: PodSpecPart, pod: str) -> tuple[str, ...]:
     )
 
 
-def waiting_reason(status: PodStatusPart) -> str:
+def waiting_reason(status: ReadyPart) -> str:
     """Return why a container cannot run, such as "CrashLoopBackOff", or "" if there is no error."""
     for c in (*(status.inits or ()), *(status.containers or ())):
         if c.state and c.state.waiting and c.state.waiting.reason not in (

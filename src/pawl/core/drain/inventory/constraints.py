@@ -8,7 +8,6 @@ from typing import Literal
 
 from pawl.core.drain.inventory.facts import (
     AdmissionWebhook,
-    Autoscaler,
     Budget,
     Claim,
     FrozenStruct,
@@ -32,7 +31,6 @@ class MoveConstraints(FrozenStruct, frozen=True, kw_only=True):
     budget_objects: Mapping[str, Budget]
     claims: Mapping[str, Claim]
     volumes: Mapping[str, Volume]
-    autoscalers: Mapping[str, Autoscaler]
     hash_selectors: Sequence[Service]
     """The Services that select pods by their template hash."""
     quotas: Mapping[str, Sequence[Quota]]

@@ -10,7 +10,6 @@ from pawl.core.drain.inventory import api_objects as o
 from pawl.core.drain.inventory.api_common import SelectorPart
 from pawl.core.drain.inventory.facts import (
     AdmissionWebhook,
-    Autoscaler,
     Budget,
     Claim,
     FluxUnit,
@@ -23,7 +22,6 @@ from pawl.core.drain.inventory.facts import (
     StorageClass,
     Volume,
 )
-from pawl.core.drain.inventory.kinds import qualified_kind
 from pawl.core.drain.inventory.owners import PARENT_POD
 from pawl.core.drain.inventory.pod_spec import MATCH_NOTHING, node_terms
 from pawl.core.drain.inventory.quantity import int_or_percent, parse, parse_resource
@@ -141,17 +139,6 @@ def budget(item: o.BudgetPart) -> Budget:
         max_unavailable=int_or_percent(item.spec.max_unavailable),
         always_allow=item.spec.unhealthy == "AlwaysAllow",
         sync_failed=item.sync_failed,
-    )
-
-
-def autoscaler(item: o.AutoscalerPart) -> Autoscaler:
-    ns, to = item.metadata.namespace, item.spec.target
-    return Autoscaler(
-        namespace=ns,
-        name=item.metadata.name,
-        target=f"{ns}/{qualified_kind(to.kind, to.api_version)}/{to.name}",
-        minimum=1 if item.spec.min_replicas is None else item.spec.min_replicas,
-        maximum=item.spec.max_replicas,
     )
 
 

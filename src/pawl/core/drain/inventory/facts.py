@@ -270,7 +270,6 @@ class Controller(FrozenStruct, frozen=True, kw_only=True):
     strategy: str = ""
     max_surge: str = ""
     max_unavailable: str = ""
-    partition: int = 0
     ordered: bool = True
     min_ready: float = 0.0
     paused: bool = False
@@ -299,14 +298,6 @@ class Budget(Namespaced, frozen=True, kw_only=True):
     max_unavailable: str = ""
     always_allow: bool = False
     sync_failed: str = ""
-
-
-class Autoscaler(Namespaced, frozen=True, kw_only=True):
-    """A HorizontalPodAutoscaler, with the key of its target workload and its replica range."""
-
-    target: str
-    minimum: int = 1
-    maximum: int = 1
 
 
 class Claim(Namespaced, frozen=True, kw_only=True):
@@ -348,6 +339,8 @@ class Service(Namespaced, frozen=True, kw_only=True):
     ips: tuple[str, ...] = ()
     type: str = "ClusterIP"
     external_name: str = ""
+    endpoints: tuple[str, ...] | None = None
+    """The pod UID of each ready endpoint, or "" if it is no pod. None if they were not read."""
 
 
 class Peer(FrozenStruct, frozen=True, kw_only=True):
@@ -451,7 +444,6 @@ class Workloads(msgspec.Struct, frozen=True, kw_only=True):
     pods: tuple[Pod, ...] = ()
     controllers: tuple[Controller, ...] = ()
     budgets: tuple[Budget, ...] = ()
-    autoscalers: tuple[Autoscaler, ...] = ()
     claims: tuple[Claim, ...] = ()
     volumes: tuple[Volume, ...] = ()
     classes: tuple[StorageClass, ...] = ()

@@ -204,6 +204,12 @@ def _job(
     constraints: MoveConstraints,
     obstacles: list[Obstacle],
 ) -> MethodChoice:
+    is_evictable = all(pdb.max_allowed for pdb in constraints.budgets.selecting(moving))
+    if is_evictable and controller.annotations.get(MOVE_ANNOTATION) == "evict":
+        why = f"Its annotation {MOVE_ANNOTATION} requests eviction."
+        return MethodChoice(
+            workload=controller.key, kind=kind, method="evict", why=why, obstacles=tuple(obstacles)
+        )
     for pdb in constraints.budgets.selecting(moving):
         if pdb.max_allowed == 0:
             obstacles.append(
@@ -239,8 +245,8 @@ def _job(
                 code="W118",
                 workload=controller.key,
                 message="has no activeDeadlineSeconds, so the drain may wait for it indefinitely.",
-                remedy="Wait for the Job, or set a deadline. Its node stays cordoned until it "
-                "finishes.",
+                remedy="Wait for the Job, set a deadline, or annotate it with "
+                f"{MOVE_ANNOTATION}=evict.",
                 severity=Severity.WARNING,
             )
         )

@@ -59,7 +59,6 @@ class WorkloadPlan(FrozenStruct, frozen=True, kw_only=True):
     resolutions: tuple[Resolution, ...]
     strategy: str
     budgets: tuple[str, ...]
-    autoscaler: str
     claims: tuple[str, ...]
     zones: tuple[str, ...]
     grace: float

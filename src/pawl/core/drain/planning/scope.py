@@ -95,7 +95,6 @@ class MoveScope:
             budget_objects={b.key: b for b in f.budgets},
             claims={c.key: c for c in f.claims},
             volumes={v.name: v for v in f.volumes},
-            autoscalers={a.target: a for a in f.autoscalers},
             hash_selectors=[s for s in f.services if HASH in dict(s.selector)],
             quotas=_by_namespace(f.quotas),
             hooks=f.hooks,

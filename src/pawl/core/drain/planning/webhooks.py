@@ -15,17 +15,17 @@ from pawl.core.model.findings import Severity, Subject
 
 
 def webhook_obstacles(scope: MoveScope) -> Iterator[Obstacle]:
-    """Yield an obstacle for each webhook whose backend is down, or runs only on a drained node.
-
-    A Service without a selector is skipped, because its endpoints are outside the cluster.
-    """
+    """Yield an obstacle for each webhook whose backend is down, or runs only on a drained node."""
     facts = scope.facts
     services = {s.key: s for s in facts.services}
     for hook in (h for h in facts.hooks if h.fails_closed and h.service):
         pods: list[Pod] = []
-        if service := services.get(hook.service):
+        service = services.get(hook.service)
+        if service and service.endpoints is not None and all(service.endpoints):
+            pods = [p for p in facts.pods if p.uid in service.endpoints]
+        elif service:
             if not service.selector or service.external_name:
-                continue
+                continue  # The backend is outside the cluster.
             selector = Selector(labels=service.selector)
             pods = [
                 p

@@ -26,7 +26,6 @@ def summarize_workload(
     moving = len(scope.moving[key])
     is_moved = decision.method not in PASSIVE_METHODS
     seconds = times.seconds if is_moved and moving else 0.0
-    scaler = constraints.autoscalers.get(key)
     claims = sorted({*c.claims, *(n for p in scope.all_pods[key] for n in p.claims)})
     return WorkloadPlan(
         key=key,
@@ -50,7 +49,6 @@ def summarize_workload(
         resolutions=decision.resolutions,
         strategy=_strategy(c),
         budgets=tuple(r.budget for r in constraints.budgets.selecting(scope.all_pods[key])),
-        autoscaler=f"{scaler.name} {scaler.minimum}-{scaler.maximum}" if scaler else "",
         claims=tuple(claims),
         zones=_zones(c, claims, constraints),
         grace=c.shape.grace,

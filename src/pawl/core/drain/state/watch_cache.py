@@ -23,7 +23,6 @@ from pawl.core.ports.watch import (
     WatchedBudget,
     WatchedNode,
     WatchedObject,
-    WatchedVolume,
     WatchEvent,
     WatchKind,
     WatchLost,
@@ -90,10 +89,8 @@ class WatchCache:
         self.unready_pods: dict[str, Pod] = {}
         """The pods that are not Ready, by UID."""
         self.nodes: dict[str, WatchedNode] = {}
-        self.budgets: dict[str, WatchedBudget] = {}
-        self.volumes: dict[str, WatchedVolume] = {}
         self._objects: dict[str, dict[str, Any]] = defaultdict(
-            dict, pods=self.pods, nodes=self.nodes, budgets=self.budgets, volumes=self.volumes
+            dict, pods=self.pods, nodes=self.nodes
         )
 
     def start(self, group: TaskGroup, observer: Observer) -> None:

@@ -28,7 +28,7 @@ def workloads_read(facts: Facts) -> Iterator[Finding]:
             "W000",
             f"workloads of {unread.source}",
             f"could not be read: {unread.why}",
-            "Ask its owner to correct it. Until then, the drain analysis ignores it."
+            "Correct the object. Until then, the drain analysis ignores it."
             if moves.is_available
             else "Grant pawl read access, or waive this finding. With a waiver, pawl cannot detect "
             "node-local data and evicts pods in no particular order.",

@@ -11,7 +11,7 @@ from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.outages import Outage
 from pawl.core.ports.kube import Pod
 from pawl.core.ports.watch import WatchedController, WatchedEndpoints
-from pawl.core.verify.availability.applications import Applications, Circumstances
+from pawl.core.verify.availability.applications import Applications, Availability, Circumstances
 from pawl.core.verify.availability.tracker import Tracker
 
 SERVICE = "shop/Service/app"
@@ -173,3 +173,15 @@ def test_stalled_rollout_that_keeps_serving_is_no_regression() -> None:
     app.add_pod(4, ready=False)
     app.change("p4", crashing=True)
     assert app.lasting_after(700) == set()
+
+
+def test_client_of_a_workload_that_waits_for_a_slow_node_has_time_to_recover() -> None:
+    tracker, healthy = Tracker(None, (), (), 600.0), Availability(desired=1, healthy=1, stable=1)
+    tracker.update({"db": healthy, "client": healthy}, Circumstances(now=0, unix_time=0))
+    states = {
+        "db": Availability(desired=1, is_down=True, drained_from=FIRST_NODE),
+        "client": Availability(desired=1, has_failed=True),
+    }
+    for now in (1, 900):
+        tracker.update(states, Circumstances(now=now, unix_time=now, in_progress=FIRST_NODE))
+    assert [tracker.is_lasting("client", now) for now in (910, 970)] == [False, True]
