@@ -443,3 +443,13 @@ async def test_endless_job_is_evicted_if_its_annotation_allows_that() -> None:
     plan = plan_of(cluster)
     assert "PAWL-W118" not in {f.code for f in plan.findings}
     await complete(cluster, plan)
+
+
+@virtual
+async def test_node_bound_pod_keeps_serving_while_the_drain_waits_for_a_job() -> None:
+    cluster = cluster_with(store("worker-1"))
+    world = cluster.world
+    world.pods.pods["job"] = SimPod("ci", "job", "job", "worker-1", "Job/build", 0.0)
+    world.later(1000.0, lambda: world.pods.end("job"))
+    await complete(cluster, plan_of(cluster))
+    assert [row.result for row in report_on(cluster.session()).applications] == ["announced"]

@@ -7,6 +7,7 @@ import pytest
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import Taint
 from pawl.core.model.plan import Target
+from pawl.core.planning import overview
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
 from support.sim.harness import plan_with_drain_forecast, run_plan, versions, virtual
@@ -47,6 +48,7 @@ async def test_only_node_is_upgraded_with_its_pods_in_place(
     pods = set(cluster.world.pods.pods)
     plan = plan_with_drain_forecast(cluster, UPGRADE)
     assert plan.downtime == ()
+    assert ("  Drains " in overview.text(plan)) is bool(workers)
     assert "PAWL-N007" in {f.code for f in plan.findings}
     ended = await run_plan(cluster, plan)
     assert ended.outcome == "done", ended.why

@@ -344,7 +344,7 @@ LEASES = {"apiGroups": ["coordination.k8s.io"], "resources": ["leases"]}
         (webhook(), ETCD, ["warning"]),
         (webhook(LEASES), ETCD, ["blocker"]),
         (webhook({"resources": ["secrets"]}), IN_PLACE, ["warning"]),
-        ([obj("Service"), *webhook()[1:]], IN_PLACE, []),
+        ([obj("Service", spec={"externalName": "a.example"}), *webhook()[1:]], IN_PLACE, []),
     ],
 )
 async def test_webhook_without_backend_blocks_only_requests_that_the_run_needs(

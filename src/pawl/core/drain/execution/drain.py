@@ -107,7 +107,7 @@ class _Drain:
         self.moves: dict[str, _Move] = {}
         self.blocked_since: dict[str, float] = {}
         self.restarts, self.switchovers = RollingRestarts(ctx), Switchovers(ctx, order.databases)
-        self.holds_operator = False
+        self.holds_pod = False
         self.tiers = TierProgress(ctx, order, self._is_moving, node_returns)
         self.namespaces: set[str] = {key.partition("/")[0] for key in order.databases}
         self.last = (-1, -1, -1)
@@ -135,15 +135,15 @@ class _Drain:
                     return
                 invariant_blocker = ctx.drains.invariants.move_blocker() if pods else None
                 blocker = invariant_blocker or (await self.tiers.blocker(pods) if pods else None)
-                self.holds_operator = False
+                self.holds_pod = False
                 if pods and not blocker:
                     await self._move_due_pods(pods)
                 progress = (len(pods), len(self.moves), len(self.restarts.ready_uids))
                 is_expected_wait = (
                     self._is_throttled_by_other_drains(pods)
                     or self.tiers.settling
-                    or self.holds_operator
-                    or self._has_only_running_jobs(pods)
+                    or self.holds_pod
+                    or (pods and all(map(self._is_running_job, pods)))
                 )
                 if progress != self.last or is_expected_wait or invariant_blocker:
                     # Progress or an expected wait resets the timeout.
@@ -230,15 +230,10 @@ class _Drain:
         starting = self.ctx.drains.throttle.starting
         return bool(pods) and not self.moves and any(k not in self.moves for k in starting)
 
-    def _has_only_running_jobs(self, pods: list[Pod]) -> bool:
-        """Return whether all pods that remain on the draining node belong to Jobs and are running.
-
-        Readiness is ignored, because a Job's pod stops being Ready when one of its containers
-        exits.
-        """
-        return bool(pods) and all(
-            self.order.runs_to_completion(p) and not p.pending and not p.terminating for p in pods
-        )
+    def _is_running_job(self, p: Pod) -> bool:
+        """Return whether the pod belongs to a Job and is running. Readiness is ignored, because a
+        Job's pod stops being Ready when one of its containers exits."""
+        return self.order.runs_to_completion(p) and not p.pending and not p.terminating
 
     def _report_wait(self, pods: list[Pod], blocker: str | None) -> str:
         """Report up to three reasons why the drain is waiting, and return all reasons as text."""
@@ -290,6 +285,10 @@ class _Drain:
                 stuck = "belongs to a Job and has not started; delete the pod if it cannot start"
                 status = stuck if p.pending else "is running to completion"
                 self.reasons[p.uid] = f"pod {p.namespace}/{p.name} {status}"
+            elif settings.node_bound and self.node_returns and any(map(self._is_running_job, pods)):
+                # An eviction now would keep the pod down for as long as the Job runs.
+                self.reasons[p.uid] = f"pod {p.namespace}/{p.name} is evicted after the node's Jobs"
+                self.holds_pod = True
             elif len(due) < MAX_CONCURRENT_EVICTIONS and await self._begin_move(p, settings):
                 is_restarting = p.uid in self.ctx.drains.restarting
                 if is_restarting and (why := await self.restarts.advance(p, settings)):
@@ -321,7 +320,7 @@ class _Drain:
         if not self._throttle_allows(p, settings):
             return False
         if settings.is_operator and (why := self.switchovers.operator_blocker()):
-            self.reasons[p.uid], self.holds_operator = why, True
+            self.reasons[p.uid], self.holds_pod = why, True
             return False
         is_ready = p.uid in status.ready_uids
         if is_ready and settings.method == "restart":

@@ -9,6 +9,7 @@ import pytest
 from pawl.core.adapters.clock import SystemClock
 from pawl.core.adapters.kube import ApiKube, ApiLease, KubeClient
 from pawl.core.adapters.kube.client import KubeRefused
+from pawl.core.adapters.kube.replicas import RESTARTED_AT
 from pawl.core.ports.kube import Pod
 from pawl.core.ports.lease import LEASES, LeaseRecord
 from support.fake_api_server import Answer, RecordedRequest, fake_api
@@ -55,3 +56,29 @@ async def test_denial_is_never_treated_as_success(tmp_path: Path, code: int) -> 
             with pytest.raises(KubeRefused, match="not today"):
                 await call
         await client.aclose()
+
+
+@pytest.mark.parametrize(
+    ("answer", "expected"),
+    [
+        ((200, {"spec": {"template": {"metadata": {"annotations": {RESTARTED_AT: "x"}}}}}), None),
+        ((200, {}), f"admission control removes the annotation {RESTARTED_AT}"),
+        ((422, {"message": "denied by a policy"}), "denied by a policy"),
+        ((500, {"message": 'failed calling webhook "a"'}), 'failed calling webhook "a"'),
+    ],
+)
+async def test_dry_run_of_a_restart_returns_why_it_would_fail(
+    tmp_path: Path, answer: Answer, expected: str | None
+) -> None:
+    requests: list[RecordedRequest] = []
+
+    def handler(request: RecordedRequest) -> Answer:
+        requests.append(request)
+        return answer
+
+    routes = {"/apis/apps/v1/namespaces/shop/deployments/web": handler}
+    async with fake_api(tmp_path, routes) as (_, kubeconfig):
+        client = KubeClient(kubeconfig, "", 30.0)
+        assert await ApiKube(client).restart_denial("shop/Deployment/web") == expected
+        await client.aclose()
+    assert [request.query["dryRun"] for request in requests] == ["All"]
