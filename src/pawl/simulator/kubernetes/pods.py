@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from pawl.core.drain.inventory.owners import is_custom
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint, Unread
 from pawl.core.ports.kube import EvictionResult, ReplicaStatus
@@ -98,6 +99,8 @@ class Deployment:
             by ordinal, and recreate a pod only after it has terminated.
         volumes: For each ordinal, the node that holds its local volume.
         service: Whether a Service of the same name selects its pods.
+        restart_denial: The error with which admission control rejects a rolling restart.
+        elects_leader: Whether its oldest pod holds a Lease.
     """
 
     namespace: str
@@ -117,6 +120,8 @@ class Deployment:
     kind: str = "Deployment"
     volumes: tuple[str, ...] = ()
     service: bool = False
+    restart_denial: str | None = None
+    elects_leader: bool = False
     annotations: dict[str, str] = field(default_factory=dict)
     revision: int = 0
     temporary_changes: dict[str, str] = field(default_factory=dict)
@@ -436,7 +441,7 @@ class SimPods:
         return ReplicaStatus(
             ready_uids=frozenset(p.uid for p in live if p.ready_at <= self.world.now),
             desired=d.replicas if d else len(pods),
-            has_scale=d is not None,
+            has_scale=d is not None and not is_custom(d.kind),
             pending=pending,
             starting=tuple(p.name for p in starting),
             failure=next((f"pod {p.name}: {p.waiting}" for p in starting if p.waiting), ""),

@@ -16,6 +16,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from pawl.core.drain.execution import unavailable_pods
 from pawl.core.drain.execution.dependency_load import DependencyLoad, dependency_blocker
 from pawl.core.drain.execution.drain_messages import (
@@ -105,7 +107,7 @@ class _Drain:
         self.moves: dict[str, _Move] = {}
         self.blocked_since: dict[str, float] = {}
         self.restarts, self.switchovers = RollingRestarts(ctx), Switchovers(ctx, order.databases)
-        self.holds_operator = False
+        self.holds_pod = False
         self.tiers = TierProgress(ctx, order, self._is_moving, node_returns)
         self.namespaces: set[str] = {key.partition("/")[0] for key in order.databases}
         self.last = (-1, -1, -1)
@@ -133,15 +135,15 @@ class _Drain:
                     return
                 invariant_blocker = ctx.drains.invariants.move_blocker() if pods else None
                 blocker = invariant_blocker or (await self.tiers.blocker(pods) if pods else None)
-                self.holds_operator = False
+                self.holds_pod = False
                 if pods and not blocker:
                     await self._move_due_pods(pods)
                 progress = (len(pods), len(self.moves), len(self.restarts.ready_uids))
                 is_expected_wait = (
                     self._is_throttled_by_other_drains(pods)
                     or self.tiers.settling
-                    or self.holds_operator
-                    or self._has_only_running_jobs(pods)
+                    or self.holds_pod
+                    or (pods and all(map(self._is_running_job, pods)))
                 )
                 if progress != self.last or is_expected_wait or invariant_blocker:
                     # Progress or an expected wait resets the timeout.
@@ -228,15 +230,10 @@ class _Drain:
         starting = self.ctx.drains.throttle.starting
         return bool(pods) and not self.moves and any(k not in self.moves for k in starting)
 
-    def _has_only_running_jobs(self, pods: list[Pod]) -> bool:
-        """Return whether all pods that remain on the draining node belong to Jobs and are running.
-
-        Readiness is ignored, because a Job's pod stops being Ready when one of its containers
-        exits.
-        """
-        return bool(pods) and all(
-            self.order.runs_to_completion(p) and not p.pending and not p.terminating for p in pods
-        )
+    def _is_running_job(self, p: Pod) -> bool:
+        """Return whether the pod belongs to a Job and is running. Readiness is ignored, because a
+        Job's pod stops being Ready when one of its containers exits."""
+        return self.order.runs_to_completion(p) and not p.pending and not p.terminating
 
     def _report_wait(self, pods: list[Pod], blocker: str | None) -> str:
         """Report up to three reasons why the drain is waiting, and return all reasons as text."""
@@ -281,18 +278,33 @@ class _Drain:
         candidates.sort(key=lambda p: (p.priority, p.primary, p.ready, p.namespace, p.name))
         due: list[Pod] = []
         for p in candidates:
+            if p.uid in self.blocked_since or p.uid in self.blocking_pdbs:
+                await self._replan_if_scaled(p)
             settings = self.order.of(p)
             if self.order.runs_to_completion(p):
                 stuck = "belongs to a Job and has not started; delete the pod if it cannot start"
                 status = stuck if p.pending else "is running to completion"
                 self.reasons[p.uid] = f"pod {p.namespace}/{p.name} {status}"
+            elif settings.node_bound and self.node_returns and any(map(self._is_running_job, pods)):
+                # An eviction now would keep the pod down for as long as the Job runs.
+                self.reasons[p.uid] = f"pod {p.namespace}/{p.name} is evicted after the node's Jobs"
+                self.holds_pod = True
             elif len(due) < MAX_CONCURRENT_EVICTIONS and await self._begin_move(p, settings):
-                if p.uid in self.ctx.drains.restarting:
-                    self.reasons[p.uid] = await self.restarts.advance(p, settings)
+                is_restarting = p.uid in self.ctx.drains.restarting
+                if is_restarting and (why := await self.restarts.advance(p, settings)):
+                    self.reasons[p.uid] = why
                 else:
                     await self.changes.apply(p, settings)
                     due.append(p)
         await self._evict(due)
+
+    async def _replan_if_scaled(self, p: Pod) -> None:
+        """Choose the method for a blocked pod again if its workload has been scaled down."""
+        old, replicas = self.order.of(p), self.ctx.applications.replicas(p.workload)
+        if replicas is not None and replicas < old.replicas:
+            new = (await drain_order(self.ctx, self.node)).of(p)
+            if new.replicas:  # Otherwise, the workloads could not be read.
+                self.order.workloads[p.workload] = replace(new, tier=old.tier)
 
     async def _begin_move(self, p: Pod, settings: WorkloadDrain) -> bool:
         """Return whether a pod may move now. If so, reserve its slot in the limit on concurrent pod
@@ -300,15 +312,15 @@ class _Drain:
         ctx = self.ctx
         if p.uid in self.moves:
             return True
-        if settings.is_operator and (why := self.switchovers.operator_blocker()):
-            self.reasons[p.uid], self.holds_operator = why, True
-            return False
         await self.dependency_load.slow_down(settings)
         if self.next_try.get(p.uid, 0.0) > ctx.now() or not self._throttle_allows(p, settings):
             return False
         status = await ctx.tools.kube.replica_status(p.workload)
         # Another drain may have taken the slot during the request. Nothing is awaited after this.
         if not self._throttle_allows(p, settings):
+            return False
+        if settings.is_operator and (why := self.switchovers.operator_blocker()):
+            self.reasons[p.uid], self.holds_pod = why, True
             return False
         is_ready = p.uid in status.ready_uids
         if is_ready and settings.method == "restart":
@@ -408,11 +420,13 @@ class _Drain:
                 since=self.ctx.now(),
                 expected=settings.seconds,
                 needs=tuple(name for name, _ in settings.needs),
+                is_operator=settings.is_operator,
             ),
         )
 
     def _cancel_move(self, uid: str) -> None:
         self.moves.pop(uid, None)
+        self.ctx.drains.restarting.discard(uid)
         self.ctx.drains.throttle.forget([uid])
         self._wake_waiting_drains()
 
@@ -449,6 +463,14 @@ class _Drain:
                     )
                     continue
                 unavailable_pods.record_node_bound(ctx, workload, move.ready)
+            elif self.order.of(move.pod).must_stay_up and unavailable_pods.is_short(
+                workload, status, move.ready
+            ):
+                self.reasons[uid] = f"the controller of {workload} has not replaced {move.pod.name}"
+                if not self.node_returns:
+                    continue
+                unavailable_pods.record_node_bound(ctx, workload, move.ready)
+                ctx.drains.missing_pods[workload] = self.node
             del self.moves[uid]
             self.reasons.pop(uid, None)
             ctx.drains.throttle.finish(uid, ctx.now())
