@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import heapq
 import itertools
+import math
 from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
@@ -279,15 +280,19 @@ def unmeasured_intervals(
     return tuple(holes)
 
 
-def write_gaps(acks: Sequence[float], holes: Sequence[Interval] = ()) -> tuple[Interval, ...]:
+def write_gaps(
+    acks: Sequence[float], holes: Sequence[Interval] = (), sent: Sequence[float] = ()
+) -> tuple[Interval, ...]:
     """Return the longest gaps between acknowledged etcd writes, longest first.
 
     A gap that overlaps a pause of the prober (`holes`) is ignored, because it may not be caused by
-    etcd.
+    etcd. `sent` has, for each of `acks`, the time since which a write had been waiting. A gap
+    starts no earlier, so that a low write rate is not mistaken for a stall.
     """
+    writes = sorted(itertools.zip_longest(acks, sent, fillvalue=-math.inf))
     candidates = (
-        (a, b)
-        for a, b in itertools.pairwise(sorted(acks))
+        (max(a, since), b)
+        for (a, _), (b, since) in itertools.pairwise(writes)
         if not any(h.start < b and a < h.end for h in holes)
     )
     return tuple(

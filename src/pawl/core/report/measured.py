@@ -10,6 +10,7 @@ from __future__ import annotations
 import itertools
 import math
 from array import array
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
@@ -157,6 +158,23 @@ class _ProberRecords:
         return self.by_type.get(kind, [])
 
 
+class _WriteTimes:
+    """Collects the `acks` and `sent` arguments of `write_gaps` from writes in completion order."""
+
+    def __init__(self) -> None:
+        self.acks, self.sent = array("d"), array("d")
+        self._waiting_since = math.inf
+
+    def add(self, write: EtcdWrite) -> None:
+        for overtaking in range(bisect_right(self.sent, write.at), len(self.sent)):
+            self.sent[overtaking] = write.at
+        self._waiting_since = min(self._waiting_since, write.at)
+        if write.ok:
+            self.acks.append(write.acked_at)
+            self.sent.append(self._waiting_since)
+            self._waiting_since = math.inf
+
+
 class _RecordAggregator:
     """Aggregates the records of all prober processes in a single pass."""
 
@@ -172,7 +190,7 @@ class _RecordAggregator:
         self.baseline = baseline or Interval(math.inf, -math.inf)
         self.probers: list[_ProberRecords] = []
         self.probes: dict[str, ProbeAggregator] = {}
-        self.acks, self.acks_before = array("d"), array("d")
+        self.writes, self.writes_before = _WriteTimes(), _WriteTimes()
         self.failed = self.stalled = 0
         self.write_activity = ProbeActivity()
         self.delivered = self.missed = 0
@@ -217,19 +235,16 @@ class _RecordAggregator:
             self.probes[r.probe].add_baseline(r)
 
     def _write(self, w: EtcdWrite, prober: _ProberRecords, inside: bool) -> None:
-        acked_at = w.acked_at
         if inside:
+            self.writes.add(w)
             self.write_activity.add(w.at, w.ms)
             self.stalled += w.ms > STALL_MS
             self.failed += not (w.ok or self.is_announced("etcd", w.at))
         prober.lost += w.lost
-        if not w.ok:
-            return
-        prober.last_writes[w.writer] = w
-        if inside:
-            self.acks.append(acked_at)
-        if max(self.baseline.start, prober.warm_up_end) <= acked_at < self.baseline.end:
-            self.acks_before.append(acked_at)
+        if w.ok:
+            prober.last_writes[w.writer] = w
+        if max(self.baseline.start, prober.warm_up_end) <= w.acked_at < self.baseline.end:
+            self.writes_before.add(w)
 
     def all(self, kind: type[R]) -> list[R]:
         """Return the records of one type from all prober processes."""
@@ -329,11 +344,12 @@ def _etcd(
 ) -> EtcdStats | None:
     start, end = aggregator.start, aggregator.end
     statuses = sorted((s for s in aggregator.all(MemberStatus) if s.at <= end), key=lambda s: s.at)
-    if not aggregator.acks and not aggregator.failed and not statuses:
+    if not aggregator.writes.acks and not aggregator.failed and not statuses:
         return None
     suspended = _suspensions(aggregator, lambda w: w.paused or w.near_quota)
     paused = _suspensions(aggregator, lambda w: w.paused)
-    gaps = write_gaps(aggregator.acks, (*holes, *suspended, *aggregator.announced.get("etcd", ())))
+    ignored = (*holes, *suspended, *aggregator.announced.get("etcd", ()))
+    gaps = write_gaps(aggregator.writes.acks, ignored, aggregator.writes.sent)
     writers = [p for p in probers if p.last_writes]
     read_backs = [_read_back(p, aggregator.all(OrphanedWrites)) for p in writers]
     lost = sum(
@@ -355,7 +371,7 @@ def _etcd(
     first = {s.host: s.member_id for s in reversed(statuses)}
     first |= {s.host: s.member_id for s in statuses if s.at <= start}
     return EtcdStats(
-        acked=len(aggregator.acks),
+        acked=len(aggregator.writes.acks),
         failed=aggregator.failed,
         stalled=aggregator.stalled,
         idle_seconds=aggregator.write_activity.idle_seconds(start, end, (*holes, *paused), rate),
@@ -435,10 +451,9 @@ def _hashes_equal(hashes_by_prober: Sequence[Sequence[HashSeen]]) -> bool | None
 
 
 def _gap_before(aggregator: _RecordAggregator) -> float | None:
-    acks = aggregator.acks_before
+    acks = aggregator.writes_before.acks
     if len(acks) < MIN_BASELINE_REQUESTS:
         return None
     unmeasured = unmeasured_intervals((t.at for t in aggregator.all(Tick)), min(acks), max(acks))
-    suspended = _suspensions(aggregator, lambda w: w.paused or w.near_quota)
-    gaps = write_gaps(acks, (*unmeasured, *suspended))
+    gaps = write_gaps(acks, unmeasured, aggregator.writes_before.sent)
     return round(gaps[0].seconds * 1000, 1) if gaps else None

@@ -31,6 +31,28 @@ def test_write_gap_across_an_unmeasured_interval_is_ignored() -> None:
     assert round(gaps[0].seconds, 3) == 0.3
 
 
+@pytest.mark.parametrize(
+    ("writes", "gap_ms"),
+    [
+        pytest.param([(5, 20, "")], 20, id="low rate"),
+        pytest.param([(4, 1000, ""), (2, 3500, "")], 3000, id="a later write completes first"),
+        pytest.param([(2, 4000, "timeout"), (7, 20, "")], 5020, id="failed write"),
+    ],
+)
+def test_write_gap_starts_when_a_write_is_waiting(
+    writes: list[tuple[int, int, str]], gap_ms: int
+) -> None:
+    records: list[ev.AnyRecord] = [
+        ev.EtcdWrite(at=at, writer=0, version=1, ms=ms, revision=1, endpoint="e", error=error)
+        for at, ms, error in [(1, 20, ""), *writes]
+    ]
+    records += (ev.Tick(at=at, control_ms=1, loop_ms=1, cpu=0) for at in range(9))
+    measured = measure(records, 0, 9)
+    assert measured is not None
+    assert measured.etcd is not None
+    assert measured.etcd.worst_gap_ms == gap_ms
+
+
 def test_consecutive_member_outages_are_not_concurrent() -> None:
     seen = [
         ev.MemberSeen(at=1, host="a", up=False),

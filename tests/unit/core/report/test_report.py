@@ -205,8 +205,8 @@ def test_etcd_write_stall_is_a_gap_longer_than_two_election_timeouts(gap: float,
         ev.Tick(at=100.0 + i, control_ms=1, loop_ms=1, cpu=0) for i in range(16)
     ]
     records += [
-        ev.EtcdWrite(at=at, writer=0, version=n, ms=2.0, revision=7 + n, endpoint="a")
-        for n, at in enumerate((110.0, 110.1, 110.1 + gap))
+        ev.EtcdWrite(at=at, writer=0, version=n, ms=ms, revision=7 + n, endpoint="a")
+        for n, (at, ms) in enumerate(((110.0, 2.0), (110.1, gap * 1000)))
     ]
     report = model.build(PLAN, run(), measure(records, 100.0, 115.0))
     assert next(f.ok for f in report.indicators if f.name == "etcd write stalls") is ok
