@@ -16,7 +16,8 @@ class AnnouncedDowntime(msgspec.Struct, frozen=True, kw_only=True, order=True):
     pods move between planning and running, and a run can move a pod more than once.
 
     Attributes:
-        workload: The pods' top-level owner, as "namespace/Kind/name".
+        workload: The pods' top-level owner as "namespace/Kind/name", or a Service that selects only
+            one of that owner's pods.
         cause: "eviction" if its last Ready pod stops before a replacement is Ready, "node-bound"
             if that pod must wait for its own node, or "switchover" if an operator replaces a
             primary, which interrupts writes although other pods stay Ready. "leader-election"

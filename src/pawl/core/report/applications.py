@@ -71,7 +71,7 @@ class RunOutages:
         self._plan, self._events = plan, events
         self._end = max(event.at for event in events)
         self._attempts = list(_attempts(events, self._end))
-        self._outages = _by_application(outages(events))
+        self._outages = _by_application(outages(events), {a.workload for a in plan.downtime})
         self._api_steps = [(s, span) for s, span in self._attempts if s in plan.api_downtime]
         nodes = {step.id: step.action.node for step in plan.steps}
         self._drains = [(nodes[s], span) for s, span in self._attempts if nodes.get(s)]
@@ -210,14 +210,15 @@ def _attempts(events: Sequence[AnyEvent], end: float) -> Iterator[tuple[str, Int
     yield from ((step, Interval(at, end + 1)) for step, at in running.items())
 
 
-def _by_application(records: Iterable[Outage]) -> list[Outage]:
+def _by_application(records: Iterable[Outage], announced: set[str]) -> list[Outage]:
     """Merge the overlapping outages of a workload and of the Services that only it serves.
 
-    `records` must be ordered by start time.
+    `records` must be ordered by start time. A Service that is `announced` by name stays separate.
     """
     merged: dict[str, list[Outage]] = {}
     for record in records:
-        name = record.workloads[0] if len(record.workloads) == 1 else record.subject
+        is_merged = len(record.workloads) == 1 and record.subject not in announced
+        name = record.workloads[0] if is_merged else record.subject
         earlier = merged.setdefault(name, [])
         if earlier and ((last := earlier[-1]).ended is None or record.started <= last.ended):
             ended = last.ended and record.ended and max(last.ended, record.ended)

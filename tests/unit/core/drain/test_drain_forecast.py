@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from pawl.core.drain.inventory.facts import (
     HOSTNAME,
     ZONE,
+    AdmissionWebhook,
     Budget,
     Claim,
     Controller,
@@ -21,6 +22,7 @@ from pawl.core.drain.inventory.facts import (
     Quota,
     Requirement,
     Selector,
+    Service,
     SpreadConstraint,
     Volume,
     Workloads,
@@ -382,3 +384,23 @@ def test_best_effort_pod_can_move_to_an_overcommitted_node() -> None:
     given = replace(given, nodes=given.nodes[:2], pods=(given.pods[0], large))
     made = planner.plan_pod_moves(given, Scenario(old=NODES[:1], new=()))
     assert [move.target for move in made.moves] == ["worker-2"]
+
+
+def test_service_that_selects_one_pod_of_a_replicated_workload_is_announced() -> None:
+    selectors = {"all": (("app", "web"),), "one": (("app", "web"), ("pod", "web-1")), "none": ()}
+    services = tuple(Service(namespace="shop", name=n, selector=s) for n, s in selectors.items())
+    pods = tuple(replace(p, labels={**p.labels, "pod": p.name}) for p in facts().pods)
+    workloads = replace(facts(), pods=pods, services=services)
+    moves = forecast_drains(workloads, state(), IN_PLACE, eviction_timeout=900)
+    assert [(d.workload, d.nodes) for d in moves.downtime] == [("shop/Service/one", ("worker-2",))]
+    assert f"selects only one Ready pod of {KEY}" in found(moves, state())["PAWL-W113"]
+
+
+def test_webhooks_with_the_same_single_backend_share_one_warning() -> None:
+    workloads = replace(
+        facts(nodes=("worker-1",)),
+        services=(Service(namespace="shop", name="web", selector=(("app", "web"),)),),
+        hooks=tuple(AdmissionWebhook(name=n, service="shop/web", fails_closed=True) for n in "abc"),
+    )
+    moves = forecast_drains(workloads, state(), IN_PLACE, eviction_timeout=900)
+    assert [o.severity for o in moves.obstacles if o.code == "W109"] == [Severity.WARNING]

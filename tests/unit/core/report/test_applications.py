@@ -162,3 +162,20 @@ def test_unreadable_availability_is_inconclusive_unless_announced(
 ) -> None:
     result = report(Coverage(since=since, error="refused"), Coverage(since=since + 60))
     assert result.indicators[0].ok is ok
+
+
+def test_outage_of_a_read_only_service_is_not_added_to_the_switchover() -> None:
+    database, read_only = "a/Cluster/pg", "a/Service/pg-ro"
+    downtime = (
+        AnnouncedDowntime(workload=database, cause="switchover", seconds=15.0),
+        AnnouncedDowntime(workload=read_only, cause="node-bound", seconds=90.0),
+    )
+    result = report(
+        Outage(subject="a/Service/pg-rw", started=205.0, ended=215.0, workloads=(database,)),
+        Outage(subject=read_only, started=214.0, ended=294.0, workloads=(database,)),
+        plan=replace(PLAN, downtime=downtime, api_downtime={}),
+    )
+    assert observed(result) == [
+        (read_only, 90.0, 80.0, "drain", "announced"),
+        (database, 15.0, 10.0, "drain", "announced"),
+    ]

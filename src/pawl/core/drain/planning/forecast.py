@@ -28,6 +28,7 @@ from pawl.core.drain.planning.scenario import (
     replace_all,
     upgrade_in_place,
 )
+from pawl.core.drain.planning.single_endpoints import single_endpoint_obstacles
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
 from pawl.core.model.facts.markers import is_cordoned_by_pawl
@@ -141,16 +142,17 @@ def forecast_drains(
         else:
             others.append(o)
     bound = {o.workload: o.nodes for o in others if o.code == "W121"}
+    services = list(single_endpoint_obstacles(facts, set(nodes), moving, bound))
     if replaced:
         others += _zone_obstacles(facts, state, nodes, moving)
     return DrainForecast(
         drain_seconds={node: round(w.move_seconds, 1) for w in move_plan.waves for node in w.old},
         unhealthy=unhealthy,
-        downtime=_downtime(move_plan, move_plan.obstacles),
+        downtime=_downtime(move_plan, (*move_plan.obstacles, *services)),
         undrained=_downtime(move_plan, _undrained_workloads(facts, state)),
         rolling_restarts=tuple(sorted(w.key for w in moving if w.method == "restart")),
         node_groups=() if replaced else node_groups(facts, moving, bound),
-        obstacles=tuple(others),
+        obstacles=(*others, *services),
         temporary_changes=tuple(sorted(_changes_for(moving))),
         unread_objects=facts.unread,
     )
@@ -168,7 +170,7 @@ def _undrained_workloads(facts: Workloads, state: ClusterState) -> list[Obstacle
 
 
 def _downtime(move_plan: MovePlan, obstacles: Sequence[Obstacle]) -> tuple[AnnouncedDowntime, ...]:
-    """Return one announcement for each workload that the drains take down."""
+    """Return one announcement for each workload or Service that the drains take down."""
     clients: dict[str, set[str]] = defaultdict(set)
     for edge in (e for e in move_plan.graph.edges if e.requires_health):
         clients[edge.dependency].add(edge.client)
@@ -179,18 +181,18 @@ def _downtime(move_plan: MovePlan, obstacles: Sequence[Obstacle]) -> tuple[Annou
     for o in sorted(obstacles, key=lambda o: o.downtime == "node-bound"):
         if not o.downtime or not o.nodes:
             continue
-        affected, queue = {o.workload}, [o.workload]
+        affected, queue = {o.subject}, [o.subject]
         while queue:
             queue += (new := clients[queue.pop()] - affected)
             affected |= new
-        services = (s for s, keys in move_plan.graph.backends.items() if o.workload in keys)
-        found[o.workload] = AnnouncedDowntime(
-            workload=o.workload,
+        services = (s for s, keys in move_plan.graph.backends.items() if o.subject in keys)
+        found[o.subject] = AnnouncedDowntime(
+            workload=o.subject,
             cause=o.downtime,
             seconds=handovers.get(o.downtime, seconds[o.workload]),
             nodes=o.nodes,
             services=tuple(sorted(s.replace("/", "/Service/") for s in services)),
-            dependents=tuple(sorted(affected - {o.workload})),
+            dependents=tuple(sorted(affected - {o.subject})),
         )
     return tuple(sorted(found.values()))
 

@@ -18,6 +18,7 @@ def webhook_obstacles(scope: MoveScope) -> Iterator[Obstacle]:
     """Yield an obstacle for each webhook whose backend is down, or runs only on a drained node."""
     facts = scope.facts
     services = {s.key: s for s in facts.services}
+    warned: set[str] = set()
     for hook in (h for h in facts.hooks if h.fails_closed and h.service):
         pods: list[Pod] = []
         service = services.get(hook.service)
@@ -36,7 +37,10 @@ def webhook_obstacles(scope: MoveScope) -> Iterator[Obstacle]:
         if not ready:
             yield _unavailable(hook, pods[0].owner if pods else "", scope)
         elif len({p.node for p in ready}) == 1 and ready[0].node in scope.wave_of:
-            yield _single_node(hook, ready, scope)
+            obstacle = _single_node(hook, ready, scope)
+            if obstacle.blocks_forever or hook.service not in warned:
+                yield obstacle
+            warned.add(hook.service)  # An operator often serves many webhooks.
 
 
 def _selects(hook: AdmissionWebhook, pod: Pod, facts: Workloads) -> bool:
@@ -91,7 +95,7 @@ def _single_node(hook: AdmissionWebhook, pods: Sequence[Pod], scope: MoveScope) 
         about=Subject("webhook", hook.name),
         workload=pods[0].owner,
         message=f"fails closed, and its backend {hook.service} runs only on {pods[0].node}. "
-        "Matching requests can fail while that node is drained.",
+        "Requests to any webhook of that backend can fail while the node is drained.",
         remedy="Run the backend on two nodes to avoid this.",
         severity=Severity.WARNING,
     )
