@@ -32,16 +32,6 @@ class Category(enum.IntEnum):
     APPLICATIONS = 3
     MONITORING = 4
 
-    @property
-    def title(self) -> str:
-        return {
-            0: "network, DNS, volumes",
-            1: "ingress and admission",
-            2: "secrets and certificates",
-            3: "applications",
-            4: "monitoring",
-        }[self.value]
-
 
 IMAGE_KEYWORDS: tuple[tuple[Category, tuple[str, ...]], ...] = (
     (

@@ -37,7 +37,7 @@ from pawl.core.model.findings import Severity, Subject
 class MethodChoice(FrozenStruct, frozen=True, kw_only=True):
     """The method chosen for moving a workload, and the reason for it.
 
-    `at_once` is the number of pods that may move concurrently. `notes` describe unavoidable impact.
+    `max_concurrent` is the number of pods that may move concurrently.
     """
 
     workload: str
@@ -46,7 +46,6 @@ class MethodChoice(FrozenStruct, frozen=True, kw_only=True):
     why: str
     prefers_restart: bool = False
     max_concurrent: int = 1
-    notes: tuple[str, ...] = ()
     resolutions: tuple[Resolution, ...] = ()
     obstacles: tuple[Obstacle, ...] = ()
 
@@ -98,7 +97,6 @@ def choose_method(
     obstacles += overlapping_pdb_obstacles(moving, constraints, restarts)
     obstacles += start_order_obstacles(controller, moving, all_pods)
     at_once = 1 if restarts else _max_concurrent(controller, moving, constraints)
-    lost = max_unavailable_pods(controller) if restarts else at_once
     if not restarts:
         obstacles += downtime_obstacles(controller, moving, all_pods, blocker or why)
     elif not resolutions:  # No PDB forbids the eviction.
@@ -132,7 +130,6 @@ def choose_method(
         why=why,
         max_concurrent=at_once,
         prefers_restart=bool(reason and not unsafe),
-        notes=(_impact_note(all_pods, lost),) if lost else (),
         resolutions=tuple(resolutions),
         obstacles=tuple(obstacles),
     )
@@ -145,12 +142,6 @@ def _max_concurrent(
         return 1
     allowed = [pdb.max_allowed for pdb in constraints.budgets.selecting(moving)]
     return max(1, min(max_unavailable_pods(controller), controller.replicas - 1, *allowed))
-
-
-def _impact_note(all_pods: Sequence[Pod], at_once: int) -> str:
-    if len(all_pods) <= 1:
-        return "It is down until the replacement pod is Ready."
-    return f"{min(at_once, len(all_pods))} of {len(all_pods)} pods are unavailable at a time."
 
 
 def _staying(controller: Controller, kind: WorkloadClass) -> MethodChoice:

@@ -29,14 +29,12 @@ class WorkloadPlan(FrozenStruct, frozen=True, kw_only=True):
 
     Attributes:
         tier: The workload's position in the move order, from 0.
-        tier_name: Its category, such as "ingress and admission".
         cycle: The workloads in its dependency cycle, if it is in one.
         moving: The number of its pods on the nodes to drain.
         max_concurrent: The number of pods that may move concurrently.
         seconds: The predicted duration of one pod's move.
         lost_pod_seconds: The capacity lost during the move, in pod-seconds.
         pod_starts: The number of pod starts that the move causes.
-        anti_affinity_keys: The topology keys of its required pod anti-affinity.
         dependencies: The workloads that it depends on.
     """
 
@@ -44,7 +42,6 @@ class WorkloadPlan(FrozenStruct, frozen=True, kw_only=True):
     kind: WorkloadClass
     operator: str
     tier: int
-    tier_name: str
     cycle: tuple[str, ...]
     replicas: int
     ready: int
@@ -55,17 +52,10 @@ class WorkloadPlan(FrozenStruct, frozen=True, kw_only=True):
     seconds: float
     lost_pod_seconds: float
     pod_starts: int
-    notes: tuple[str, ...]
     resolutions: tuple[Resolution, ...]
-    strategy: str
     budgets: tuple[str, ...]
-    claims: tuple[str, ...]
     zones: tuple[str, ...]
-    grace: float
     readiness: bool
-    min_ready: float
-    anti_affinity_keys: tuple[str, ...]
-    spread: tuple[str, ...]
     dependencies: tuple[str, ...]
     registries: tuple[str, ...] = ()
     """The registries of the workload's container images."""

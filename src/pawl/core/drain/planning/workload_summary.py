@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pawl.core.drain.inventory.classify import Category, can_switch_over, class_of, operator_of
+from pawl.core.drain.inventory.classify import can_switch_over, class_of, operator_of
 from pawl.core.drain.inventory.constraints import PASSIVE_METHODS, MoveConstraints
 from pawl.core.drain.inventory.facts import Controller
 from pawl.core.drain.planning.methods import MethodChoice
@@ -32,7 +32,6 @@ def summarize_workload(
         kind=class_of(c),
         operator=operator_of(c),
         tier=position.tier,
-        tier_name=Category(position.rank).title,
         cycle=position.group if len(position.group) > 1 else (),
         replicas=c.replicas,
         ready=sum(p.ready and not p.terminating for p in scope.all_pods[key]),
@@ -45,17 +44,10 @@ def summarize_workload(
         seconds=seconds,
         lost_pod_seconds=_lost_pod_seconds(c, decision, moving, seconds),
         pod_starts=moving if is_moved else 0,
-        notes=decision.notes if moving else (),
         resolutions=decision.resolutions,
-        strategy=_strategy(c),
         budgets=tuple(r.budget for r in constraints.budgets.selecting(scope.all_pods[key])),
-        claims=tuple(claims),
         zones=_zones(c, claims, constraints),
-        grace=c.shape.grace,
         readiness=c.shape.has_readiness_probe,
-        min_ready=c.min_ready,
-        anti_affinity_keys=tuple(t.key for t in c.shape.anti_affinity),
-        spread=tuple(f"{s.key} ±{s.max_skew}" for s in c.shape.spread),
         dependencies=tuple(scope.dependencies[key]),
         registries=tuple(sorted({registry_of(i) for i in c.shape.images})),
         prefers_restart=decision.prefers_restart,
@@ -71,18 +63,6 @@ def _lost_pod_seconds(c: Controller, d: MethodChoice, moving: int, seconds: floa
     if d.method == "restart" and (missing := max_unavailable_pods(c)):
         return min(missing, moving) * seconds * -(-moving // max(d.max_concurrent, 1))
     return 0.0
-
-
-def _strategy(c: Controller) -> str:
-    if c.kind in ("Deployment", "Rollout"):
-        if c.strategy == "Recreate":
-            return "Recreate"
-        return (
-            f"{c.strategy or 'RollingUpdate'} +{c.max_surge or '25%'} -{c.max_unavailable or '25%'}"
-        )
-    if c.kind == "StatefulSet":
-        return f"{c.strategy or 'RollingUpdate'}, {'one by one' if c.ordered else 'parallel'}"
-    return c.strategy
 
 
 def _zones(c: Controller, claims: Sequence[str], constraints: MoveConstraints) -> tuple[str, ...]:
