@@ -159,6 +159,8 @@ class _Watch:
                     await anyio.sleep(MISSING_KIND_RETRY_SECONDS)
                     continue
                 if refused.code == GONE:
+                    if self._is_lost and self._version:
+                        wait = FIRST_WAIT  # The API is back; outages go unobserved until the list.
                     self._version = ""
                 self._report_lost(refused)
             except Unreachable as error:
