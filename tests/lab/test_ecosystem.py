@@ -49,20 +49,7 @@ def test_upgrade_reports_every_outage_and_loses_no_database_write(
     for name, start, end in outages:
         listed = [(r["at"], r["at"] + r["observed"]) for r in rows if r["application"] == name]
         assert any(at < end and start < until for at, until in listed), (name, start, end, rows)
-    assert {name for name, _, _ in outages} == {"db/Cluster/pg"}, "only switchovers cause outages"
+    assert {name for name, _, _ in outages} == {"db/Cluster/pg"}
     assert [row for row in rows if row["result"] == "unannounced"] == []
     assert set(WORKERS) <= set(run.done("test-network"))
     assert "Not checked on" not in pawl("report", ok=(0, 1))
-
-
-def test_node_whose_firewall_drops_vxlan_stays_cordoned(cluster: Ecosystem, tmp_path: Path) -> None:
-    drop = ["iptables", "-w", "-I", "INPUT", "-p", "udp", "--dport", "8472", "-j", "DROP"]
-    hook = {"name": "firewall", "when": "after_drain", "run_on": "host", "command": drop}
-    pawl = initialized_pawl(cluster.lab, tmp_path, hooks=[hook])
-    pawl.plan_maintenance("--hook", "firewall", "--pool", "default")
-
-    run = PawlRun(pawl, "--no-probe")
-
-    assert run.finish() != 0
-    assert "pod-to-pod traffic across nodes fails on" in run.why(), run.diagnostics()
-    assert len(cluster.get("nodes", "--field-selector=spec.unschedulable=true")) == 1

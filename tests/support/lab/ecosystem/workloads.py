@@ -36,7 +36,7 @@ def web_server(name: str, replicas: int, pod: Object | None = None, **spec: Any)
         "name": "web",
         "image": "pawl.lab/web:1",
         "readinessProbe": {"httpGet": {"path": "/readyz", "port": 8080}, **timing},
-        "resources": {"requests": {"cpu": "20m", "memory": "16Mi"}},
+        "resources": {"requests": {"cpu": "50m", "memory": "16Mi"}},
     }
     template = {"metadata": {"labels": labels}, "spec": {"containers": [container], **(pod or {})}}
     spec |= {"replicas": replicas, "selector": _selector(name), "template": template}
@@ -96,6 +96,7 @@ def database(image: str) -> list[Object]:
     cluster = {
         "instances": 2,
         "imageName": image,
+        "resources": {"requests": {"cpu": "500m"}},  # A BestEffort pod starves on a busy node.
         "storage": {"size": "1Gi", "storageClass": "pg"},
         "bootstrap": {"initdb": {"postInitApplicationSQL": schema}},
         "postgresql": {"pg_hba": ["host app app all trust"], "parameters": {"jit": "off"}},
