@@ -292,9 +292,11 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Host(Fact, frozen=True, kw_only=True):
-    """The state of a host, as read over SSH.
+    """The state of a host, as read over SSH or, without SSH, from the Kubernetes API.
 
     Attributes:
+        ssh: Whether pawl has SSH access to the host.
+        reachable: Whether pawl read the host over SSH.
         architecture: The CPU architecture as a GOARCH value, such as "amd64".
         machine_id: An ID that changes when the machine is recreated.
         boot_id: An ID that changes with each boot.
@@ -312,6 +314,7 @@ class Host(Fact, frozen=True, kw_only=True):
     address: str
     roles: tuple[str, ...] = ()
     pool: str = "default"
+    ssh: bool = True
     reachable: bool = False
     architecture: str = ""
     machine_id: str = ""
@@ -337,6 +340,11 @@ class Host(Fact, frozen=True, kw_only=True):
     api_server_trust: ApiServerTrust | None = None
     audit_log: str | None = None
     """The host path of a static API server's audit log; "" if it is outside any hostPath volume."""
+
+    @property
+    def ssh_failed(self) -> bool:
+        """Return whether the host should be reachable over SSH, but is not."""
+        return self.ssh and not self.reachable
 
     @property
     def node_pool(self) -> str:
@@ -381,12 +389,14 @@ class ClusterState(Fact, frozen=True, kw_only=True):
     """The result of one observation of the cluster.
 
     `complete` is false if any source could not be read. `unmanaged_nodes` lists the Windows and
-    virtual nodes, which do not appear in any other field.
+    virtual nodes, which do not appear in any other field. Without `etcd_access`, pawl has no etcd
+    credentials, and `members` is empty.
     """
 
     cluster: str
     taken_at: float
     hosts: tuple[Host, ...] = ()
+    etcd_access: bool = True
     members: tuple[EtcdMember, ...] = ()
     api_servers: tuple[ApiServer, ...] = ()
     controllers: tuple[Controller, ...] = ()
