@@ -14,6 +14,7 @@ from msgspec.structs import force_setattr
 
 from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting, Source
 from pawl.core.model.facts.fact import Fact
+from pawl.core.model.facts.groups import Group
 from pawl.core.model.facts.indexed import Indexed, indexed
 from pawl.core.model.facts.startup import ApiServerTrust, KubeletIdentity, StartupProblem
 from pawl.core.model.facts.workloads import AddOn, ApiService, DisruptionBudget, Workload
@@ -315,6 +316,8 @@ class Host(Fact, frozen=True, kw_only=True):
     roles: tuple[str, ...] = ()
     pool: str = "default"
     ssh: bool = True
+    group: str = ""
+    """The name of the host's machine group, or "" if the host is upgraded in place."""
     reachable: bool = False
     architecture: str = ""
     machine_id: str = ""
@@ -404,6 +407,7 @@ class ClusterState(Fact, frozen=True, kw_only=True):
     unmanaged_nodes: tuple[Node, ...] = ()
     balancer: tuple[BalancerMember, ...] = ()
     machines: tuple[Machine, ...] = ()
+    groups: tuple[Group, ...] = ()
     unavailable_apis: tuple[ApiService, ...] = ()
     budgets: tuple[DisruptionBudget, ...] = ()
     workloads: tuple[Workload, ...] = ()
@@ -478,6 +482,9 @@ class ClusterState(Fact, frozen=True, kw_only=True):
         entry = self.balancer_member(host)
         is_enabled = entry is not None and entry.admin == "ready" and entry.check != "down"
         return is_enabled or not self.balancer
+
+    def group(self, name: str) -> Group | None:
+        return next((g for g in self.groups if g.name == name), None)
 
     def machine(self, name: str) -> Machine | None:
         return indexed(self, "machines").find("name", name)

@@ -17,6 +17,7 @@ from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.model.settings.aws import AwsConfig
 from pawl.core.model.settings.gitops import GitopsConfig
+from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.settings.hooks import HookConfig
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
@@ -82,6 +83,8 @@ class Config(Section, frozen=True, kw_only=True):
     etcd: EtcdConfig
     api: ApiConfig
     load_balancer: LoadBalancerConfig | None = None
+    groups: tuple[GroupConfig, ...] = ()
+    """The machine groups, whose machines pawl replaces. Do not list them in `hosts`."""
     workers: WorkersConfig = field(default_factory=WorkersConfig)
     machines: MachinesConfig = field(default_factory=MachinesConfig)
     aws: AwsConfig = field(default_factory=AwsConfig)

@@ -74,6 +74,13 @@ class HostConfig(Section, frozen=True, kw_only=True):
         return self.node or self.name
 
 
+class GroupHost(HostConfig, frozen=True, kw_only=True):
+    """A host that is known from the driver of its machine group. `machine` is its `Machine.id`."""
+
+    group: str
+    machine: str
+
+
 class WorkersConfig(Section, frozen=True, kw_only=True):
     """Workers that are not listed in `hosts`. See docs/how-to/changing-workers.md."""
 

@@ -1,0 +1,91 @@
+"""The observed state of machine groups: sets of machines that are created from one template."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from pawl.core.model.facts.fact import Fact
+
+GroupRole = Literal["etcd", "control-plane", "worker"]
+
+ProblemKind = Literal[
+    "rollout-active",
+    "rollout-on-publish",
+    "cannot-replace",
+    "unsafe-change",
+    "abrupt-stop",
+    "interference",
+]
+"""The kinds of problem that a driver can detect. Each has a finding code.
+
+Blockers:
+    rollout-active: Another tool is replacing machines now, such as an instance refresh.
+    rollout-on-publish: A template change would start such a rollout.
+    cannot-replace: The group cannot launch or delete machines.
+    unsafe-change: Replacing one machine would also destroy a disk or change another machine.
+
+Warnings:
+    abrupt-stop: A disk or network interface is detached while the machine is running.
+    interference: Something else acts on the machines, such as a lifecycle hook or a warm pool.
+"""
+
+
+class GroupProblem(Fact, frozen=True, kw_only=True):
+    """An obstacle to replacing a group's machines. `message` and `remedy` are full sentences."""
+
+    kind: ProblemKind
+    message: str
+    remedy: str
+
+
+class Machine(Fact, frozen=True, kw_only=True):
+    """A machine in a group. `id` and `name` match `pawl.core.model.names.Name`.
+
+    Attributes:
+        id: Identifies this machine, and is never used for its replacement.
+        name: Its host name in the cluster state, unique in the cluster. If the replacement takes
+            over the machine's address and disk, it has the same name, such as "etcd-0". Otherwise,
+            the name is the ID.
+        address: Its IP address or DNS name; "" until it has one.
+        outdated: Whether it was created from anything other than the current template.
+        terminating: Whether its deletion has begun. It may still be running.
+        disk: Identifies the persistent data volumes that are attached to it; "" if unknown.
+    """
+
+    id: str
+    name: str
+    address: str = ""
+    outdated: bool = False
+    terminating: bool = False
+    disk: str = ""
+
+
+class Group(Fact, frozen=True, kw_only=True):
+    """A machine group, as its driver reports it.
+
+    Attributes:
+        size: The desired number of machines.
+        machines: The existing machines, including those that are launching or terminating.
+        revision: Identifies the template that a new machine would get, with aliases such as
+            `$Latest` resolved. Only a template change alters it. It is "" if unknown.
+        can_surge: Whether the group can add a machine before an old one is deleted.
+        settings: The current values of the settings that `GroupDriver.hold` and `surge` change,
+            apart from the size. Only the driver interprets them. They contain no secrets.
+    """
+
+    name: str
+    role: GroupRole
+    size: int
+    machines: tuple[Machine, ...] = ()
+    revision: str = ""
+    can_surge: bool = False
+    settings: dict[str, str] = {}
+    problems: tuple[GroupProblem, ...] = ()
+
+    @property
+    def active(self) -> tuple[Machine, ...]:
+        """Return the machines that are not being deleted."""
+        return tuple(m for m in self.machines if not m.terminating)
+
+    def machine(self, machine_id: str) -> Machine | None:
+        return next((m for m in self.machines if m.id == machine_id), None)

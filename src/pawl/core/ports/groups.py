@@ -1,0 +1,73 @@
+"""The interface for the driver of one machine group, such as an Auto Scaling group.
+
+The user's tool defines what a new machine runs, so a driver passes nothing to a machine. Drivers
+store no progress: pawl can be killed during any call, and another process then repeats the call.
+
+Every method raises `Unreachable` or `Temporary` for a failure that a retry can fix, and
+`StepFailed` for any other failure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Protocol
+
+from pawl.core.model.facts.groups import Group
+
+
+class GroupDriver(Protocol):
+    async def describe(self, *, fresh: bool = False) -> Group:
+        """Return the group's state, without changing anything.
+
+        pawl polls this about once a second, also during other calls. A driver may cache expensive
+        results, such as a Terraform plan, until its next change or a call with `fresh`.
+        """
+        ...
+
+    async def publish(self, version: str) -> None:
+        """Run the group's `publish` command for a version such as "1.31.2". pawl calls this only
+        if the command is configured."""
+        ...
+
+    async def hold(self) -> None:
+        """Suspend the automation that would add or delete machines during a replacement.
+
+        pawl saves `Group.settings` in the cluster before the first call.
+        """
+        ...
+
+    async def restore(self, settings: Mapping[str, str]) -> None:
+        """Revert the changes of `hold` and `surge` to the saved `Group.settings`.
+
+        This never changes the size or deletes a machine. The settings were stored in the cluster,
+        so the driver validates them.
+        """
+        ...
+
+    async def surge(self, size: int) -> None:
+        """Set the desired number of machines, and raise the group's maximum size if necessary.
+
+        This need not wait for a launch. pawl lowers the size only to cancel a launch that produced
+        no machine, so `size` is never less than the number of active machines.
+        """
+        ...
+
+    async def retire(self, machine_id: str, name: str, *, shrink: bool) -> None:
+        """Shut down and delete the machine with this ID, and never any other machine.
+
+        This need not wait for the deletion or the replacement. If the machine is already
+        terminating or gone, the size does not change, and the call only completes an interrupted
+        replacement, such as a Terraform apply that has not yet created or attached everything.
+
+        Args:
+            machine_id: The machine's `Machine.id`.
+            name: Its `Machine.name`, which locates the replacement once the ID is gone.
+            shrink: Whether to reduce the size by one. If false, the group creates a replacement
+                from the current template.
+        """
+        ...
+
+    async def console_output(self, machine_id: str) -> str:
+        """Return the machine's boot log or, for the ID "", the reason for the group's last failed
+        launch. The text is untrusted. Return "" if it is unavailable, instead of raising."""
+        ...
