@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from collections.abc import Sequence
 from typing import Annotated, Any
@@ -13,6 +14,7 @@ from cyclopts import App, CycloptsError, Parameter
 
 from lab import load as traffic
 from lab.demo import demo
+from lab.immutable.account import Account
 from lab.kubeadm.releases import CRICTL_OPTIONAL_SINCE, by_kubeadm, default_etcd
 from lab.labs import open_lab, prefetch
 from lab.machines.addressing import capacity
@@ -89,7 +91,10 @@ def up(
         str, Parameter(help="containerd release to serve as a package on a kubeadm lab's mirror.")
     ] = "",
     layout: Annotated[
-        Layout, Parameter(help="Install with plain systemd units (pawl), kubeadm or kubespray.")
+        Layout,
+        Parameter(
+            help="Use systemd units (pawl), kubeadm, kubespray, or emulated AWS (immutable)."
+        ),
     ] = "pawl",
     topology: Annotated[
         Topology, Parameter(help="Run etcd on dedicated machines or on the control plane nodes.")
@@ -122,6 +127,7 @@ def up(
         tools/lab up --name kubeadm --layout kubeadm --workers 2 --cri-o 1
         tools/lab up --name old --layout kubeadm --kubernetes 1.31 --to 1.34
         tools/lab up --name kubespray --layout kubespray --control-planes 1 --workers 1
+        tools/lab up --name aws --layout immutable --kubernetes 1.30 --etcd 3.4
     """
     problems = [
         f"--{option} {given}: must be from {least} to {capacity(role)}"
@@ -308,6 +314,21 @@ def kubeconfig(*, name: Name = DEFAULT) -> None:
     lab = open_lab(name)
     lab.dir.read()
     print(lab.dir.kubeconfig)
+
+
+@app.command
+def env(*, name: Name = DEFAULT) -> None:
+    """Print the shell commands that connect pawl and OpenTofu to an immutable lab's AWS emulator.
+
+    For example:
+
+        eval "$(tools/lab env --name aws)"
+    """
+    lab = open_lab(name)
+    if lab.spec.layout != "immutable":
+        raise PawlError(f"lab {name} has no AWS emulator; create a lab with `--layout immutable`")
+    for variable, value in Account(lab.dir).environment.items():
+        print(f"export {variable}={shlex.quote(value)}")
 
 
 @app.command

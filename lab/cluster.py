@@ -18,6 +18,7 @@ from typing import TypeVar
 import msgspec
 
 from lab import archive, config, monitoring, roles, workloads
+from lab.immutable import account
 from lab.kubeadm import image as node_image
 from lab.kubeadm import kubespray, mirror, node
 from lab.kubeadm.releases import plan_options
@@ -128,9 +129,15 @@ class Lab:
                 self._layer(m)
             network.ensure_bridge(lab.name, lab.network)
             machines = self._ensure_machines(lab)
+            is_immutable = lab.layout == "immutable"
+            if is_immutable:  # the cloud process boots the other machines
+                machines = [m for m in machines if m.role in ("mirror", "load-balancer")]
             progress.enter("boot", counted(len(machines), "machine"))
             _in_parallel(lambda m: self._boot(self.machine(m.name)), machines)
             _in_parallel(lambda m: self.machine(m.name).wait_ssh(), machines)
+        with self.dir.locked(exclusive=not is_immutable):
+            if is_immutable:
+                machines = self._launch_instances(lab)
             self._await_ready(lab, machines, progress)
             if lab.layout == "kubeadm" and not (self.dir.path / "raised").exists():
                 node.unpin_etcd(lab, self.pki)
@@ -140,6 +147,17 @@ class Lab:
                 options = " ".join(plan_options(lab))
                 progress.note(f"to upgrade it: pawl plan --config {self.dir.config} {options}")
         return lab
+
+    def _launch_instances(self, lab: LabSpec) -> list[MachineSpec]:
+        """Apply the Terraform module of a new lab, and return all machines once they run."""
+        if not (self.dir.path / "raised").exists():
+            account.Account(self.dir).create()
+        expected = len(lab.initial_machines()) + lab.control_planes + lab.workers
+        wait(
+            "the machines of the EC2 instances",
+            lambda: sum(self.machine(m.name).running() for m in self.dir.machines()) >= expected,
+        )
+        return self.dir.machines()
 
     def _load_or_create_spec(self, requested: LabSpec | None) -> LabSpec:
         if self.dir.exists():
@@ -358,6 +376,7 @@ class Lab:
         name: str,
         role: LabRole,
         *,
+        slot: int | None = None,
         pool: str = "default",
         versions: Mapping[str, str] | None = None,
         flags: Mapping[str, tuple[str, ...]] | None = None,
@@ -380,7 +399,9 @@ class Lab:
             with flock(self.dir.path / ".slots"):
                 if not directory.spec_file.exists():
                     taken = {m.slot for m in self.dir.machines() if m.role == role}
-                    free = [s for s in range(capacity(role)) if s not in taken]
+                    free = [
+                        s for s in range(capacity(role)) if s not in taken and slot in (None, s)
+                    ]
                     if not free:
                         raise Refused([f"lab {self.name} has no address left for role {role}"])
                     spec = msgspec.structs.replace(
@@ -446,7 +467,8 @@ class Lab:
                     directory.spec_file.unlink()
             shutil.rmtree(directory.disks, ignore_errors=True)
             shutil.rmtree(directory.path, ignore_errors=True)
-            self._publish(self.spec, self.dir.machines())
+            with flock(self.dir.path / ".slots"):
+                self._publish(self.spec, self.dir.machines())
 
     def power_off(self, name: str, *, gracefully: bool = False) -> None:
         """Power off a machine immediately, or shut it down cleanly if `gracefully` is set."""
@@ -475,6 +497,7 @@ class Lab:
     def down(self) -> None:
         """Stop all processes of the lab and delete its network and files, even if it is
         incomplete."""
+        cgroups.kill(self.name, account.CGROUP)  # it holds the lock while it boots a machine
         with self.dir.locked(exclusive=True):
             cgroups.kill(self.name)
             cgroups.remove(self.name)

@@ -58,7 +58,8 @@ class Prober:
         )
 
     def api_ready(self, address: str) -> bool:
-        return self._responds_with(self._api, f"https://{address}:6443/readyz", "ok")
+        url = f"https://{address}:6443/readyz"
+        return self._responds_with(self._api, url, "ok", sni_hostname="kubernetes")
 
     def proxy_serves(self, machine: MachineSpec) -> bool:
         return self._responds_with(self._api, f"http://{self.address(machine)}:10256/healthz", "")
@@ -89,9 +90,9 @@ class Prober:
         ] or ([] if targets else ["no targets discovered yet"])
 
     @staticmethod
-    def _responds_with(client: httpx2.Client, url: str, expected: str) -> bool:
+    def _responds_with(client: httpx2.Client, url: str, expected: str, **extensions: str) -> bool:
         try:
-            answer = client.get(url)
+            answer = client.get(url, extensions=extensions)
         except httpx2.HTTPError:
             return False
         return answer.status_code == 200 and expected in answer.text.replace(" ", "")

@@ -23,9 +23,10 @@ CLUSTER_ROLES: tuple[LabRole, ...] = ("etcd", "control-plane", "worker", "load-b
 """Roles that are listed as hosts in pawl.yaml. The monitoring and mirror machines are not part of
 the cluster."""
 Topology = Literal["external", "stacked"]
-Layout = Literal["pawl", "kubeadm", "kubespray"]
+Layout = Literal["pawl", "kubeadm", "kubespray", "immutable"]
 """How components are installed: binaries with systemd units (`pawl`), packages and static pods
-(`kubeadm`), or kubeadm without packages and with etcd as a systemd unit (`kubespray`)."""
+(`kubeadm`), kubeadm without packages and with etcd as a systemd unit (`kubespray`), or from the
+templates of Terraform and Auto Scaling groups (`immutable`)."""
 
 _NAME = re.compile(r"^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$")
 
@@ -140,6 +141,8 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
         """Return the spec of a machine in this lab. `versions` overrides the lab's versions."""
         layout = self.layout if role in ("control-plane", "worker") else "pawl"
         own = {} if layout != self.layout else self.versions
+        if (self.layout, role) == ("immutable", "etcd"):
+            own = {"etcd": self.versions["etcd"]}
         if role == "monitoring":
             own = MONITORING
         return MachineSpec(
@@ -168,6 +171,13 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
                 for n in range(count)
             ]
 
+        if self.layout == "immutable":  # Auto Scaling groups create the nodes
+            members = make("etcd", "etcd", self.etcd_members)
+            return [
+                *make("mirror", "mirror", 1),
+                *(msgspec.structs.replace(m, etcd_state="new") for m in members),
+                *make("load-balancer", "lb", 1),
+            ]
         founders = [
             *make("etcd", "etcd", 0 if stacked else self.etcd_members),
             *make("control-plane", "cp", self.control_planes, self.cri_o),

@@ -65,9 +65,9 @@ def render(seed: Seed, files: Files) -> None:
     first_boot(seed, files, init_configuration(seed), "/usr/bin/kubeadm")
 
 
-def host(seed: Seed, files: Files) -> None:
-    """Add the files that configure the container runtime, the CNI and name resolution."""
-    mirror = str(seed.lab.network.mirror)
+def use_mirror(seed: Seed, files: Files) -> None:
+    """Configure containerd to pull the Kubernetes images from the lab's mirror."""
+    mirror = seed.lab.network.mirror
     files.text(
         "/etc/containerd/config.toml",
         worker.containerd(f"registry.k8s.io/pause:{PAUSE}") + _REGISTRY,
@@ -78,6 +78,12 @@ def host(seed: Seed, files: Files) -> None:
             f'server = "https://{registry}"\n\n[host."http://{mirror}"]\n'
             '  capabilities = ["pull", "resolve"]\n',
         )
+
+
+def host(seed: Seed, files: Files) -> None:
+    """Add the files that configure the container runtime, the CNI and name resolution."""
+    mirror = str(seed.lab.network.mirror)
+    use_mirror(seed, files)
     if "cri-o" in seed.machine.versions:
         crio.render(seed, files, _REGISTRIES)
     runtime, socket = _runtime(seed.machine)

@@ -52,11 +52,11 @@ def by_kubeadm(
     to: Sequence[str] = (),
     etcd_to: Sequence[str] = (),
 ) -> LabSpec:
-    """Return `lab` with a kubeadm or kubespray layout and the upgrade targets for its mirror.
+    """Return `lab` with a layout that has a mirror, and the upgrade targets for that mirror.
 
     Args:
         lab: The lab, with exact versions of Kubernetes and etcd.
-        layout: "kubeadm" or "kubespray".
+        layout: "kubeadm", "kubespray" or "immutable".
         to: Kubernetes targets, as minor or exact versions. Minor versions in between are added.
             The default is the next minor version, if the lab has a default release for it.
         etcd_to: etcd targets. The default is the lab's release of each etcd minor version up to
@@ -79,7 +79,7 @@ def by_kubeadm(
     return msgspec.structs.replace(
         lab,
         layout=layout,
-        topology="stacked",
+        topology="external" if layout == "immutable" else "stacked",
         targets=tuple(map(str, sorted(targets))),
         etcd_targets=tuple(resolve("etcd", version) for version in etcd_to),
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from lab.immutable import static_pods
 from lab.kubeadm import kubespray, node
 from lab.machines.cloudinit import Files, Seed, render_host
 from lab.roles import control_plane, etcd, load_balancer, mirror, monitoring, worker
@@ -33,4 +34,6 @@ def _parts(machine: MachineSpec) -> list[Callable[[Seed, Files], None]]:
         return [node.render]
     if machine.layout == "kubespray":
         return [kubespray.render]
+    if (machine.layout, machine.role) == ("immutable", "control-plane"):
+        return [static_pods.render]
     return [ROLES[machine.role], *([etcd.render] if machine.stacked else [])]

@@ -58,8 +58,10 @@ def _certificates(seed: Seed, files: Files) -> None:
     files[f"{_PKI}/sa.pub"] = File(public)
     files[f"{_PKI}/sa.key"] = File(private, 0o600)
     name = seed.machine.name
+    # A template's certificate is issued before the addresses of its machines are known.
+    own = () if seed.lab.layout == "immutable" else (name, seed.address())
     hosts = (
-        name, seed.address(), "lb", str(network.load_balancer), str(network.api_service),
+        *own, "lb", str(network.load_balancer), str(network.api_service),
         "127.0.0.1", "localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc",
         "kubernetes.default.svc.cluster.local",
     )  # fmt: skip
@@ -143,7 +145,8 @@ def _controller(seed: Seed, files: Files, component: str, *flags: str) -> None:
     """Add the files for the controller-manager or scheduler, with its specific `flags`."""
     user, own = f"system:{component}", f"/etc/kubernetes/{component}.kubeconfig"
     name, address = seed.machine.name, seed.address()
-    files.kubeconfig(seed, own, component, user, server=f"https://{address}:6443")
+    server = seed.api if seed.lab.layout == "immutable" else f"https://{address}:6443"
+    files.kubeconfig(seed, own, component, user, server=server)
     hosts = (name, address, "127.0.0.1", "localhost")
     serving = f"{component}-serving"
     pair = seed.pki.pair(f"{serving}-{name}", "ca", component, hosts=hosts, client=False)

@@ -8,7 +8,7 @@ need no reconfiguration.
 
 from __future__ import annotations
 
-from lab.machines.addressing import MAX_WORKERS
+from lab.machines.addressing import MAX_CONTROL_PLANES, MAX_WORKERS
 from lab.machines.cloudinit import File, Files, Seed
 
 NODE_PORTS = {"web": 30080, "backend": 30081}
@@ -74,6 +74,11 @@ def render(seed: Seed, files: Files) -> None:
     lines = [
         server_line(m.name, seed.address(m)) for m in seed.machines if m.role == "control-plane"
     ]
+    if seed.lab.layout == "immutable":  # lab/immutable/elb.py sets the weights
+        addresses = (
+            seed.lab.network.address("control-plane", n) for n in range(MAX_CONTROL_PLANES)
+        )
+        lines = [f"{server_line(str(a), str(a))} weight 0" for a in addresses]
     text = f"{_GLOBAL}{ALONE if len(lines) == 1 else FALL}\n" + "\n".join(lines) + "\n"
     for name, port in NODE_PORTS.items():
         text += f"\nfrontend {name}\n    mode http\n    bind :{port}\n    timeout client 60s\n"

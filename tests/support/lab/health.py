@@ -38,7 +38,8 @@ def _unhealthy(lab: Lab, client: Prober) -> Iterator[str]:
         elif machine.role == "load-balancer":
             stats = ssh(lab, name, "curl -sf 'http://127.0.0.1:8404/;csv'")
             for row in csv.DictReader(stats.splitlines()):
-                if row["# pxname"] == "apiservers" and row["status"] != "UP":
+                is_used = row["# pxname"] == "apiservers" and row["weight"] != "0"
+                if is_used and row["status"] != "UP":
                     yield f"HAProxy's server {row['svname']} ({row['status']})"
 
     def items(path: str) -> Any:

@@ -1,0 +1,92 @@
+"""Creates and accesses the emulated AWS account and the Terraform directory of a lab."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+from lab.machines import cgroups
+from lab.probe import wait
+from lab.store import LabDir, write
+from pawl.core.model.errors import PawlError
+
+REGION = "eu-central-1"
+CGROUP = "aws.cloud"
+"""The cgroup of the cloud process. The name is not a valid machine name."""
+MODULE = Path(__file__).with_name("module")
+
+
+class Account:
+    """The AWS account of a lab with the `immutable` layout."""
+
+    def __init__(self, directory: LabDir) -> None:
+        self._dir = directory
+        self.module = directory.path / "terraform"
+        self.environment_file = directory.path / "cloud.json"
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The environment variables that connect AWS clients and OpenTofu to this account."""
+        return dict(json.loads(self.environment_file.read_text()))
+
+    def client(self, service: str) -> Any:
+        """Return a boto3 client."""
+        import boto3  # slow to import, and other layouts do not need it
+
+        session = boto3.Session("lab", "lab", region_name=REGION)
+        return session.client(service, endpoint_url=self.environment["AWS_ENDPOINT_URL"])
+
+    def tofu(self, *arguments: str) -> str:
+        """Run OpenTofu in the lab's module and return its output. Raises `PawlError` on failure."""
+        done = subprocess.run(
+            ["tofu", *arguments, "-input=false", "-no-color"],
+            cwd=self.module,
+            env=os.environ | self.environment,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        if done.returncode:
+            raise PawlError(f"`tofu {' '.join(arguments)}` failed:\n{done.stdout}{done.stderr}")
+        return done.stdout
+
+    def set_versions(self, kubernetes: str, etcd: str) -> None:
+        """Edit the module's input variables without applying them."""
+        variables = {"kubernetes_version": kubernetes, "etcd_version": etcd}
+        write(self.module / "versions.auto.tfvars.json", json.dumps(variables, indent=2) + "\n")
+
+    def create(self) -> None:
+        """Start the cloud process and apply the module. The machines boot in the background."""
+        if not shutil.which("tofu"):
+            raise PawlError("the immutable layout needs OpenTofu: install it, with `tofu` in PATH")
+        if not self.environment_file.exists():
+            shutil.copytree(MODULE, self.module, dirs_exist_ok=True)
+            self.set_versions(**self._dir.read().versions)
+            self._start_cloud()
+        self.tofu("init")
+        self.tofu("apply", "-auto-approve")
+
+    def _start_cloud(self) -> None:
+        cgroups.kill(self._dir.name, CGROUP)
+        log = self._dir.path / "cloud.log"
+        inherited = {k: v for k, v in os.environ.items() if not k.startswith("AWS_")}
+        with log.open("ab") as output:
+            process = subprocess.Popen(
+                [sys.executable, "-m", "lab.immutable.cloud", self._dir.name],
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                start_new_session=True,
+                env=inherited
+                | {"MOTO_EC2_LOAD_DEFAULT_AMIS": "false", "GRPC_ENABLE_FORK_SUPPORT": "0"},
+            )
+        for file in cgroups.create(self._dir.name, CGROUP, share=4):
+            file.write_text(str(process.pid))
+        wait("the AWS API", lambda: self.environment_file.exists() or process.poll() is not None)
+        if process.poll() is not None:
+            raise PawlError(f"the lab's AWS emulator exited; see {log}")

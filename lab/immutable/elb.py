@@ -1,0 +1,63 @@
+"""Makes the lab's HAProxy behave like the Classic Load Balancer in moto.
+
+Like a load balancer with a long connection draining timeout, it keeps established connections to a
+deregistered instance.
+"""
+
+from __future__ import annotations
+
+import csv
+import socket
+import time
+from collections.abc import Mapping
+
+from lab.machines.machine import LabMachine
+
+DELAY = 3.0
+"""Seconds until a registration or deregistration affects new connections."""
+
+
+class Elb:
+    """Controls the HAProxy on `machine`, whose servers are named after their addresses."""
+
+    def __init__(self, machine: LabMachine) -> None:
+        self._socket = f"/proc/{machine.leader()}/root/run/haproxy/admin.sock"
+        self._registered: Mapping[str, str] = {}
+        self._routed: dict[str, str] = {}
+        self._pending_since: dict[str, float] = {}
+
+    def update(self, registered: Mapping[str, str]) -> None:
+        """Apply the changes that are due. `registered` maps instance IDs to addresses."""
+        now = time.monotonic()
+        self._registered = registered
+        pending = registered.keys() ^ self._routed.keys()
+        self._pending_since = {i: self._pending_since.get(i, now) for i in pending}
+        for instance in (i for i in pending if now - self._pending_since[i] >= DELAY):
+            if instance in registered:
+                self._command(f"set weight apiservers/{registered[instance]} 1")
+                self._routed[instance] = registered[instance]
+            else:
+                self._command(f"set weight apiservers/{self._routed.pop(instance)} 0")
+
+    def routes_to(self, instance: str) -> bool:
+        return instance in self._routed
+
+    def instance_states(self) -> list[dict[str, str]]:
+        """Return the response of DescribeInstanceHealth, based on HAProxy's health checks."""
+        rows = csv.DictReader(self._command("show stat apiservers 4 -1").splitlines())
+        up = {row["svname"] for row in rows if row["status"].startswith("UP")}
+        draining = "Instance deregistration currently in progress."
+        return [
+            {
+                "InstanceId": instance,
+                "State": "InService" if self._routed.get(instance) in up else "OutOfService",
+                "Description": "N/A" if instance in self._registered else draining,
+            }
+            for instance in {**self._registered, **self._routed}
+        ]
+
+    def _command(self, line: str) -> str:
+        with socket.socket(socket.AF_UNIX) as connection:
+            connection.connect(self._socket)
+            connection.sendall(f"{line}\n".encode())
+            return connection.makefile().read()

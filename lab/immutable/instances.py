@@ -1,0 +1,122 @@
+"""Runs a lab machine for each EC2 instance in moto.
+
+A machine's version comes only from the S3 object that its user data names. If the object's hash
+differs from the one in the user data, the instance runs but its machine never boots.
+"""
+
+from __future__ import annotations
+
+import json
+import threading
+import time
+from base64 import b64decode
+from collections import defaultdict
+from collections.abc import Callable
+from hashlib import sha256
+from itertools import cycle
+from typing import Any
+
+import boto3
+from moto.ec2.models.instances import InstanceState
+
+from lab.cluster import Lab
+from lab.immutable.elb import Elb
+from lab.machines.addressing import capacity
+from lab.spec import LabRole
+
+_TRANSITIONS = {"stopped": ("stopping", 64), "terminated": ("shutting-down", 32)}
+"""The name and code of the state that EC2 reports while the machine is still shutting down."""
+_UNUSED_HOSTS = range(200, 250)
+"""Host numbers for the primary interface of etcd instances, which nothing listens on."""
+
+
+class Instances:
+    """Boots and shuts down machines, with one thread for each running instance."""
+
+    def __init__(self, lab: Lab, elb: Elb) -> None:
+        self._lab, self._elb, self._network = lab, elb, lab.spec.network
+        self._s3 = boto3.client("s3")
+        self._threads: dict[str, threading.Thread] = {}
+        self._final_states: dict[str, Any] = {}
+        self._slots = {role: cycle(range(capacity(role))) for role in ("control-plane", "worker")}
+        self._unused_hosts = cycle(_UNUSED_HOSTS)
+        self._member_locks: dict[str, threading.Lock] = defaultdict(threading.Lock)
+
+    def update(self, instance: Any) -> None:
+        """Start the machine of a new moto instance, or update the state of one that is stopping."""
+        thread = self._threads.get(instance.id)
+        if thread is None:
+            if instance.state == "running":
+                self._threads[instance.id] = self._launch(instance)
+        elif thread.is_alive():
+            if instance.state in _TRANSITIONS:
+                self._final_states[instance.id] = instance._state
+                instance._state = InstanceState(*_TRANSITIONS[instance.state])
+        elif instance.state != "running":
+            del self._threads[instance.id]
+            if instance.state not in _TRANSITIONS:
+                instance._state = self._final_states.pop(instance.id)
+
+    def _launch(self, instance: Any) -> threading.Thread:
+        role = _user_data(instance)["role"]
+        if role == "etcd":
+            address = self._network.hosts[next(self._unused_hosts)]
+            thread = threading.Thread(target=self._run_member, args=(instance,))
+        else:
+            taken = {m.slot for m in self._lab.dir.machines() if m.role == role}
+            candidates = (next(self._slots[role]) for _ in range(capacity(role)))
+            slot = next(slot for slot in candidates if slot not in taken)
+            address = self._network.address(role, slot)
+            thread = threading.Thread(target=self._run_node, args=(instance, role, slot))
+        interface = instance.nics[0]
+        interface.private_ip_address = str(address)
+        interface.private_ip_addresses = [{"Primary": True, "PrivateIpAddress": str(address)}]
+        thread.start()
+        return thread
+
+    def _versions(self, instance: Any) -> dict[str, str] | None:
+        data = _user_data(instance)
+        content = self._s3.get_object(Bucket=data["bucket"], Key=data["key"])["Body"].read()
+        return json.loads(content) if sha256(content).hexdigest() == data["sha256"] else None
+
+    def _run_node(self, instance: Any, role: LabRole, slot: int) -> None:
+        if not (versions := self._versions(instance)):
+            return
+        name = instance.private_dns_name.partition(".")[0]
+        flags = [f"--provider-id=aws:///{instance.placement.zone}/{instance.id}"]
+        if role == "worker":
+            flags.append("--node-labels=node.kubernetes.io/role=worker")
+        else:
+            flags.append("--node-labels=node.kubernetes.io/role=master")
+            flags.append("--register-with-taints=node-role.kubernetes.io/master=:NoSchedule")
+        self._lab.add(name, role, slot=slot, versions=versions, flags={"kubelet": tuple(flags)})
+        # Auto Scaling removes an instance from its load balancer before the shutdown.
+        _sleep_while(lambda: instance.state == "running" or self._elb.routes_to(instance.id))
+        self._lab.remove(name)
+
+    def _run_member(self, instance: Any) -> None:
+        """Run etcd while its volume and interface are attached. Detaching one cuts the power."""
+
+        def is_attached() -> bool:
+            return 1 in instance.nics and "/dev/xvdf" in instance.block_device_mapping
+
+        _sleep_while(lambda: instance.state == "running" and not is_attached())
+        if instance.state != "running" or not (versions := self._versions(instance)):
+            return
+        names = {
+            str(self._network.address(m.role, m.slot)): m.name for m in self._lab.dir.machines()
+        }
+        name = names[instance.nics[1].private_ip_address]
+        with self._member_locks[name]:
+            self._lab.replace(name, versions=versions)
+            _sleep_while(lambda: instance.state == "running" and is_attached())
+            self._lab.power_off(name, gracefully=is_attached())
+
+
+def _user_data(instance: Any) -> Any:
+    return json.loads(b64decode(str(instance.user_data)))
+
+
+def _sleep_while(condition: Callable[[], bool]) -> None:
+    while condition():
+        time.sleep(0.1)

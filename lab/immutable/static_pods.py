@@ -1,0 +1,53 @@
+"""A control plane node whose kubelet runs the components as static pods, without kubeadm."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from lab.kubeadm import node
+from lab.machines.cloudinit import Files, Seed
+from lab.roles import control_plane, worker
+from pawl.core.model.settings.layout import CONTROL_PLANE
+
+_MANIFESTS = "/etc/kubernetes/manifests"
+_VOLUMES = {"config": "/etc/kubernetes", "logs": "/var/log/kubernetes"}
+_ENABLED = "/etc/systemd/system/multi-user.target.wants"
+
+
+def render(seed: Seed, files: Files) -> None:
+    """Add the files of a worker and a control plane, and convert the latter's units to pods."""
+    worker.render(seed, files)
+    control_plane.render(seed, files)
+    node.use_mirror(seed, files)
+    del files[f"{_ENABLED}/pawl-containers.service"]
+    path = "/etc/kubernetes/kubelet.json"
+    files.text(path, json.dumps(json.loads(files[path].content) | {"staticPodPath": _MANIFESTS}))
+    for component in CONTROL_PLANE:
+        del files[f"{_ENABLED}/{component}.service"]
+        line = files.pop(f"/etc/kubernetes/{component}.env").content.decode()
+        flags = line.removeprefix("FLAGS=").split()
+        pod = _pod(component, seed.machine.versions["kubernetes"], flags)
+        files.text(f"{_MANIFESTS}/{component}.json", json.dumps(pod, indent=1))
+
+
+def _pod(component: str, version: str, flags: list[str]) -> dict[str, Any]:
+    container = {
+        "name": component,
+        "image": f"registry.k8s.io/{component}:v{version}",
+        "command": [component, *flags],
+        "volumeMounts": [{"name": name, "mountPath": path} for name, path in _VOLUMES.items()],
+        "resources": {"requests": {"cpu": "250m"}},
+    }
+    labels = {"k8s-app": component, "tier": "control-plane"}
+    return {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"name": component, "namespace": "kube-system", "labels": labels},
+        "spec": {
+            "hostNetwork": True,
+            "priorityClassName": "system-node-critical",
+            "containers": [container],
+            "volumes": [{"name": n, "hostPath": {"path": path}} for n, path in _VOLUMES.items()],
+        },
+    }
