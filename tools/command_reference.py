@@ -100,7 +100,6 @@ PAGES = {
     "watch-upgrade": "report.md",
     "etcd": "../how-to/restore-etcd.md",
     "config": "configuration.md",
-    "terraform": "../how-to/terraform.md",
     "artifact": "artifacts.md",
     "data": "../how-to/release-data.md",
     "support-bundle": "../how-to/troubleshooting.md",

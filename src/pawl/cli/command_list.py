@@ -36,7 +36,6 @@ COMMANDS: tuple[tuple[str, str, str, str], ...] = (
     ("Maintain", "maintain", "maintain:maintain", "Plan reboots, hooks and other maintenance."),
     ("Maintain", "etcd", "etcd:app", "Save an etcd snapshot, or restore one on every member."),
     ("Maintain", "config", "config:app", "Check pawl.yaml, or print its schema."),
-    ("Maintain", "terraform", "terraform:app", "Check that a Terraform module is safe to upgrade."),
     ("Maintain", "artifact", "artifact:app", "Fetch, list and prune verified binaries."),
     ("Maintain", "data", "data:app", "Show or update the release data."),
     ("Maintain", "support-bundle", "support_bundle:support_bundle", "Archive logs for debugging."),

@@ -19,7 +19,7 @@ COMMANDS_BY_OPTION = {
         "etcd restore", "etcd snapshot", "etcd verify",
         "inventory", "maintain", "pause", "plan", "probe start", "probe status", "probe stop",
         "rehearse", "report", "resume", "rollback", "run", "runs", "scan", "status",
-        "support-bundle", "terraform check", "upgrade", "verify",
+        "support-bundle", "upgrade", "verify",
         "verify checks", "verify pack", "versions", "waive", "watch", "watch-upgrade", "workloads",
     ),
     "--fleet": (

@@ -1,9 +1,10 @@
-"""The part of a session that reaches machines, through their provider and over SSH."""
+"""The part of a session that reaches machines, through their groups and over SSH."""
 
 from __future__ import annotations
 
 import contextlib
 import resource
+from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
     from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
     from pawl.core.ports.hosts import Runtime
     from pawl.core.ports.inuse import FlagValidator, HostConfigSnapshot
-    from pawl.core.ports.machines import Machines
+    from pawl.core.ports.groups import GroupDriver
     from pawl.core.preflight.host_config.facts import HostUse
     from pawl.infra.aws.api import Aws
     from pawl.infra.terraform_cli.command import Terraform
@@ -28,32 +29,25 @@ def raise_open_file_limit() -> None:
 
 
 class HostSession(LocalSession):
-    """A cluster session with the machine provider, SSH connections and adapters that use them."""
+    """A cluster session with the group drivers, SSH connections and adapters that use them."""
 
     @cached_property
-    def machines(self) -> Machines | None:
-        from pawl.app.factories.machines import create_provider
+    def groups(self) -> Mapping[str, GroupDriver]:
+        from pawl.app.factories.groups import create_drivers
 
-        return create_provider(self)
+        return create_drivers(self)
 
     @cached_property
-    def terraform(self) -> Terraform:
+    def infrastructure(self) -> Terraform | None:
+        """The Terraform module that is applied after a merge; None without one."""
         from pawl.infra.terraform_cli.command import Terraform
 
-        config = self.config.machines.terraform
-        if config is None:
-            raise ConfigError(
-                str(self.path),
-                ["machines.terraform: is missing; name the root module in its `directory`"],
-            )
+        modules = (self.config.gitops.terraform, *(g.terraform for g in self.config.groups))
+        if (config := next(filter(None, modules), None)) is None:
+            return None
         terraform = Terraform(config, self.state_dir / "terraform")
         self._stack.callback(terraform.discard)
         return terraform
-
-    @property
-    def infrastructure(self) -> Terraform | None:
-        """The Terraform module that declares the machines; None without one."""
-        return self.terraform if self.config.machines.provider == "terraform" else None
 
     @cached_property
     def aws(self) -> Aws:

@@ -9,6 +9,9 @@ as `draining` (aws/containers-roadmap#470, kubernetes-sigs/aws-load-balancer-con
 #2366). pawl therefore checks for new connections on the host, not through AWS. Only connections
 from the load balancer's addresses are counted, because pods keep connecting through the
 `kubernetes` Service.
+
+pawl does not log in to the machines of a group. Their drains are not recorded on the host, and last
+for the whole drain timeout.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ import anyio
 
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.cluster import BalancerMember
-from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.machines import GroupHost, HostConfig
 from pawl.infra.aws.targets import NOT_REGISTERED, Targets
 
 CACHE_SECONDS = 2.0
@@ -96,6 +99,8 @@ class AwsBalancer:
             return members
 
     async def connection_count(self, name: str) -> int | None:
+        if not self._uses_ssh(name):
+            return None
         seen = self._seen_peers.setdefault(name, set())
         if self._sources is None:
             self._sources = await self._targets.sources()
@@ -106,17 +111,20 @@ class AwsBalancer:
     async def drain(self, name: str, epoch: int, since: float | None = None) -> None:
         target = await self._target(name)
         await self._targets.check_can_deregister(target)
-        self._sources = await self._targets.sources()  # they may change, and AWS may refuse
-        await self._records.record_drain_state(name, epoch, "drain", name, since)
+        if self._uses_ssh(name):
+            self._sources = await self._targets.sources()  # they may change, and AWS may refuse
+            await self._records.record_drain_state(name, epoch, "drain", name, since)
         await self._targets.deregister(target)
-        self._cache = None
+        await self._clear_cache()
 
     async def enable(self, name: str, epoch: int) -> None:
         target = await self._target(name)
-        await self._records.record_drain_state(name, epoch, "returning", name)
+        if self._uses_ssh(name):
+            await self._records.record_drain_state(name, epoch, "returning", name)
         await self._targets.register(target)
-        self._cache = None
-        await self._records.record_drain_state(name, epoch, "ready", name)
+        await self._clear_cache()
+        if self._uses_ssh(name):
+            await self._records.record_drain_state(name, epoch, "ready", name)
 
     async def add(self, name: str, address: str, epoch: int) -> None:
         """Add a control plane host to the load balancer's pool. On AWS this does nothing, because
@@ -129,7 +137,14 @@ class AwsBalancer:
         target = (await self._targets.named([host])).get(name) if host else None
         if target is not None:
             await self._targets.deregister(target)
-        self._cache = None
+        await self._clear_cache()
+
+    def _uses_ssh(self, name: str) -> bool:
+        return any(h.name == name and not isinstance(h, GroupHost) for h in self._hosts())
+
+    async def _clear_cache(self) -> None:
+        async with self._lock:  # a poll that began before the change must not be cached
+            self._cache = None
 
     async def _target(self, name: str) -> str:
         hosts = [h for h in self._hosts() if h.name == name]

@@ -191,9 +191,8 @@ async def check_not_auto_terminated(aws: Aws, instance: str) -> None:
     response = await aws("autoscaling", "describe_auto_scaling_instances", InstanceIds=[instance])
     for membership in response.get("AutoScalingInstances", ()):
         group = await groups.describe(aws, str(membership["AutoScalingGroupName"]))
-        if "ELB" in group.health_check_type and not groups.HEALTH_REPLACEMENT_PROCESSES & set(
-            group.suspended
-        ):
+        replaces_unhealthy = group.suspended.isdisjoint(groups.HEALTH_REPLACEMENT_PROCESSES)
+        if "ELB" in group.health_check_type and replaces_unhealthy:
             raise StepFailed(
                 f"the group {group.name} would terminate {instance} once it is out of the load "
                 'balancer: set its health_check_type to "EC2", then run `pawl resume`.'

@@ -17,6 +17,7 @@ from pawl.infra.terraform.resource_types import (
     LINKS,
     MACHINES,
     READ_ONLY_PROVIDERS,
+    TEMPLATES,
 )
 
 _INTERNET = re.compile(r"[0-9A-Fa-f.:]+/[0-7]")
@@ -40,6 +41,12 @@ def allows(plan: TerraformPlan, resource: Resource) -> bool:
     return False
 
 
+def is_template_change(plan: TerraformPlan, resource: Resource) -> bool:
+    """Return whether a change only writes a boot configuration, such as an Ignition file in S3."""
+    writes = not {"create", "update"}.isdisjoint(resource.change.actions)
+    return writes and resource.type in TEMPLATES and owner(plan, resource) is None
+
+
 def owner(plan: TerraformPlan, resource: Resource) -> str | None:
     """Return the name of the machine that a Terraform resource represents or is attached to, if
     any."""
@@ -48,11 +55,11 @@ def owner(plan: TerraformPlan, resource: Resource) -> str | None:
     attributes = change.before or change.after or {}
     values = {str(v) for v in attributes.values() if isinstance(v, str | int)} - {""}
     target = change.old_value(LINKS[resource.type][0]) if resource.type in LINKS else None
-    for name, machine in plan.machines().items():
+    for name, machine in plan.machines.items():
         if (
-            resource.address == machine.resource
+            resource.address in machine.targets
             or machine.id in values
-            or (machine.disk and change.old_value("id") == machine.disk)
+            or change.old_value("id") in (*machine.disks, *machine.interfaces)
             or (target and target in texts(states.get(machine.resource)))
             or (resource.type in INTERFACES and machine.address in texts(change.before))
         ):
@@ -61,11 +68,12 @@ def owner(plan: TerraformPlan, resource: Resource) -> str | None:
 
 
 def _allows_creation(plan: TerraformPlan, resource: Resource) -> bool:
-    machines = plan.machines().values()
+    machines = plan.machines.values()
     if any(resource.address == machine.resource for machine in machines):
-        return False  # a lost machine must be re-created by a replacement, with its version
+        return False  # a lost machine must be re-created by a replacement
+    addresses = {m.address for m in machines if m.address}
     has_address = resource.type in (*MACHINES, *INTERFACES)
-    if has_address and not {m.address for m in machines}.isdisjoint(texts(resource.change.after)):
+    if has_address and not addresses.isdisjoint(texts(resource.change.after)):
         return False
     if resource.type in MACHINES:
         return not _refers_to_cluster(plan, resource)
@@ -108,7 +116,8 @@ def _allows_update(plan: TerraformPlan, resource: Resource) -> bool:
 def _is_harmless(plan: TerraformPlan, resource: Resource, difference: Difference) -> bool:
     *parents, name = difference.path or ("",)
     if resource.type == "aws_autoscaling_group":
-        if difference.path[:1] == ("launch_template",):
+        is_version = name == "version" and "launch_template_specification" in parents
+        if is_version or difference.path[:1] in (("launch_template",), ("launch_configuration",)):
             return True
         if difference.path[:1] == ("tag",):
             return _only_plain_group_tags_change(plan, resource.change)

@@ -116,6 +116,11 @@ def block_address(address: str) -> str:
     return re.sub(_KEY, "", address)
 
 
+def instance_keys(address: str) -> list[str]:
+    """Return the `count` and `for_each` keys in a Terraform resource address, outermost first."""
+    return [key[1:-1].strip('"') for key in re.findall(_KEY, address)]
+
+
 def covers(reference: str, address: str) -> bool:
     """Return whether a Terraform reference can refer to the given resource instance, to its module
     or to its attributes."""

@@ -1,4 +1,4 @@
-"""Parse the plan from `terraform show -json` and a module's output `pawl`.
+"""Parse the plan from `terraform show -json`.
 
 HashiCorp documents the format as "JSON Output Format", version 1.x, and OpenTofu uses the same
 format. Unknown fields are ignored. A value of the wrong type is reported as an error.
@@ -13,33 +13,34 @@ import msgspec
 
 from pawl.infra.terraform.configuration import Configuration
 
-OUTPUT = "pawl"
-"""Name of the Terraform output in which a module lists its machines."""
-IMAGE = "image"
-"""Name of the Terraform variable that passes the versions of the machine being created."""
-ACKNOWLEDGED = "pawl_acknowledged"
-"""Name of the Terraform output in which users acknowledge reviewed changes that are not on the
-allow-list."""
-
 AttributePath = tuple[str | int, ...]
 
 
 class DeclaredMachine(msgspec.Struct, frozen=True, kw_only=True):
-    """One machine in the Terraform output `pawl`.
+    """A machine of the cluster that a Terraform module declares.
 
     Attributes:
-        resource: The machine's resource address in the configuration.
-        versions: The versions it was created with: {"etcd": "3.6.14"} or {"kubernetes": "1.37.0"}.
-        disk: The ID of the data disk that outlives the machine.
+        resource: The machine's resource address.
+        id: Its `id` attribute, or "" if it is missing from the state.
+        group: Its machine group, or "" if it is upgraded in place.
+        disks: The IDs of the data disks that outlive the machine.
+        interfaces: The IDs of the network interfaces that may have its address.
+        links: The resource addresses of its attachments.
     """
 
     resource: str
     id: str
     address: str
     roles: tuple[str, ...]
-    versions: dict[str, str]
-    pool: str = "default"
-    disk: str = ""
+    group: str = ""
+    disks: tuple[str, ...] = ()
+    interfaces: tuple[str, ...] = ()
+    links: tuple[str, ...] = ()
+
+    @property
+    def targets(self) -> tuple[str, ...]:
+        """Return the addresses of the resources that are replaced together."""
+        return (self.resource, *self.links)
 
 
 class Difference(msgspec.Struct, frozen=True):
@@ -101,6 +102,11 @@ class Resource(msgspec.Struct, frozen=True, kw_only=True):
     deposed: str = ""
     action_reason: str = ""
 
+    @property
+    def is_incomplete(self) -> bool:
+        """Return whether the resource has not been created yet, or its creation failed."""
+        return self.change.actions == ("create",) or self.action_reason == "replace_because_tainted"
+
 
 class Action(msgspec.Struct, frozen=True, kw_only=True):
     """A planned Terraform action, such as stopping a machine (Terraform 1.14 and later)."""
@@ -112,7 +118,11 @@ class Action(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
-    """A Terraform plan. OpenTofu and older Terraform versions do not report `complete`."""
+    """A Terraform plan. OpenTofu and older Terraform versions do not report `complete`.
+
+    pawl adds `machines`, the cluster's machines by name, and `acknowledged`, the reviewed changes
+    from pawl.yaml.
+    """
 
     format_version: str
     resource_changes: tuple[Resource, ...] = ()
@@ -121,30 +131,19 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
     configuration: Configuration = Configuration()
     errored: bool = False
     complete: bool = True
+    machines: dict[str, DeclaredMachine] = {}
+    acknowledged: tuple[str, ...] = ()
 
     @property
     def changes(self) -> tuple[Resource, ...]:
         """Return the resources that the plan changes."""
         return tuple(r for r in self.resource_changes if not r.change.is_noop or r.deposed)
 
-    def machines(self) -> dict[str, DeclaredMachine]:
-        """Return the machines that the Terraform output named `pawl` lists before the plan is
-        applied. Raise `ValueError` if the output is invalid."""
-        output = self.output_changes.get(OUTPUT)
-        return parse_machines(output.before if output else None)
-
-    def planned_output(self, name: str) -> Mapping[str, Any]:
-        """Return the fields that a machine's entry in the Terraform output named `pawl` will have
-        after the apply, omitting those that are not known yet."""
-        output = self.output_changes.get(OUTPUT)
-        entry = output.new_value(name) if output else None
-        return entry if isinstance(entry, Mapping) else {}
-
-    def acknowledged(self) -> set[str]:
-        """Return the reviewed changes that the user has listed in the Terraform output
-        `pawl_acknowledged` in the planned configuration."""
-        output = self.output_changes.get(ACKNOWLEDGED)
-        return set(texts(output.after)) if output else set()
+    def resource(self, address: str) -> Resource:
+        """Return the resource at an address, or an empty one if the plan does not contain it."""
+        absent = Resource(address=address, type="", name="", change=Change(actions=("no-op",)))
+        found = (r for r in self.resource_changes if r.address == address and not r.deposed)
+        return next(found, absent)
 
 
 def parse_plan(text: str | bytes) -> TerraformPlan:
@@ -159,15 +158,6 @@ def parse_plan(text: str | bytes) -> TerraformPlan:
             "Terraform 1.1 or later, or OpenTofu, which write format 1.x"
         )
     return plan
-
-
-def parse_machines(value: object) -> dict[str, DeclaredMachine]:
-    """Parse the Terraform output named `pawl` into machines, keyed by name. Raise `ValueError` if
-    it is invalid."""
-    try:
-        return msgspec.convert(value or {}, dict[str, DeclaredMachine])
-    except msgspec.ValidationError as error:
-        raise ValueError(f"the output `{OUTPUT}` cannot be read: {error}") from error
 
 
 def _value(side: object, name: str) -> Any:

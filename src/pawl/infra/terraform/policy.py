@@ -2,25 +2,25 @@
 
 One allow-list covers the apply after a merge (`apply_blockers`) and the replacement of a machine
 (`replacement_blockers`), which additionally allows that machine and its attachments. Every other
-change needs an entry in the module's output `pawl_acknowledged`. An entry contains the address and
+change needs an entry in the setting `terraform.acknowledged`. An entry contains the address and
 a digest of the change, so a forgotten entry does not approve a different change later.
 """
 
 from __future__ import annotations
 
-import hashlib
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_address
 from typing import Any
 
+from msgspec.structs import replace
+
 from pawl.core.model.endpoints import is_ip
 from pawl.core.model.settings.machines import HostConfig
 from pawl.infra.terraform import allowlist, replacement
 from pawl.infra.terraform.configuration import block_address
+from pawl.infra.terraform.machines import digest
 from pawl.infra.terraform.plan import (
-    ACKNOWLEDGED,
-    OUTPUT,
     Change,
     Resource,
     TerraformPlan,
@@ -56,101 +56,121 @@ _REASONS = {
 """Explanations of Terraform's `action_reason`."""
 
 
-def apply_blockers(plan: TerraformPlan) -> tuple[str, ...]:
+def apply_blockers(plan: TerraformPlan, *, before_rollout: bool = False) -> tuple[str, ...]:
     """Return the reasons why a Terraform plan must not be applied after a Git merge. The result is
     empty if the plan is allowed.
 
-    Raises:
-        ValueError: The output `pawl` is malformed.
+    With `before_rollout`, the plan is only a preview. It may then change the machines of groups,
+    because pawl replaces those one at a time before it applies the rest.
     """
     machines = [r for r in plan.resource_changes if r.type in MACHINES]
-    if not plan.machines() and machines and all(r.change.before is None for r in machines):
+    if machines and all(r.change.before is None for r in plan.resource_changes):
         return (
             f"the state has no machines, so all of them would be created again. {WRONG_STATE_HINT}",
         )
-    return tuple(dict.fromkeys([*_incomplete(plan), *_violations(plan)]))
+    expected = [*_templates(plan), *(rollout_changes(plan) if before_rollout else ())]
+    return tuple(dict.fromkeys([*_incomplete(plan), *_violations(plan, None, expected)]))
 
 
-def replacement_blockers(
-    plan: TerraformPlan, name: str, versions: Mapping[str, str]
-) -> tuple[str, ...]:
+def rollout_changes(plan: TerraformPlan) -> list[Resource]:
+    """Return the changes to the outdated machines of groups and to their attachments."""
+    return [
+        resource
+        for machine in plan.machines.values()
+        if machine.group and not allowlist.allows(plan, plan.resource(machine.resource))
+        for resource in map(plan.resource, machine.targets)
+        if resource.change.after is not None
+    ]
+
+
+def replacement_blockers(plan: TerraformPlan, name: str) -> tuple[str, ...]:
     """Return the reasons why a Terraform plan that replaces a machine must not be applied. The
     result is empty if the plan is allowed.
 
     Args:
-        plan: The result of `terraform plan -replace=...`.
-        name: The machine's key in the output `pawl`.
-        versions: The versions that the new machine must have, by product.
+        plan: The result of `terraform plan -replace=... -target=...`.
+        name: The machine's key in `plan.machines`.
     """
-    found = list(_incomplete(plan))
     if plan.errored:
-        return tuple(found)
-    try:
-        machine = plan.machines().get(name)
-    except ValueError as error:
-        return (*found, str(error))
-    if machine is None:
-        return (*found, f"the output `{OUTPUT}` has no machine {name}")
-    new = next((r for r in plan.changes if r.address == machine.resource and not r.deposed), None)
-    if new is None or "create" not in new.change.actions:
-        return (*found, f"{machine.resource} would not be replaced")
-    links = [r for r in plan.changes if replacement.attaches_to(r, new)]
-    expected = [new, *(r for r in links if replacement.is_safe_link(plan, r, new, machine))]
-    found += _violations(plan, name, expected)
+        return tuple(_incomplete(plan))
+    machine = plan.machines[name]
+    new = plan.resource(machine.resource)
+    if "create" not in new.change.actions:
+        return (f"{machine.resource} would not be replaced",)
+    links = [r for r in plan.changes if replacement.attaches_to(r, new, machine)]
+    safe_links = (r for r in links if replacement.is_safe_link(plan, r, new, machine))
+    found = list(_violations(plan, name, [new, *safe_links, *_templates(plan)]))
     if unverified := replacement.unverified_arguments(plan, new):
         found += _unless_acknowledged(
             plan,
             f"{new.address} would get an unknown or different {', '.join(unverified)}",
-            f"{new.address} arguments",
+            f"{block_address(new.address)} arguments",
             _planned_values(plan, new, unverified),
         )
-    found += replacement.blockers(plan, name, new, links, versions)
+    return tuple(dict.fromkeys([*found, *replacement.blockers(plan, name, new)]))
+
+
+def data_loss_blockers(plan: TerraformPlan) -> tuple[str, ...]:
+    """Return the reasons why the machines that an untargeted plan replaces or destroys would lose
+    a disk or an address."""
+    found: list[str] = []
+    for name, machine in plan.machines.items():
+        new = plan.resource(machine.resource)
+        if new.change.after is None:
+            found.append(_describe(new))
+        elif "create" in new.change.actions:
+            # The other machines' attachments are excluded, as they are in a targeted plan.
+            others = {link for m in plan.machines.values() if m != machine for link in m.links}
+            kept = tuple(r for r in plan.resource_changes if r.address not in others)
+            found += replacement.blockers(replace(plan, resource_changes=kept), name, new)
     return tuple(dict.fromkeys(found))
 
 
-def only_completes_replacement(plan: TerraformPlan, name: str) -> bool:
-    """Return whether a Terraform plan only creates the attachments, such as those of disks and
-    addresses, that are missing after an interrupted machine replacement."""
-    machine = plan.machines().get(name)
-    new = next(
-        (r for r in plan.resource_changes if machine and r.address == machine.resource), None
-    )
-    if machine is None or new is None or "create" in new.change.actions:
-        return False
+def completion_blockers(plan: TerraformPlan, name: str) -> tuple[str, ...]:
+    """Return the changes in a Terraform plan that go beyond creating the attachments that are
+    missing after an interrupted replacement."""
+    machine = plan.machines[name]
+    new = plan.resource(machine.resource)
+    if "create" in new.change.actions:
+        return (_describe(new),)
     names = set(texts(new.change.before))
     missing = [
         r
-        for r in plan.changes
-        if r.type in LINKS
-        and r.change.actions == ("create",)
-        and r.change.new_value(LINKS[r.type][0]) in names
+        for r in map(plan.resource, machine.links)
+        if r.is_incomplete
+        and (r.type not in LINKS or r.change.new_value(LINKS[r.type][0]) in names)
         and replacement.is_available(plan, r, new, machine)
     ]
-    return not any(_violations(plan, name, missing))
+    return tuple(_violations(plan, name, missing))
 
 
-def address_mismatches(plan: TerraformPlan, hosts: Iterable[HostConfig]) -> tuple[str, ...]:
-    """List the machines whose address in the Terraform state differs from pawl.yaml.
+def state_mismatch(
+    plan: TerraformPlan, addresses: Iterable[str], asgs: Iterable[str]
+) -> str | None:
+    """Return why the Terraform state appears to belong to another cluster, or None.
 
-    A mismatch means that the state belongs to another cluster. A public address is not compared
-    with a private one.
+    Args:
+        addresses: The addresses of the cluster's hosts. Only private IP addresses are compared,
+            because a state need not contain the others.
+        asgs: The names of the cluster's Auto Scaling groups.
     """
-    machines = plan.machines()
-    return tuple(
-        f"the state has {h.name} at {state_address}, but pawl.yaml has it at {h.address}. "
-        f"{WRONG_STATE_HINT}"
-        for h in hosts
-        for state_address in [machines[h.name].address if h.name in machines else ""]
-        if state_address != h.address
-        and is_ip(state_address)
-        and is_ip(h.address)
-        and ip_address(state_address).is_private == ip_address(h.address).is_private
-    )
+    private = {a for a in addresses if is_ip(a) and ip_address(a).is_private}
+    existing = [r for r in plan.resource_changes if r.change.before]
+    types = {r.type for r in existing}
+    expected = private if plan.machines or types.intersection(MACHINES) else set()
+    expected |= set(asgs) if "aws_autoscaling_group" in types else set()
+    if expected and expected.isdisjoint(texts([r.change.before for r in existing])):
+        return f"the Terraform state contains none of this cluster's machines. {WRONG_STATE_HINT}"
+    return None
 
 
 def change_summary(plan: TerraformPlan) -> tuple[str, ...]:
     """Return one line for each resource that a plan changes, such as "aws_lb.api: created"."""
     return tuple(f"{r.address}: {_verb(r.change)}" for r in plan.changes)
+
+
+def _templates(plan: TerraformPlan) -> list[Resource]:
+    return [r for r in plan.changes if allowlist.is_template_change(plan, r)]
 
 
 def _incomplete(plan: TerraformPlan) -> Iterator[str]:
@@ -168,13 +188,11 @@ def _violations(
 
     `replaced` is the machine that is down during the apply, and `expected` are its own changes.
     """
-    reported = {replaced}
     for resource in plan.resource_changes:
         if resource in expected or allowlist.allows(plan, resource):
             yield from _provisioners(plan, resource)
             continue
         owner = allowlist.owner(plan, resource)
-        reported.add(owner)
         what = f"{owner}: {_describe(resource)}" if owner else _describe(resource)
         if owner and replaced not in (None, owner):
             yield f"{what}. Apply that separately: no other machine may change during a replacement"
@@ -188,7 +206,7 @@ def _violations(
                 f"{resource.address} {'-'.join(resource.change.actions)}",
                 _planned_values(plan, resource, changed),
             )
-    others = {machine.id for name, machine in plan.machines().items() if name != replaced}
+    others = {machine.id for name, machine in plan.machines.items() if name != replaced}
     for action in plan.action_invocations:
         if replaced and not others.isdisjoint(texts(action.config_values)):
             yield f"{action.address} would be invoked on another machine during the replacement"
@@ -199,27 +217,6 @@ def _violations(
         yield from _unless_acknowledged(
             plan, f"{action.address} would be invoked", f"{action.address} invoke", detail
         )
-    yield from _output_violations(plan, reported)
-
-
-def _output_violations(plan: TerraformPlan, ignored: set[str | None]) -> Iterator[str]:
-    """Yield a violation for each unacknowledged change to a machine in the Terraform output `pawl`.
-
-    pawl would interpret such a change as a change to the machine itself.
-    """
-    for name, machine in plan.machines().items():
-        if name in ignored or plan.output_changes[OUTPUT].is_noop:
-            continue
-        planned = plan.planned_output(name)
-        fields = {"address": machine.address, "disk": machine.disk, "versions": machine.versions}
-        if changed := [field for field, old in fields.items() if old and planned.get(field) != old]:
-            yield from _unless_acknowledged(
-                plan,
-                f"{name}: the output `{OUTPUT}` would change its {', '.join(changed)} although "
-                "the machine is not replaced",
-                f"output.{OUTPUT}.{name} update",
-                [planned.get(field) for field in changed],
-            )
 
 
 def _provisioners(plan: TerraformPlan, resource: Resource) -> Iterator[str]:
@@ -233,23 +230,22 @@ def _provisioners(plan: TerraformPlan, resource: Resource) -> Iterator[str]:
 
 
 def _destroys_member(plan: TerraformPlan, resource: Resource, owner: str) -> bool:
-    machine = plan.machines()[owner]
-    own = resource.change.old_value("id") in (machine.id, machine.disk or machine.id)
+    machine = plan.machines[owner]
+    own = resource.change.old_value("id") in (machine.id, *machine.disks)
     return own and "etcd" in machine.roles and "delete" in resource.change.actions
 
 
 def _unless_acknowledged(
     plan: TerraformPlan, what: str, subject: str, detail: Any
 ) -> Iterator[str]:
-    """Yield a policy violation unless the change is acknowledged in the Terraform module.
+    """Yield a policy violation unless the change is acknowledged in pawl.yaml.
 
     The message includes the entry that would acknowledge it, whose digest covers `detail`.
     """
-    digest = hashlib.sha256(json.dumps([subject, detail], sort_keys=True).encode()).hexdigest()
-    entry = f"{subject} {digest[:12]}"
-    if entry not in plan.acknowledged():
+    entry = f"{subject} {digest([subject, detail])}"
+    if entry not in plan.acknowledged:
         quoted = json.dumps(entry, ensure_ascii=False)
-        yield f"{what}. To allow it, add {quoted} to the output `{ACKNOWLEDGED}`"
+        yield f"{what}. To allow it, add {quoted} to `terraform.acknowledged` in pawl.yaml"
 
 
 def _planned_values(plan: TerraformPlan, resource: Resource, attributes: Sequence[str]) -> Any:

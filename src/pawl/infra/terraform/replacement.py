@@ -9,8 +9,6 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from pawl.infra.terraform import allowlist
 from pawl.infra.terraform.plan import (
-    IMAGE,
-    OUTPUT,
     DeclaredMachine,
     Resource,
     TerraformPlan,
@@ -18,7 +16,7 @@ from pawl.infra.terraform.plan import (
     marked,
     texts,
 )
-from pawl.infra.terraform.resource_types import INTERFACES, LABELS, LINKS
+from pawl.infra.terraform.resource_types import LABELS, LINKS, MAC_ATTRIBUTES, SCRIPTED
 
 _REPLACED = (("delete", "create"), ("create",))
 _PLACEMENT = (
@@ -26,8 +24,8 @@ _PLACEMENT = (
 )  # fmt: skip
 """Attributes of a machine that its disk or its address depends on."""
 _FIREWALLS = ("firewall_ids", "security_groups", "vpc_security_group_ids")
-_ALLOCATED = ("fixed_ip_v4", "ip", "network_ip", "private_ip", "private_ip_address")
-"""Attributes for which the cloud allocates a new address if they are not set."""
+_BOOT_CONFIGURATION = ("custom_data", "triggers_replace", "user_data", "user_data_base64")
+"""Attributes that often contain the checksum or version of a file that the same apply writes."""
 _DESCRIPTIVE = (*LABELS, "metadata")
 """Terraform attributes that can mention a disk or an IP address without attaching it to the
 machine."""
@@ -40,12 +38,14 @@ _PROTECTION = (
 Terraform has already detached the disk."""
 
 
-def attaches_to(link: Resource, new: Resource) -> bool:
+def attaches_to(link: Resource, new: Resource, machine: DeclaredMachine) -> bool:
     """Return whether a Terraform resource may attach something to the replacement machine.
 
     It must be a new attachment or belong to the old machine, and its target must be unknown until
     the apply.
     """
+    if link.type in SCRIPTED:
+        return link.address in machine.links and link.change.after is not None
     if link.type not in LINKS or link.deposed or link.change.actions not in _REPLACED:
         return False
     end = LINKS[link.type][0]
@@ -59,6 +59,8 @@ def is_safe_link(
 ) -> bool:
     """Return whether a Terraform attachment resource, such as a disk attachment, points to the
     replacement machine and is otherwise unchanged."""
+    if link.type in SCRIPTED:
+        return True  # the policy checks its provisioners
     configuration, change = plan.configuration, link.change
     if not configuration.refers_only_to(link.address, LINKS[link.type][0], new.address):
         return False
@@ -69,7 +71,7 @@ def is_safe_link(
             return False
     if change.before is None:
         return is_available(plan, link, new, machine)
-    if new.change.before is None and change.old_value(LINKS[link.type][0]) != machine.id:
+    if new.change.before is None and link.address not in machine.links:
         return False
     return all(d.before is None or d.after is None for d in change.differences())
 
@@ -79,16 +81,16 @@ def is_available(
 ) -> bool:
     """Return whether a new Terraform attachment resource can be created without taking a disk or an
     IP address away from another resource."""
-    exclusive = LINKS[link.type][1:]
+    exclusive = LINKS.get(link.type, ())[1:]
     wanted = {link.change.new_value(name) for name in exclusive} - {None, ""}
-    if not exclusive or wanted == {machine.disk}:
+    if not exclusive or (wanted and wanted <= {*machine.disks, *machine.interfaces}):
         return True
     others = [r for r in plan.resource_changes if r.address not in (link.address, new.address)]
     users = [r for r in others if not wanted.isdisjoint(texts(r.change.before))]
     if not users:  # not managed here: accept it only from the machine's own `for_each` key
         return bool(wanted) and link.index is not None and link.index == new.index
     owner = allowlist.owner(plan, users[0])
-    foreign = owner is not None and plan.machines()[owner] != machine
+    foreign = owner is not None and plan.machines[owner] != machine
     return len(users) == 1 and users[0].type not in LINKS and not foreign
 
 
@@ -102,19 +104,14 @@ def unverified_arguments(plan: TerraformPlan, new: Resource) -> list[str]:
         for name in _FIREWALLS
         if change.old_value(name) and change.new_value(name) not in (None, change.old_value(name))
     }
-    return sorted((unknown - set(LABELS)) | firewalls)
+    return sorted((unknown - {*LABELS, *_BOOT_CONFIGURATION}) | firewalls)
 
 
-def blockers(
-    plan: TerraformPlan,
-    name: str,
-    new: Resource,
-    links: Sequence[Resource],
-    versions: Mapping[str, str],
-) -> Iterator[str]:
+def blockers(plan: TerraformPlan, name: str, new: Resource) -> Iterator[str]:
     """Yield the reasons why replacing a machine with Terraform would fail or lose data. The user
     cannot override any of them."""
-    machine = plan.machines()[name]
+    machine = plan.machines[name]
+    links = [r for r in plan.changes if attaches_to(r, new, machine)]
     attached = {
         str(value)
         for resource in (new, *links)
@@ -123,31 +120,20 @@ def blockers(
     }
     yield from _lifecycle_blockers(new, machine)
     yield from _disk_blockers(plan, name, [new, *links], attached)
-    yield from _address_blockers(plan, name, [new, *links], attached)
-    for resource in plan.resource_changes:
-        owner = (
-            allowlist.owner(plan, resource) if resource.change.old_value("id") in attached else None
+    if "etcd" in machine.roles and not _keeps_address(machine, new, attached):
+        yield (
+            f"the new {name} would start without its address {machine.address}: attach the network "
+            "interface that has it, or set the address on the machine"
         )
-        if owner not in (None, name):
-            yield f"the new {name} would use {resource.address}, which belongs to {owner}"
-    planned = plan.planned_output(name).get("versions")
-    for product, wanted in versions.items():
-        version = planned.get(product) if isinstance(planned, Mapping) else None
-        if version is not None and version != wanted:
-            yield (
-                f"{name} would be created with {product} {version} instead of {wanted}: read the "
-                f"version from the variable `{IMAGE}`"
-            )
+    for owner, other in plan.machines.items():
+        if owner != name:
+            for taken in sorted(attached & {*other.disks, *other.interfaces}):
+                yield f"the new {name} would use {taken}, which belongs to {owner}"
 
 
 def _lifecycle_blockers(new: Resource, machine: DeclaredMachine) -> Iterator[str]:
     change = new.change
-    if change.before is not None and change.old_value("id") != machine.id:
-        yield (
-            f"{new.address} has the ID {change.old_value('id')}, but the output `{OUTPUT}` has "
-            f"{machine.id}: `resource` and `id` must refer to the same machine"
-        )
-    if change.actions not in _REPLACED:
+    if machine.disks and change.actions not in _REPLACED:
         yield (
             f"{new.address} would be created while the old machine still uses its disk: remove "
             "`create_before_destroy`"
@@ -161,7 +147,7 @@ def _lifecycle_blockers(new: Resource, machine: DeclaredMachine) -> Iterator[str
         if change.old_value(name) is True and not (lifted and name.startswith("disable_api"))
     ]:
         yield f"{new.address} cannot be deleted: remove {' and '.join(protection)} and apply first"
-    for name in _PLACEMENT:
+    for name in _PLACEMENT if machine.disks else ():
         old, planned = change.old_value(name), change.new_value(name)
         if old is not None and planned is not None and old != planned:
             yield (
@@ -173,27 +159,26 @@ def _lifecycle_blockers(new: Resource, machine: DeclaredMachine) -> Iterator[str
 def _disk_blockers(
     plan: TerraformPlan, name: str, replaced: Sequence[Resource], attached: set[str]
 ) -> Iterator[str]:
-    machine = plan.machines()[name]
-    if not machine.disk:
-        if "etcd" in machine.roles:
-            yield (
-                f"pawl cannot verify that {name} keeps its data: set `disk` in the output "
-                f"`{OUTPUT}` to the ID of its data disk"
-            )
-        return
-    if not any(
-        r.change.actions in (("no-op",), ("update",)) and r.mode == "managed"
-        and r.type not in LINKS and r.change.old_value("id") == machine.disk
-        for r in plan.resource_changes
-    ):  # fmt: skip
-        yield f"the data disk {machine.disk} of {name} is not a resource that this plan keeps"
-    if machine.disk not in attached:
-        yield f"the new {name} would start without its data disk {machine.disk}"
-    if any(_deletes(r.change.before, machine.disk) for r in replaced):
+    machine = plan.machines[name]
+    if not machine.disks and "etcd" in machine.roles:
         yield (
-            f"the cloud would delete the data disk {machine.disk} together with {name}: disable "
-            f"{' or '.join(_CASCADING)} first"
+            f"pawl cannot verify that {name} keeps its data: declare its data disk as a separate "
+            "resource, or manage the group with the `command` driver"
         )
+    for disk in machine.disks:
+        if any(
+            r.change.actions != ("update",) and r.type not in LINKS
+            and r.change.old_value("id") == disk
+            for r in plan.changes
+        ):  # fmt: skip
+            yield f"the data disk {disk} of {name} is not a resource that this plan keeps"
+        if disk not in attached:
+            yield f"the new {name} would start without its data disk {disk}"
+        if any(_deletes(r.change.before, disk) for r in replaced):
+            yield (
+                f"the cloud would delete the data disk {disk} together with {name}: disable "
+                f"{' or '.join(_CASCADING)} first"
+            )
 
 
 def _deletes(value: object, disk: str) -> bool:
@@ -206,38 +191,12 @@ def _deletes(value: object, disk: str) -> bool:
     return isinstance(value, list | tuple) and any(_deletes(below, disk) for below in value)
 
 
-def _address_blockers(
-    plan: TerraformPlan, name: str, replaced: Sequence[Resource], attached: set[str]
-) -> Iterator[str]:
-    """Yield a violation unless the replacement machine keeps the old machine's IP address.
-
-    Both the Terraform output and the machine's own network interface are checked, because the
-    output may be a constant.
-    """
-    address, planned = plan.machines()[name].address, plan.planned_output(name).get("address")
-    if planned is None:
-        yield (
-            f"the address of the new {name} is unknown until the apply: take it from a resource "
-            "that outlives the machine, such as its network interface"
-        )
-        return
-    if planned != address:
-        yield f"{name} would change its address from {address} to {planned}"
-        return
-    old = [(path[-1], str(v)) for r in replaced for path, v in leaves(r.change.before) if path]
-    interfaces = {
-        r.change.old_value("id")
-        for r in plan.resource_changes
-        if r.type in INTERFACES and address in texts(r.change.before)
-    } or {value for key, value in old if key in ("network_interface_id", "port")} - {"None", ""}
-    allocated = any(key in _ALLOCATED and value == address for key, value in old)
-    moved = any(
-        d.before in interfaces and d.after is not None
-        for d in replaced[0].change.differences()
-        if isinstance(d.before, str)
-    )
-    if moved or ((interfaces or allocated) and attached.isdisjoint({address, *interfaces})):
-        yield (
-            f"the new {name} would start without its address {address}: attach the network "
-            "interface that has it, or set the address on the machine"
-        )
+def _keeps_address(machine: DeclaredMachine, new: Resource, attached: set[str]) -> bool:
+    """Return whether the replacement gets the old machine's IP address, network interface or MAC
+    address. A DHCP reservation depends on the MAC address."""
+    if any(d.before in machine.interfaces and d.after for d in new.change.differences()):
+        return False
+    macs = [v for path, v in leaves(new.change.before) if path and path[-1] in MAC_ATTRIBUTES]
+    # Some providers write a static address as "10.0.0.1/24" or "ip=10.0.0.1/24,gw=10.0.0.254".
+    values = attached | {value.removeprefix("ip=").partition("/")[0] for value in attached}
+    return not values.isdisjoint(filter(None, (machine.address, *machine.interfaces, *macs)))

@@ -56,7 +56,37 @@ MACHINES = (
     "vultr_instance",
     "xenorchestra_vm",
 )
-"""Terraform resource types that represent a machine, whether or not the output `pawl` lists it."""
+"""Terraform resource types that represent a machine."""
+
+SCRIPTED = ("null_resource", "terraform_data")
+"""Terraform resource types whose only effect is to run provisioners."""
+
+TEMPLATES = (
+    "aws_launch_configuration",
+    "aws_launch_template",
+    "aws_s3_bucket_object",
+    "aws_s3_object",
+    "azurerm_storage_blob",
+    "google_storage_bucket_object",
+    "local_file",
+    "local_sensitive_file",
+    "proxmox_virtual_environment_file",
+    *SCRIPTED,
+)
+"""Terraform resource types that store a boot configuration, which only new machines read."""
+
+DISK_ATTRIBUTES = ("volume_id", "volume_ids", "managed_disk_id", "disk", "source", "uuid")
+INTERFACE_ATTRIBUTES = ("network_interface_id", "network_interface_ids", "port_id", "port")
+"""Attributes with which a machine or an attachment refers to a disk or a network interface."""
+ADDRESS_ATTRIBUTES = (
+    "private_ip", "private_ip_address", "network_ip", "fixed_ip_v4", "all_fixed_ips", "ip",
+    "ipv4_address_private", "default_ip_address", "default_ipv4_address", "address", "addresses",
+    "ipv4_address", "ipv4_addresses", "ip_address",
+)  # fmt: skip
+"""Attributes that contain a machine's IP address, starting with those for private addresses."""
+MAC_ATTRIBUTES = ("mac", "mac_address", "macaddr")
+IDENTITY_ATTRIBUTES = ("instance_id", "virtual_machine_id", "uuid", *MAC_ATTRIBUTES)
+"""Attributes that distinguish a machine from an earlier one with the same `id`."""
 
 INTERFACES = (
     "aws_eip",
@@ -147,18 +177,16 @@ LABELS = ("effective_labels", "labels", "tags", "tags_all", "terraform_labels", 
 """Terraform attributes that contain a map of labels. If `tags` is a list instead, it selects
 firewall rules and is not treated as labels."""
 FUNCTIONAL_LABELS = (
-    "pawl:",
-    "pawl-cluster",
     "kubernetes.io/",
     "k8s.io/",
     "karpenter.sh/",
     "KubernetesCluster",
 )
-"""Parts of label keys that pawl, a cloud controller or an autoscaler acts on."""
+"""Parts of label keys that a cloud controller or an autoscaler acts on."""
 
 READ_ONLY_PROVIDERS = (
-    "aws", "azurerm", "cloudinit", "digitalocean", "google", "hcloud", "local", "openstack",
-    "template", "terraform", "tls", "vsphere",
+    "aws", "azurerm", "cloudinit", "ct", "digitalocean", "google", "hcloud", "ignition", "local",
+    "openstack", "template", "terraform", "tls", "vsphere",
 )  # fmt: skip
 """Providers whose data sources have no side effects, except for `INVOKING_DATA_SOURCES`."""
 INVOKING_DATA_SOURCES = ("aws_lambda_invocation",)

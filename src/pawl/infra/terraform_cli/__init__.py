@@ -1,1 +1,1 @@
-"""Machine providers that implement core/ports/machines.py."""
+"""Runs Terraform or OpenTofu, and implements the machine group driver with it."""

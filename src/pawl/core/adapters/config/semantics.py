@@ -27,7 +27,7 @@ from pawl.core.model.settings.add_ons import VERSION, AddOnConfig
 from pawl.core.model.settings.artifacts import SOURCES
 from pawl.core.model.settings.config import CLUSTER_NAME, Config
 from pawl.core.model.settings.layout import COMPONENTS
-from pawl.core.model.settings.machines import PROVIDERS
+from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.settings.schedule import Freeze, Window
 from pawl.core.model.version import parse_reported_version
 from pawl.core.scheduling import windows
@@ -66,7 +66,8 @@ def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:
         *_hook_problems(as_list(data.get("hooks"))),
         *_artifact_source_problems(as_list(section(data, "artifacts").get("sources"))),
         *_package_source_problems(section(data, "artifacts")),
-        *_machine_problems(section(data, "machines"), section(data, "aws")),
+        *_group_problems(as_list(data.get("groups"))),
+        *_terraform_problems("gitops", section(data, "gitops")),
         *_duration_problems(section(section(data, "policy"), "durations")),
         *schedule_problems(section(data, "policy"), "policy."),
         *_watch_problems(section(data, "watch")),
@@ -297,34 +298,45 @@ def _artifact_source_problems(sources: list[Any]) -> Iterator[str]:
             )
 
 
-def _machine_problems(machines: Mapping[str, Any], aws: Mapping[str, Any]) -> Iterator[str]:
-    provider = machines.get("provider", "none")
-    if isinstance(provider, str) and provider not in PROVIDERS and ":" not in provider:
-        yield (
-            f"machines.provider: `{provider}` is not a provider; use {', '.join(PROVIDERS)} or "
-            "module:Class"
-        )
-    if machines.get("provider") == "terraform" and not machines.get("terraform"):
-        yield (
-            "machines.terraform: is missing; `provider: terraform` requires the root module in "
-            "`machines.terraform.directory`"
-        )
-    terraform = section(machines, "terraform")
-    if terraform and terraform.get("command") == []:
-        yield "machines.terraform.command: is empty; use [terraform] or [tofu]"
+def _group_problems(groups: list[Any]) -> Iterator[str]:
+    earlier: list[GroupConfig] = []
+    for index, each in enumerate(groups):
+        with contextlib.suppress(msgspec.ValidationError):
+            group, at = convert(each, GroupConfig), f"groups[{index}]"
+            if not CLUSTER_NAME.fullmatch(group.name):
+                yield f"{at}.name: is invalid; use up to 63 letters, digits, `.`, `_` and `-`"
+            if any(group.name == other.name for other in earlier):
+                yield f"{at}.name: `{group.name}` is used twice; give each group its own name"
+            drivers = (group.asg, group.terraform, group.command)
+            if sum(map(bool, drivers)) != 1:
+                yield f"{at}: set exactly one of `asg`, `terraform` and `command`"
+            elif any(drivers == (g.asg, g.terraform, g.command) for g in earlier):
+                yield f"{at}.{group.driver}: another group has the same machines; remove one"
+            earlier.append(group)
+            yield from _terraform_problems(at, each)
+            yield from _group_command_problems(at, group)
+
+
+def _group_command_problems(at: str, group: GroupConfig) -> Iterator[str]:
+    required = [("publish", group.publish, VERSION)] if group.publish else []
+    if commands := group.command:
+        if not commands.list:
+            yield f"{at}.command.list: is empty; set it to a command that prints the machines"
+        required.append(("command.retire", commands.retire, "{id}"))
+        if commands.surge:
+            required.append(("command.surge", commands.surge, "{size}"))
+            required.append(("command.retire", commands.retire, "{shrink}"))
+    for setting, command, placeholder in required:
+        if not any(placeholder in word for word in command):
+            yield f'{at}.{setting}: does not contain "{placeholder}"; add it to the arguments'
+
+
+def _terraform_problems(at: str, parent: Mapping[str, Any]) -> Iterator[str]:
+    terraform = section(parent, "terraform")
+    if terraform.get("command") == []:
+        yield f"{at}.terraform.command: is empty; use [terraform] or [tofu]"
     if terraform.get("directory") == "":
-        yield "machines.terraform.directory: is empty; set it to the root module's directory"
-    groups = [g for g in as_list(aws.get("groups")) if isinstance(g, Mapping)]
-    if machines.get("provider") == "aws" and not groups:
-        yield "aws.groups: is missing; `provider: aws` requires a list of Auto Scaling groups"
-    for (role, pool), count in Counter(
-        (str(g.get("role")), str(g.get("pool", "default"))) for g in groups
-    ).items():
-        if count > 1:
-            yield (
-                f"aws.groups: {count} groups have the role {role} and the pool {pool}; give each "
-                "its own pool"
-            )
+        yield f"{at}.terraform.directory: is empty; set it to the root module's directory"
 
 
 def _add_on_problems(add_ons: list[Any]) -> Iterator[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal
 
 from pawl.core.model.settings.section import LocalPath, Seconds, Section
+from pawl.core.model.settings.terraform import TerraformConfig
 
 
 class GitopsConfig(Section, frozen=True, kw_only=True):
@@ -16,9 +17,9 @@ class GitopsConfig(Section, frozen=True, kw_only=True):
     versions: LocalPath = "versions.auto.tfvars.json"
     """The file that an upgrade pull request changes, with content such as `{"etcd": "3.6.14",
     "kubernetes": "1.37.0"}`. The file may contain other values too."""
-    replaces: tuple[Literal["etcd", "control-plane", "nodes"], ...] = ()
-    """Parts of the cluster that are upgraded by replacing their machines. The other parts are
-    upgraded in place."""
+    terraform: TerraformConfig | None = None
+    """The root module to check for each pull request and to apply after each merge. Defaults to the
+    module of the first group with the `terraform` driver."""
     soak: Seconds = 0.0
     """Time that a version must run in this cluster before it is promoted to the next
     environment."""

@@ -6,26 +6,18 @@ from typing import Literal
 
 from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.settings.section import LocalPath, Seconds, Section
+from pawl.core.model.settings.terraform import TerraformConfig
 
 
-class TerraformGroupConfig(Section, frozen=True, kw_only=True):
+class TerraformGroupConfig(TerraformConfig, frozen=True, kw_only=True):
     """Machines that are instances of one Terraform or OpenTofu resource. See
     docs/how-to/terraform.md."""
 
-    directory: LocalPath
-    """Directory of the root module, in which you ran `terraform init`."""
     resource: str
     """Address of the resource without an index, such as `module.etcd.aws_instance.etcd`."""
-    command: tuple[str, ...] = ("terraform",)
-    """The Terraform executable and any leading arguments, such as `[tofu]`."""
-    var_files: tuple[LocalPath, ...] = ()
-    """Variable files that Terraform does not load automatically."""
-    environment: tuple[str, ...] = ()
-    """Additional environment variables to pass to Terraform, by name or glob pattern
-    (`VAULT_*`)."""
     stop: tuple[str, ...] = ()
-    """Command that shuts down the machine `{id}` and waits until it is off. It runs before
-    Terraform detaches the machine's disk and network interface."""
+    """Command that shuts down the machine `{id}` at `{address}` and waits until it is off. It runs
+    before Terraform detaches the machine's disk and network interface."""
 
 
 class CommandGroupConfig(Section, frozen=True, kw_only=True):
@@ -58,6 +50,9 @@ class GroupConfig(Section, frozen=True, kw_only=True):
     """Command that updates the template to the Kubernetes or etcd version `{version}`. It runs
     locally in the directory of pawl.yaml, without a shell. It must be idempotent and must not
     replace machines. Without it, the run waits until you have updated the template."""
+    surge: bool = True
+    """Add each new machine before deleting the old one, if the driver can. Set this to false if a
+    new machine takes over the old machine's disk, as in a kOps control plane."""
     timeout: Seconds = 1800.0
     """Timeout for each of the group's commands."""
 

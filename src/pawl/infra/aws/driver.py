@@ -1,0 +1,201 @@
+"""The machine group driver for AWS Auto Scaling groups (docs/how-to/aws.md).
+
+The driver stores nothing in AWS, because tools such as kOps delete unknown tags.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+import anyio
+
+from pawl.core.model.errors import PawlError, StepFailed, Temporary
+from pawl.core.model.facts.groups import Group, GroupProblem, Machine
+from pawl.core.model.settings.groups import GroupConfig
+from pawl.infra.aws import groups, problems
+from pawl.infra.aws.api import Aws, AwsError
+from pawl.infra.aws.groups import AutoScalingGroup
+
+CACHE_SECONDS = 2.0
+"""Seconds for which a group's description is reused, to stay below the AWS request limits."""
+CONSISTENCY_SECONDS = 30
+"""Maximum seconds to wait for a change to become visible in the AWS API."""
+INTERFERING_PROCESSES = ("AZRebalance", "AlarmNotification", "InstanceRefresh", "ScheduledActions")
+"""Auto Scaling processes that could launch instances, or terminate them without a drain."""
+
+ProblemSource = Callable[[str], Awaitable[Sequence[GroupProblem]]]
+"""Returns the problems of the named Auto Scaling group that the AWS API does not show."""
+
+
+class AsgDriver:
+    """Implements `GroupDriver` for one Auto Scaling group.
+
+    Args:
+        publish: Runs the group's `publish` command for a version.
+        balancer: The target group or Classic Load Balancer that pawl registers API servers with, or
+            "" if there is none.
+    """
+
+    def __init__(
+        self,
+        config: GroupConfig,
+        aws: Aws,
+        publish: Callable[[str], Awaitable[None]],
+        balancer: str = "",
+        problem_sources: Sequence[ProblemSource] = (),
+    ) -> None:
+        self._config, self._aws, self._publish = config, aws, publish
+        self._balancer, self._problem_sources = balancer, problem_sources
+        self._name = {"AutoScalingGroupName": config.asg}
+        self._lock = asyncio.Lock()
+        self._cache: Group | None = None
+        self._expires_at = 0.0
+        self._addresses: dict[str, str] = {}
+        self._lasting_problems: list[GroupProblem] | None = None
+        """The problems that are too expensive to check at every poll."""
+
+    async def describe(self, *, fresh: bool = False) -> Group:
+        async with self._lock:
+            if fresh or self._cache is None or anyio.current_time() >= self._expires_at:
+                self._cache = await self._observe(fresh=fresh)
+                self._expires_at = anyio.current_time() + CACHE_SECONDS
+            return self._cache
+
+    async def publish(self, version: str) -> None:
+        await self._publish(version)
+        await self._clear_cache()
+
+    async def hold(self) -> None:
+        group = await self._read()
+        if processes := self._held_processes(group) - group.suspended:
+            await self._aws(
+                "autoscaling", "suspend_processes", **self._name, ScalingProcesses=sorted(processes)
+            )
+            await self._wait_until(lambda g: processes <= g.suspended)
+
+    async def restore(self, settings: Mapping[str, str]) -> None:
+        if "suspended" not in settings or not settings.get("max_size", "").isdecimal():
+            raise StepFailed(
+                f"the saved settings of the Auto Scaling group {self._config.asg} are invalid: "
+                "restore its maximum size and suspended processes manually."
+            )
+        group = await self._read()
+        max_size = max(int(settings["max_size"]), group.desired)  # a lower value would scale in
+        if group.max_size > max_size:
+            await self._set_max_size(max_size)
+        # An empty list would resume all processes.
+        if processes := self._held_processes(group) - set(settings["suspended"].split()):
+            await self._aws(
+                "autoscaling", "resume_processes", **self._name, ScalingProcesses=sorted(processes)
+            )
+        await self._wait_until(lambda g: g.max_size <= max_size and not processes & g.suspended)
+
+    async def surge(self, size: int) -> None:
+        group = await self._read()
+        if size < group.desired and size < sum(not i.is_leaving for i in group.instances):
+            await self._clear_cache()  # AWS would choose an instance and terminate it
+            raise Temporary(f"The group {group.name} has just launched an instance.", 1.0)
+        if size > group.max_size:
+            await self._set_max_size(size)
+        await self._aws("autoscaling", "set_desired_capacity", **self._name, DesiredCapacity=size)
+        await self._wait_until(lambda g: g.desired == size)
+
+    async def retire(self, machine_id: str, name: str, *, shrink: bool) -> None:
+        # The call below takes no group name, and would terminate an instance of any group.
+        if (await self._read()).is_active(machine_id):
+            try:
+                await self._aws(
+                    "autoscaling",
+                    "terminate_instance_in_auto_scaling_group",
+                    InstanceId=machine_id,
+                    ShouldDecrementDesiredCapacity=shrink,
+                )
+            except AwsError:
+                if (await self._read()).is_active(machine_id):
+                    raise
+        await self._wait_until(lambda g: not g.is_active(machine_id))
+
+    async def console_output(self, machine_id: str) -> str:
+        try:
+            if machine_id:
+                response = await self._aws("ec2", "get_console_output", InstanceId=machine_id)
+                return str(response.get("Output", ""))
+            response = await self._aws(
+                "autoscaling", "describe_scaling_activities", **self._name, MaxRecords=1
+            )
+        except PawlError:
+            return ""
+        return "".join(a.get("StatusMessage", "") for a in response.get("Activities", ()))
+
+    async def _observe(self, *, fresh: bool) -> Group:
+        aws, group = self._aws, await self._read()
+        current = [await groups.resolve(aws, template) for template in group.templates]
+        unknown = {i.id for i in group.instances} - self._addresses.keys()
+        self._addresses |= await groups.addresses(aws, unknown)
+        if fresh or self._lasting_problems is None:
+            self._lasting_problems = [
+                *await problems.hook_problems(aws, group),
+                *await problems.stack_problems(aws, group),
+                *[p for source in self._problem_sources for p in await source(group.name)],
+            ]
+        return Group(
+            name=self._config.name,
+            role=self._config.role,
+            size=group.desired,
+            revision=" ".join(sorted(f"{t.id}:{t.version}".rstrip(":") for t in current)),
+            can_surge=self._config.surge,
+            settings={
+                "max_size": str(group.max_size),
+                "suspended": " ".join(sorted(group.suspended)),
+            },
+            machines=tuple(
+                Machine(
+                    id=i.id,
+                    name=i.id,
+                    address=self._addresses.get(i.id, ""),
+                    outdated=i.template not in current,
+                    terminating=i.is_leaving,
+                )
+                for i in group.instances
+            ),
+            problems=(
+                *problems.setting_problems(group),
+                *(problems.rebalancing_problems(group) if self._config.surge else ()),
+                *await problems.refresh_problems(aws, group),
+                *self._lasting_problems,
+            ),
+        )
+
+    def _held_processes(self, group: AutoScalingGroup) -> set[str]:
+        """Return the Auto Scaling processes to suspend while pawl replaces instances."""
+        processes = set(INTERFERING_PROCESSES)
+        if "ELB" in group.health_check_type:  # a drained instance would count as unhealthy
+            processes.add("HealthCheck")
+        # pawl registers an API server once it is verified, but only with its own load balancer.
+        if self._config.role == "control-plane" and group.balancers == {self._balancer}:
+            processes.add("AddToLoadBalancer")
+        return processes
+
+    async def _read(self) -> AutoScalingGroup:
+        return await groups.describe(self._aws, self._config.asg)
+
+    async def _set_max_size(self, size: int) -> None:
+        await self._aws("autoscaling", "update_auto_scaling_group", **self._name, MaxSize=size)
+
+    async def _clear_cache(self) -> None:
+        async with self._lock:
+            self._cache = None
+
+    async def _wait_until(self, is_visible: Callable[[AutoScalingGroup], bool]) -> None:
+        """Wait until AWS reports a change, so that the next size is not based on stale data."""
+        try:
+            for _ in range(CONSISTENCY_SECONDS):
+                with contextlib.suppress(Temporary):
+                    if is_visible(await self._read()):
+                        return
+                await anyio.sleep(1.0)
+        finally:
+            await self._clear_cache()
+        raise Temporary(f"AWS does not report the change to the group {self._config.asg} yet.", 5.0)

@@ -1,0 +1,148 @@
+"""Detect the settings of an Auto Scaling group that prevent or disturb replacing its instances."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from shlex import quote
+from typing import Any
+
+import yaml
+
+from pawl.core.model.facts.groups import GroupProblem
+from pawl.infra.aws.api import Aws
+from pawl.infra.aws.groups import AutoScalingGroup
+
+FINAL_REFRESH_STATES = ("Successful", "Failed", "Cancelled", "RollbackFailed", "RollbackSuccessful")
+"""States of an instance refresh that has ended."""
+STACK_TAG, LOGICAL_ID_TAG = "aws:cloudformation:stack-name", "aws:cloudformation:logical-id"
+
+
+def setting_problems(group: AutoScalingGroup) -> Iterator[GroupProblem]:
+    """Yield the problems that the group's description shows."""
+    subject = f"The Auto Scaling group {group.name}"
+    if processes := sorted(group.suspended & {"Launch", "Terminate"}):
+        yield GroupProblem(
+            kind="cannot-replace",
+            message=f"{subject} has suspended {' and '.join(processes)}.",
+            remedy=_command("resume-processes", group, "--scaling-processes", *processes),
+        )
+    if standby := [i.id for i in group.instances if "Standby" in i.lifecycle]:
+        yield GroupProblem(
+            kind="cannot-replace",
+            message=f"{subject} has instances in Standby, which it would not replace.",
+            remedy=_command("exit-standby", group, "--instance-ids", *standby),
+        )
+    if any(i.weight != 1 for i in group.instances):
+        yield GroupProblem(
+            kind="cannot-replace",
+            message=f"{subject} uses instance weights, so its capacity is not an instance count.",
+            remedy="Remove the weights, or manage the group with the `command` driver.",
+        )
+    if group.has_warm_pool:
+        yield GroupProblem(
+            kind="interference",
+            message=f"{subject} has a warm pool, which can supply instances with the old template.",
+            remedy=_command("delete-warm-pool", group) + " Create it again after the upgrade.",
+        )
+    if group.max_lifetime:
+        yield GroupProblem(
+            kind="interference",
+            message=f"{subject} has a maximum instance lifetime, so AWS can terminate an instance "
+            "during the upgrade.",
+            remedy="Set the maximum instance lifetime to 0 until the upgrade is complete.",
+        )
+
+
+def rebalancing_problems(group: AutoScalingGroup) -> Iterator[GroupProblem]:
+    """Yield a problem if AWS may move an instance to another zone after the last surge.
+
+    AWS chooses the zone of a new instance before it knows which instance pawl will terminate.
+    """
+    if len(group.zones) > 1 and group.desired > 1 and "AZRebalance" not in group.suspended:
+        yield GroupProblem(
+            kind="interference",
+            message=f"The Auto Scaling group {group.name} spans several zones. If they are uneven "
+            "after the upgrade, AWS replaces an instance without a drain.",
+            remedy="Add AZRebalance to the group's suspended processes, or drain nodes from a "
+            "lifecycle hook.",
+        )
+
+
+async def refresh_problems(aws: Aws, group: AutoScalingGroup) -> list[GroupProblem]:
+    """Return a problem if an instance refresh is active, or if the group had one recently."""
+    response = await aws(
+        "autoscaling", "describe_instance_refreshes", AutoScalingGroupName=group.name
+    )
+    states = [refresh["Status"] for refresh in response.get("InstanceRefreshes", ())]
+    active = GroupProblem(
+        kind="rollout-active",
+        message=f"An instance refresh is replacing the instances of {group.name}.",
+        remedy=_command("cancel-instance-refresh", group),
+    )
+    earlier = GroupProblem(
+        kind="interference",
+        message=f"The Auto Scaling group {group.name} had an instance refresh recently, so a "
+        "template change may start another.",
+        remedy="Check that its Terraform resource has no `instance_refresh` block.",
+    )
+    if any(state not in FINAL_REFRESH_STATES for state in states):
+        return [active]
+    return [earlier] if states else []
+
+
+async def hook_problems(aws: Aws, group: AutoScalingGroup) -> list[GroupProblem]:
+    """Return a problem for each lifecycle hook, because it delays every replacement."""
+    response = await aws("autoscaling", "describe_lifecycle_hooks", AutoScalingGroupName=group.name)
+    return [
+        GroupProblem(
+            kind="interference",
+            message=f"The lifecycle hook {hook['LifecycleHookName']} of {group.name} can delay "
+            f"each replacement by up to {hook['HeartbeatTimeout']} s.",
+            remedy="Check that its handler also completes the hook for a node that is already "
+            "drained, or increase policy.timeouts.machine_ready.",
+        )
+        for hook in response.get("LifecycleHooks", ())
+    ]
+
+
+async def stack_problems(aws: Aws, group: AutoScalingGroup) -> list[GroupProblem]:
+    """Return a problem if CloudFormation would replace the instances when the template changes."""
+    if STACK_TAG not in group.tags:
+        return []
+    stack, resource = group.tags[STACK_TAG], group.tags.get(LOGICAL_ID_TAG, "")
+    response = await aws(
+        "cloudformation", "get_template", StackName=stack, TemplateStage="Processed"
+    )
+    body = response["TemplateBody"]
+    if isinstance(body, str):  # boto3 decodes JSON. The base loader ignores tags such as `!Ref`.
+        try:
+            body = yaml.load(body, yaml.BaseLoader)
+        except yaml.YAMLError:
+            message = f"pawl cannot parse the template of the CloudFormation stack {stack}."
+            remedy = f"Check that {resource} has no UpdatePolicy."
+            return [GroupProblem(kind="interference", message=message, remedy=remedy)]
+    if not _replaces_instances(body.get("Resources", {}).get(resource, {}).get("UpdatePolicy")):
+        return []
+    return [
+        GroupProblem(
+            kind="rollout-on-publish",
+            message=f"The CloudFormation stack {stack} has an UpdatePolicy that replaces the "
+            f"instances of {group.name} without a drain.",
+            remedy=f"Remove the UpdatePolicy of {resource}, and update the stack.",
+        )
+    ]
+
+
+def _replaces_instances(policy: Any) -> bool:
+    """Return whether an UpdatePolicy can replace instances. Conditions count as true."""
+    if not isinstance(policy, Mapping):
+        return bool(policy)
+    replacing = policy.get("AutoScalingReplacingUpdate", {})
+    will_replace = replacing.get("WillReplace", False) if isinstance(replacing, Mapping) else True
+    others = policy.keys() - {"AutoScalingReplacingUpdate", "AutoScalingScheduledAction"}
+    return bool(others) or str(will_replace).lower() != "false"
+
+
+def _command(verb: str, group: AutoScalingGroup, *arguments: str) -> str:
+    words = ("aws", "autoscaling", verb, "--auto-scaling-group-name", group.name, *arguments)
+    return f"Run `{' '.join(map(quote, words))}`."

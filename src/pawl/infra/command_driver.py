@@ -1,0 +1,105 @@
+"""The machine group driver that runs the user's own commands (docs/how-to/group-commands.md)."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+from collections.abc import Mapping
+from typing import Annotated
+
+import anyio
+import msgspec
+
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.groups import Group, Machine
+from pawl.core.model.names import Name, OptionalName
+from pawl.core.model.settings.groups import CommandGroupConfig, GroupConfig
+from pawl.infra.group_commands import GroupCommands
+
+CACHE_SECONDS = 2.0
+"""Seconds for which the output of the `list` command is reused."""
+
+
+class _ListedMachine(msgspec.Struct, forbid_unknown_fields=True):
+    id: Name
+    outdated: bool
+    address: Annotated[str, msgspec.Meta(pattern=r"\A(\w[\w.:-]{0,252})?\Z")]
+    name: OptionalName = ""
+    terminating: bool = False
+    disk: OptionalName = ""
+
+
+class _Listing(msgspec.Struct, forbid_unknown_fields=True):
+    size: Annotated[int, msgspec.Meta(ge=0)]
+    machines: tuple[_ListedMachine, ...]
+    revision: OptionalName = ""
+
+    def __post_init__(self) -> None:
+        ids, names = {m.id for m in self.machines}, {m.name or m.id for m in self.machines}
+        if min(len(ids), len(names)) < len(self.machines):
+            raise ValueError("two machines have the same `id` or `name`")
+
+
+class CommandDriver:
+    """Implements `GroupDriver` with the commands `list`, `surge` and `retire`."""
+
+    def __init__(
+        self, group: GroupConfig, config: CommandGroupConfig, commands: GroupCommands
+    ) -> None:
+        self._group, self._config, self._commands = group, config, commands
+        self._lock = asyncio.Lock()
+        self._cache: Group | None = None
+        self._expires_at = 0.0
+
+    async def describe(self, *, fresh: bool = False) -> Group:
+        async with self._lock:
+            if fresh or self._cache is None or anyio.current_time() >= self._expires_at:
+                self._cache = self._parse(await self._commands.read(self._config.list))
+                self._expires_at = anyio.current_time() + CACHE_SECONDS
+            return self._cache
+
+    async def publish(self, version: str) -> None:
+        await self._commands.publish(version)
+        await self.describe(fresh=True)
+
+    async def hold(self) -> None:
+        return
+
+    async def restore(self, settings: Mapping[str, str]) -> None:
+        return
+
+    async def surge(self, size: int) -> None:
+        await self._commands.change(self._config.surge, size=str(size))
+        await self.describe(fresh=True)
+
+    async def retire(self, machine_id: str, name: str, *, shrink: bool) -> None:
+        await self._commands.wait()
+        machine = (await self.describe(fresh=True)).machine(machine_id)
+        if machine is not None and not machine.terminating:
+            await self._commands.change(
+                self._config.retire, id=machine_id, shrink=str(shrink).lower()
+            )
+            await self.describe(fresh=True)
+
+    async def console_output(self, machine_id: str) -> str:
+        return ""
+
+    def _parse(self, text: str) -> Group:
+        try:
+            listing = msgspec.json.decode(text, type=_Listing)
+        except msgspec.DecodeError as error:
+            raise StepFailed(
+                f"the output of `{shlex.join(self._config.list)}` is invalid: {error}. The format "
+                "is described in docs/how-to/group-commands.md."
+            ) from error
+        return Group(
+            name=self._group.name,
+            role=self._group.role,
+            size=listing.size,
+            revision=listing.revision,
+            can_surge=self._group.surge and bool(self._config.surge),
+            machines=tuple(
+                Machine(**{**msgspec.structs.asdict(m), "name": m.name or m.id})
+                for m in listing.machines
+            ),
+        )

@@ -1,0 +1,71 @@
+"""Derive the state of a machine group from Terraform plans."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pawl.core.model.facts.groups import GroupProblem, Machine
+from pawl.infra.terraform import allowlist
+from pawl.infra.terraform.machines import attached_disks, digest, unique_id
+from pawl.infra.terraform.plan import DeclaredMachine, TerraformPlan, marked
+from pawl.infra.terraform.resource_types import LINKS
+
+
+def existing_machines(plan: TerraformPlan) -> Iterator[Machine]:
+    """Yield the machines in the Terraform state.
+
+    A machine is outdated if the plan replaces it or makes a change that could restart it.
+    """
+    for name, machine in plan.machines.items():
+        if machine.id:
+            resource, disks = plan.resource(machine.resource), attached_disks(plan, machine)
+            yield Machine(
+                id=unique_id(resource),
+                name=name,
+                address=machine.address,
+                outdated=not allowlist.allows(plan, resource),
+                disk=",".join(disks),
+            )
+
+
+def revision(plan: TerraformPlan, machine: DeclaredMachine) -> str:
+    """Return a digest of a new machine's arguments, from the plan that replaces only that machine.
+
+    The result is "" while an argument may depend on another change that is not applied yet.
+    Secrets are omitted, because the digest is stored in the cluster.
+    """
+    new = next((r.change for r in plan.changes if r.address == machine.resource), None)
+    if new is None or new.after is None:
+        return ""
+    block = plan.configuration.block(machine.resource)
+    has_unknown_argument = any(
+        block.may_be_unknown(path) or (len(path) == 1 and path[0] in block.expressions)
+        for path in marked(new.after_unknown)
+    )
+    if has_unknown_argument and any(r.address not in machine.targets for r in plan.changes):
+        return ""
+    secret = {path[0] for path in marked(new.after_sensitive) if path}
+    return digest({name: new.new_value(name) for name in block.expressions if name not in secret})
+
+
+def detaches_while_running(plan: TerraformPlan) -> bool:
+    """Return whether Terraform detaches a disk or an interface before it stops the machine."""
+    return any(
+        LINKS.get(link.type, ())[1:] and not link.change.old_value("stop_instance_before_detaching")
+        for machine in plan.machines.values()
+        for link in map(plan.resource, machine.links)
+    )
+
+
+def instance_refresh_problems(plan: TerraformPlan, asg: str) -> list[GroupProblem]:
+    """Return a problem if Terraform starts an instance refresh when it updates the named group."""
+    return [
+        GroupProblem(
+            kind="rollout-on-publish",
+            message=f"Terraform starts an instance refresh of {asg} when its template changes.",
+            remedy=f"Remove the `instance_refresh` block from {r.address}.",
+        )
+        for r in plan.resource_changes
+        if r.type == "aws_autoscaling_group" and r.change.old_value("name") == asg
+        if r.change.new_value("instance_refresh")
+    ]

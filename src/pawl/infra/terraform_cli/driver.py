@@ -1,0 +1,171 @@
+"""The machine group driver for instances of one Terraform resource (docs/how-to/terraform.md).
+
+After a template change, a plain apply would replace all machines at once. The driver targets one
+machine and its attachments, checks that plan against the policy, and applies exactly that plan.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.groups import Group, GroupProblem
+from pawl.core.model.settings.groups import GroupConfig, TerraformGroupConfig
+from pawl.infra.group_commands import GroupCommands
+from pawl.infra.terraform import groups, policy
+from pawl.infra.terraform.configuration import block_address
+from pawl.infra.terraform.machines import unique_id, with_machines
+from pawl.infra.terraform.plan import TerraformPlan
+from pawl.infra.terraform.resource_types import MACHINES
+from pawl.infra.terraform_cli.command import Terraform
+
+
+class TerraformDriver:
+    """Implements `GroupDriver` with Terraform or OpenTofu.
+
+    A plan takes seconds to minutes, so the group's state is cached until an apply finishes.
+    """
+
+    def __init__(
+        self,
+        group: GroupConfig,
+        config: TerraformGroupConfig,
+        terraform: Terraform,
+        commands: GroupCommands,
+    ) -> None:
+        self._group, self._config = group, config
+        self._terraform, self._commands = terraform, commands
+        self._lock = asyncio.Lock()
+        self._cache: tuple[Group, TerraformPlan] | None = None
+        self._last_apply: int | None = None
+
+    async def describe(self, *, fresh: bool = False) -> Group:
+        return (await self._observe(fresh=fresh))[0]
+
+    async def asg_problems(self, asg: str) -> Sequence[GroupProblem]:
+        """Return the problems of an Auto Scaling group that the same root module declares."""
+        return groups.instance_refresh_problems((await self._observe(fresh=False))[1], asg)
+
+    async def publish(self, version: str) -> None:
+        await self._commands.publish(version)
+        await self._observe(fresh=True)
+
+    async def hold(self) -> None:
+        return
+
+    async def restore(self, settings: Mapping[str, str]) -> None:
+        return
+
+    async def surge(self, size: int) -> None:
+        raise StepFailed(f"pawl cannot resize the group {self._group.name}: Terraform manages it.")
+
+    async def retire(self, machine_id: str, name: str, *, shrink: bool) -> None:
+        async with self._lock:
+            await self._terraform.applies.wait()
+            _, whole = await self._cached()
+            if name not in whole.machines:
+                raise StepFailed(f"{self._config.resource} no longer declares the machine {name}.")
+            try:
+                await self._replace(whole, machine_id, name)
+            finally:
+                self._terraform.discard()
+            await self._cached()
+
+    async def console_output(self, machine_id: str) -> str:
+        return ""
+
+    async def _replace(self, whole: TerraformPlan, machine_id: str, name: str) -> None:
+        """Replace the machine, or complete its replacement. The saved plan decides which, because
+        Terraform rejects it if the state changes before the apply."""
+        machine = whole.machines[name]
+        plan = await self._plan(whole, name, recreate=True, save=True)
+        old = plan.resource(machine.resource)
+        is_old = old.change.before is not None and unique_id(old) == machine_id
+        if is_old or old.is_incomplete:
+            blockers = policy.replacement_blockers(plan, name)
+        else:
+            plan = await self._plan(whole, name, recreate=False, save=True)
+            if not any(link.is_incomplete for link in map(plan.resource, machine.links)):
+                self._last_apply = None  # the replacement may have run on another workstation
+                return
+            blockers = policy.completion_blockers(plan, name)
+        if blockers:
+            raise StepFailed(
+                f"Terraform's plan to replace {name} is not allowed, so nothing was applied: "
+                f"{'; '.join(blockers)}."
+            )
+        if is_old and self._config.stop:
+            await self._commands.change(
+                self._config.stop, id=old.change.old_value("id"), address=machine.address
+            )
+        await self._terraform.apply()
+
+    async def _observe(self, *, fresh: bool) -> tuple[Group, TerraformPlan]:
+        if self._cache is not None and self._lock.locked() and not fresh:
+            return self._cache
+        async with self._lock:
+            return await self._cached(fresh=fresh)
+
+    async def _cached(self, *, fresh: bool = False) -> tuple[Group, TerraformPlan]:
+        last_apply = self._terraform.applies.finished_at()
+        if fresh or self._cache is None or last_apply not in (None, self._last_apply):
+            self._cache, self._last_apply = await self._read(), last_apply
+        return self._cache
+
+    async def _read(self) -> tuple[Group, TerraformPlan]:
+        whole = with_machines(await self._terraform.plan(save=False), [self._group])
+        self._require_machines(whole)
+        first = min(whole.machines)
+        trial = await self._plan(whole, first, recreate=True, save=False)
+        blockers = policy.replacement_blockers(trial, first) or policy.data_loss_blockers(whole)
+        problems = [
+            GroupProblem(
+                kind="unsafe-change",
+                message=f"Terraform cannot safely replace a single machine: {blocker}.",
+                remedy="See docs/how-to/terraform.md for the changes that pawl applies.",
+            )
+            for blocker in blockers
+        ]
+        if not self._config.stop and groups.detaches_while_running(whole):
+            problems.append(
+                GroupProblem(
+                    kind="abrupt-stop",
+                    message="Terraform detaches disks or addresses while a machine is running.",
+                    remedy="Set the group's `terraform.stop` to a command that shuts it down.",
+                )
+            )
+        group = Group(
+            name=self._group.name,
+            role=self._group.role,
+            size=len(whole.machines),
+            machines=tuple(groups.existing_machines(whole)),
+            revision=groups.revision(trial, whole.machines[first]),
+            problems=tuple(problems),
+        )
+        return group, whole
+
+    async def _plan(
+        self, whole: TerraformPlan, name: str, *, recreate: bool, save: bool
+    ) -> TerraformPlan:
+        """Plan the changes to one machine, its attachments and their dependencies."""
+        machine = whole.machines[name]
+        flags = [f"-target={address}" for address in machine.targets]
+        if recreate:
+            flags.append(f"-replace={machine.resource}")
+        return replace(await self._terraform.plan(*flags, save=save), machines=whole.machines)
+
+    def _require_machines(self, plan: TerraformPlan) -> None:
+        directory = self._config.directory
+        if not any(r.change.before for r in plan.resource_changes):
+            raise StepFailed(
+                f"the Terraform state of {directory} is empty. {policy.WRONG_STATE_HINT}"
+            )
+        if not plan.machines:
+            known = {block_address(r.address) for r in plan.resource_changes if r.type in MACHINES}
+            raise StepFailed(
+                f"{directory} has no resource {self._config.resource}: set `terraform.resource` to "
+                f"{' or '.join(sorted(known)) or 'an address from `terraform state list`'}"
+            )
