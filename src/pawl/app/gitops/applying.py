@@ -8,14 +8,15 @@ run, or has upgraded the cluster to newer versions outside of Git.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 
 from pawl.app.cluster import Cluster
 from pawl.app.execution import StopListener, no_stop_listener
 from pawl.app.gitops import history, versions_file
 from pawl.app.gitops.desired_plan import out_of_band_upgrade_errors, plan_for_versions
-from pawl.app.gitops.proposing import policy_violations
+from pawl.app.gitops.terraform_changes import apply_terraform
 from pawl.app.operator_commands import approve
 from pawl.app.progress import SILENT, Progress, RunResult
 from pawl.app.rehearse import rehearse
@@ -24,11 +25,9 @@ from pawl.core.decision.rehearsal_policy import needs_rehearsal
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Plan
 from pawl.core.model.rehearsal import ACCEPT_FAILURE, Rehearsal, Verdict
-from pawl.core.model.settings.machines import HostConfig
 from pawl.core.report.rehearsal import rows as rehearsal_rows
 from pawl.infra.ports.infrastructure import Infrastructure
 from pawl.infra.ports.repository import Commit, Repository
-from pawl.infra.terraform.policy import address_mismatches
 
 MAX_LISTED_FILES = 3
 """Maximum number of files with uncommitted changes to list in an error message."""
@@ -61,7 +60,7 @@ async def apply_merged(
     `accept_rehearsal` is the reason to continue if that rehearsal fails, or "" to stop.
 
     Returns:
-        The result of the run, or None if the cluster already runs the merged versions.
+        The result of the last run, or None if the cluster already runs the merged versions.
 
     Raises:
         Refused: The merge cannot be applied. The error lists every reason.
@@ -71,51 +70,59 @@ async def apply_merged(
     file = Path(config.versions)
     merge = next(iter(repository.changes(file)), repository.head())
     desired = versions_file.parse(repository.text(file) or "", str(file))
+    versions_file.require_group_versions(desired, cluster.config.groups, str(file))
     if conflicts := history.conflicting_run_errors(journal, desired):
         raise Refused(conflicts)
     unfinished = history.unfinished_run(journal)
+    is_applied = True
     if infrastructure is not None:
         require_merged(repository, infrastructure.directory, branch)  # it may be outside `folder`
         await infrastructure.prepare()  # also when resuming, since the checkout may be new
         for module in infrastructure.modules():
             require_merged(repository, module, branch)
-        cluster.lock.acquire()  # applying during a run would make its Terraform plans stale
-        try:
-            await apply_terraform(infrastructure, cluster.config.hosts, resuming=bool(unfinished))
-        finally:
-            cluster.lock.release()
-    if unfinished:
-        is_rollback = history.is_rollback(journal, unfinished)
-        result = await run(
-            cluster,
-            unfinished,
-            progress=progress,
-            stop_listener=stop_listener,
-            wait=False,
-            probe=probe,
+        is_applied = await apply_terraform(
+            cluster, infrastructure, before_rollout=True, resuming=bool(unfinished)
         )
-        if not (is_rollback and result.done):
-            return result
-    plan = await plan_for_versions(cluster, desired)
-    if len(plan.steps) <= 1:
-        return None
-    if not again and (cancellation := history.cancellation_reason(journal, merge)):
+    execute = partial(
+        run, cluster, progress=progress, stop_listener=stop_listener, wait=False, probe=probe
+    )
+
+    async def upgrade() -> RunResult | None:
+        plan = await plan_for_versions(cluster, desired)
+        if len(plan.steps) <= 1:
+            return None
+        if not again:
+            _require_not_canceled(cluster, merge)
+            if reasons := out_of_band_upgrade_errors(repository, file, desired, plan):
+                raise Refused(reasons)
+        if needs_rehearsal(plan, cluster.config.policy):
+            rehearsal = await rehearser(cluster, plan)
+            _require_passed(cluster, plan, rehearsal, by=actor, accept=accept_rehearsal)
+        names = dict.fromkeys(s.approval for s in plan.steps if s.approval)
+        approve(cluster, plan, "plan", *names, by=actor, why=f"merge {merge.id}", commit=merge.id)
+        return await execute(plan)
+
+    result = await execute(unfinished) if unfinished else None
+    if result is None or (result.done and history.is_rollback(journal, unfinished)):
+        result = await upgrade()
+    if infrastructure is None or is_applied or (result is not None and not result.done):
+        return result
+    await apply_terraform(cluster, infrastructure, before_rollout=False)
+    # The apply may have changed a template in another way, such as its OS image.
+    groups = [await driver.describe(fresh=True) for driver in cluster.groups.values()]
+    if any(machine.outdated for group in groups for machine in group.active):
+        return await upgrade() or result
+    return result
+
+
+def _require_not_canceled(cluster: Cluster, merge: Commit) -> None:
+    if cancellation := history.cancellation_reason(cluster.journal, merge):
         raise Refused(
             [
                 f"{cancellation} (merge {merge.id[:12]}). Revert that merge, or apply it again: "
                 "pawl gitops apply ENVIRONMENT --reapply"
             ]
         )
-    if not again and (reasons := out_of_band_upgrade_errors(repository, file, desired, plan)):
-        raise Refused(reasons)
-    if needs_rehearsal(plan, cluster.config.policy):
-        rehearsal = await rehearser(cluster, plan)
-        _require_passed(cluster, plan, rehearsal, by=actor, accept=accept_rehearsal)
-    names = dict.fromkeys(s.approval for s in plan.steps if s.approval)
-    approve(cluster, plan, "plan", *names, by=actor, why=f"merge {merge.id}", commit=merge.id)
-    return await run(
-        cluster, plan, progress=progress, stop_listener=stop_listener, wait=False, probe=probe
-    )
 
 
 def _require_passed(
@@ -170,25 +177,3 @@ def require_merged(repository: Repository, folder: Path, branch: str) -> Commit:
     if reasons:
         raise Refused(reasons)
     return commit
-
-
-async def apply_terraform(
-    infrastructure: Infrastructure, hosts: Sequence[HostConfig], *, resuming: bool
-) -> None:
-    """Apply the merged Terraform configuration, or raise `Refused` if the policy forbids its plan.
-
-    Before a run resumes (`resuming`), a forbidden plan is skipped instead, because the run may have
-    left a machine partly replaced.
-    """
-    terraform_plan = await infrastructure.plan()
-    violations = policy_violations(terraform_plan)
-    if mismatches := address_mismatches(terraform_plan, hosts):
-        raise Refused([f"Terraform would work on another cluster: {o}" for o in mismatches])
-    if violations and not resuming:
-        raise Refused([f"Terraform's plan is not allowed: {h}" for h in violations])
-    if not violations and (
-        terraform_plan.changes or any(not o.is_noop for o in terraform_plan.output_changes.values())
-    ):
-        await infrastructure.apply()
-    else:
-        infrastructure.discard()

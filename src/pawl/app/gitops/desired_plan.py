@@ -6,34 +6,25 @@ from pathlib import Path
 
 from pawl.app.cluster import Cluster
 from pawl.app.gitops.versions_file import DesiredVersions, committed_versions, pinned_releases
-from pawl.app.plan import Goal, Part, Strategy, plan
+from pawl.app.plan import Goal, plan
 from pawl.core.model.plan import Plan
 from pawl.core.model.version import Version
-from pawl.core.planning.etcd import needs_downgrade
 from pawl.infra.ports.repository import Repository
 
 
 async def plan_for_versions(cluster: Cluster, versions: DesiredVersions) -> Plan:
     """Return a plan that brings the cluster to the given versions.
 
-    The parts listed in `gitops.replaces` get new machines, except that a minor downgrade of etcd
-    always happens in place. The plan is not submitted for approval, because only a merge approves
-    it.
+    The plan is not submitted for approval, because only a merge approves it.
 
     Raises:
         Refused: No safe plan exists.
     """
-    strategies: dict[Part, Strategy] = dict.fromkeys(cluster.config.gitops.replaces, "replace")
-    if "etcd" in strategies and "etcd" in pinned_releases(versions):
-        state = await cluster.observer.observe()
-        if needs_downgrade(state, Version.parse(versions["etcd"])):
-            strategies["etcd"] = "in-place"
     return await plan(
         cluster,
         Goal(
             etcd=versions.get("etcd", ""),
             kubernetes=versions.get("kubernetes", ""),
-            strategies=strategies,
             allow_untested=cluster.config.gitops.allow_untested,
             only=() if "kubernetes" in versions else ("etcd",),
         ),

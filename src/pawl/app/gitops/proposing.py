@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from pawl.app.cluster import Cluster
-from pawl.app.gitops import history, versions_file
+from pawl.app.gitops import history, terraform_changes, versions_file
 from pawl.app.gitops.desired_plan import out_of_band_upgrade_errors, plan_for_versions
-from pawl.core.model.errors import PawlError, Refused, StepFailed
+from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.findings import Finding
 from pawl.core.report.proposal import Proposal
 from pawl.infra.ports.infrastructure import Infrastructure
 from pawl.infra.ports.repository import Repository
-from pawl.infra.terraform.plan import TerraformPlan
-from pawl.infra.terraform.policy import address_mismatches, apply_blockers, change_summary
 
 
 async def propose(
@@ -28,16 +28,18 @@ async def propose(
     """
     file = Path(cluster.config.gitops.versions)
     desired = versions_file.parse(read_versions_text(file), str(file))
-    applied: tuple[str, ...] = ()
-    violations: tuple[str, ...] = ()
+    versions_file.require_group_versions(desired, cluster.config.groups, str(file))
+    proposal = Proposal(environment=environment, desired_versions=desired)
     if infrastructure is not None:
         await infrastructure.prepare()
-        terraform_plan = await infrastructure.plan()
+        found = await terraform_changes.review(cluster, infrastructure)
         infrastructure.discard()
-        violations = policy_violations(terraform_plan) + address_mismatches(
-            terraform_plan, cluster.config.hosts
+        proposal = replace(
+            proposal,
+            applied=found.summary,
+            affects_groups=found.affects_groups,
+            policy_violations=(found.mismatch,) if found.mismatch else found.violations,
         )
-        applied = change_summary(terraform_plan)
     blockers: tuple[Finding, ...] = ()
     plan, refused = None, history.conflicting_run_errors(cluster.journal, desired)
     if not refused:
@@ -47,15 +49,7 @@ async def propose(
                 refused = out_of_band_upgrade_errors(repository, file, desired, plan)
         except Refused as error:
             refused, blockers = error.reasons, error.blockers
-    return Proposal(
-        environment=environment,
-        desired_versions=desired,
-        plan=plan,
-        refused=refused,
-        blockers=blockers,
-        applied=applied,
-        policy_violations=violations,
-    )
+    return replace(proposal, plan=plan, refused=refused, blockers=blockers)
 
 
 def describe_checkout(repository: Repository, *folders: Path) -> str:
@@ -68,15 +62,6 @@ def describe_checkout(repository: Repository, *folders: Path) -> str:
     except PawlError:
         return ""
     return f"commit {commit.id[:12]}" + (", with uncommitted changes" if is_dirty else "")
-
-
-def policy_violations(declared: TerraformPlan) -> tuple[str, ...]:
-    """Return the policy violations in a Terraform plan. Raises StepFailed if the module's output is
-    malformed."""
-    try:
-        return apply_blockers(declared)
-    except ValueError as error:
-        raise StepFailed(f"{error}; see `pawl terraform check`") from error
 
 
 def read_versions_text(file: Path) -> str:

@@ -9,13 +9,12 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from pawl.app.session.local import LocalSession
-from pawl.core.model.errors import ConfigError
 
 if TYPE_CHECKING:
     from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
+    from pawl.core.ports.groups import GroupDriver
     from pawl.core.ports.hosts import Runtime
     from pawl.core.ports.inuse import FlagValidator, HostConfigSnapshot
-    from pawl.core.ports.groups import GroupDriver
     from pawl.core.preflight.host_config.facts import HostUse
     from pawl.infra.aws.api import Aws
     from pawl.infra.terraform_cli.command import Terraform

@@ -37,7 +37,8 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
         blockers: The findings behind those reasons.
         refused: The reasons why pawl rejects the upgrade.
         blockers: The findings behind those reasons.
-        applied: Terraform changes, other than to machines, that are applied before the upgrade.
+        applied: The changes in the Terraform plan.
+        affects_groups: Whether those changes can alter the template of a machine group.
         policy_violations: Violations of the Terraform policy, which block the merge.
         rehearsal: The result of rehearsing the plan, or None if no rehearsal was requested.
     """
@@ -49,6 +50,7 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     refused: tuple[str, ...] = ()
     blockers: tuple[Finding, ...] = ()
     applied: tuple[str, ...] = ()
+    affects_groups: bool = False
     policy_violations: tuple[str, ...] = ()
     rehearsal: Rehearsal | None = None
 
@@ -90,7 +92,12 @@ def _lines(p: Proposal) -> Iterator[str]:
     elif p.plan is not None:
         yield from _plan_lines(p.plan)
     if p.applied:
-        yield "Terraform applies these changes before the upgrade starts:"
+        yield (
+            "Terraform makes these changes. pawl publishes new versions one group at a time, "
+            "applies the rest afterward, and **replaces every machine whose template changes**:"
+            if p.affects_groups
+            else "Terraform applies these changes before the upgrade starts:"
+        )
         yield ""
         yield from (f"- {markdown(a)}" for a in p.applied)
         yield ""

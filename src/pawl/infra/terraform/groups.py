@@ -8,24 +8,30 @@ from pawl.core.model.facts.groups import GroupProblem, Machine
 from pawl.infra.terraform import allowlist
 from pawl.infra.terraform.machines import attached_disks, digest, unique_id
 from pawl.infra.terraform.plan import DeclaredMachine, TerraformPlan, marked
-from pawl.infra.terraform.resource_types import LINKS
+from pawl.infra.terraform.resource_types import LINKS, USER_DATA
 
 
-def existing_machines(plan: TerraformPlan) -> Iterator[Machine]:
-    """Yield the machines in the Terraform state.
+def machines(plan: TerraformPlan, recreation: TerraformPlan) -> Iterator[Machine]:
+    """Yield the group's machines. One that is missing from the state counts as terminating.
 
-    A machine is outdated if the plan replaces it or makes a change that could restart it.
+    A machine is outdated if `plan` replaces it or makes a change that could restart it. Because
+    `ignore_changes` can hide a new version, it is also outdated if it would get different user data
+    in `recreation`, a plan that replaces it.
     """
     for name, machine in plan.machines.items():
-        if machine.id:
-            resource, disks = plan.resource(machine.resource), attached_disks(plan, machine)
-            yield Machine(
-                id=unique_id(resource),
-                name=name,
-                address=machine.address,
-                outdated=not allowlist.allows(plan, resource),
-                disk=",".join(disks),
-            )
+        resource, new = plan.resource(machine.resource), recreation.resource(machine.resource)
+        has_old_user_data = any(
+            new.change.new_value(attribute) not in (None, "", new.change.old_value(attribute))
+            for attribute in USER_DATA
+        )
+        yield Machine(
+            id=unique_id(resource) if machine.id else f"{name}-missing",
+            name=name,
+            address=machine.address,
+            outdated=has_old_user_data or not allowlist.allows(plan, resource),
+            terminating=not machine.id,
+            disk=",".join(attached_disks(plan, machine)),
+        )
 
 
 def revision(plan: TerraformPlan, machine: DeclaredMachine) -> str:

@@ -9,14 +9,13 @@ a digest of the change, so a forgotten entry does not approve a different change
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from ipaddress import ip_address
 from typing import Any
 
 from msgspec.structs import replace
 
 from pawl.core.model.endpoints import is_ip
-from pawl.core.model.settings.machines import HostConfig
 from pawl.infra.terraform import allowlist, replacement
 from pawl.infra.terraform.configuration import block_address
 from pawl.infra.terraform.machines import digest

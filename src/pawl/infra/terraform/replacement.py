@@ -16,7 +16,7 @@ from pawl.infra.terraform.plan import (
     marked,
     texts,
 )
-from pawl.infra.terraform.resource_types import LABELS, LINKS, MAC_ATTRIBUTES, SCRIPTED
+from pawl.infra.terraform.resource_types import LABELS, LINKS, MAC_ATTRIBUTES, SCRIPTED, USER_DATA
 
 _REPLACED = (("delete", "create"), ("create",))
 _PLACEMENT = (
@@ -24,7 +24,7 @@ _PLACEMENT = (
 )  # fmt: skip
 """Attributes of a machine that its disk or its address depends on."""
 _FIREWALLS = ("firewall_ids", "security_groups", "vpc_security_group_ids")
-_BOOT_CONFIGURATION = ("custom_data", "triggers_replace", "user_data", "user_data_base64")
+_BOOT_CONFIGURATION = (*USER_DATA, "triggers_replace")
 """Attributes that often contain the checksum or version of a file that the same apply writes."""
 _DESCRIPTIVE = (*LABELS, "metadata")
 """Terraform attributes that can mention a disk or an IP address without attaching it to the

@@ -75,6 +75,8 @@ TEMPLATES = (
 )
 """Terraform resource types that store a boot configuration, which only new machines read."""
 
+USER_DATA = ("custom_data", "user_data", "user_data_base64")
+"""Attributes that contain a machine's boot configuration."""
 DISK_ATTRIBUTES = ("volume_id", "volume_ids", "managed_disk_id", "disk", "source", "uuid")
 INTERFACE_ATTRIBUTES = ("network_interface_id", "network_interface_ids", "port_id", "port")
 """Attributes with which a machine or an attachment refers to a disk or a network interface."""

@@ -7,19 +7,13 @@ import fcntl
 import json
 import os
 import re
-import signal
-import subprocess
 import tempfile
-import time
 from collections.abc import Mapping
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import IO, Any
 
 from msgspec.structs import replace
 
-from pawl.core.adapters.call_log import log_exit
-from pawl.core.adapters.process_groups import terminate_group
 from pawl.core.model.errors import PASSWORD, StepFailed, Unreachable
 from pawl.core.model.settings.terraform import TerraformConfig
 from pawl.infra.processes import GRACE_SECONDS, DetachedRunner, capture

@@ -119,7 +119,9 @@ class TerraformDriver:
         whole = with_machines(await self._terraform.plan(save=False), [self._group])
         self._require_machines(whole)
         first = min(whole.machines)
-        trial = await self._plan(whole, first, recreate=True, save=False)
+        trial = recreation = await self._plan(whole, first, recreate=True, save=False)
+        if any(not m.outdated and m.name != first for m in groups.machines(whole, trial)):
+            recreation = await self._plan(whole, *whole.machines, recreate=True, save=False)
         blockers = policy.replacement_blockers(trial, first) or policy.data_loss_blockers(whole)
         problems = [
             GroupProblem(
@@ -141,20 +143,19 @@ class TerraformDriver:
             name=self._group.name,
             role=self._group.role,
             size=len(whole.machines),
-            machines=tuple(groups.existing_machines(whole)),
+            machines=tuple(groups.machines(whole, recreation)),
             revision=groups.revision(trial, whole.machines[first]),
             problems=tuple(problems),
         )
         return group, whole
 
     async def _plan(
-        self, whole: TerraformPlan, name: str, *, recreate: bool, save: bool
+        self, whole: TerraformPlan, *names: str, recreate: bool, save: bool
     ) -> TerraformPlan:
-        """Plan the changes to one machine, its attachments and their dependencies."""
-        machine = whole.machines[name]
-        flags = [f"-target={address}" for address in machine.targets]
-        if recreate:
-            flags.append(f"-replace={machine.resource}")
+        """Plan the changes to the named machines, their attachments and their dependencies."""
+        machines = [whole.machines[name] for name in names]
+        flags = [f"-target={address}" for m in machines for address in m.targets]
+        flags += [f"-replace={m.resource}" for m in machines if recreate]
         return replace(await self._terraform.plan(*flags, save=save), machines=whole.machines)
 
     def _require_machines(self, plan: TerraformPlan) -> None:

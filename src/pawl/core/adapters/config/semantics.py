@@ -26,8 +26,8 @@ from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.settings.add_ons import VERSION, AddOnConfig
 from pawl.core.model.settings.artifacts import SOURCES
 from pawl.core.model.settings.config import CLUSTER_NAME, Config
-from pawl.core.model.settings.layout import COMPONENTS
 from pawl.core.model.settings.groups import GroupConfig
+from pawl.core.model.settings.layout import COMPONENTS
 from pawl.core.model.settings.schedule import Freeze, Window
 from pawl.core.model.version import parse_reported_version
 from pawl.core.scheduling import windows

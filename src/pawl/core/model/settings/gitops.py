@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Literal
-
 from pawl.core.model.settings.section import LocalPath, Seconds, Section
 from pawl.core.model.settings.terraform import TerraformConfig
 
@@ -15,8 +13,8 @@ class GitopsConfig(Section, frozen=True, kw_only=True):
     """The target branch of the pull requests that `promote` and `revert` prepare.
     `pawl gitops apply` ignores this setting and takes `--branch` from the CI job."""
     versions: LocalPath = "versions.auto.tfvars.json"
-    """The file that an upgrade pull request changes, with content such as `{"etcd": "3.6.14",
-    "kubernetes": "1.37.0"}`. The file may contain other values too."""
+    """The JSON, `.tfvars` or `.tf` file that an upgrade pull request changes. pawl reads
+    `kubernetes_version` and `etcd_version`, or `kubernetes` and `etcd`, and ignores the rest."""
     terraform: TerraformConfig | None = None
     """The root module to check for each pull request and to apply after each merge. Defaults to the
     module of the first group with the `terraform` driver."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Literal
 
 from pawl.core.model.facts.groups import GroupRole
-from pawl.core.model.settings.section import LocalPath, Seconds, Section
+from pawl.core.model.settings.section import Seconds, Section
 from pawl.core.model.settings.terraform import TerraformConfig
 
 
