@@ -83,6 +83,10 @@ TYPES: dict[str, dict[str, str | tuple[str, Any]]] = {
         "max_instance_lifetime": ("o", "number"), "vpc_zone_identifier": ("o", LIST),
     },
     "aws_autoscaling_schedule": {"id": "c", "autoscaling_group_name": "rf"},
+    "aws_network_interface_attachment": {
+        "id": "c", "network_interface_id": "rf", "instance_id": "rf",
+    },
+    "aws_s3_object": {"id": "c", "key": "rf", "content": "r"},
     "aws_s3_bucket": {"id": "c", "bucket": "rf"},
 }  # fmt: skip
 

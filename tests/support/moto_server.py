@@ -17,7 +17,10 @@ from moto.autoscaling.responses import AutoScalingResponse
 from moto.core.responses import ActionResult
 from moto.server import ThreadedMotoServer
 
-from pawl.core.model.settings.aws import AwsGroupConfig
+from lab.immutable import moto_patches
+from pawl.core.model.settings.groups import GroupConfig
+from pawl.infra.aws.api import BotoClient
+from pawl.infra.aws.driver import AsgDriver
 
 REGION = "eu-central-1"
 FAKE_AWS_ENV = {
@@ -28,17 +31,9 @@ FAKE_AWS_ENV = {
     "MOTO_EC2_LOAD_DEFAULT_AMIS": "false",  # every image query would read thousands of AMIs
 }
 
-GROUPS = (
-    AwsGroupConfig(name="api", role="control-plane"),
-    AwsGroupConfig(name="web", role="worker"),
-)
-
-# moto 5 does not implement instance refreshes, so return an empty list.
-AutoScalingResponse.describe_instance_refreshes = lambda _: ActionResult({"InstanceRefreshes": []})
-
 
 class StubHosts:
-    """A stub implementation of `Records` and `HostAccess` for hosts that exist only in moto."""
+    """A stub implementation of `DrainRecords` for hosts that exist only in moto."""
 
     def __init__(self) -> None:
         self.kept: list[tuple[str, int, str]] = []
@@ -51,16 +46,11 @@ class StubHosts:
     async def connected_peers(self, host: str, port: int) -> frozenset[str]:
         return frozenset()
 
-    def has_host_key(self, instance: str, address: str) -> bool:
-        return True
-
-    async def verify_login(self, instance: str, name: str, address: str) -> None:
-        return
-
 
 @contextmanager
 def moto() -> Iterator[str]:
     """Yield the URL of an empty moto server, with fake AWS credentials set in the environment."""
+    moto_patches.apply()
     before = dict(os.environ)
     os.environ.update(FAKE_AWS_ENV)
     server = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
@@ -81,51 +71,66 @@ class Account:
     """The AWS resources that Terraform would create for a cluster.
 
     These are the Auto Scaling groups `api` and `web`, and a target group and a classic load
-    balancer for the API servers.
+    balancer for the API servers. `style` selects how the groups refer to their launch template:
+    "numbered", "latest" or "mixed".
     """
 
-    def __init__(self, url: str) -> None:
-        self.url = url
-        self.ec2 = self._client("ec2")
-        self.scaling = self._client("autoscaling")
+    def __init__(self, url: str, style: str = "numbered") -> None:
+        self.url, self._style = url, style
+        self.aws = BotoClient(REGION, url)
+        self.ec2 = self.client("ec2")
+        self.scaling = self.client("autoscaling")
         vpc = self.ec2.create_vpc(CidrBlock="198.18.0.0/16")["Vpc"]["VpcId"]
         subnet = self.ec2.create_subnet(
             VpcId=vpc, CidrBlock="198.18.1.0/24", AvailabilityZone=f"{REGION}a"
         )["Subnet"]["SubnetId"]
         image = self.ec2.register_image(Name="machine")["ImageId"]
-        self.ec2.create_launch_template(
+        self.subnet, self.image = subnet, image
+        self._template = self.ec2.create_launch_template(
             LaunchTemplateName="machine",
             LaunchTemplateData={"ImageId": image, "InstanceType": "t3.small"},
-        )
-        self.target_group = self._client("elbv2").create_target_group(
+        )["LaunchTemplate"]["LaunchTemplateId"]
+        self.target_group = self.client("elbv2").create_target_group(
             Name="api", Protocol="TCP", Port=6443, VpcId=vpc, TargetType="instance"
         )["TargetGroups"][0]["TargetGroupArn"]
         listener = {"Protocol": "TCP", "LoadBalancerPort": 6443, "InstancePort": 6443}
-        self._client("elb").create_load_balancer(
+        self.client("elb").create_load_balancer(
             LoadBalancerName="api", Listeners=[listener], Subnets=[subnet]
         )
-        self._group("api", "cp", subnet)
-        self._group("web", "worker", subnet)
+        for name in ("api", "web"):
+            self.scaling.create_auto_scaling_group(
+                AutoScalingGroupName=name,
+                MinSize=3,
+                MaxSize=3,
+                DesiredCapacity=3,
+                VPCZoneIdentifier=subnet,
+                **self._launch_arguments(1),
+            )
 
-    def _client(self, service: str) -> Any:
+    def client(self, service: str) -> Any:
         return boto3.client(service, region_name=REGION, endpoint_url=self.url)
 
-    def _group(self, name: str, machine: str, subnet: str) -> None:
-        """Create an Auto Scaling group of three instances, tagged with their pawl host names."""
-        self.scaling.create_auto_scaling_group(
-            AutoScalingGroupName=name,
-            LaunchTemplate={"LaunchTemplateName": "machine", "Version": "1"},
-            MinSize=0,
-            MaxSize=4,
-            DesiredCapacity=3,
-            VPCZoneIdentifier=subnet,
-        )
-        for number, each in enumerate(self.group(name)["Instances"], 1):
-            tags = {"pawl:name": f"{machine}-{number}", "pawl:kubernetes": "1.36.0"}
-            self.ec2.create_tags(
-                Resources=[each["InstanceId"]],
-                Tags=[{"Key": k, "Value": v} for k, v in tags.items()],
-            )
+    def _launch_arguments(self, number: int) -> dict[str, Any]:
+        version = str(number) if self._style == "numbered" else "$Latest"
+        template = {"LaunchTemplateId": self._template, "Version": version}
+        if self._style != "mixed":
+            return {"LaunchTemplate": template}
+        mixed = {"LaunchTemplateSpecification": template, "Overrides": [{"InstanceType": "t3.small"}]}
+        return {"MixedInstancesPolicy": {"LaunchTemplate": mixed}}
+
+    def driver(self, name: str, balancer: str = "") -> AsgDriver:
+        async def publish(version: str) -> None:
+            number = self.ec2.create_launch_template_version(
+                LaunchTemplateId=self._template,
+                VersionDescription=version,
+                LaunchTemplateData={"ImageId": self.image, "InstanceType": "t3.small"},
+            )["LaunchTemplateVersion"]["VersionNumber"]
+            if self._style == "numbered":
+                arguments = self._launch_arguments(number)
+                self.scaling.update_auto_scaling_group(AutoScalingGroupName=name, **arguments)
+
+        config = GroupConfig(name=name, role="control-plane" if balancer else "worker", asg=name)
+        return AsgDriver(config, self.aws, publish, balancer)
 
     def group(self, name: str) -> dict[str, Any]:
         response = self.scaling.describe_auto_scaling_groups(AutoScalingGroupNames=[name])

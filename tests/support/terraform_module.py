@@ -1,81 +1,95 @@
-"""Plans and applies the lab's Terraform module with the real Terraform core and fake machines."""
+"""Runs the Terraform driver with a real Terraform core and the fake AWS provider."""
 
 from __future__ import annotations
 
 import json
 import os
-import shlex
 import shutil
-from collections.abc import Mapping
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
-import anyio
-from _forge import LAB, TERRAFORM
-
-from pawl.core.model.settings.machines import TerraformConfig
+from pawl.core.model.settings.groups import GroupConfig, TerraformGroupConfig
+from pawl.infra.group_commands import GroupCommands
 from pawl.infra.terraform_cli.command import Terraform
-from pawl.infra.terraform_cli.terraform import TerraformMachines
+from pawl.infra.terraform_cli.driver import TerraformDriver
 from support.paths import FIXTURES
 
-CORE = tuple(shlex.split(TERRAFORM))
-MEMBERS = {"etcd-1": "198.18.0.11", "etcd-2": "198.18.0.12", "etcd-3": "198.18.0.13"}
+CORE = (sys.executable, str(FIXTURES / "terraform.py"))
+TOFU = ("tofu",)
+OLD, NEW = "3.5.33", "3.6.14"
+PUBLISH = ("sh", "-c", 'echo "etcd_version = \\"$0\\"" >terraform.tfvars', "{version}")
+ROOT_MODULE = """
+variable "etcd_version" {}
+module "etcd" {
+  source       = "./etcd"
+  etcd_version = var.etcd_version
+}
+"""
 
 
-class TerraformEnvironment:
-    """A Terraform root module in `place`, with a log of its requests to the fake lab.
+class Module:
+    """A root module in `directory` that calls tests/fixtures/etcd_with_count."""
 
-    `more` contains additional environment variables for pawl.
-    """
+    def __init__(self, directory: Path, command: tuple[str, ...], **environment: str) -> None:
+        self.directory, self.command = directory, command
+        self.environment = {**os.environ, "CHECKPOINT_DISABLE": "1", **environment}
 
-    def __init__(self, place: Path, command: tuple[str, ...] = CORE, **more: str) -> None:
-        self.place, self._more = place, more
-        self.module = place / "module"
-        self.config = TerraformConfig(
-            directory=str(self.module), command=command, environment=("LAB_COMMAND", "FAKE_LAB_DIR")
+    def create(self) -> None:
+        shutil.copytree(FIXTURES / "etcd_with_count", self.directory / "etcd")
+        (self.directory / "main.tf").write_text(ROOT_MODULE)
+        self.set_version(OLD)
+        self.run("init")
+        self.run("apply", "-auto-approve")
+
+    def set_version(self, version: str) -> None:
+        (self.directory / "terraform.tfvars").write_text(f'etcd_version = "{version}"\n')
+
+    def edit(self, old: str, new: str) -> None:
+        file = self.directory / "etcd" / "main.tf"
+        assert old in file.read_text()
+        file.write_text(file.read_text().replace(old, new))
+
+    def run(self, *words: str) -> str:
+        """Run Terraform without pawl, and return its output."""
+        argv = [*self.command, f"-chdir={self.directory}", *words]
+        done = subprocess.run(argv, env=self.environment, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def ids(self, kind: str = "aws_instance") -> list[str]:
+        """Return the IDs of the resources of one type, from the state file."""
+        state = json.loads((self.directory / "terraform.tfstate").read_text())
+        resources = (r for r in state["resources"] if r["type"] == kind)
+        return [i["attributes"]["id"] for r in resources for i in r["instances"]]
+
+    def driver(self, **settings: Any) -> TerraformDriver:
+        defaults = {"resource": "module.etcd.aws_instance.etcd", "command": self.command}
+        config = TerraformGroupConfig(
+            directory=str(self.directory), environment=("TF_REATTACH_*",), **defaults | settings
         )
+        group = GroupConfig(name="etcd", role="etcd", terraform=config, publish=PUBLISH)
+        work_dir = self.directory / "pawl"
+        environment = {**self.environment, "TF_CLI_ARGS_plan": "-destroy"}  # must not be passed on
+        commands = GroupCommands(group, self.directory, work_dir, os.environ)
+        return TerraformDriver(group, config, Terraform(config, work_dir, environment), commands)
 
-    @property
-    def environment(self) -> Mapping[str, str]:
-        lab = FIXTURES / "fake_lab.sh"
-        return {
-            **os.environ,
-            "LAB_COMMAND": str(lab),
-            "FAKE_LAB_DIR": str(self.place),
-            "TMPDIR": str(self.place),
-            "TF_CLI_ARGS_plan": "-destroy",  # pawl must not pass this to Terraform
-            **self._more,
-        }
 
-    def terraform(self) -> Terraform:
-        return Terraform(self.config, self.place / "kept", self.environment)
+@contextmanager
+def applied_module(
+    directory: Path, command: tuple[str, ...] = (), **environment: str
+) -> Iterator[Module]:
+    """Yield an applied module. OpenTofu is the default if it is installed, because it is faster."""
+    from support import fake_aws_provider
 
-    def machines(self) -> TerraformMachines:
-        return TerraformMachines(self.terraform())
-
-    def create_members(self, etcd: str) -> None:
-        """Apply the module for the first time, creating three members with the given etcd
-        version."""
-        shutil.copytree(LAB, self.module)
-        self.set_desired_version(etcd)
-
-        async def apply() -> None:
-            terraform = self.terraform()
-            await terraform.prepare()
-            await terraform.plan()
-            await terraform.apply()
-
-        anyio.run(apply)
-        self.done(forget=True)
-
-    def set_desired_version(self, etcd: str) -> None:
-        """Set the desired etcd version in the variables file, as a pull request would."""
-        values = {"lab": "none", "members": MEMBERS, "etcd": etcd}
-        (self.module / "versions.auto.tfvars.json").write_text(json.dumps(values))
-
-    def done(self, *, forget: bool = False) -> list[str]:
-        """Return the operations performed on machines, such as "replace etcd-1 3.6.14 7"."""
-        file = self.place / "done"
-        lines = file.read_text().splitlines() if file.exists() else []
-        if forget:
-            file.unlink(missing_ok=True)
-        return [line.strip() for line in lines]
+    server, reattach = fake_aws_provider.serve()
+    try:
+        command = command or (TOFU if shutil.which(*TOFU) else CORE)
+        module = Module(directory, command, TF_REATTACH_PROVIDERS=reattach, **environment)
+        module.create()
+        yield module
+    finally:
+        server.stop(None)

@@ -10,7 +10,7 @@ import anyio
 import pytest
 
 from pawl.core.model.errors import StepFailed
-from pawl.core.model.settings.machines import TerraformConfig
+from pawl.core.model.settings.terraform import TerraformConfig
 from pawl.infra.terraform_cli.command import Terraform
 
 TOFU = """#!/bin/sh

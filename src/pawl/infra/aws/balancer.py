@@ -10,8 +10,8 @@ as `draining` (aws/containers-roadmap#470, kubernetes-sigs/aws-load-balancer-con
 from the load balancer's addresses are counted, because pods keep connecting through the
 `kubernetes` Service.
 
-pawl does not log in to the machines of a group. Their drains are not recorded on the host, and last
-for the whole drain timeout.
+pawl does not log in to the machines of a group, so it neither records their drains on the host nor
+counts their connections.
 """
 
 from __future__ import annotations
@@ -100,7 +100,7 @@ class AwsBalancer:
 
     async def connection_count(self, name: str) -> int | None:
         if not self._uses_ssh(name):
-            return None
+            return None if self._targets.lags else 0
         seen = self._seen_peers.setdefault(name, set())
         if self._sources is None:
             self._sources = await self._targets.sources()

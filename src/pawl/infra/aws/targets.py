@@ -42,6 +42,9 @@ HEALTH: dict[str, TargetStatus] = {
 class Targets(Protocol):
     """The registered targets of one AWS load balancer."""
 
+    lags: bool
+    """Whether a target can receive new connections after AWS reports it as deregistered."""
+
     async def named(self, hosts: Sequence[HostConfig]) -> dict[str, str]:
         """Map host names to AWS target IDs, omitting hosts that AWS cannot find."""
         ...
@@ -68,6 +71,8 @@ class Targets(Protocol):
 
 class TargetGroup:
     """Implements `Targets` for the Network Load Balancer target group with the given ARN."""
+
+    lags = True
 
     def __init__(self, aws: Aws, arn: str) -> None:
         self._aws = aws
@@ -138,6 +143,8 @@ class TargetGroup:
 
 class ClassicBalancer:
     """Implements `Targets` for the Classic Load Balancer with the given name."""
+
+    lags = False
 
     def __init__(self, aws: Aws, name: str) -> None:
         self._aws = aws

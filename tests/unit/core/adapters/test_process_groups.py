@@ -11,7 +11,7 @@ import anyio
 import pytest
 
 from lab.sources.gorun import Go
-from pawl.core.model.settings.machines import TerraformConfig
+from pawl.core.model.settings.terraform import TerraformConfig
 from pawl.infra.terraform_cli.command import Terraform
 
 pytestmark = pytest.mark.anyio

@@ -1,0 +1,131 @@
+"""Find the Auto Scaling groups and the API load balancer of a cluster, for `pawl init`.
+
+Nodes are matched by `spec.providerID`. Private addresses are not used, because another cluster in
+the same account can have the same ones.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping
+from typing import Any
+
+import msgspec
+
+from pawl.core.model.errors import PawlError
+from pawl.core.model.facts.groups import GroupRole
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.settings.config import sanitize_cluster_name
+from pawl.infra.aws import groups
+from pawl.infra.aws.api import Aws
+
+MAX_INSTANCE_IDS = 50
+"""Maximum number of IDs in one DescribeAutoScalingInstances request."""
+KOPS_TAG = "kops.k8s.io/instancegroup"
+_PROVIDER_ID = re.compile(
+    r"aws://+(?:(?P<region>[a-z]+(?:-[a-z]+)+-\d+)[a-z0-9-]*/)?(?P<id>i-[0-9a-f]+)"
+)
+
+
+class Discovery(msgspec.Struct, frozen=True):
+    """Sections for pawl.yaml, and notes for the operator."""
+
+    sections: dict[str, Any] = {}
+    notes: list[str] = []
+
+
+async def discover(
+    connect: Callable[[str], Aws], nodes: Mapping[str, GroupRole], endpoint: str, port: int
+) -> Discovery:
+    """Return the `groups`, `aws` and `load_balancer` sections. An AWS error becomes a note.
+
+    Args:
+        connect: Returns a client for a region, or for the default region if given "".
+        nodes: The role of each node, by provider ID. AWS is not called if none is an EC2 instance.
+        endpoint: The host name through which clients reach the API.
+        port: The port of the API servers.
+    """
+    matches = [match for match in map(_PROVIDER_ID.fullmatch, nodes) if match]
+    if not matches:
+        return Discovery()
+    regions = [match["region"] or "" for match in matches]
+    region = max(sorted(set(regions)), key=regions.count)
+    found = Discovery({"aws": {"region": region}} if region else {})
+    try:
+        aws = connect(region)
+        balancers = await _add_groups(aws, {m["id"]: nodes[m.string] for m in matches}, found)
+        await _add_balancer(aws, balancers, endpoint, port, found)
+    except PawlError as error:
+        return Discovery(notes=[f"the Auto Scaling groups could not be discovered: {error}"])
+    return found
+
+
+async def _add_groups(aws: Aws, roles: Mapping[str, GroupRole], found: Discovery) -> set[str]:
+    """Add the groups of these instances, and return the control plane's load balancers."""
+    members: dict[str, set[str]] = defaultdict(set)
+    ids, balancers = sorted(roles), set[str]()
+    for start in range(0, len(ids), MAX_INSTANCE_IDS):
+        batch = ids[start : start + MAX_INSTANCE_IDS]
+        response = await aws("autoscaling", "describe_auto_scaling_instances", InstanceIds=batch)
+        for instance in response.get("AutoScalingInstances", ()):
+            members[instance["AutoScalingGroupName"]].add(instance["InstanceId"])
+    if others := sorted(set(ids).difference(*members.values())):
+        found.notes.append(f"no Auto Scaling group in this account contains {abbreviate(others)}")
+    entries: dict[str, dict[str, Any]] = {}
+    is_kops = False
+    for asg in sorted(members):
+        role, *other_roles = {roles[i] for i in members[asg]}
+        if other_roles:
+            found.notes.append(f"{asg} was omitted: it has both control plane nodes and workers")
+            continue
+        group = await groups.describe(aws, asg)
+        is_kops |= KOPS_TAG in group.tags
+        name = sanitize_cluster_name(group.tags.get(KOPS_TAG) or asg)
+        name = f"{name[:58]}-{len(entries)}" if name in entries else name
+        entries[name] = {"name": name, "role": role, "asg": asg}
+        if role == "control-plane":
+            balancers |= group.balancers
+            if KOPS_TAG in group.tags:  # its etcd volumes attach to one instance at a time
+                entries[name]["surge"] = False
+    if entries:
+        found.sections["groups"] = sorted(entries.values(), key=lambda entry: entry["role"])
+        page = "kops" if is_kops else "machine-groups"
+        found.notes.append(
+            "add a `publish` command to each group, and add any groups that have no nodes "
+            f"(docs/how-to/{page}.md)"
+        )
+    return balancers
+
+
+async def _add_balancer(
+    aws: Aws, names: Collection[str], endpoint: str, port: int, found: Discovery
+) -> None:
+    candidates = {name: await _dns_names(aws, name, port) for name in sorted(names)}
+    serving = [name for name, dns_names in candidates.items() if dns_names]
+    chosen = [name for name in serving if endpoint.lower() in candidates[name]] or serving
+    if len(chosen) == 1:
+        kind = "aws-nlb" if chosen[0].startswith("arn:") else "aws-elb"
+        found.sections["load_balancer"] = {"kind": kind, "name": chosen[0]}
+    if len(serving) > 1:
+        found.notes.append(
+            f"the API servers are behind {' and '.join(serving)}; pawl drains them only from the "
+            "one that you set in `load_balancer`"
+        )
+
+
+async def _dns_names(aws: Aws, name: str, port: int) -> list[str]:
+    """Return the DNS names of a load balancer or target group if it forwards to this port."""
+    balancers = []
+    if not name.startswith("arn:"):
+        response = await aws("elb", "describe_load_balancers", LoadBalancerNames=[name])
+        for balancer in response["LoadBalancerDescriptions"]:
+            if any(d["Listener"]["InstancePort"] == port for d in balancer["ListenerDescriptions"]):
+                balancers.append(balancer)
+    elif ":elasticloadbalancing:" in name:
+        response = await aws("elbv2", "describe_target_groups", TargetGroupArns=[name])
+        group = response["TargetGroups"][0]
+        if group.get("Port") == port and (arns := group.get("LoadBalancerArns")):
+            response = await aws("elbv2", "describe_load_balancers", LoadBalancerArns=arns)
+            balancers = response["LoadBalancers"]
+    return [balancer["DNSName"].lower() for balancer in balancers]
