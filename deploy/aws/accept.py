@@ -1,10 +1,10 @@
 """Measure the AWS delays that pawl depends on, in your own account. Nothing is upgraded.
 
-    python deploy/aws/accept.py pawl.yaml cp-1              # drain and restore an API server
-    python deploy/aws/accept.py pawl.yaml cp-1 --grow web   # also add and remove one worker
+    python deploy/aws/accept.py pawl.yaml cp-1
 
 Use a test cluster that receives traffic through the load balancer and has no active pawl run. The
-script prints the recommended pawl.yaml settings. See docs/how-to/aws.md for the cost.
+script prints the recommended pawl.yaml settings. It counts connections over SSH, so the API server
+must be listed in `hosts`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ import anyio
 from pawl.app.wiring import open_session
 from pawl.core.model.settings.balancing import BalancerTiming
 from pawl.core.ports.balancer import Balancer
-from pawl.core.ports.machines import MachineImage, Machines
 
 POLL_SECONDS = 2.0
 TIMEOUT_SECONDS = 900.0
@@ -55,32 +54,10 @@ async def measure_registration(balancer: Balancer, name: str, epoch: int, polls:
     return anyio.current_time() - started_at
 
 
-async def measure_scaling(
-    machines: Machines, pool: str, version: str, epoch: int
-) -> tuple[float, float]:
-    """Add and remove a worker, and return the seconds that each operation took.
-
-    The worker is removed even if it is unreachable over SSH, and temporary changes to the Auto
-    Scaling group are reverted.
-    """
-    started_at = anyio.current_time()
-    try:
-        try:
-            image = MachineImage(versions={"kubernetes": version}, epoch=epoch)
-            await machines.add("pawl-acceptance", "worker", pool, image)
-        finally:
-            added_at = anyio.current_time()
-            await machines.remove("pawl-acceptance")
-        return added_at - started_at, anyio.current_time() - added_at
-    finally:
-        await machines.clean_up({})
-
-
 async def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("config", type=Path)
     parser.add_argument("server", help="the name of the API server to drain, as in pawl.yaml")
-    parser.add_argument("--grow", metavar="POOL", help="the worker pool to add a machine to")
     args = parser.parse_args()
     async with open_session(args.config) as session:
         session.lock.acquire()
@@ -89,6 +66,8 @@ async def main() -> None:
         balancer, config = session.balancer, session.config.load_balancer
         if balancer is None or config is None or not config.kind.startswith("aws-"):
             raise SystemExit("load_balancer.kind in pawl.yaml must be aws-nlb or aws-elb")
+        if all(host.name != args.server for host in session.config.hosts):
+            raise SystemExit(f"{args.server} must be listed in `hosts` in pawl.yaml")
         if any(not state.is_serving(a.host) for a in state.api_servers):
             raise SystemExit("an API server is not serving traffic; run `pawl status` for details")
         times: BalancerTiming = config.times
@@ -105,10 +84,6 @@ async def main() -> None:
         )
         delay = max(times.drain_delay, drained)
         print(f"load_balancer: {{drain_delay: {delay:.0f}s, registration_time: {registered:.0f}s}}")
-        if args.grow and session.machines is not None:
-            version = min(n.kubelet for n in state.nodes)
-            added, removed = await measure_scaling(session.machines, args.grow, version, epoch)
-            print(f"adding a machine took {added:.0f} s; removing it took {removed:.0f} s")
 
 
 if __name__ == "__main__":

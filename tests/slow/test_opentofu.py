@@ -1,20 +1,17 @@
-"""Tests the Terraform provider with a real OpenTofu binary."""
+"""Tests the Terraform driver with a real OpenTofu binary."""
 
 from __future__ import annotations
 
 import shutil
 from pathlib import Path
 
-import anyio
 import pytest
 
-from pawl.core.ports.machines import MachineImage
-from support.terraform_module import TerraformEnvironment
+from support.terraform_module import NEW, TOFU, applied_module
 from support.terraform_plans import CASES, mismatched_cases
 
-TOFU = ("tofu",)
-UNSUPPORTED_CASES = ("a plan limited by -target", "an action on another machine")
-"""OpenTofu plans do not flag `-target`, which pawl never uses, and OpenTofu has no actions."""
+UNSUPPORTED_CASES = ("an action on another machine",)
+"""OpenTofu has no actions."""
 ENCRYPTION = """
 key_provider "pbkdf2" "key" {
   passphrase = "correct horse battery staple"
@@ -41,12 +38,12 @@ def test_opentofu_plans_get_the_same_verdicts() -> None:
     )
 
 
-def test_machine_is_replaced_with_encrypted_state(tmp_path: Path) -> None:
-    rig = TerraformEnvironment(tmp_path, TOFU, TF_ENCRYPTION=ENCRYPTION)
-    rig.create_members("3.5.33")
-    created = anyio.run(
-        rig.machines().replace, "etcd-1", MachineImage(versions={"etcd": "3.6.14"}, epoch=7)
-    )
-    assert created.versions == {"etcd": "3.6.14"}
-    assert rig.done() == ["power-off etcd-1", "replace etcd-1 3.6.14 7"]
-    assert "etcd-1" not in (rig.module / "terraform.tfstate").read_text()
+@pytest.mark.anyio
+async def test_machine_is_replaced_with_encrypted_state(tmp_path: Path) -> None:
+    with applied_module(tmp_path, TOFU, TF_ENCRYPTION=ENCRYPTION) as module:
+        module.set_version(NEW)
+        driver = module.driver()
+        old = (await driver.describe()).machines[0]
+        await driver.retire(old.id, old.name, shrink=False)
+        assert [m.outdated for m in (await driver.describe()).active] == [False, True, True]
+    assert "aws_instance" not in (tmp_path / "terraform.tfstate").read_text()

@@ -8,9 +8,9 @@ import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import msgspec
 import pytest
 
-from pawl.infra.terraform.plan import parse_plan
 from pawl.infra.terraform.policy import apply_blockers, replacement_blockers
 from support import fake_aws_provider
 from support.terraform_plans import (
@@ -20,11 +20,11 @@ from support.terraform_plans import (
     MEMBER,
     MODULE,
     NEW,
-    OLD,
     OTHER,
     Case,
     TerraformCore,
     edited,
+    with_members,
 )
 
 Edits = tuple[tuple[str, str], ...]
@@ -32,7 +32,7 @@ Verdict = Callable[..., tuple[str, ...]]
 
 
 def add(*blocks: str) -> Edits:
-    return (('output "pawl" ', "\n".join([*blocks, 'output "pawl" '])),)
+    return (('output "size" ', "\n".join([*blocks, 'output "size" '])),)
 
 
 def block(header: str, *lines: str) -> str:
@@ -60,9 +60,8 @@ def stop(target: str) -> Edits:
     return add(block('action "aws_ec2_stop_instance" "it"', f"config {{ instance_id = {target} }}"))
 
 
-def acknowledge(refusals: tuple[str, ...]) -> Edits:
-    entries = re.findall(r'add (".*") to the output', "\n".join(refusals))
-    return add(block('output "pawl_acknowledged"', f"value = [{', '.join(entries)}]"))
+def acknowledge(refusals: tuple[str, ...]) -> tuple[str, ...]:
+    return tuple(map(json.loads, re.findall(r'add (".*") to `terraform', "\n".join(refusals))))
 
 
 ETCD_2 = f"{OTHER}.id"
@@ -107,9 +106,8 @@ BASE = (
     ),
     ("private_ip = each.value.address",
      "private_ip = each.value.address\nsecurity_groups = [aws_security_group.etcd.id]"),
-    ("aws_network_interface.address[name].private_ip", "var.members[name].address"),
 )  # fmt: skip
-"""The fixture with more resources, and with a constant address in its output."""
+"""The fixture with more resources."""
 
 HARMFUL: dict[str, tuple[str, Edits]] = {
     "members stopped": ("aws_ec2_instance_state.s", add(resource(
@@ -179,8 +177,6 @@ HARMFUL: dict[str, tuple[str, Edits]] = {
         "aws_s3_bucket.new", 'bucket = "new"', block("lifecycle", TRIGGER))))),
     "import with an update": ("aws_s3_bucket.new would be replaced", add(
         BUCKET, block("import", "to = aws_s3_bucket.new", 'id = "old"'))),
-    "output reports other versions": ("would change its versions",
-                                      (('m.tags["pawl:etcd"]', f'"{NEW}"'),)),
 }  # fmt: skip
 
 HARMLESS: dict[str, Edits] = {
@@ -267,20 +263,20 @@ def verdict(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Verdict]:
         (base / name / "main.tf").write_text(text)
     TerraformCore(base, reattach).apply_initial(Case(first=BASE))
 
-    def check(edits: Edits, *options: str, replace: bool = False) -> tuple[str, ...]:
+    def check(
+        edits: Edits, *options: str, replace: bool = False, entries: tuple[str, ...] = ()
+    ) -> tuple[str, ...]:
         place = Path(shutil.copytree(base, tmp_path_factory.mktemp("case"), dirs_exist_ok=True))
         core, text = TerraformCore(place, reattach), edited((base / "main.tf").read_text(), edits)
         (place / "main.tf").write_text(text)
         if 'module "' in text:
             core.run("init")
         if replace:
-            image = json.dumps({"etcd-1": {"etcd": NEW, "epoch": "7"}})
-            options += (f"-replace={MEMBER}", f"-var=image={image}")
-        core.run("plan", "-input=false", "-no-color", "-out=p", f"-var=etcd={OLD}", *options)
-        plan = parse_plan(core.run("show", "-json", "p"))
-        return (
-            replacement_blockers(plan, "etcd-1", {"etcd": NEW}) if replace else apply_blockers(plan)
-        )
+            options += (f"-replace={MEMBER}",)
+        core.run("plan", "-input=false", "-no-color", "-out=p", f"-var=etcd={NEW}", *options)
+        plan = with_members(core.run("show", "-json", "p"))
+        plan = msgspec.structs.replace(plan, acknowledged=entries)
+        return replacement_blockers(plan, "etcd-1") if replace else apply_blockers(plan)
 
     yield check
     server.stop(None)
@@ -313,20 +309,20 @@ def test_harmless_replacement_is_allowed(verdict: Verdict, name: str) -> None:
 def test_acknowledgment_allows_only_the_reviewed_change(verdict: Verdict) -> None:
     two, one = (((CAPACITY, f"desired_capacity = {size}"),) for size in (2, 1))
     entry = acknowledge(verdict(two))
-    assert verdict((*two, *entry)) == ()
-    assert verdict((*one, *entry))
+    assert verdict(two, entries=entry) == ()
+    assert verdict(one, entries=entry)
 
 
 def test_acknowledgment_does_not_apply_to_another_member_during_a_replacement(
     verdict: Verdict,
 ) -> None:
     resized = (("m6i.large", "m7i.large"),)
-    edits = (*resized, *acknowledge(verdict(resized)))
-    assert verdict(edits) == ()
-    assert "no other machine may change" in verdict(edits, replace=True)[0]
+    entries = acknowledge(verdict(resized))
+    assert verdict(resized, entries=entries) == ()
+    assert "no other machine may change" in verdict(resized, replace=True, entries=entries)[0]
 
 
 def test_acknowledgment_cannot_replace_etcd_members_after_a_merge(verdict: Verdict) -> None:
     options = [f'-replace=aws_instance.member["etcd-{n}"]' for n in "123"]
-    refusals = verdict(acknowledge(verdict((), *options)), *options)
+    refusals = verdict((), *options, entries=acknowledge(verdict((), *options)))
     assert ["cannot allow that for an etcd member" in r for r in refusals] == [True] * 3

@@ -13,8 +13,6 @@ from typing import Any
 
 import boto3
 import httpx2
-from moto.autoscaling.responses import AutoScalingResponse
-from moto.core.responses import ActionResult
 from moto.server import ThreadedMotoServer
 
 from lab.immutable import moto_patches
@@ -115,7 +113,10 @@ class Account:
         template = {"LaunchTemplateId": self._template, "Version": version}
         if self._style != "mixed":
             return {"LaunchTemplate": template}
-        mixed = {"LaunchTemplateSpecification": template, "Overrides": [{"InstanceType": "t3.small"}]}
+        mixed = {
+            "LaunchTemplateSpecification": template,
+            "Overrides": [{"InstanceType": "t3.small"}],
+        }
         return {"MixedInstancesPolicy": {"LaunchTemplate": mixed}}
 
     def driver(self, name: str, balancer: str = "") -> AsgDriver:

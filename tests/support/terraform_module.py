@@ -56,7 +56,9 @@ class Module:
     def run(self, *words: str) -> str:
         """Run Terraform without pawl, and return its output."""
         argv = [*self.command, f"-chdir={self.directory}", *words]
-        done = subprocess.run(argv, env=self.environment, capture_output=True, text=True, check=False)
+        done = subprocess.run(
+            argv, env=self.environment, capture_output=True, text=True, check=False
+        )
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 

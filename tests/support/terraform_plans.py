@@ -5,7 +5,7 @@ To regenerate the named cases in tests/cases/terraform, or all cases if none is 
     tools/setup python sh -c "PYTHONPATH=src:tests python -m support.terraform_plans [CASE...]"
 
 Each case modifies the module or its environment, and then requests the replacement of etcd-1 with
-etcd 3.5.4.
+etcd 3.5.4. The plans have no `-target`, so that the policy sees every change.
 """
 
 from __future__ import annotations
@@ -21,8 +21,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from pawl.core.model.settings.groups import GroupConfig, TerraformGroupConfig
+from pawl.infra.terraform.machines import with_machines
 from pawl.infra.terraform.plan import TerraformPlan, parse_plan
-from pawl.infra.terraform.policy import only_completes_replacement, replacement_blockers
+from pawl.infra.terraform.policy import completion_blockers, replacement_blockers
 from support.paths import FIXTURES, TESTS
 from support.terraform_module import CORE
 
@@ -31,6 +33,11 @@ PLANS = TESTS / "cases" / "terraform"
 OLD, NEW = "3.5.0", "3.5.4"
 MEMBER = 'aws_instance.member["etcd-1"]'
 OTHER = 'aws_instance.member["etcd-2"]'
+GROUP = GroupConfig(
+    name="etcd",
+    role="etcd",
+    terraform=TerraformGroupConfig(directory=".", resource="aws_instance.member"),
+)
 DISKS = ("aws_ebs_volume.data", "aws_ebs_volume.disk")
 MOVED = "moved {\n  from = aws_ebs_volume.data\n  to = aws_ebs_volume.disk\n}\n"
 
@@ -58,10 +65,9 @@ class Case:
     drift: dict[str, dict[str, str]] = field(default_factory=dict)
     killed: str = ""
     failed: str = ""
-    image: dict[str, str] = field(default_factory=lambda: {"etcd": NEW, "epoch": "7"})
 
 
-IGNORED = 'ignore_changes = [ami, user_data, tags["pawl:etcd"]]'
+IGNORED = 'ignore_changes = [ami, user_data, tags["etcd"]]'
 ATTACHED = """resource "aws_volume_attachment" "data" {
   for_each    = var.members
   device_name = "/dev/sdf"
@@ -91,15 +97,14 @@ ACTION = """action "aws_ec2_stop_instance" "other" {
 CASES = {
     # Plans that pawl accepts
     "one member": Case(),
-    "one member rolled back": Case(image={"etcd": OLD, "epoch": "8"}),
     "a member whose last apply failed": Case(before=("taint", MEMBER)),
     "a missing member": Case(before=("state", "rm", MEMBER)),
     "a missing member and attachment": Case(
         before=("state", "rm", MEMBER, 'aws_volume_attachment.data["etcd-1"]'),
     ),
     "disks renamed with a moved block": Case(edits=(DISKS, ('"data" {\n  for_each          =',
-        '"disk" {\n  for_each          ='), ('output "pawl"', MOVED + 'output "pawl"'))),
-    "a new output": Case(edits=(('output "pawl"', 'output "new" { value = 1 }\noutput "pawl"'),)),
+        '"disk" {\n  for_each          ='), ('output "size"', MOVED + 'output "size"'))),
+    "a new output": Case(edits=(('output "size"', 'output "new" { value = 1 }\noutput "size"'),)),
     "ignored tag drift": Case(
         first=((IGNORED, "ignore_changes = [ami, user_data, tags]"),),
         drift={"aws_instance": {"ami": "ami-9"}},
@@ -110,10 +115,10 @@ CASES = {
     ),
     "insufficient instance capacity": Case(failed="aws_instance"),
     "a disk that could not be attached": Case(failed="aws_volume_attachment"),
-    "an unrelated new resource": Case(edits=(('output "pawl"', ADDED + 'output "pawl"'),)),
+    "an unrelated new resource": Case(edits=(('output "size"', ADDED + 'output "size"'),)),
     # Plans that pawl rejects
     "a killed apply with an unrelated change": Case(
-        f"{MEMBER} would not be replaced",
+        "aws_secretsmanager_secret.ca would be replaced",
         killed="aws_volume_attachment",
         words=(),
         edits=(('"etcd-ca"', '"etcd-ca2"'),),
@@ -127,21 +132,14 @@ CASES = {
     "ignore_changes removed": Case(
         f"{OTHER} would be updated in place (tags). Apply that separately",
         edits=((IGNORED, "ignore_changes = [ami, user_data]"),),
-        words=(f"-replace={MEMBER}", "-var=etcd=3.5.4"),
     ),
     "user data no longer ignored": Case(
         f"{OTHER} would be replaced because an attribute cannot be updated in place (user_data)",
-        edits=((IGNORED, 'ignore_changes = [ami, tags["pawl:etcd"]]'),),
-        words=(f"-replace={MEMBER}", "-var=etcd=3.5.4"),
-    ),
-    "a variable that all members share": Case(
-        "etcd-1 would be created with etcd 3.5.0 instead of 3.5.4: read the version from",
-        edits=(("try(var.image[name].etcd, var.etcd)", "var.etcd"),),
-        words=(f"-replace={MEMBER}", f"-var=etcd={OLD}"),
+        edits=((IGNORED, 'ignore_changes = [ami, tags["etcd"]]'),),
     ),
     "disks removed from the configuration": Case(
         "would start without its data disk",
-        edits=((ATTACHED, ""), ("disk     = aws_ebs_volume.data[name].id", 'disk = "gone"'),
+        edits=((ATTACHED, ""),
                ('resource "aws_ebs_volume" "data" {\n  for_each          = var.members\n'
                 "  availability_zone = each.value.zone\n  size              = 20" + KEPT + "\n}",
                 "")),
@@ -155,7 +153,7 @@ CASES = {
     ),
     "an inline block device": Case(
         "pawl cannot verify that etcd-1 keeps its data",
-        first=((ATTACHED, ""), ("    disk     = aws_ebs_volume.data[name].id\n", ""),
+        first=((ATTACHED, ""),
                ("  tags = { Name = each.key, ", '  ebs_block_device {\n    device_name = "/dev/sdf"'
                 "\n    volume_size = 20\n  }\n  tags = { Name = each.key, ")),
     ),
@@ -183,8 +181,9 @@ CASES = {
         edits=(('availability_zone = "eu-central-1a"', 'availability_zone = "eu-central-1b"'),),
     ),
     "an address unknown until apply": Case(
-        "the address of the new etcd-1 is unknown until the apply",
-        first=(("aws_network_interface.address[name].private_ip", "m.private_ip"),),
+        "the new etcd-1 would start without its address",
+        first=(("primary_network_interface {\n    network_interface_id = "
+                "aws_network_interface.address[each.key].id\n  }", ""),),
     ),
     "another address": Case(
         "would be replaced",
@@ -246,19 +245,11 @@ CASES = {
     ),
     "a DNS record that depends on the machine": Case(
         'aws_route53_record.member["etcd-1"] would be updated in place (records)',
-        first=(('output "pawl"', DNS + 'output "pawl"'),),
+        first=(('output "size"', DNS + 'output "size"'),),
     ),
     "a plan limited by -target": Case(
-        "the Terraform plan is incomplete",
+        "pawl cannot verify that etcd-1 keeps its data",
         words=(f"-replace={MEMBER}", f"-target={MEMBER}"),
-    ),
-    "another machine's id in the output": Case(
-        "`resource` and `id` must refer to the same machine",
-        first=(("id       = m.id", 'id = aws_instance.member["etcd-2"].id'),),
-    ),
-    "no output": Case(
-        "the output `pawl` has no machine etcd-1",
-        first=(('output "pawl"', 'output "machines"'),),
     ),
     "a configuration that cannot be planned": Case(
         "Terraform could not finish the plan",
@@ -266,21 +257,25 @@ CASES = {
                 'var.etcd == "0"\n'
                 '      error_message = "no"\n    }\n    ignore')),
                ("lifecycle { precondition", "lifecycle {\n    precondition"),
-               ('tags["pawl:etcd"]] }', 'tags["pawl:etcd"]]\n  }')),
+               ('tags["etcd"]] }', 'tags["etcd"]]\n  }')),
     ),
     "an action on another machine": Case(
         "action.aws_ec2_stop_instance.other would be invoked on another machine",
         edits=((f"{{ {IGNORED} }}", f"{{\n    {IGNORED}{STOPS}  }}"),
-               ('output "pawl"', ACTION + 'output "pawl"')),
+               ('output "size"', ACTION + 'output "size"')),
     ),
 }  # fmt: skip
 
 
+def with_members(text: str) -> TerraformPlan:
+    """Parse a plan of the module, and find its etcd members."""
+    return with_machines(parse_plan(text), [GROUP])
+
+
 def rejection_reasons(case: Case, plan: TerraformPlan) -> tuple[str, ...]:
     """Return pawl's reasons for rejecting the plan, or an empty tuple if pawl accepts it."""
-    if case.killed and only_completes_replacement(plan, "etcd-1"):
-        return ()
-    return replacement_blockers(plan, "etcd-1", {"etcd": case.image["etcd"]})
+    check = completion_blockers if case.killed else replacement_blockers
+    return check(with_machines(plan, [GROUP]), "etcd-1")
 
 
 def edited(text: str, edits: tuple[tuple[str, str], ...]) -> str:
@@ -351,10 +346,7 @@ class TerraformCore:
         main.write_text(edited(main.read_text(), case.edits))
         if case.before:
             self.run(*case.before)
-        words = [w for w in case.words if w.startswith("-var=etcd=")] or [f"-var=etcd={OLD}"]
-        words += [w for w in case.words if w not in words]
-        image = json.dumps({"etcd-1": case.image})
-        self.run("plan", "-input=false", "-out=p", f"-var=image={image}", *words, may_fail=True)
+        self.run("plan", "-input=false", "-out=p", f"-var=etcd={NEW}", *case.words, may_fail=True)
         plan: dict[str, object] = json.loads(self.run("show", "-json", "p"))
         return plan
 

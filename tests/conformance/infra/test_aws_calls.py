@@ -8,14 +8,11 @@ import anyio
 import pytest
 
 from pawl.core.model.errors import Unreachable
-from pawl.core.model.settings.machines import HostConfig
-from pawl.core.ports.machines import MachineImage
+from pawl.core.model.settings.machines import GroupHost, HostConfig
 from pawl.infra.aws.api import AwsError, BotoClient
 from pawl.infra.aws.balancer import AwsBalancer
-from pawl.infra.aws.groups import INTERFERING_PROCESSES
-from pawl.infra.aws.machines import AwsMachines
 from pawl.infra.aws.targets import ClassicBalancer, TargetGroup, Targets
-from support.moto_server import GROUPS, REGION, Account, StubHosts, moto
+from support.moto_server import REGION, Account, StubHosts, moto
 
 
 @pytest.fixture(scope="module")
@@ -29,11 +26,10 @@ def test_api_server_is_drained_and_enabled_again(account: Account, kind: str) ->
     async def run() -> None:
         aws = BotoClient(REGION, account.url)
         records = StubHosts()
-        machines = await AwsMachines(aws, GROUPS, records, 5.0).list()
+        machines = (await account.driver("api").describe()).machines
         hosts = [
-            HostConfig(name=m.name, address=m.address, roles=("control-plane",))
-            for m in machines
-            if m.roles == ("control-plane",)
+            HostConfig(name=f"cp-{number}", address=m.address, roles=("control-plane",))
+            for number, m in enumerate(machines, 1)
         ]
         targets: Targets = (
             TargetGroup(aws, account.target_group)
@@ -53,38 +49,18 @@ def test_api_server_is_drained_and_enabled_again(account: Account, kind: str) ->
         await balancer.remove("cp-1", 7)
         assert {m.name for m in await balancer.members() if m.admin == "ready"} == {"cp-3"}
 
-    anyio.run(run)
-
-
-def test_cleanup_restores_the_auto_scaling_group(account: Account) -> None:
-    async def run() -> None:
-        machines = AwsMachines(BotoClient(REGION, account.url), GROUPS, StubHosts(), 5.0)
-        image = MachineImage(versions={"kubernetes": "1.37.0"}, epoch=7)
-        await machines.add("worker-9", "worker", "default", image)
-        assert await machines.pending_cleanup({}) == (
-            f"The group web resumes {', '.join(INTERFERING_PROCESSES)}.",
+        # A machine of a group joins and leaves without any access to its host.
+        records.kept.clear()
+        new = machines[0]
+        hosts[0] = GroupHost(
+            name=new.id, address=new.address, roles=("control-plane",), group="api", machine=new.id
         )
-        held = {p["ProcessName"] for p in account.group("web")["SuspendedProcesses"]}
-        assert held == {*INTERFERING_PROCESSES}
-        await machines.remove("worker-9")
-        await machines.clean_up({})
-        await machines.clean_up({})
-        assert await machines.pending_cleanup({}) == ()
-        group = account.group("web")
-        assert group["SuspendedProcesses"] == []
-        assert {t["Key"]: t["Value"] for t in group["Tags"]} == {
-            "pawl:kubernetes": "1.36.0",
-            "pawl:epoch": "7",
-        }
-        upgraded = {f"worker-{n}": "1.36.4" for n in (1, 2, 3)}  # in place
-        assert await machines.pending_cleanup(upgraded) == (
-            "The group web now launches machines with 1.36.4.",
-        )
-        await machines.clean_up(upgraded)
-        assert await machines.pending_cleanup(upgraded) == ()
-        assert await machines.pending_cleanup({"worker-1": "1.36.4"}) == (), (
-            "the versions of the other nodes are unknown"
-        )
+        await balancer.enable(new.id, 7)
+        assert (await balancer.members())[0].admin == "ready"
+        await balancer.drain(new.id, 7)
+        assert (await balancer.members())[0].admin != "ready"
+        assert await balancer.connection_count(new.id) == (None if kind == "aws-nlb" else 0)
+        assert records.kept == []
 
     anyio.run(run)
 

@@ -39,7 +39,9 @@ def changed(module: Module, before: list[str]) -> list[bool]:
 
 async def test_members_keep_their_disks_and_the_final_plan_is_empty(module: Module) -> None:
     driver, ids = module.driver(stop=STOP), module.ids()
-    expected = [(f"etcd-{n}", f"10.0.0.1{n}", d) for n, d in enumerate(module.ids("aws_ebs_volume"))]
+    expected = [
+        (f"etcd-{n}", f"10.0.0.1{n}", d) for n, d in enumerate(module.ids("aws_ebs_volume"))
+    ]
     for number in range(3):
         await driver.retire(ids[number], f"etcd-{number}", shrink=False)
         group = await driver.describe()
@@ -133,7 +135,7 @@ async def test_concurrent_plan_is_not_applied(module: Module) -> None:
     wait = ("sh", "-c", f"touch {unrelated}; until [ -e go ]; do sleep 0.05; done")
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(lambda: module.driver(stop=wait).retire(ids[1], "etcd-1", shrink=False))
-        while not unrelated.exists():  # noqa: ASYNC110
+        while not unrelated.exists():
             await anyio.sleep(0.05)
         await module.driver().describe()
         (module.directory / "go").touch()

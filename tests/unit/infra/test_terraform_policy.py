@@ -8,9 +8,11 @@ from typing import Any
 
 import pytest
 
+from pawl.core.model.settings.machines import HostConfig
+from pawl.infra.terraform.machines import with_machines
 from pawl.infra.terraform.plan import parse_plan
-from pawl.infra.terraform.policy import apply_blockers, only_completes_replacement
-from support.terraform_plans import CASES, PLANS, plan_file, rejection_reasons
+from pawl.infra.terraform.policy import apply_blockers, completion_blockers
+from support.terraform_plans import CASES, PLANS, plan_file, rejection_reasons, with_members
 
 
 @pytest.mark.parametrize("name", CASES)
@@ -53,8 +55,8 @@ def test_machine_ids_may_be_numbers(name: str) -> None:
 def test_plain_apply_does_not_detach_resources_from_a_machine(
     actions: list[str], after: Any
 ) -> None:
-    """A Hetzner or Linode volume can refer to its machine directly, without an attachment resource,
-    and a module does not have to list its machines' disks."""
+    """A Hetzner or Linode volume can refer to its machine directly, without an attachment
+    resource."""
     plan = {
         "format_version": "1.2",
         "resource_changes": [
@@ -67,30 +69,26 @@ def test_plain_apply_does_not_detach_resources_from_a_machine(
                     "before": {"id": "7", "size": 20, "server_id": 4711},
                     "after": after,
                 },
-            }
-        ],
-        "output_changes": {
-            "pawl": {
-                "actions": ["no-op"],
-                "before": {
-                    "etcd-1": {
-                        "resource": "hcloud_server.member",
-                        "id": "4711",
-                        "address": "10.0.0.1",
-                        "roles": ["etcd"],
-                        "versions": {},
-                    }
+            },
+            {
+                "address": "hcloud_server.member",
+                "type": "hcloud_server",
+                "name": "member",
+                "change": {
+                    "actions": ["no-op"],
+                    "before": {"id": "4711", "network": [{"ip": "10.0.0.1"}]},
                 },
-            }
-        },
+            },
+        ],
     }
-    [reasons] = apply_blockers(parse_plan(json.dumps(plan)))
+    host = HostConfig(name="etcd-1", address="10.0.0.1", roles=("etcd",))
+    [reasons] = apply_blockers(with_machines(parse_plan(json.dumps(plan)), (), [host]))
     assert reasons.startswith('etcd-1: hcloud_volume.data["etcd-1"] would be')
     plan["resource_changes"][0]["change"] |= {  # type: ignore[index]
         "actions": ["update"],
         "after": {"id": "7", "size": 40, "server_id": 4711},
     }
-    assert apply_blockers(parse_plan(json.dumps(plan))) == ()
+    assert apply_blockers(with_members(json.dumps(plan))) == ()
 
 
 def test_disk_referenced_only_by_a_tag_is_not_attached() -> None:
@@ -98,7 +96,7 @@ def test_disk_referenced_only_by_a_tag_is_not_attached() -> None:
     plan = json.loads(plan_file(name).read_text())
     [machine] = [r for r in plan["resource_changes"] if r["change"]["actions"][0] == "delete"
                  and r["type"] == "aws_instance"]  # fmt: skip
-    disk = plan["output_changes"]["pawl"]["before"]["etcd-1"]["disk"]
+    (disk,) = with_members(json.dumps(plan)).machines["etcd-1"].disks
     machine["change"]["after"]["tags"]["disk"] = disk
     reasons = rejection_reasons(CASES[name], parse_plan(json.dumps(plan)))
     assert any(f"would start without its data disk {disk}" in s for s in reasons)
@@ -110,7 +108,7 @@ def test_disk_deleted_on_termination_is_detected(ends: bool) -> None:
     plan = json.loads(plan_file("one member").read_text())
     [machine] = [r for r in plan["resource_changes"] if r["change"]["actions"][0] == "delete"
                  and r["type"] == "aws_instance"]  # fmt: skip
-    disk = plan["output_changes"]["pawl"]["before"]["etcd-1"]["disk"]
+    (disk,) = with_members(json.dumps(plan)).machines["etcd-1"].disks
     machine["change"]["before"]["ebs_block_device"] = [
         {"volume_id": "another", "delete_on_termination": True},
         {"volume_id": disk, "delete_on_termination": ends},
@@ -168,7 +166,7 @@ def test_plain_apply_does_not_terminate_machines_of_a_group(
     group = {"address": "aws_autoscaling_group.web", "type": "aws_autoscaling_group", "name": "web"}
     change = {"actions": actions, "before": GROUP, "after": after}
     plan["resource_changes"].append({**group, "change": change})
-    reasons = apply_blockers(parse_plan(json.dumps(plan)))
+    reasons = apply_blockers(with_members(json.dumps(plan)))
     assert ["aws_autoscaling_group.web would be" in s for s in reasons] == [True] * ends
 
 
@@ -177,8 +175,7 @@ def test_empty_state_is_not_treated_as_a_new_cluster() -> None:
     plan = json.loads(plan_file("nothing").read_text())
     for resource in plan["resource_changes"]:
         resource["change"] |= {"actions": ["create"], "before": None}
-    plan["output_changes"]["pawl"] |= {"actions": ["create"], "before": None}
-    [reasons] = apply_blockers(parse_plan(json.dumps(plan)))
+    [reasons] = apply_blockers(with_members(json.dumps(plan)))
     assert "all of them would be created again" in reasons
 
 
@@ -207,42 +204,35 @@ def test_invalid_plan_json_is_rejected(text: str, error: str) -> None:
         parse_plan(text)
 
 
-def test_malformed_output_is_reported() -> None:
-    plan = json.loads(plan_file("one member").read_text())
-    plan["output_changes"]["pawl"]["before"]["etcd-1"]["roles"] = 7
-    assert (
-        "the output `pawl` cannot be read"
-        in rejection_reasons(CASES["one member"], parse_plan(json.dumps(plan)))[0]
-    )
-
-
 def test_new_resource_does_not_affect_machines_without_disks() -> None:
     plan = json.loads(plan_file("an unrelated new resource").read_text())
     plan["resource_changes"] = [
-        r for r in plan["resource_changes"] if r["type"] == "aws_secretsmanager_secret"
+        r
+        for r in plan["resource_changes"]
+        if r["type"] == "aws_secretsmanager_secret"
+        or (r["type"] == "aws_instance" and r["index"] != "etcd-1")
     ]
-    for machine in plan["output_changes"]["pawl"]["before"].values():
-        del machine["disk"]
-    plan["output_changes"]["pawl"]["actions"] = ["no-op"]
     assert parse_plan(json.dumps(plan)).changes
-    assert apply_blockers(parse_plan(json.dumps(plan))) == ()
+    assert apply_blockers(with_members(json.dumps(plan))) == ()
 
 
-@pytest.mark.parametrize(
-    ("named", "kind"),
-    [
-        ("no machine", "aws_instance"),
-        ("another machine", "aws_instance"),
-        ("another machine", "vsphere_virtual_machine"),
-    ],
-)
-def test_plain_apply_protects_machines_missing_from_the_output(named: str, kind: str) -> None:
-    """Workers are often not listed in the output, and the output may have been renamed."""
-    plan = json.loads(plan_file("only another member").read_text().replace("aws_instance", kind))
-    machines = plan["output_changes"]["pawl"]["before"]
-    left = {} if named == "no machine" else {"etcd-1": machines["etcd-1"]}
-    plan["output_changes"]["pawl"]["before"] = left
-    reasons = apply_blockers(parse_plan(json.dumps(plan)))
+def test_group_machines_may_change_in_a_preview_but_not_in_a_plain_apply() -> None:
+    plan = with_members(plan_file("two members").read_text())
+    assert apply_blockers(plan, before_rollout=True) == ()
+    assert "cannot allow that for an etcd member" in apply_blockers(plan)[0]
+    for name in ("a member dropped", "a disk from a snapshot", "disks no longer attached"):
+        assert apply_blockers(with_members(plan_file(name).read_text()), before_rollout=True)
+
+
+def test_plain_apply_rejects_an_incomplete_plan() -> None:
+    plan = with_members(plan_file("a plan limited by -target").read_text())
+    assert "the Terraform plan is incomplete" in apply_blockers(plan)[0]
+
+
+@pytest.mark.parametrize("kind", ["aws_instance", "vsphere_virtual_machine"])
+def test_plain_apply_protects_machines_outside_groups(kind: str) -> None:
+    plan = parse_plan(plan_file("only another member").read_text().replace("aws_instance", kind))
+    reasons = apply_blockers(plan, before_rollout=True)
     assert any(s.startswith(f'{kind}.member["etcd-2"] would be replaced') for s in reasons)
 
 
@@ -250,8 +240,7 @@ def test_plain_apply_rejects_actions_on_a_machine() -> None:
     """An action that stops a machine does not appear in any resource change."""
     plan = json.loads(plan_file("an action on another machine").read_text())
     plan["resource_changes"] = []
-    plan["output_changes"]["pawl"]["actions"] = ["no-op"]
-    [reasons] = apply_blockers(parse_plan(json.dumps(plan)))
+    [reasons] = apply_blockers(with_members(json.dumps(plan)))
     assert reasons.startswith("action.aws_ec2_stop_instance.other would be invoked")
 
 
@@ -272,7 +261,7 @@ def test_attachment_may_refer_to_a_machine_by_self_link() -> None:
             )
     assert any(
         s.startswith("etcd-2: aws_volume_attachment")
-        for s in apply_blockers(parse_plan(json.dumps(plan)))
+        for s in apply_blockers(with_members(json.dumps(plan)))
     )
 
 
@@ -287,4 +276,4 @@ def test_interrupted_apply_is_completed_when_the_attachment_uses_a_self_link() -
             change["before"]["self_link"] = "link/" + change["before"]["id"]
         if change["actions"] == ["create"]:
             change["after"]["instance_id"] = "link/" + change["after"]["instance_id"]
-    assert only_completes_replacement(parse_plan(json.dumps(plan)), "etcd-1")
+    assert not completion_blockers(with_members(json.dumps(plan)), "etcd-1")

@@ -58,7 +58,7 @@ class HostSession(LocalSession):
     def inventory(self) -> Inventory:
         from pawl.core.adapters.hosts import Inventory
 
-        return Inventory(self.config.hosts, self.machines)
+        return Inventory(self.config.hosts)
 
     @cached_property
     def connections(self) -> Connections:

@@ -1,12 +1,10 @@
-"""Offline AWS tests: IAM policies, error classification and trusted host keys."""
+"""Offline AWS tests: IAM policies and error classification."""
 
 from __future__ import annotations
 
 import ast
 import json
 from collections.abc import Iterator
-from multiprocessing import Process
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,13 +13,11 @@ from botocore.session import get_session
 
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.infra.aws.api import AwsError, classify_error
-from pawl.infra.aws.host_keys import KnownHosts, parse_host_keys
 from support.paths import ROOT
 
-SERVICES = {"ec2": "ec2", "autoscaling": "autoscaling"}
+SERVICES = {"ec2": "ec2", "autoscaling": "autoscaling", "cloudformation": "cloudformation"}
 ELB_SERVICE = "elasticloadbalancing"
 """The IAM service name for both kinds of load balancer."""
-KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJqkJ4cQ1b1m0D8vB2m2m0m4m3f9l6eY2qk9y4b0aZxq"
 
 
 def calls() -> Iterator[tuple[str, str]]:
@@ -51,7 +47,7 @@ def allowed(policy: str) -> set[str]:
 def test_policies_allow_exactly_the_calls_that_pawl_makes() -> None:
     used = {action(*call) for call in calls()}
     assert len(used) > 15
-    reads = {a for a in used if a.partition(":")[2].startswith("Describe")}
+    reads = {a for a in used if a.partition(":")[2].startswith(("Describe", "GetTemplate"))}
     assert allowed("read") == reads
     assert allowed("run") == used - reads
 
@@ -65,7 +61,7 @@ def test_write_access_is_scoped_to_one_cluster() -> None:
             )
         else:
             scope = statement["Condition"]["StringEquals"]
-            assert scope == {"aws:ResourceTag/pawl-cluster": "CLUSTER"}
+            assert scope == {"aws:ResourceTag/kubernetes.io/cluster/CLUSTER": "owned"}
 
 
 def test_transient_errors_are_classified_as_temporary() -> None:
@@ -96,65 +92,3 @@ def test_aws_errors_are_classified(code: str, kind: type[StepFailed], message: s
     error = classify_error("ec2", "describe_instances", code, "invalid filter.")
     assert type(error) is kind
     assert message in str(error)
-
-
-def test_host_keys_come_from_the_last_boot() -> None:
-    begin, end = "-----BEGIN SSH HOST KEY KEYS-----", "-----END SSH HOST KEY KEYS-----"
-    old = KEY.replace("JqkJ", "JqkX")
-    console = (
-        f"{begin}\n{old} root@a\n{end}\nlogin:\n{begin}\r\n{KEY} root@b\r\nssh-dss AAAA\n{end}"
-    )
-    assert parse_host_keys(console) == (KEY,)
-    assert parse_host_keys(f"{KEY}\n{begin}") == ()
-
-
-def test_reused_address_gets_the_key_of_the_new_instance(tmp_path: Path) -> None:
-    file = tmp_path / "known_hosts"
-    file.write_text("10.0.0.1 ssh-ed25519 OLD\n10.0.0.12 ssh-ed25519 OTHER\n@cert-authority * K\n")
-    file.chmod(0o600)
-    known = KnownHosts(file, 22)
-    known.put("10.0.0.1", (KEY,), "i-1")
-    assert known.has_key("10.0.0.1", "i-1")
-    assert not known.has_key("10.0.0.2", "i-1")
-    assert not known.has_key("10.0.0.1", "i-2"), (
-        "the key of the new instance would never be fetched"
-    )
-    known.put("10.0.0.1", (KEY,), "i-2")
-    assert file.read_text().splitlines() == [
-        "10.0.0.12 ssh-ed25519 OTHER",
-        "@cert-authority * K",
-        f"10.0.0.1 {KEY} i-2",
-    ]
-    assert file.stat().st_mode & 0o777 == 0o600
-    assert [f.name for f in tmp_path.iterdir()] == ["known_hosts"]
-
-
-def test_known_hosts_symlink_is_preserved(tmp_path: Path) -> None:
-    (tmp_path / "known_hosts").symlink_to(tmp_path / "settings")
-    (tmp_path / "settings").write_text("10.0.0.12 ssh-ed25519 OTHER\n")
-    KnownHosts(tmp_path / "known_hosts", 22).put("10.0.0.1", (KEY,), "i-1")
-    assert (tmp_path / "known_hosts").is_symlink()
-    assert len((tmp_path / "settings").read_text().splitlines()) == 2
-
-
-def _add_host_keys(file: Path, network: int) -> None:
-    for host in range(40):
-        KnownHosts(file, 22).put(f"10.0.{network}.{host}", (KEY,), "i-1")
-
-
-def test_concurrent_runs_add_keys_to_the_same_file(tmp_path: Path) -> None:
-    """Regression test: each process overwrote the keys that the other had just added."""
-    file = tmp_path / "known_hosts"
-    others = [Process(target=_add_host_keys, args=(file, n)) for n in range(2)]
-    for other in others:
-        other.start()
-    for other in others:
-        other.join()
-    assert len(file.read_text().splitlines()) == 80
-
-
-def test_known_hosts_entries_are_per_port(tmp_path: Path) -> None:
-    known = KnownHosts(tmp_path / "known_hosts", 2222)
-    known.put("10.0.0.1", (KEY,), "i-1")
-    assert known.has_key("10.0.0.1", "i-1")
-    assert not KnownHosts(tmp_path / "known_hosts", 22).has_key("10.0.0.1", "i-1")

@@ -1,0 +1,153 @@
+"""The Auto Scaling driver's temporary changes, plan-time problems and discovery, against moto."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.infra.aws.discovery import Discovery, discover
+from pawl.infra.aws.driver import INTERFERING_PROCESSES
+from support.moto_server import REGION, Account, moto
+
+pytestmark = pytest.mark.anyio
+API = {"AutoScalingGroupName": "api"}
+STACK = """
+Resources:
+  Workers:
+    Type: AWS::SQS::Queue
+    Properties: {{QueueName: !Ref "AWS::StackName"}}
+    UpdatePolicy: {policy}
+"""
+"""Only the policy matters, so this uses a resource type that moto can create."""
+
+
+@pytest.fixture
+def account() -> Iterator[Account]:
+    with moto() as url:
+        yield Account(url)
+
+
+def suspended(account: Account) -> set[str]:
+    return {p["ProcessName"] for p in account.group("api")["SuspendedProcesses"]}
+
+
+def tag(account: Account, tags: dict[str, str]) -> None:
+    account.scaling.create_or_update_tags(
+        Tags=[{"ResourceId": "api", "Key": key, "Value": value} for key, value in tags.items()]
+    )
+
+
+async def problem_kinds(account: Account) -> list[str]:
+    return [p.kind for p in (await account.driver("api").describe()).problems]
+
+
+async def test_restore_resumes_only_the_processes_that_pawl_suspended(account: Account) -> None:
+    account.scaling.suspend_processes(**API, ScalingProcesses=["AZRebalance"])
+    account.scaling.update_auto_scaling_group(**API, HealthCheckType="ELB")
+    account.scaling.attach_load_balancers(**API, LoadBalancerNames=["api"])
+    driver = account.driver("api", balancer="api")
+    settings = (await driver.describe()).settings
+    await driver.hold()
+    assert suspended(account) == {*INTERFERING_PROCESSES, "HealthCheck", "AddToLoadBalancer"}
+    account.scaling.suspend_processes(**API, ScalingProcesses=["Launch"])
+    await driver.restore(settings)
+    assert suspended(account) == {"AZRebalance", "Launch"}
+    assert account.group("api")["Tags"] == []
+
+
+async def test_forged_input_cannot_terminate_other_instances(account: Account) -> None:
+    driver, before = account.driver("api"), [account.group("api"), account.group("web")]
+    other = before[1]["Instances"][0]["InstanceId"]
+    await driver.retire(other, other, shrink=True)
+    await driver.restore({"max_size": "0", "suspended": ""})
+    await driver.restore({"max_size": "99", "suspended": "Launch"})
+    with pytest.raises(StepFailed, match="are invalid"):
+        await driver.restore({"max_size": "-1"})
+    with pytest.raises(Temporary):
+        await driver.surge(2)
+    assert [account.group("api"), account.group("web")] == before
+
+
+@pytest.mark.parametrize(
+    ("operation", "arguments", "kinds"),
+    [
+        ("suspend_processes", {"ScalingProcesses": ["Launch"]}, ["cannot-replace"]),
+        ("suspend_processes", {"ScalingProcesses": ["AZRebalance"]}, []),
+        ("put_warm_pool", {"MinSize": 1}, ["interference"]),
+        ("put_lifecycle_hook", {"LifecycleHookName": "drain"}, ["interference"]),
+    ],
+)
+async def test_group_settings_are_reported(
+    account: Account, operation: str, arguments: dict[str, Any], kinds: list[str]
+) -> None:
+    getattr(account.scaling, operation)(**API, **arguments)
+    assert await problem_kinds(account) == kinds
+
+
+@pytest.mark.parametrize(
+    ("policy", "is_refused"),
+    [
+        ("{AutoScalingRollingUpdate: {MaxBatchSize: 1}}", True),
+        ("{AutoScalingReplacingUpdate: {WillReplace: true}}", True),
+        ("{AutoScalingReplacingUpdate: {WillReplace: false}}", False),
+        ("{AutoScalingScheduledAction: {IgnoreUnmodifiedGroupSizeProperties: true}}", False),
+    ],
+)
+async def test_update_policy_that_replaces_instances_is_refused(
+    account: Account, policy: str, is_refused: bool
+) -> None:
+    body = STACK.format(policy=policy)
+    account.client("cloudformation").create_stack(StackName="shop", TemplateBody=body)
+    tag(
+        account,
+        {"aws:cloudformation:stack-name": "shop", "aws:cloudformation:logical-id": "Workers"},
+    )
+    assert await problem_kinds(account) == ["rollout-on-publish"] * is_refused
+
+
+@pytest.mark.parametrize("kind", ["aws-elb", "aws-nlb"])
+async def test_groups_and_load_balancer_are_discovered(account: Account, kind: str) -> None:
+    name = "api" if kind == "aws-elb" else account.target_group
+    if kind == "aws-elb":
+        account.scaling.attach_load_balancers(**API, LoadBalancerNames=[name])
+    else:
+        elb = account.client("elbv2")
+        created = elb.create_load_balancer(Name="api", Type="network", Subnets=[account.subnet])
+        elb.create_listener(
+            LoadBalancerArn=created["LoadBalancers"][0]["LoadBalancerArn"],
+            Protocol="TCP",
+            Port=443,
+            DefaultActions=[{"Type": "forward", "TargetGroupArn": name}],
+        )
+        account.scaling.attach_load_balancer_target_groups(**API, TargetGroupARNs=[name])
+    nodes: dict[str, Any] = {
+        f"aws:///{REGION}a/{instance['InstanceId']}": role
+        for group, role in (("api", "control-plane"), ("web", "worker"))
+        for instance in account.group(group)["Instances"]
+    } | {f"aws:///{REGION}b/i-0123": "worker"}
+    found = await discover({REGION: account.aws}.__getitem__, nodes, "api.example", 6443)
+    assert found.sections == {
+        "aws": {"region": REGION},
+        "groups": [
+            {"name": "api", "role": "control-plane", "asg": "api"},
+            {"name": "web", "role": "worker", "asg": "web"},
+        ],
+        "load_balancer": {"kind": kind, "name": name},
+    }
+    assert "contains i-0123" in found.notes[0]
+    other_port = await discover(lambda _: account.aws, nodes, "api.example", 8443)
+    assert "load_balancer" not in other_port.sections
+
+
+async def test_discovery_is_optional() -> None:
+    async def aws(service: str, operation: str, /, **arguments: Any) -> dict[str, Any]:
+        raise Unreachable("no credentials")
+
+    foreign: dict[str, Any] = {"": "worker", "aws:///evil.example#-a-1a/i-1": "worker"}
+    assert await discover(lambda _: aws, foreign, "", 6443) == Discovery()
+    found = await discover(lambda _: aws, {"aws:///us-gov-west-1a/i-1": "worker"}, "", 6443)
+    assert found.sections == {}
+    assert "no credentials" in found.notes[0]
