@@ -89,3 +89,49 @@ class Group(Fact, frozen=True, kw_only=True):
 
     def machine(self, machine_id: str) -> Machine | None:
         return next((m for m in self.machines if m.id == machine_id), None)
+
+
+class Replacement(Fact, frozen=True, kw_only=True):
+    """The progress of one unfinished machine replacement.
+
+    Attributes:
+        step: The ID of the step that began it.
+        machine: The machine to delete.
+        node: The name of that machine's node, if it has one.
+        backend: The name of that machine in the API load balancer, if it has one.
+        surge: Whether pawl raised the group's size for the successor.
+        successor: The ID of the new machine, once it exists.
+        retiring: Whether pawl may have requested the deletion. A suspended pawl process could still
+            send that request, so the next process must complete the deletion.
+        discarding: Whether `machine` is the surplus machine of a surge that is being reverted.
+        failed: Whether the successor failed its checks after the old machine was deleted.
+    """
+
+    step: str
+    machine: Machine
+    node: str = ""
+    backend: str = ""
+    surge: bool = False
+    successor: str = ""
+    retiring: bool = False
+    discarding: bool = False
+    failed: bool = False
+
+
+class GroupProgress(Fact, frozen=True, kw_only=True):
+    """pawl's unfinished changes to one group. They are stored in pawl's Lease, because a journal
+    can be lost and a `publish` command can delete a group's tags.
+
+    Attributes:
+        settings: The `Group.settings` to restore.
+        size: The group's size without pawl's surges.
+        requested_size: A size that the driver may not have received yet, or 0.
+        known: The IDs of the machines that are not available as successors.
+    """
+
+    group: str
+    settings: dict[str, str] = {}
+    size: int = 0
+    requested_size: int = 0
+    known: tuple[str, ...] = ()
+    replacements: tuple[Replacement, ...] = ()

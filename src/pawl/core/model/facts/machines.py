@@ -1,0 +1,75 @@
+"""Relates the machines of groups to the hosts, nodes and components of a cluster state."""
+
+from __future__ import annotations
+
+from pawl.core.model.facts.cluster import ClusterState, Node
+from pawl.core.model.facts.groups import Group, GroupRole, Machine
+from pawl.core.model.version import has_reached, release_prefix
+
+COMPONENTS: dict[GroupRole, str] = {
+    "etcd": "etcd",
+    "control-plane": "kube-apiserver",
+    "worker": "kubelet",
+}
+"""The component whose version counts as the version of a machine, by role."""
+
+
+def group_of(state: ClusterState, host: str) -> Group | None:
+    """Return the group of a host, even if pawl has deleted its machine and the successor does not
+    exist yet. Return None for a host that is upgraded in place."""
+    if (found := state.host(host)) and found.group:
+        return state.group(found.group)
+    names = (p.group for p in state.progress for r in p.replacements if r.machine.name == host)
+    return state.group(next(names, ""))
+
+
+def is_in_group(state: ClusterState, node: Node) -> bool:
+    return group_of(state, node.host or node.name) is not None
+
+
+def is_outdated(state: ClusterState, host: str) -> bool:
+    """Return whether the host is a machine that was not created from its group's template."""
+    group = group_of(state, host)
+    machine = group.named(host) if group else None
+    return machine is not None and machine.outdated
+
+
+def running_version(state: ClusterState, role: GroupRole, host: str) -> str:
+    """Return the Kubernetes or etcd version that a machine reports, or "" if it reports none."""
+    if role == "worker":
+        node = state.node_on(host)
+        return (node.kubelet if node else "") or ""
+    fact = state.member(host) if role == "etcd" else state.api_server(host)
+    return (fact.version if fact else "") or ""
+
+
+def is_release(version: str, target: str) -> bool:
+    """Return whether a reported version is the release `target`, ignoring a vendor's suffix."""
+    return target in (version, release_prefix(version))
+
+
+def remaining(state: ClusterState, group: Group, source: str, target: str) -> list[Machine]:
+    """Return the machines that a rollout from version `source` to `target` has yet to replace.
+
+    The running version decides if it changes and is known. Otherwise, the driver decides.
+    """
+
+    def is_old(machine: Machine) -> bool:
+        version = running_version(state, group.role, machine.name)
+        if source == target or not version:
+            return machine.outdated
+        return not is_release(version, target) and not has_reached(version, source, target)
+
+    return [m for m in group.active if is_old(m)]
+
+
+def in_replacement(state: ClusterState) -> set[str]:
+    """Return the host and node names of the old and new machines of unfinished replacements."""
+    names: set[str] = set()
+    for progress in (p for p in state.progress if p.replacements):
+        group = state.group(progress.group)
+        others = set(progress.known) - {r.successor for r in progress.replacements}
+        names.update(m.name for m in (group.machines if group else ()) if m.id not in others)
+        names.update(name for r in progress.replacements for name in (r.machine.name, r.node))
+    names.discard("")
+    return names | {node.name for node in map(state.node_on, names) if node}

@@ -1,0 +1,222 @@
+"""Plans the replacement of the machines in groups: publish the template, replace a canary, soak,
+replace the other machines, and verify the group.
+
+A group can launch a machine at any time. The snapshot and the approval therefore precede the
+control plane's template, and a worker template follows the last API server. `planning.etcd` orders
+the replacement of etcd members, which follows the same rules as their upgrade in place.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+
+from pawl.core.model.actions import (
+    PointOfNoReturn,
+    PublishTemplate,
+    ReplaceMachine,
+    Soak,
+    VerifyGroup,
+)
+from pawl.core.model.actions.maintenance import NO_MAINTENANCE
+from pawl.core.model.facts import machines
+from pawl.core.model.facts.groups import Group
+from pawl.core.model.settings.add_ons import with_version
+from pawl.core.model.version import Version
+from pawl.core.planning import maintenance
+from pawl.core.planning.backups import add_point_of_no_return, back_up
+from pawl.core.planning.draft import DRAIN_IMPACT, FINALIZE_APPROVAL, Draft
+from pawl.core.planning.rollout import roll_out, rollout_order
+
+
+def plan_control_plane_groups(draft: Draft, target: Version) -> None:
+    """Add the steps that replace the control plane machines, one at a time."""
+    groups = [g for g in draft.state.groups if g.role == "control-plane"]
+    old = [(g, host) for g in groups for host in _old_hosts(draft, g, target)]
+    # A machine that is down goes first. Leaders go last, so that leadership moves only once.
+    leaders = {c.host for c in draft.state.controllers if c.leader}
+    old.sort(key=lambda it: (draft.state.is_serving(it[1]), it[1] in leaders, it[1]))
+    if old and not draft.is_rollback:
+        _guard_control_plane(draft, target, [v for g in groups for v in _versions(draft, g)])
+    needs_soak = len(old) >= len(draft.state.api_servers) - 1 and not draft.is_rollback
+    for index, (group, host) in enumerate(old):
+        publish(draft, group, target)
+        _replace(draft, group, host, target)
+        if index == 0 and len(old) > 1 and needs_soak:
+            draft.add(
+                f"control-plane/{target}/soak",
+                Soak(scope="control-plane", seconds=draft.config.policy.soak.control_plane),
+                why="Monitors the canary before the other control plane machines are replaced.",
+            )
+    for group in groups:
+        _verify(draft, group, target)
+
+
+def _guard_control_plane(draft: Draft, target: Version, running: Sequence[Version]) -> None:
+    """Add the snapshot and, for a new minor version, the approval. Refuse a minor downgrade."""
+    base, new = f"control-plane/{target}", target.minor_line
+    newest = max(running, default=target).minor_line
+    if newest > new:
+        draft.refuse(
+            f"An API server already serves {newest}, so {target} might not be able to read all "
+            "stored data. Run `pawl rollback` to list the rollback paths of the upgrade run.",
+            "P005",
+        )
+    back_up(draft, f"{base}/backup", "Takes an etcd snapshot before the template changes.")
+    if min(running, default=target).minor_line < new:
+        consequence = (
+            f"After this step, the group can launch a {new} API server at any time. A rollback is "
+            "best effort while only the canary exists, and then requires an etcd snapshot."
+        )
+        action = PointOfNoReturn(approval=FINALIZE_APPROVAL, consequence=consequence)
+        add_point_of_no_return(draft, base, action)
+
+
+def plan_worker_group(draft: Draft, group: Group, target: Version) -> None:
+    """Add the steps that replace a group's workers. A rollback has no soak."""
+    old = _old_hosts(draft, group, target)
+    if old:
+        publish(draft, group, target)
+    nodes = rollout_order(draft, [n for n in map(draft.state.node_on, old) if n])
+    for host in (h for h in old if draft.state.node_on(h) is None):
+        _replace(draft, group, host, target)
+    if nodes:
+        _replace(draft, group, nodes[0].host, target)
+    if nodes[1:] and len(old) >= group.size - 1 and not draft.is_rollback:
+        draft.add(
+            f"{_prefix(group, target)}/soak",
+            Soak(scope="node", seconds=draft.config.policy.soak.node),
+            why=f"Monitors the canary of group {group.name} before other nodes are replaced.",
+        )
+    if all(m.id for m in group.machines):
+        roll_out(
+            draft,
+            _prefix(group, target),
+            nodes[1:],
+            lambda node: _replace(draft, group, node.host, target),
+            "max_surge" if group.surges else "max_unavailable",
+        )
+    else:  # Steps that select their machine during the run must not overlap.
+        for node in nodes[1:]:
+            _replace(draft, group, node.host, target)
+    _verify(draft, group, target)
+
+
+def publish(draft: Draft, group: Group, target: Version, source: str = "") -> None:
+    """Add the step that updates a group's template, unless the plan already has it. `source` is the
+    template's previous version, and defaults to the version of the old machines."""
+    if (group.name, target) in draft.published:
+        return
+    command = next((g.publish for g in draft.config.groups if g.name == group.name), ())
+    final = draft.target.etcd if group.role == "etcd" else draft.target.kubernetes
+    is_intermediate = not draft.is_rollback and target != Version.parse(final)
+    if is_intermediate and not command and any(m.outdated for m in group.active):
+        draft.refuse(
+            f"Group {group.name} must run {target} before {final}, but its template has already "
+            f"changed. Set the group's `publish` command, or plan the upgrade to {target} first.",
+            "G012",
+        )
+    others = (v for v in _versions(draft, group) if v != target)
+    action = PublishTemplate(
+        group=group.name,
+        role=group.role,
+        source=source or str(min(others, default=target)),
+        target=str(target),
+        command=command,
+    )
+    draft.published[group.name, target] = action
+    draft.add(
+        f"{_prefix(group, target)}/publish",
+        action,
+        why=f"Runs this command on the runner: {shlex.join(with_version(command, str(target)))}"
+        if command
+        else f"Pauses until you have updated the template of group {group.name} to {target}.",
+        risk="Every machine that the group launches from now on uses this template.",
+        keep=True,
+    )
+
+
+def replacement(draft: Draft, group: Group, host: str, target: Version) -> ReplaceMachine:
+    """Return the action that replaces the machine of a host, after `publish` has been planned."""
+    state = draft.state
+    group = state.group(group.name) or group
+    machine, node = group.named(host), state.node_on(host)
+    machine_id = machine.id if machine else ""
+    earlier = (s.action for s in reversed(draft.steps))
+    previous = next(
+        a
+        for a in earlier
+        if isinstance(a, PublishTemplate | ReplaceMachine) and a.group == group.name
+    )
+    return ReplaceMachine(
+        group=group.name,
+        role=group.role,
+        source=machines.running_version(state, group.role, host),
+        target=str(target),
+        machine=machine_id,
+        host=host,
+        node=node.name if node else "",
+        keep=0 if machine_id else len({*_old_hosts(draft, group, target)} - {host}),
+        surge=group.surges,
+        canary=isinstance(previous, PublishTemplate),
+        maintenance=maintenance.for_retirement(draft, node) if node else NO_MAINTENANCE,
+    )
+
+
+def _replace(draft: Draft, group: Group, host: str, target: Version) -> None:
+    action = replacement(draft, group, host, target)
+    old = "this machine" if action.machine else "an old machine"
+    if group.role == "worker":
+        impact = DRAIN_IMPACT
+    elif group.surges or len(draft.state.api_servers) > 1:
+        impact = "clients of this API server reconnect; control loops can pause for 20 s"
+    else:
+        impact = "the API is down until the new machine is ready"
+    draft.add(
+        f"{_prefix(group, target)}/replace/{host}",
+        action,
+        why=f"Adds and verifies a new machine, then drains and deletes {old}."
+        if group.surges
+        else f"Drains and deletes {old}, then verifies its replacement.",
+        risk="The provider must have capacity for an additional machine."
+        if group.surges
+        else "The group has one machine fewer until the replacement is ready.",
+        disruption=impact,
+        keep=True,
+    )
+
+
+def _verify(draft: Draft, group: Group, target: Version) -> None:
+    if published := draft.published.get((group.name, target)):
+        draft.add(
+            f"{_prefix(group, target)}/verify",
+            VerifyGroup(
+                group=group.name, role=group.role, source=published.source, target=str(target)
+            ),
+            why="Replaces any old machine that was launched after planning, checks the group, and "
+            "restores its settings.",
+            keep=True,
+        )
+
+
+def _old_hosts(draft: Draft, group: Group, target: Version) -> list[str]:
+    """Return the hosts to replace. A rollback keeps the outdated machines that run `target`."""
+    state = draft.state
+    failed = {r.successor for p in state.progress for r in p.replacements if r.failed}
+    return [
+        m.name
+        for m in group.active
+        for version in [machines.running_version(state, group.role, m.name)]
+        if (m.id and m.id in failed)
+        or (version and not machines.is_release(version, str(target)))
+        or (version and m.outdated and not draft.is_rollback)
+    ]
+
+
+def _versions(draft: Draft, group: Group) -> list[Version]:
+    found = (machines.running_version(draft.state, group.role, m.name) for m in group.active)
+    return [Version.parse(version) for version in found if version]
+
+
+def _prefix(group: Group, target: Version) -> str:
+    return f"{'nodes' if group.role == 'worker' else group.role}/{target}/{group.name}"

@@ -1,0 +1,163 @@
+"""Change a group through its driver, and record each change in pawl's Lease before making it."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
+from msgspec.structs import replace
+
+from pawl.core.engine.context import Context
+from pawl.core.model.errors import StepFailed, Temporary
+from pawl.core.model.facts.groups import Group, GroupProgress, Machine, Replacement
+
+
+class GroupControl:
+    """One step's access to a group. `step` is the ID of the step that owns the replacement."""
+
+    def __init__(self, ctx: Context, name: str, step: str = "") -> None:
+        if name not in ctx.tools.groups:
+            raise StepFailed(
+                f"pawl.yaml no longer defines the group {name}. Restore it, then run `pawl resume`."
+            )
+        self.name, self.driver = name, ctx.tools.groups[name]
+        self._ctx, self._step = ctx, step or ctx.step.id
+
+    @property
+    def progress(self) -> GroupProgress:
+        return self._ctx.fence.progress_of(self.name)
+
+    @property
+    def unfinished(self) -> Replacement | None:
+        """Return the step's replacement, or None if it has none in progress."""
+        return next((r for r in self.progress.replacements if r.step == self._step), None)
+
+    @property
+    def record(self) -> Replacement:
+        """Return the step's replacement, between `begin` and `end`."""
+        assert self.unfinished is not None
+        return self.unfinished
+
+    async def _store(self, change: Callable[[GroupProgress], GroupProgress]) -> None:
+        await self._ctx.fence.store_progress(self.name, change)
+
+    def _others(self, progress: GroupProgress) -> tuple[Replacement, ...]:
+        return tuple(r for r in progress.replacements if r.step != self._step)
+
+    async def update(self, **changes: object) -> None:
+        """Change fields of the step's replacement."""
+        record = replace(self.record, **changes)
+        await self._store(lambda p: replace(p, replacements=(*self._others(p), record)))
+
+    @asynccontextmanager
+    async def _exclusive(self) -> AsyncIterator[Group]:
+        """Keep concurrent steps from resizing the group, and yield its state. A size that was
+        recorded, possibly by a killed process, is requested first."""
+        async with self._ctx.resize_lock:
+            if size := self.progress.requested_size:
+                # The Lease is not trusted to request more than one machine.
+                if (await self.driver.describe()).size == size - 1:
+                    await self._resize(size)
+                await self._store(lambda p: replace(p, requested_size=0))
+            yield await self.driver.describe()
+
+    async def _resize(self, size: int) -> None:
+        try:
+            async with self._ctx.effect("surge", f"{self.name} to {size}", on_host=False):
+                await self.driver.surge(size)
+        except StepFailed as error:
+            if not isinstance(error, Temporary):
+                await self._store(lambda p: replace(p, requested_size=0))
+            raise
+
+    async def begin(self, machine: Machine, node: str, *, surge: bool) -> None:
+        """Record a new replacement. It supersedes a failed one whose successor is `machine`."""
+
+        def add(progress: GroupProgress) -> GroupProgress:
+            failed = [r for r in progress.replacements if r.failed and r.successor == machine.id]
+            others = [r for r in self._others(progress) if r not in failed]
+            old = replace(machine, disk=failed[0].machine.disk) if failed else machine
+            if not others:
+                known = tuple(m.id for m in group.machines)
+                progress = replace(progress, size=group.size, known=known)
+            record = Replacement(step=self._step, machine=old, node=node, surge=surge)
+            size = group.size + 1 if surge else 0
+            return replace(progress, replacements=(*others, record), requested_size=size)
+
+        async with self._exclusive() as group:
+            await self._store(add)
+
+    async def end(self, *, keep_surge: bool = False) -> None:
+        """Delete the record. With `keep_surge`, the additional machine stays in the group."""
+
+        def remove(progress: GroupProgress) -> GroupProgress:
+            if others := self._others(progress):
+                return replace(progress, replacements=others, size=progress.size + keep_surge)
+            return GroupProgress(group=self.name, settings=progress.settings)
+
+        await self._store(remove)
+
+    async def successor(self) -> Machine | None:
+        """Return the replacement's new machine, or None if the group has not launched one. If the
+        new machine has disappeared, the next unassigned one takes its place."""
+        async with self._exclusive() as group:
+            old, known = self.record.machine, set(self.progress.known)
+            if (found := group.machine(self.record.successor)) and not found.terminating:
+                return found
+            keeps_name = old.keeps_name and not self.record.surge
+            new = [m for m in group.active if m.id not in known]
+            found = next((m for m in new if m.name == old.name or not keeps_name), None)
+            if found is not None:
+                record = replace(self.record, successor=found.id)
+                await self._store(
+                    lambda p: replace(
+                        p, known=(*p.known, found.id), replacements=(*self._others(p), record)
+                    )
+                )
+            return found
+
+    async def has_surplus(self) -> bool:
+        """Return whether the group's size still includes this replacement's surge."""
+        async with self._exclusive() as group:
+            active = {m.id for m in group.active}
+            others = self._others(self.progress)
+            surges = sum(r.surge and (not r.retiring or r.machine.id in active) for r in others)
+            return self.record.surge and group.size > self.progress.size + surges
+
+    async def cancel_launch(self) -> None:
+        """Lower the size after a surge that produced no machine."""
+        async with self._exclusive() as group:
+            if len(group.active) < group.size:
+                await self._resize(group.size - 1)
+
+    async def retire(self) -> None:
+        """Delete the recorded machine, which also ends the surge."""
+        record = self.record
+        async with self._exclusive() as group:
+            shrink = record.surge and (record.discarding or group.size > self.progress.size)
+            async with self._ctx.effect("retire-machine", record.machine.name, on_host=False):
+                await self.driver.retire(record.machine.id, record.machine.name, shrink=shrink)
+
+    async def hold(self) -> None:
+        """Save the group's settings, and suspend its own automation."""
+        if settings := self.progress.settings or (await self.driver.describe()).settings:
+            await self._store(lambda p: replace(p, settings=p.settings or settings))
+            async with self._ctx.effect("hold-group", self.name, on_host=False):
+                await self.driver.hold()
+
+    async def restore(self) -> None:
+        """Restore the saved settings. They stay saved during a surge, which can keep the driver
+        from restoring the maximum size."""
+        if settings := self.progress.settings:
+            async with self._ctx.effect("restore-group", self.name, on_host=False):
+                await self.driver.restore(settings)
+            await self._store(lambda p: p if p.replacements else replace(p, settings={}))
+
+
+async def restore_groups(ctx: Context) -> list[str]:
+    """Restore the settings of the groups that this or an earlier run changed, and return a note for
+    each group."""
+    names = [name for name in ctx.tools.groups if ctx.fence.progress_of(name).settings]
+    for name in names:
+        await GroupControl(ctx, name).restore()
+    return [f"Restored the settings of group {name}." for name in names]

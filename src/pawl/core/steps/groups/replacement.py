@@ -1,0 +1,229 @@
+"""Carry out, revert or complete the replacement of one machine.
+
+    with a surge:  add, verify, take the old machine out of service, delete it
+    without:       take the old machine out of service, delete it, verify
+
+The Lease records the progress, so any pawl process can continue after any change. A replacement can
+be reverted until its record is marked as `retiring`.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from pawl.core.engine.context import Context, Interrupted
+from pawl.core.model.actions import ReplaceMachine
+from pawl.core.model.actions.groups import SUCCESSORS
+from pawl.core.model.actions.maintenance import NO_MAINTENANCE
+from pawl.core.model.errors import NEXT_ACTION, StepFailed, Temporary, Unreachable
+from pawl.core.model.facts import machines, markers
+from pawl.core.model.facts.groups import Machine
+from pawl.core.model.plural import counted
+from pawl.core.steps import nodes
+from pawl.core.steps.cordons import NodeQuarantined, set_scale_down
+from pawl.core.steps.groups import retirement, successor, template
+from pawl.core.steps.groups.control import GroupControl
+from pawl.core.steps.groups.successor import POLL_SECONDS, BadMachine
+
+FAILED = "failed"
+"""The milestone of a step whose last new machine failed. Its value is "" once the step retries."""
+
+
+class MachineReplacement:
+    """The operations on the replacement that `control` has recorded."""
+
+    def __init__(self, ctx: Context, action: ReplaceMachine, control: GroupControl) -> None:
+        record = control.record
+        self._step_ctx, self._control = ctx, control
+        self._action = replace(
+            action, machine=record.machine.id, host=record.machine.name, node=record.node
+        )
+        self._ctx = ctx.for_action(self._action)
+
+    async def run(self) -> str:
+        """Replace the machine, and return a summary for the journal."""
+        ctx, action, control = self._ctx, self._action, self._control
+        try:
+            note = await self._replace()
+        except NodeQuarantined as quarantine:
+            await control.end(keep_surge=control.record.surge)
+            return quarantine.note(action.node)
+        except BadMachine as error:
+            raise StepFailed(await self._handle_bad_machine(error)) from error
+        except (StepFailed, Interrupted):
+            # A stopped run must not leave an API server drained.
+            if action.on_control_plane and not control.record.retiring:
+                with suppress(StepFailed, Unreachable):
+                    await retirement.return_to_service(ctx, replace(action, node=""))
+            raise
+        moved = f"; {counted(ctx.pods_moved(), 'pod')} moved" if action.node else ""
+        return f"replaced {action.host} with a machine that runs {action.target}{moved}{note}."
+
+    async def _replace(self) -> str:
+        ctx, action, control = self._ctx, self._action, self._control
+        surge, note = control.record.surge, ""
+        if surge and not control.record.retiring:
+            note = await self._verify_successor()
+            await self._taint_old_nodes()
+        if await retirement.is_active(control):
+            await retirement.leave_service(ctx, action)
+            if surge and not control.record.retiring:
+                await successor.wait_until_healthy(ctx, action, control)
+            if not control.record.retiring:
+                group = await control.driver.describe(fresh=bool(action.node) and not surge)
+                template.require_published(ctx, action, group)
+        was_gone = not await retirement.is_active(control)
+        await retirement.delete(ctx, action, control)
+        if not surge:
+            note = await self._verify_successor()
+        new = (await control.driver.describe()).machine(control.record.successor)
+        if new and (node := (await ctx.observe()).node_on(new.name)):
+            await set_scale_down(ctx, node.name, disabled=False)
+        if was_gone and await control.has_surplus():
+            # Something else deleted the old machine, so the group launches a second successor.
+            await control.update(successor="")
+            await self._remove_surplus()
+        else:
+            await control.end()
+        return note
+
+    async def _verify_successor(self) -> str:
+        ctx, action = self._ctx, self._action
+        new = await successor.wait_until_healthy(ctx, action, self._control)
+        if node := ctx.state.node_on(new.name):
+            earlier = (self._step_ctx.milestone(SUCCESSORS) or "").split()
+            self._step_ctx.reach(SUCCESSORS, " ".join(dict.fromkeys((*earlier, node.name))))
+        return await successor.enter_service(ctx, action.role, new)
+
+    async def _taint_old_nodes(self) -> None:
+        """Taint the group's old workers, so that an evicted pod does not have to move twice."""
+        ctx, action = self._ctx, self._action
+        if action.role != "worker":
+            return
+        group, source = await self._control.driver.describe(), template.publication(ctx, action).source
+        old = machines.remaining(await ctx.observe(), group, source, action.target)
+        found = [n for m in old if (n := ctx.state.node_on(m.name)) and n.ready]
+        for node in (n for n in found if not markers.has_upgrade_taint(n)):
+            async with ctx.effect("taint", node.name, on_host=False):
+                await ctx.tools.kube.taint(node.name, markers.UPGRADE_TAINT)
+        ctx.drains.tainted_before[ctx.step.id] = tuple(n.name for n in found)
+
+    async def _handle_bad_machine(self, error: BadMachine) -> str:
+        """Remove a failed machine if the old one still exists, and return the error message."""
+        action, control = self._action, self._control
+        report = f"{error}{await successor.console_excerpt(control)}\n"
+        rollback = " To return to the previous template, run `pawl rollback`."
+        rollback = rollback if action.changes_version and not self._ctx.is_reverting else ""
+        if control.record.surge:
+            await self.revert(has_failed=True)
+            template.require_published(self._ctx, action, await control.driver.describe())
+            outcome = "pawl reverted the surge, and the old machines keep serving."
+            remedy = "Fix the template" if action.canary else "Fix the cause"
+        else:
+            await control.update(failed=True)
+            outcome = "The old machine is gone, and pawl replaces no other machine."
+            remedy = "Fix the template"
+            if action.role == "etcd":
+                outcome += " The other etcd members keep serving."
+                remedy = "Fix the template or attach the member's original data disk"
+        self._step_ctx.reach(FAILED, FAILED)
+        return f"{report}{outcome}{NEXT_ACTION}{remedy}, then run `pawl resume`.{rollback}"
+
+    async def revert(self, *, has_failed: bool = False) -> None:
+        """Return the old machine to service, and remove the machine that was added for it."""
+        ctx, control = self._ctx, self._control
+        await retirement.return_to_service(ctx, self._action)
+        await untaint_group(ctx, control)
+        await self._remove_surplus(has_failed=has_failed)
+
+    async def _remove_surplus(self, *, has_failed: bool = False) -> None:
+        ctx, control = self._ctx, self._control
+        if not await control.has_surplus():
+            await control.end()
+            return
+
+        async def launch_blocker() -> str | None:
+            return None if await control.successor() else f"group {control.name} is launching."
+
+        # If the size drops during a launch, the group itself chooses the machine to delete.
+        await ctx.poll(launch_blocker, 0 if has_failed else ctx.timeouts.machine_ready, POLL_SECONDS)
+        if (new := await control.successor()) is None:
+            await control.cancel_launch()
+            await control.end()
+            return
+        await control.update(machine=new, node="", backend="", discarding=True, retiring=False)
+        action = replace(self._action, maintenance=NO_MAINTENANCE) if has_failed else self._action
+        await discard(self._step_ctx, action, control)
+
+
+async def discard(ctx: Context, action: ReplaceMachine, control: GroupControl) -> None:
+    """Drain and delete the surplus machine that `control` has recorded. If it cannot be drained,
+    an abort keeps it."""
+    new: Machine = control.record.machine
+    node = (await ctx.observe()).node_on(new.name)
+    action = replace(action, machine=new.id, host=new.name, node=node.name if node else "")
+    ctx = ctx.for_action(action)
+    try:
+        if await retirement.is_active(control):
+            await retirement.leave_service(ctx, action, has_served=False)
+        await retirement.delete(ctx, action, control)
+    except (Interrupted, NodeQuarantined):
+        ctx.safe_point()
+        await control.end(keep_surge=True)
+    else:
+        await control.end()
+
+
+async def untaint_group(ctx: Context, control: GroupControl) -> None:
+    """Remove pawl's taint from the group's nodes."""
+    state = await ctx.observe()
+    for machine in (await control.driver.describe()).active:
+        if node := state.node_on(machine.name):
+            await nodes.remove_upgrade_taint(ctx, node)
+
+
+async def settle_replacements(ctx: Context, *, surges_only: bool = False) -> list[str]:
+    """End the replacements that other steps or runs left unfinished, and return a note for each.
+
+    A replacement whose old machine may have been deleted is completed, and any other is reverted.
+    One whose new machine has failed stays recorded, so that a later plan can replace that machine.
+    """
+    if ctx.tools.groups:
+        await ctx.fence.check(on_host=False)
+    return [
+        await _settle(ctx, GroupControl(ctx, name, record.step))
+        for name in ctx.tools.groups
+        for record in ctx.fence.progress_of(name).replacements
+        if record.step != ctx.step.id and (record.surge or not surges_only)
+    ]
+
+
+async def _settle(ctx: Context, control: GroupControl) -> str:
+    record, group = control.record, await control.driver.describe()
+    host, size = record.machine.name, control.progress.size
+    planned = (s.action for s in ctx.plan.steps)
+    hooks = (a.maintenance for a in planned if isinstance(a, ReplaceMachine) and a.group == group.name)
+    action = ReplaceMachine(
+        group=group.name,
+        role=group.role,
+        source="",
+        target="",
+        machine=record.machine.id,
+        host=host,
+        maintenance=next(hooks, NO_MAINTENANCE),
+    )
+    if record.retiring and not record.discarding:
+        new, state = group.machine(record.successor), await ctx.observe()
+        if record.failed and (new is None or successor.unhealthy_reason(group.role, new.name, state)):
+            return f"The replacement of {host} is still unhealthy. A new plan replaces it first."
+        await MachineReplacement(ctx, action, control).run()
+        return f"Completed the replacement of {host}."
+    if record.discarding:
+        await discard(ctx, action, control)
+    else:
+        await MachineReplacement(ctx, action, control).revert()
+    extra = 0 if control.progress.replacements else (await control.driver.describe()).size - size
+    kept = f" Group {group.name} keeps {counted(extra, 'additional machine')}." if extra > 0 else ""
+    return f"Canceled the replacement of {host}.{kept}"

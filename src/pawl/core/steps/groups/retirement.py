@@ -1,0 +1,190 @@
+"""Take a machine out of service for each of its roles, and delete it."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from pawl.core.engine.context import Context
+from pawl.core.model.actions import ReplaceMachine
+from pawl.core.model.errors import StepFailed, Temporary
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.groups import Replacement
+from pawl.core.model.plural import counted
+from pawl.core.drain.execution.drain import is_deletion_waived
+from pawl.core.drain.execution.node_markers import observe_nodes
+from pawl.core.ports.watch import WatchedVolume, WatchEvent
+from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
+from pawl.core.steps import api_server, etcd_health, nodes
+from pawl.core.steps.cordons import uncordon
+from pawl.core.steps.groups.control import GroupControl
+from pawl.core.steps.groups.successor import POLL_SECONDS, unhealthy_reason
+from pawl.core.steps.node_checks import DRAINED, require_drained, require_no_local_data
+
+
+async def is_active(control: GroupControl) -> bool:
+    """Return whether the machine to delete exists and its deletion has not begun."""
+    machine = (await control.driver.describe()).machine(control.record.machine.id)
+    return machine is not None and not machine.terminating
+
+
+async def leave_service(ctx: Context, action: ReplaceMachine, *, has_served: bool = True) -> None:
+    """Drain the machine's node, and move its API traffic or etcd leadership elsewhere.
+
+    Pods on a NotReady node block this step if the machine `has_served`, because they may be running.
+    """
+    if action.node and (node := (await observe_nodes(ctx)).node(action.node)):
+        await require_no_local_data(ctx, node.name)
+        if node.ready or ctx.has_reached(DRAINED):
+            await nodes.drain_with_hooks(ctx, action, required=action.on_control_plane)
+        elif has_served:
+            await _require_no_pods(ctx, node.name)
+        await _wait_for_detach(ctx, node.name)
+    if action.role == "etcd":
+        members = (await etcd_health.observe_members(ctx)).voters
+        group = ctx.state.group(action.group)
+        current = {m.name for m in group.active if not m.outdated} if group else set()
+        prefer = tuple(m.host for m in members if m.host in current)
+        await etcd_health.prepare_stop(ctx, action.host, prefer)
+    elif action.role == "control-plane" and (await ctx.observe()).in_balancer(action.host):
+        await api_server.leave_balancer(ctx, action.host)
+    elif action.role == "control-plane" and has_served:
+        await api_server.leave_balancer(ctx, action.host)
+
+
+async def return_to_service(ctx: Context, action: ReplaceMachine) -> None:
+    """Revert `leave_service` for a machine that is kept."""
+    server = (await ctx.observe()).api_server(action.host)
+    if server and server.ready:
+        await api_server.enter_balancer(ctx, action.host)
+    if action.node:
+        await uncordon(ctx, action.node)
+
+
+def _deletion_blocker(action: ReplaceMachine, state: ClusterState) -> str | None:
+    """Return why deleting the machine now would endanger etcd's quorum or the API, or None."""
+    if action.role == "etcd":
+        return etcd_health.stop_blocker(action.host, MAX_LAG_ENTRIES, state)
+    server = state.api_server(action.host)
+    if server is None or not server.ready:
+        return None
+    if state.group(action.group) is None:
+        return f"group {action.group} could not be read."
+    for group in (g for g in state.groups if g.role == "control-plane"):
+        if sum(state.api_server(m.name) is not None for m in group.active) < group.size:
+            return f"group {group.name} lacks a machine, so {action.host} must keep running."
+    return api_server.stop_blocker(action.host, state)
+
+
+async def delete(ctx: Context, action: ReplaceMachine, control: GroupControl) -> None:
+    """Check again that the machine is out of service, and delete it with its Node object and its
+    load balancer backend. This also completes an interrupted deletion."""
+    was_retiring = control.record.retiring
+    if await is_active(control):
+        if node := (await ctx.observe()).node_on(action.host):
+            await require_no_local_data(ctx, node.name)
+            if node.ready or ctx.has_reached(DRAINED):
+                await require_drained(ctx, action)
+        if reason := _deletion_blocker(action, await ctx.observe()):
+            raise Temporary(reason, 5.0)
+        entry = ctx.state.balancer_member(action.host)
+        await control.update(
+            retiring=True, node=node.name if node else action.node, backend=entry.name if entry else ""
+        )
+        if node and control.record.machine.keeps_name and not control.record.surge:
+            await _delete_node(ctx, node.name)  # The successor must not inherit this Node.
+    else:
+        await control.update(retiring=True)
+    try:
+        if control.record.surge or not control.record.failed:
+            await control.retire()
+    except StepFailed as error:
+        is_refusal = not (was_retiring or isinstance(error, Temporary)) and await is_active(control)
+        if is_refusal and not unhealthy_reason(action.role, action.host, await ctx.observe()):
+            await control.update(retiring=False)
+        raise
+    await ctx.until(
+        partial(_shutdown_blocker, action, control.record),
+        seconds=ctx.timeouts.machine_ready,
+        every=POLL_SECONDS,
+        interruptible=True,
+    )
+    await remove_leftovers(ctx, control, control.record.node, control.record.backend)
+
+
+def _shutdown_blocker(action: ReplaceMachine, record: Replacement, state: ClusterState) -> str | None:
+    """Return what to wait for after a deletion, or None. A drained worker may shut down later."""
+    group = state.group(action.group)
+    if group is None:
+        return f"group {action.group} could not be read."
+    machine = group.machine(record.machine.id)
+    if machine and (action.on_control_plane or not machine.terminating):
+        return f"machine {machine.name} has not terminated yet."
+    if action.role == "control-plane" and not any(a.ready for a in state.api_servers):
+        return "no API server is ready."
+    return None
+
+
+async def remove_leftovers(ctx: Context, control: GroupControl, node: str, backend: str) -> None:
+    """Delete a Node object and a load balancer backend, unless an existing host uses them."""
+    group, state = await control.driver.describe(), await ctx.observe()
+    hosts = {m.name for m in group.active} | {h.name for h in state.hosts if h.group != group.name}
+    if node and (found := (await observe_nodes(ctx)).node(node)) and found.host not in hosts:
+        await _delete_node(ctx, node)
+    balancer = ctx.tools.balancer
+    if balancer is None or not backend:
+        return
+    if any(b.name == backend and b.host not in hosts for b in await balancer.members()):
+        async with ctx.effect("remove-from-balancer", backend, on_host=False) as epoch:
+            await balancer.remove(backend, epoch)
+
+
+async def _delete_node(ctx: Context, name: str) -> None:
+    async with ctx.effect("delete-node", name, on_host=False):
+        await ctx.tools.kube.delete_node(name)
+
+
+async def _require_no_pods(ctx: Context, name: str) -> None:
+    """Fail if a NotReady node still has pods, because they may still be running.
+
+    Unmanaged pods are allowed if the plan has a waiver for them.
+    """
+    pods = await ctx.tools.kube.pods_on(name)
+    moving = [
+        p for p in pods if not p.stays_on_node and (p.owner or not is_deletion_waived(p, ctx))
+    ]
+    if moving:
+        raise StepFailed(
+            f"node {name} is not Ready and still has {counted(len(moving), 'pod')}, which may "
+            "still be running. Recover or delete the node, then run `pawl resume`."
+        )
+
+
+async def _wait_for_detach(ctx: Context, name: str) -> None:
+    """Wait until no volume is attached to the node.
+
+    If the machine is deleted earlier, other nodes cannot attach its volumes for six minutes or
+    more.
+    """
+
+    def is_relevant(change: WatchEvent) -> bool:
+        item = getattr(change, "item", None)
+        return item is None or (isinstance(item, WatchedVolume) and item.node == name)
+
+    await ctx.drains.begin()
+    timeout = ctx.timeouts.volume_detach
+    deadline = ctx.now() + timeout
+    with ctx.drains.cache.subscribe(is_relevant) as subscription:
+        while True:
+            subscription.clear()
+            count = await ctx.tools.kube.volumes_attached(name)
+            if not count:
+                return
+            ctx.safe_point()
+            ctx.waiting(f"{counted(count, 'volume', 'are')} still attached to {name}.")
+            if ctx.now() >= deadline:
+                raise StepFailed(
+                    f"{counted(count, 'volume', 'are')} still attached to {name} after "
+                    f"{timeout:.0f} s, so the machine was kept. Check the VolumeAttachments, then "
+                    "run `pawl resume`."
+                )
+            await subscription.wait(deadline - ctx.now())

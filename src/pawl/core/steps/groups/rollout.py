@@ -1,0 +1,180 @@
+"""The executors of a group's rollout: publish the template, replace machines, verify the group."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from msgspec.structs import replace
+
+from pawl.core.engine.context import Condition, Context
+from pawl.core.model.actions import PublishTemplate, ReplaceMachine, VerifyGroup
+from pawl.core.model.actions.groups import GroupAction
+from pawl.core.model.facts import machines
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.groups import Group, Machine
+from pawl.core.model.plural import counted
+from pawl.core.steps.executors import performs
+from pawl.core.steps.groups import retirement, successor, template
+from pawl.core.steps.groups.control import GroupControl
+from pawl.core.steps.groups.replacement import (
+    FAILED,
+    MachineReplacement,
+    discard,
+    settle_replacements,
+    untaint_group,
+)
+from pawl.core.steps.node_checks import require_no_local_data
+
+IMAGES = "add-on-images"
+"""The milestone that lists the add-on images before a control plane template is published."""
+
+
+@performs(PublishTemplate)
+async def publish_template(action: PublishTemplate, ctx: Context) -> str:
+    # A command can reset the group's size, so surges end first. A missing machine is created
+    # afterward, from the new template.
+    await settle_replacements(ctx, surges_only=True)
+    if action.role == "control-plane" and not ctx.has_reached(IMAGES):
+        ctx.reach(IMAGES, " ".join(await _add_on_images(ctx)))
+    group = await template.publish(ctx, action)
+    await settle_replacements(ctx)
+    revision = f" (revision {group.revision})" if group.revision else ""
+    return f"the template of group {group.name} is published for {action.target}{revision}."
+
+
+@performs(ReplaceMachine)
+async def replace_machine(action: ReplaceMachine, ctx: Context) -> str:
+    """Replace the step's machine, or continue its replacement."""
+    await ctx.fence.check(on_host=False)
+    control = GroupControl(ctx, action.group)
+    if action.on_control_plane:
+        await settle_replacements(ctx)
+    if control.unfinished and control.record.discarding:
+        await discard(ctx, action, control)
+    record = control.unfinished
+    if record and record.surge and not record.successor and not await control.has_surplus():
+        await control.end()  # The surge was rejected or undone.
+    if ctx.milestone(FAILED) and (action.canary or not action.surge):
+        await template.publish(ctx, template.publication(ctx, action))
+        ctx.reach(FAILED, "")
+    if control.unfinished is None or control.record.failed:
+        await _begin(ctx, action, control)
+    else:
+        await control.hold()
+    if control.unfinished is None:
+        await retirement.remove_leftovers(ctx, control, action.node, action.host)
+        return f"machine {action.host} was already replaced."
+    note = await MachineReplacement(ctx, action, control).run()
+    return note + await _add_on_changes(ctx, action)
+
+
+async def _begin(ctx: Context, action: ReplaceMachine, control: GroupControl) -> None:
+    """Record the replacement of the step's machine, unless there is no machine to replace."""
+    group = await control.driver.describe(fresh=True)
+    await ctx.observe()
+    if control.unfinished:  # A failed machine is replaced once its template has been fixed.
+        failed = group.machine(control.record.successor)
+        old = failed if failed and failed.outdated else None
+    else:
+        old = _select(ctx, action, group)
+    if old is None:
+        return
+    template.require_published(ctx, action, group)
+    if not successor.unhealthy_reason(action.role, old.name, ctx.state):
+        await _wait_for(ctx, partial(_driver_blocker, group.name))
+    if node := ctx.state.node_on(old.name):
+        await require_no_local_data(ctx, node.name)
+    await control.hold()
+    await control.begin(old, node.name if node else "", surge=action.surge)
+
+
+def _select(ctx: Context, action: ReplaceMachine, group: Group) -> Machine | None:
+    """Return the planned machine or, if the step needs a substitute, another old machine."""
+    if (planned := group.machine(action.machine)) and not planned.terminating:
+        return planned
+    old = _old_machines(ctx, action, group)
+    if action.role == "etcd":
+        return next((m for m in old if m.name == action.host), None)
+    if action.canary:
+        return old[0] if old and len(old) == len(group.active) else None
+    return old[0] if not action.machine and len(old) > action.keep else None
+
+
+def _old_machines(ctx: Context, action: GroupAction, group: Group) -> list[Machine]:
+    """Return the machines that the rollout has yet to replace, except for skipped workers."""
+    source = template.publication(ctx, action).source
+    skipped = _skipped_hosts(ctx)
+    old = machines.remaining(ctx.state, group, source, action.target)
+    return [m for m in old if m.name not in skipped]
+
+
+def _skipped_hosts(ctx: Context) -> set[str]:
+    names = {*ctx.quarantined, *ctx.exclusion().dead_nodes}
+    return {n.host for n in ctx.state.nodes if n.name in names}
+
+
+@performs(VerifyGroup)
+async def verify_group(action: VerifyGroup, ctx: Context) -> str:
+    await settle_replacements(ctx)
+    control, late = GroupControl(ctx, action.group), 0
+    while True:
+        group = await control.driver.describe()
+        await ctx.observe()
+        old = [control.record.machine] if control.unfinished else _old_machines(ctx, action, group)
+        if not old:
+            break
+        await replace_machine(_late_replacement(ctx, action, group, old[0]), ctx)
+        late += 1
+    await untaint_group(ctx, control)
+    await _wait_for(ctx, partial(_driver_blocker, group.name))
+    notes = f"; pawl replaced {counted(late, 'machine')} launched after planning" if late else ""
+    if action.role == "control-plane" and not successor.has_mixed_api_servers(ctx.state):
+        for machine in group.active:
+            await _wait_for(ctx, partial(successor.unhealthy_reason, action.role, machine.name))
+            if node := ctx.state.node_on(machine.name):
+                notes += await successor.check_node(ctx, node.name)
+    await control.restore()
+    return f"group {group.name} runs {action.target}{notes}."
+
+
+def _late_replacement(ctx: Context, action: VerifyGroup, group: Group, old: Machine) -> ReplaceMachine:
+    """Return the action for an unplanned machine, with the hooks of the planned ones."""
+    late = ReplaceMachine(
+        group=group.name,
+        role=group.role,
+        source=action.source,
+        target=action.target,
+        machine=old.id,
+        host=old.name,
+        surge=group.surges,
+    )
+    hooks = (s.action.maintenance for s in template.rollout_steps(ctx, action))
+    return replace(late, maintenance=next(filter(None, hooks), late.maintenance))
+
+
+async def _wait_for(ctx: Context, condition: Condition) -> None:
+    if condition(ctx.state):
+        seconds, every = ctx.timeouts.machine_ready, successor.POLL_SECONDS
+        await ctx.until(condition, seconds=seconds, every=every, interruptible=True)
+
+
+def _driver_blocker(name: str, state: ClusterState) -> str | None:
+    """Return why the group's driver cannot replace a machine now, or None."""
+    group = state.group(name)
+    if group is None:
+        return f"group {name} could not be read."
+    return next((f"{p.message} {p.remedy}" for p in group.problems if p.kind == "cannot-replace"), None)
+
+
+async def _add_on_images(ctx: Context) -> list[str]:
+    state = await ctx.observe_all()
+    return sorted({image for add_on in state.add_ons for _, image in add_on.images})
+
+
+async def _add_on_changes(ctx: Context, action: ReplaceMachine) -> str:
+    """Describe the add-on images that a control plane canary has applied to the whole cluster."""
+    published = ctx.view().step(template.rollout_steps(ctx, action)[0].id).milestones
+    if not action.canary or IMAGES not in published:
+        return ""
+    new = [image for image in await _add_on_images(ctx) if image not in published[IMAGES].split()]
+    return f" Add-ons have changed to {', '.join(new)}." if new else ""

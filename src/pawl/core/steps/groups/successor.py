@@ -1,0 +1,130 @@
+"""Verify a new machine, and put it into service."""
+
+from __future__ import annotations
+
+from pawl.core.engine.context import Context
+from pawl.core.model.actions import ReplaceMachine
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts import machines
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.groups import GroupRole, Machine
+from pawl.core.model.redaction import redact
+from pawl.core.model.text import single_line
+from pawl.core.preflight import skew
+from pawl.core.steps import api_server, etcd_health
+from pawl.core.steps.cordons import set_scale_down, uncordon
+from pawl.core.steps.daemonsets import wait_for_daemonsets
+from pawl.core.steps.groups.control import GroupControl
+from pawl.core.steps.pod_network import require_pod_network
+
+CONSOLE_LINES, CONSOLE_COLUMNS = 10, 200
+POLL_SECONDS = 1.0
+"""The pause between polls of a driver, whose API is usually rate limited."""
+
+
+class BadMachine(StepFailed):
+    """A new machine did not launch, did not become healthy, or differs from the plan."""
+
+
+def has_mixed_api_servers(state: ClusterState) -> bool:
+    """Return whether the API servers serve different minor versions. A new control plane node may
+    then be unable to start its network plugin (kubernetes/kubernetes#127316)."""
+    span = skew.api_range(state)
+    return span is not None and span[0] != span[1]
+
+
+def unhealthy_reason(role: GroupRole, host: str, state: ClusterState) -> str | None:
+    """Return why a machine cannot serve in its role, or None if it can."""
+    if role == "etcd":
+        return etcd_health.unhealthy_reason(host, state)
+    node = state.node_on(host)
+    if role == "control-plane":
+        version = machines.running_version(state, role, host)
+        if reason := api_server.unready_reason(host, version, "", state):
+            return reason
+        for name in sorted({c.component for c in state.controllers}):
+            if not ((controller := state.controller(name, host)) and controller.healthy):
+                return f"{name} on {host} is not healthy."
+        if not any(state.node_on(a.host) for a in state.api_servers):
+            return None
+        if node and has_mixed_api_servers(state):
+            return None
+    if node is None:
+        return f"machine {host} has not registered a node."
+    return None if node.ready else f"node {node.name} is not Ready."
+
+
+def _mismatch(action: ReplaceMachine, new: Machine, state: ClusterState) -> str | None:
+    """Return how a new machine differs from the plan, or None. Any version matches no target."""
+    host, node = new.name, state.node_on(new.name)
+    versions = {machines.COMPONENTS[action.role]: machines.running_version(state, action.role, host)}
+    if action.role == "control-plane":
+        versions |= {c.component: c.version or "" for c in state.controllers if c.host == host}
+        versions.pop("cloud-controller-manager", None)  # It has its own releases.
+        versions["kubelet"] = (node.kubelet if node else "") or ""
+    for component, version in versions.items():
+        if version and action.target and not machines.is_release(version, action.target):
+            return f"{component} on the new machine {host} runs {version}, not {action.target}."
+    if action.target and new.outdated:
+        return f"the new machine {host} was not created from the current template."
+    return None
+
+
+async def wait_until_healthy(ctx: Context, action: ReplaceMachine, control: GroupControl) -> Machine:
+    """Wait until the replacement has a healthy new machine, and return that machine.
+
+    Raises:
+        BadMachine: There is none after `timeouts.machine_ready`, or it differs from the plan.
+    """
+    deadline = ctx.now() + ctx.timeouts.machine_ready
+    while True:
+        ctx.safe_point()
+        new, state = await control.successor(), await ctx.observe()
+        ctx.expect_unavailable(machines.in_replacement(state))
+        reason: str | None = f"group {action.group} has not launched a new machine."
+        if new is not None:
+            if mismatch := _mismatch(action, new, state):
+                raise BadMachine(mismatch)
+            disk = control.record.machine.disk if action.role == "etcd" else ""
+            if disk and new.disk not in ("", disk):
+                raise BadMachine(f"etcd member {new.name} has the disk {new.disk}, not {disk}.")
+            if not (reason := unhealthy_reason(action.role, new.name, state)):
+                return new
+        if ctx.now() >= deadline:
+            raise BadMachine(f"{reason} pawl waited for {ctx.timeouts.machine_ready:.0f} s.")
+        ctx.waiting(str(reason))
+        await ctx.sleep(POLL_SECONDS)
+
+
+async def enter_service(ctx: Context, role: GroupRole, new: Machine) -> str:
+    """Run the remaining checks of a healthy new machine, and let it receive traffic. Return a note
+    about DaemonSet pods that are missing on it."""
+    if role == "etcd":
+        await etcd_health.wait_until_caught_up(ctx, new.name)
+    if role == "control-plane":
+        balancer = ctx.tools.balancer
+        if balancer and await api_server.balancer_entry(balancer, new.name, ctx.state) is None:
+            async with ctx.effect("add-to-balancer", new.name, on_host=False) as epoch:
+                await balancer.add(new.name, new.address, epoch)
+        await api_server.enter_balancer(ctx, new.name)
+    node = ctx.state.node_on(new.name)
+    if node is None or (role == "control-plane" and has_mixed_api_servers(ctx.state)):
+        return ""
+    await set_scale_down(ctx, node.name, disabled=True)  # It is empty until the drain.
+    return await check_node(ctx, node.name)
+
+
+async def check_node(ctx: Context, name: str) -> str:
+    """Wait for a new node's DaemonSets and test its pod network. See `enter_service`."""
+    note = await wait_for_daemonsets(ctx, name)
+    await require_pod_network(ctx, name)
+    if (node := (await ctx.observe()).node(name)) and node.cordoned_by:
+        await uncordon(ctx, name)  # A failed network check has cordoned it.
+    return note
+
+
+async def console_excerpt(control: GroupControl) -> str:
+    """Return the last lines of the new machine's console output for an error message, or ""."""
+    text = redact(await control.driver.console_output(control.record.successor))
+    lines = [single_line(line)[:CONSOLE_COLUMNS] for line in text.splitlines() if line.strip()]
+    return "".join(f"\n  | {line}" for line in lines[-CONSOLE_LINES:])

@@ -1,0 +1,100 @@
+"""Publish a group's template, and check that it does not change during the rollout."""
+
+from __future__ import annotations
+
+from pawl.core.engine.context import Context, Interrupted
+from pawl.core.model.actions import PublishTemplate
+from pawl.core.model.actions.groups import GroupAction
+from pawl.core.model.errors import StepFailed, Temporary
+from pawl.core.model.facts import machines
+from pawl.core.model.facts.groups import Group
+from pawl.core.model.plan import Step
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.version import Minor
+from pawl.core.preflight import skew
+from pawl.core.steps.groups.control import GroupControl
+
+REVISION = "revision"
+"""The milestone that stores the revision of the published template."""
+
+
+def rollout_steps(ctx: Context, action: GroupAction) -> list[Step]:
+    """Return the steps that move the action's group to its target, starting with the publish."""
+    return [
+        s
+        for s in ctx.plan.steps
+        if isinstance(s.action, GroupAction)
+        and (s.action.group, s.action.target) == (action.group, action.target)
+    ]
+
+
+def publication(ctx: Context, action: GroupAction) -> PublishTemplate:
+    """Return the action that publishes the template for this action's rollout."""
+    actions = (s.action for s in rollout_steps(ctx, action))
+    return next(a for a in actions if isinstance(a, PublishTemplate))
+
+
+async def publish(ctx: Context, action: PublishTemplate) -> Group:
+    """Run the group's publish command, record the template's revision, and return the group.
+
+    Raises:
+        Interrupted: The operator must update the template, and the run was paused.
+        StepFailed: The command failed, had no effect, or removed a machine.
+    """
+    control, name = GroupControl(ctx, action.group), action.group
+    if not any(g.name == name and g.publish == action.command for g in ctx.tools.config.groups):
+        raise StepFailed(
+            f"the publish command of group {name} differs from the approved one. Restore it and "
+            "run `pawl resume`, or run `pawl abort` and create a new plan."
+        )
+    span = skew.api_range(await ctx.observe())
+    if action.role == "worker" and (span is None or span[0] < Minor.parse(action.target)):
+        raise Temporary(f"not every API server is new enough for kubelet {action.target}.", 5.0)
+    before = await control.driver.describe()
+    if action.command:
+        await control.restore()  # The command may change the same settings.
+        async with ctx.effect("publish", f"{name} {action.target}", on_host=False):
+            await control.driver.publish(action.target)
+    group = await control.driver.describe(fresh=True)
+    if lost := sorted({m.id for m in before.active} - {m.id for m in group.active}):
+        raise StepFailed(
+            f"group {name} lost {abbreviate(lost)} while its template was published. Check that "
+            "the publish command neither resizes the group nor replaces machines, then run "
+            "`pawl resume`."
+        )
+    _require_no_blocker(group)
+    old = machines.remaining(await ctx.observe(), group, action.source, action.target)
+    failed = {r.successor for r in control.progress.replacements if r.failed}
+    old += [m for m in group.active if m.id in failed and ctx.plan.is_rollback]
+    # With a surge, the canary can test the command's result without risk.
+    if not all(m.outdated for m in old) and not (action.command and group.surges):
+        why = (
+            f"The template of group {name} is unchanged. Update it to {action.target} without "
+            "replacing any machine, then run `pawl resume`."
+        )
+        ctx.pause(why, by="pawl")
+        raise Interrupted(why)
+    ctx.reach(REVISION, group.revision)
+    return group
+
+
+def require_published(ctx: Context, action: GroupAction, group: Group) -> None:
+    """Raise `StepFailed` if the template has changed since it was published, or if the driver
+    reports a blocker."""
+    view = ctx.view()
+    recorded = (view.step(s.id).milestones.get(REVISION) for s in rollout_steps(ctx, action))
+    expected = [revision for revision in recorded if revision]
+    if expected and group.revision != expected[-1]:
+        raise StepFailed(
+            f"the template of group {group.name} changed from revision {expected[-1]} to "
+            f"{group.revision} during the run. Check the template, then run `pawl abort` and "
+            "create a new plan."
+        )
+    _require_no_blocker(group)
+
+
+def _require_no_blocker(group: Group) -> None:
+    for problem in (p for p in group.problems if p.kind in ("rollout-active", "unsafe-change")):
+        raise StepFailed(
+            f"group {group.name}: {problem.message} {problem.remedy} Then run `pawl resume`."
+        )
