@@ -54,9 +54,7 @@ from pawl.core.release_data.store import ReleaseData, default_release_data
 from pawl.core.scheduling.step_durations import DurationHistory, history_of_runs
 
 Part = Literal["etcd", "control-plane", "nodes"]
-Strategy = Literal["in-place", "replace"]
 PARTS: tuple[Part, ...] = ("etcd", "control-plane", "nodes")
-STRATEGIES: tuple[Strategy, ...] = ("in-place", "replace")
 RUNS_TO_LEARN_FROM = 5
 
 CompatibilityCheck = Callable[[ClusterState, Target, Mapping[str, str]], Awaitable[PreflightResult]]
@@ -73,7 +71,6 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
     that.
 
     Attributes:
-        strategies: The upgrade strategy for each part of the cluster. The default is in-place.
         only: The parts to upgrade. The default is all of them.
         pool: Limits the node upgrade to this pool.
         single_step: Skips version emulation, and with it the rollback path that it provides.
@@ -86,7 +83,6 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
 
     kubernetes: str = ""
     etcd: str = ""
-    strategies: dict[Part, Strategy] = {}
     only: tuple[Part, ...] = ()
     pool: str = ""
     single_step: bool = False
@@ -111,7 +107,7 @@ async def plan(
 
     Args:
         cluster: The cluster to plan for.
-        goal: The target versions and strategies.
+        goal: The target versions.
         without: Compatibility checks to skip (see `PREFLIGHT_CHECKS`). The plan records each
             skipped check.
         report: Receives the progress of binary downloads.
@@ -317,9 +313,6 @@ def resolve_target(goal: Goal, release_by_minor: Mapping[str, str]) -> Target:
         kubernetes=resolve_release(goal.kubernetes, "Kubernetes", release_by_minor),
         etcd="" if goal.etcd == KEEP else resolve_release(goal.etcd, "etcd", release_by_minor),
         etcd_choice="keep" if goal.etcd == KEEP else msgspec.UNSET,
-        etcd_strategy=goal.strategies.get("etcd", "in-place"),
-        control_plane_strategy=goal.strategies.get("control-plane", "in-place"),
-        node_strategy=goal.strategies.get("nodes", "in-place"),
         two_step=not goal.single_step,
         only=goal.only,
         pool=goal.pool,

@@ -107,11 +107,6 @@ async def _replan_upgrade(cluster: Cluster, stored: Plan) -> tuple[Plan, Cluster
     goal = Goal(
         kubernetes=target.kubernetes,
         etcd=target.etcd or KEEP,
-        strategies={
-            "etcd": target.etcd_strategy,
-            "control-plane": target.control_plane_strategy,
-            "nodes": target.node_strategy,
-        },
         only=target.only,
         pool=target.pool,
         single_step=not target.two_step,

@@ -30,7 +30,7 @@ async def read_workloads(config: Path | None) -> WorkloadSnapshot:
     async with open_session(config) as session:
         facts = await session.workloads.read()
         return WorkloadSnapshot(
-            facts, session.config.policy, session.config.machines.can_add_machines
+            facts, session.config.policy, any(g.role == "worker" for g in session.config.groups)
         )
 
 
@@ -43,7 +43,7 @@ def plan_moves(
 ) -> MovePlan:
     """Plan the workload moves for a rolling replacement of nodes with `release`.
 
-    Without a machine provider, the nodes are upgraded in place, unless `surge` is given.
+    Without a group of workers, the nodes are upgraded in place, unless `surge` is given.
 
     Args:
         snapshot: The cluster's workloads and policy.

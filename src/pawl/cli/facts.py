@@ -115,7 +115,7 @@ def load_matching_state(config: Config, path: Path) -> ClusterState:
         for name, address in configured_hosts.items()
         if saved_hosts.get(name, address) != address
     ]
-    if config.machines.provider == "none":  # a provider's machines are not listed in pawl.yaml
+    if not config.groups:  # a group's machines are not listed in pawl.yaml
         errors += [
             f"{name} is in pawl.yaml but not in this file"
             for name in configured_hosts

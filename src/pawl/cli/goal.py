@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pawl.app.plan import PARTS, STRATEGIES, Goal, Part, Strategy
+from pawl.app.plan import PARTS, Goal, Part
 from pawl.app.releases import is_release
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.plan import KEEP
@@ -16,7 +16,6 @@ def parse_goal(
     *,
     to: str = "",
     etcd: str = "",
-    strategy: Sequence[str] = (),
     only: Sequence[str] = (),
     pool: str = "",
     single_step: bool = False,
@@ -44,17 +43,6 @@ def parse_goal(
             )
         elif text and Minor.parse(text).major != major:
             problems.append(f"{name} {text} is invalid: {product} versions begin with {major}.")
-    strategies: dict[Part, Strategy] = {}
-    for word in _split_values(strategy):
-        part, _, method = word.partition("=")
-        if part not in PARTS or method not in STRATEGIES:
-            problems.append(
-                f"--strategy {word}: expected PART=STRATEGY with PART one of {', '.join(PARTS)} "
-                "and STRATEGY "
-                f"one of {', '.join(STRATEGIES)}"
-            )
-        else:
-            strategies[part] = method
     chosen: list[Part] = []
     for word in _split_values(only):
         if word not in PARTS:
@@ -70,7 +58,6 @@ def parse_goal(
         (f"--containerd {containerd}" if containerd else "", {"nodes"}),
         (f"--hook {hook[0]}" if hook else "", {"nodes"}),
         (f"--reboot {reboot}" if reboot not in (None, "never") else "", {"nodes"}),
-        *((f"--strategy {part}={method}", {part}) for part, method in strategies.items()),
     )
     problems += [
         f"{option}: {'--only' if chosen else '--pool'} excludes {' and '.join(sorted(affected))}"
@@ -91,7 +78,6 @@ def parse_goal(
     return Goal(
         kubernetes=to,
         etcd=etcd,
-        strategies=strategies,
         only=parts,
         pool=pool,
         single_step=single_step,

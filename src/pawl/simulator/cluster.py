@@ -3,29 +3,37 @@
 from __future__ import annotations
 
 import copy
+from collections.abc import Collection
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from pawl.core.engine.lease_watch import LeaseWatch
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.groups import GroupRole
+from pawl.core.model.facts.machines import COMPONENTS
 from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
 from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.settings.layout import CONTAINERD, CONTROL_PLANE, STATIC_PODS, LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
-from pawl.core.model.settings.machines import HostConfig, MachinesConfig
+from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import BackupConfig, PolicyConfig, SoakConfig
 from pawl.core.model.version import Minor
 from pawl.core.ports.balancer import Balancer
+from pawl.core.ports.groups import GroupDriver
 from pawl.core.ports.journal import Journal
 from pawl.core.ports.lock import Locked, LockRecord
-from pawl.core.ports.machines import Machines
 from pawl.core.verify.checks.monitor import MetricCheckSetup
 from pawl.core.verify.checks.pack_runner import PackRunner
 from pawl.core.verify.checks.silencing import SilenceSetup
 from pawl.simulator import hosts, ports
 from pawl.simulator.compat_sources import CompatibleCluster
 from pawl.simulator.etcd import Member
+from pawl.simulator.group import SimGroup
+from pawl.simulator.group_driver import SimGroupDriver
 from pawl.simulator.hooks import SimHooks
 from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.kubernetes.add_ons import SimAddOns
@@ -102,9 +110,9 @@ class SimSession(CompatibleCluster):
         self.balancer: Balancer | None = (
             ports.SimBalancer(self.process) if world.has_balancer else None
         )
-        self.machines: Machines | None = (
-            ports.SimMachines(self.process) if world.machines_provider else None
-        )
+        self.groups: dict[str, GroupDriver] = {
+            name: SimGroupDriver(self.process, name) for name in world.groups
+        }
         self.artifacts = ports.SimArtifacts(self.process)
         self.cached_lists = nullcontext
         self.health_checks: MetricCheckSetup | None = None
@@ -186,7 +194,7 @@ class SimCluster:
                 kube_proxy="" if kubeadm else kubernetes,
             )
         for node in world.nodes.values() if containerd else ():
-            self._run(world.hosts[node.host], CONTAINERD, containerd)
+            self.run_component(world.hosts[node.host], CONTAINERD, containerd)
             node.containerd = containerd
         for workload, name in KUBEADM_ADD_ONS.items() if kubeadm else ():
             release = kubernetes if name == "kube-proxy" else hosts.coredns_of(kubernetes)
@@ -225,10 +233,10 @@ class SimCluster:
             boot_id="boot-0",
         )
         for component, version in parts.items():
-            self._run(host, component, version)
+            self.run_component(host, component, version)
         self.world.hosts[name] = host
 
-    def _run(self, host: SimHost, component: str, version: str) -> None:
+    def run_component(self, host: SimHost, component: str, version: str) -> None:
         """Install a component that has been running for an hour."""
         host.install(component, version)
         unit = host.units[component]
@@ -263,13 +271,44 @@ class SimCluster:
             etcd=EtcdConfig(ca="ca", cert="cert", key="key"),
             api=ApiConfig(endpoint="https://198.18.4.1:6443", kubeconfig="kubeconfig"),
             load_balancer=LoadBalancerConfig(host=LOAD_BALANCER) if balanced else None,
-            machines=MachinesConfig(provider="pawl.simulator.ports:SimMachines"),
             backup=BackupConfig(directory="backups"),
             policy=policy
             or PolicyConfig(
                 approvals=(), soak=SoakConfig(etcd=120.0, control_plane=120.0, node=60.0)
             ),
         )
+
+    def add_group(
+        self, role: GroupRole, name: str = "", hosts: Collection[str] = (), *, surge: bool = True
+    ) -> SimGroup:
+        """Move hosts, by default all that have this role, into a group without SSH access.
+
+        Without `surge`, and for etcd, each new machine takes the name of the old one.
+        """
+        name = name or ("default" if role == "worker" else role)
+        members = [h for h in self.world.hosts.values() if role in h.roles and not h.group]
+        members = [h for h in members if not hosts or h.name in hosts]
+        surge = surge and role != "etcd"
+        group = self.world.groups[name] = SimGroup(
+            name=name,
+            role=role,
+            version=members[0].current[COMPONENTS[role]],
+            components=tuple(c for c in members[0].current if c != CONTAINERD),
+            size=len(members),
+            can_surge=surge,
+            revisions={h.name: 1 for h in members},
+            settings={"scaling": "active"} if surge else {},
+        )
+        for host in members:
+            host.group = host.pool = name
+            host.machine_id = host.name if surge else host.machine_id
+        settings = GroupConfig(name=name, role=role, asg=name, publish=("publish", "{version}"))
+        self.config = replace(
+            self.config,
+            hosts=tuple(h for h in self.config.hosts if h.name not in group.revisions),
+            groups=(*self.config.groups, settings),
+        )
+        return group
 
     def session(self, name: str = "pawl") -> SimSession:
         self.world.health_check_balancer.configure(self.config.load_balancer)

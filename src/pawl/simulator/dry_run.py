@@ -14,9 +14,12 @@ from msgspec.structs import replace
 import pawl.core.steps
 from pawl.core.decision.dead_workers import exclusion
 from pawl.core.engine.runner import Runner
+from pawl.core.model.actions import PublishTemplate
 from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
 from pawl.core.model.events import Approved, Quarantined, RunEnded
+from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.groups import Group
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.config import Config
@@ -24,6 +27,7 @@ from pawl.core.model.version import Minor
 from pawl.core.scheduling.scheduling import OVERRIDE_APPROVAL
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.etcd import Member
+from pawl.simulator.group import SimGroup
 from pawl.simulator.kubernetes.pods import Deployment, SimNode
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.machine import SimHost, Unit, release_checksums
@@ -44,7 +48,6 @@ def simulate_cluster(
     cluster.config = replace(config, policy=replace(config.policy, approvals=()))
     world = cluster.world
     world.has_balancer = config.load_balancer is not None and bool(state.balancer)
-    world.machines_provider = config.machines.provider != "none"
     for row in binaries:
         if row.released:
             world.releases[row.component, row.version, row.architecture or ""] = row.files
@@ -84,6 +87,8 @@ def simulate_cluster(
                 unit.flags, unit.grace = installed.flags, installed.grace
                 unit.ready_at = EPOCH - 3600.0
         world.hosts[host.name] = copy
+    for group in state.groups:
+        _copy_group(cluster, group, state)
     for member in state.members:
         world.etcd.members[member.host] = Member(host=member.host, member_id=member.member_id)
         if member.cluster_version:
@@ -125,10 +130,48 @@ def simulate_cluster(
     return cluster
 
 
+def _copy_group(cluster: SimCluster, group: Group, state: ClusterState) -> None:
+    """Add a group, and start the components that its machines report through the APIs."""
+    world, version, components = cluster.world, "", {machines.COMPONENTS[group.role]}
+    members = [m for m in group.active if m.name in world.hosts]
+    for machine in members:
+        host, node = world.hosts[machine.name], state.node_on(machine.name)
+        host.up, host.group, host.machine_id = True, group.name, machine.id
+        running = machines.running_version(state, group.role, host.name)
+        components |= {c.component for c in state.controllers if c.host == host.name}
+        components |= {"kubelet"} if node else set()
+        for component in components if running else ():
+            cluster.run_component(host, component, running)
+        version = running or version
+    world.groups[group.name] = SimGroup(
+        name=group.name,
+        role=group.role,
+        version=version,
+        components=tuple(sorted(components)),
+        size=len(members),
+        can_surge=group.can_surge,
+        revisions={m.name: int(not m.outdated) for m in members},
+    )
+
+
+def _with_publish_commands(plan: Plan, config: Config) -> tuple[Plan, Config]:
+    """Give every group a publish command, which stands in for the operator of a real run."""
+    command = ("publish",)
+    steps = (
+        replace(s, action=replace(s.action, command=command))
+        if isinstance(s.action, PublishTemplate)
+        else s
+        for s in plan.steps
+    )
+    groups = tuple(replace(g, publish=command) for g in config.groups)
+    return replace(plan, steps=tuple(steps)), replace(config, groups=groups)
+
+
 def simulate_run(
     plan: Plan, state: ClusterState, config: Config
 ) -> tuple[RunEnded, tuple[Change, ...], tuple[str, ...]]:
     """Run the plan in the simulator. Returns its outcome, changes and invariant violations."""
+    plan, config = _with_publish_commands(plan, config)
 
     async def run() -> tuple[RunEnded, tuple[Change, ...], tuple[str, ...]]:
         # The simulated workers would be healthy, so those that a run leaves out are omitted.

@@ -68,7 +68,7 @@ class SimHost:
     architecture: str = ""
     up: bool = True
     machine_id: str = ""
-    replaces: str = ""
+    group: str = ""
     boot_id: str = ""
     awaits_reboot: bool = False
     rebooting: bool = False

@@ -18,7 +18,6 @@ from pawl.core.model.facts.cluster import (
     EtcdMember,
     Host,
     Installed,
-    Machine,
     Node,
     Unread,
 )
@@ -53,7 +52,7 @@ def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> C
     pod_counts = Counter(p.node for p in world.pods.pods.values())
     unread: list[Unread] = []
     for name, host in world.hosts.items():
-        if not host.up:
+        if not host.up and not host.group:
             unread.append(Unread(source=f"host {name}", why="no answer over SSH"))
     for member in world.etcd.members:
         if not world.etcd.alive(member):
@@ -86,7 +85,10 @@ def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> C
         if "nodes" in world.silent
         else tuple(_node(world, name, pod_counts[name]) for name in sorted(world.nodes)),
         balancer=_balancer(world),
-        machines=_machines(world),
+        groups=()
+        if "machines" in world.silent
+        else tuple(g.describe(world) for g in world.groups.values()),
+        progress=world.lease.progress if world.lease else (),
         add_ons=tuple(map(world.observe_add_on, world.add_ons.values())),
         unread=tuple(unread),
     )
@@ -94,6 +96,15 @@ def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> C
 
 def _host(world: World, name: str, clock_offset: float) -> Host:
     host = world.hosts[name]
+    if host.group:
+        return Host(
+            name=name,
+            address=host.address,
+            roles=host.roles,
+            pool=host.pool,
+            group=host.group,
+            ssh=False,
+        )
     if not host.up:
         return Host(name=name, address=host.address, roles=host.roles, pool=host.pool)
     return Host(
@@ -247,32 +258,6 @@ def _balancer(world: World) -> tuple[BalancerMember, ...]:
             )
         )
     return tuple(found)
-
-
-def _machines(world: World) -> tuple[Machine, ...]:
-    if not world.machines_provider or "machines" in world.silent:
-        return ()
-    return tuple(
-        Machine(
-            name=h.name,
-            address=h.address,
-            roles=h.roles,
-            pool=h.pool,
-            identity=h.machine_id,
-            running=h.up,
-            versions=_image(h.current),
-            replaces=h.replaces,
-        )
-        for h in sorted(world.hosts.values(), key=lambda h: h.name)
-    )
-
-
-def _image(current: dict[str, str]) -> dict[str, str]:
-    versions = dict(current)
-    kubernetes = {v for c, v in current.items() if c not in ("etcd", "containerd")}
-    if len(kubernetes) == 1:
-        versions["kubernetes"] = kubernetes.pop()
-    return versions
 
 
 def _workloads(world: World) -> tuple[Workload, ...]:

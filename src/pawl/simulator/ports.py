@@ -7,7 +7,6 @@ has the same effect as the real adapter.
 from __future__ import annotations
 
 import hashlib
-import itertools
 from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import IO
@@ -16,18 +15,15 @@ import msgspec
 
 from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.model.errors import CheckExpired, StepFailed, Temporary, Unreachable
-from pawl.core.model.facts import markers
-from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host, Machine
-from pawl.core.model.settings.layout import COMPONENTS_BY_ROLE
+from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.version import Minor, Version
 from pawl.core.ports.artifacts import Artifact, ArtifactFile, ProgressCallback, ignore_progress
 from pawl.core.ports.etcd import Hash, MemberRevision, Snapshot
 from pawl.core.ports.lease import LeaseRecord
-from pawl.core.ports.machines import Checksums, MachineImage
 from pawl.core.ports.observer import ALL_PARTS, StatePart
 from pawl.simulator.kubernetes.workloads import workload_facts
-from pawl.simulator.machine import BOOT_SECONDS, SimHost
+from pawl.simulator.machine import SimHost
 from pawl.simulator.observe import snapshot
 from pawl.simulator.process import API, SSH, SimPort
 from pawl.simulator.world import BalancerEntry, World
@@ -74,6 +70,8 @@ class SimObserver(SimPort):
     ) -> ClusterState:
         """Update the cluster state from the simulated cluster for the requested hosts only. The
         other hosts, workloads and PDBs keep their stale values, as they do with a real cluster."""
+        # The state of a machine in a group comes from the API, so it is always current.
+        hosts = (*hosts, *(h.name for h in state.hosts if h.group))
         refreshed = {*hosts, *(n.host for n in state.nodes if n.name in hosts)}
         known = {h.name: h for h in state.hosts}
         stale = {name: host for name, host in known.items() if name not in refreshed}
@@ -229,7 +227,8 @@ class SimBalancer(SimPort):
         await self._process.spend(SSH + world.slow_locks.get(world.balancer_host, 0.0))
         if not world.balancer_up:
             raise Unreachable("the load balancer's runtime socket does not answer.")
-        world.host(world.balancer_host).fence(world.epoch_file, epoch)
+        if world.balancer_host:
+            world.host(world.balancer_host).fence(world.epoch_file, epoch)
         return world
 
     async def members(self) -> tuple[BalancerMember, ...]:
@@ -245,7 +244,8 @@ class SimBalancer(SimPort):
 
     async def drain(self, name: str, epoch: int, since: float | None = None) -> None:
         world = await self._reach(epoch)
-        require_recent_check(world, world.hosts[world.balancer_host], since)
+        if world.balancer_host:
+            require_recent_check(world, world.hosts[world.balancer_host], since)
         world.trigger("before", "drain", name)
         entry = world.balancer[name]
         if entry.admin != "drain":
@@ -274,106 +274,6 @@ class SimBalancer(SimPort):
         world = await self._reach(epoch)
         if world.balancer.pop(name, None) is not None:
             world.changed("remove-from-balancer", name)
-
-
-def create_machine(world: World, name: str, role: str, pool: str, image: MachineImage) -> SimHost:
-    """Add a machine with this image to the simulated cluster. The caller must boot it."""
-    taken = {h.address for h in world.hosts.values()}
-    free = (f"198.18.9.{n}" for n in itertools.count(len(taken) + 1))
-    others = (
-        h.architecture
-        for h in world.hosts.values()
-        if markers.base_name(h.name) == markers.base_name(name)
-    )
-    host = SimHost(
-        name=name,
-        architecture=next(others, ""),
-        address=next(a for a in free if a not in taken),
-        roles=(role,),
-        pool=pool,
-        up=False,
-        machine_id=f"machine-{name}",
-        replaces=image.replaces,
-        epochs={world.epoch_file: image.epoch},
-    )
-    by_daemonset = any(h.pods for h in world.hosts.values())  # as kubeadm runs kube-proxy
-    for part in (p for p in COMPONENTS_BY_ROLE[role] if not (p == "kube-proxy" and by_daemonset)):
-        version = image.versions["kubernetes"]
-        files = world.release(part, version, host.architecture)
-        host.install(part, version, image.flags.get(part, ()), files)
-    world.hosts[name] = host
-    world.excused.add(name)
-    world.changed("add-machine", name)
-    return host
-
-
-class SimMachines(SimPort):
-    async def list(self) -> tuple[Machine, ...]:
-        return snapshot(await self._process.spend(SSH)).machines
-
-    async def add(self, name: str, role: str, pool: str, image: MachineImage) -> Machine:
-        world = await self._process.spend(SSH)
-        if name not in world.hosts:
-            create_machine(world, name, role, pool, image)
-            world.later(BOOT_SECONDS, lambda: world.boot(name))
-        return await self._booted(name)
-
-    async def _booted(self, name: str) -> Machine:
-        while not self._process.world.hosts[name].up:
-            await self._process.spend(0.5)
-        return next(m for m in snapshot(self._process.world).machines if m.name == name)
-
-    async def check_replaceable(self, name: str, image: MachineImage) -> None:
-        return
-
-    async def replace(self, name: str, image: MachineImage) -> Machine:
-        world = await self._process.spend(SSH)
-        world.trigger("before", "replace", name)
-        host = world.hosts[name]
-        versions = {
-            c: image.versions.get(c, image.versions.get("kubernetes", v))
-            for c, v in host.current.items()
-        }
-        if host.current == versions and host.up:
-            return await self._booted(name)
-        for unit in host.units.values():
-            if unit.up:
-                world.violations.append(f"machine {name} was replaced with a process running")
-        world.power_off(name)
-        host.epochs = {world.epoch_file: image.epoch}
-        host.machine_id = f"machine-{name}-{len(world.changes)}"
-        if name in world.blank_disks:
-            host.disk_has_data = False
-        for component, version in versions.items():
-            host.staged[component] = {}
-            files = world.release(component, version, host.architecture)
-            host.install(component, version, host.flags.get(component, ()), files)
-        world.changed("replace-machine", f"{name} {sorted(versions.items())}")
-        world.later(BOOT_SECONDS, lambda: world.boot(name))
-        made = await self._booted(name)
-        world.trigger("after", "replace", name)
-        return made
-
-    async def remove(self, name: str) -> None:
-        world = await self._process.spend(SSH)
-        if name in world.hosts:
-            world.power_off(name)
-            del world.hosts[name]
-            world.changed("remove-machine", name)
-
-    async def pending_cleanup(
-        self, versions: Mapping[str, str], *, run_ended: bool = True
-    ) -> tuple[str, ...]:
-        return ()
-
-    async def clean_up(
-        self,
-        versions: Mapping[str, str],
-        *,
-        run_ended: bool = True,
-        checksums: Mapping[str, Checksums] | None = None,
-    ) -> None:
-        return
 
 
 class SimArtifacts(SimPort):

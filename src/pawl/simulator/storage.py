@@ -16,6 +16,7 @@ from pawl.core.model.errors import ConfigError
 from pawl.core.model.version import Minor
 from pawl.core.ports.lease import LeaseRecord
 from pawl.simulator.etcd import Member
+from pawl.simulator.group import SimGroup
 from pawl.simulator.kubernetes.leader_leases import LeaseHolder
 from pawl.simulator.kubernetes.pods import Deployment, SimNode, SimPod
 from pawl.simulator.kubernetes.rollout import SimAddOn
@@ -33,7 +34,7 @@ class _World(msgspec.Struct):
     created_at: float
     hosts: dict[str, SimHost]
     balancer: dict[str, BalancerEntry]
-    machines_provider: bool
+    groups: dict[str, SimGroup]
     lease: LeaseRecord | None
     writes: int
     never_ready: set[tuple[str, str]]

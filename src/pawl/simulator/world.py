@@ -26,6 +26,7 @@ from pawl.core.model.version import Minor
 from pawl.core.ports.lease import LeaseRecord
 from pawl.core.preflight import skew
 from pawl.simulator.etcd import SimEtcd
+from pawl.simulator.group import SimGroup
 from pawl.simulator.health_check_balancer import HealthCheckBalancer, shutdown_seconds
 from pawl.simulator.kubernetes.leader_leases import Leases
 from pawl.simulator.kubernetes.pod_network import NetworkState
@@ -93,7 +94,7 @@ class World:
     balancer_up: bool = True
     health_check_balancer: HealthCheckBalancer = field(default_factory=HealthCheckBalancer)
     """The model of a load balancer that pawl cannot drain."""
-    machines_provider: bool = True
+    groups: dict[str, SimGroup] = field(default_factory=dict)
     epoch_file: str = LayoutConfig().for_cluster("sim").epoch_file
     lease: LeaseRecord | None = None
     writes: int = 0
@@ -256,7 +257,7 @@ class World:
         found = self.hosts.get(name)
         if found is None:
             raise Unreachable(f"host {name} is not known.")
-        if not found.up:
+        if not found.up or found.group:
             raise Unreachable(f"host {name} does not answer over SSH.")
         return found
 

@@ -182,14 +182,6 @@ def plan(
             "manages etcd, the default is the version that kubeadm installs."
         ),
     ] = "",
-    strategy: Annotated[
-        list[str] | None,
-        Parameter(
-            help="PART=STRATEGY, repeatable. PART is etcd, control-plane or nodes. STRATEGY is "
-            "in-place (the default) or replace, which creates new machines.",
-            negative=(),
-        ),
-    ] = None,
     only: Annotated[
         list[str] | None,
         Parameter(help="Upgrade only these parts: etcd, control-plane, nodes.", negative=()),
@@ -249,7 +241,7 @@ def plan(
 
         pawl plan --to 1.37
         pawl plan --to 1.37 --etcd 3.6 --details        # every step and checksum
-        pawl plan --to 1.37 --strategy nodes=replace --strategy etcd=in-place -o json
+        pawl plan --to 1.37 --only nodes -o json
         pawl plan --to 1.37 --containerd 2.2.0          # one drain for both
         pawl plan --to 1.37 --hook os-update --reboot if-required
         pawl plan --etcd 3.5 --only etcd                # an online downgrade
@@ -270,7 +262,6 @@ def plan(
     requested = parse_goal(
         to=to,
         etcd=etcd,
-        strategy=strategy or (),
         only=only or (),
         pool=pool,
         single_step=single_step,

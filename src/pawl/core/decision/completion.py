@@ -15,6 +15,7 @@ from pawl.core.decision import gate_condition
 from pawl.core.model.actions import ConvergeEtcd, PointOfNoReturn
 from pawl.core.model.actions.action import is_unread
 from pawl.core.model.actions.checkpoints import Gate
+from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.indexed import differences
 from pawl.core.model.plan import Plan, Step
@@ -52,7 +53,7 @@ class Completion:
         for step in plan.steps:
             for earlier in set(step.after):
                 self._dependents[earlier].append(step.id)
-            places = () if step.action.ON_CONTROL_PLANE else step.action.affected_hosts
+            places = () if step.action.on_control_plane else step.action.affected_hosts
             for place in places or ("",):
                 self._by_place[place].append(step.id)
         self._inputs: tuple[RunState, ClusterState] | None = None
@@ -113,7 +114,9 @@ class Completion:
         if not histories.isdisjoint(self.done):
             return None
         hosts = {h.name for h in differences(old.hosts, state.hosts)}
-        hosts.update(m.name for m in differences(old.machines, state.machines))
+        for before, group in zip(old.groups, state.groups, strict=False):
+            hosts.update(m.name for m in differences(before.machines, group.machines))
+        hosts.update(machines.in_replacement(old) ^ machines.in_replacement(state))
         for each in (old, state):
             hosts.update(x.host for x in each.members)
             hosts.update(x.host for x in each.api_servers)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 
-from pawl.core.model.actions import AddNode, Soak
+from pawl.core.model.actions import Soak
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
@@ -23,15 +23,16 @@ def exclusion(plan: Plan, view: RunState, state: ClusterState, policy: PolicyCon
     at_planning = plan.source.cordoned
     if not has_outage(state) and state.node_index.counts("name").keys() <= at_planning.keys():
         return Exclusion()
-    planned, managed, busy = set(at_planning), set[str](), set[str]()
+    planned, managed, busy = {*at_planning, *view.successors}, set[str](), set[str]()
     for step in plan.steps:
         action, history = step.action, view.step(step.id)
         planned.add(action.place)
-        if action.REMOVES_MACHINE or isinstance(action, AddNode):
+        if action.REMOVES_MACHINE:
             managed.update(action.affected_hosts)
         if history.running:
+            busy.update(view.successors if _is_group_soak(step) else ())
             busy.update(_canaries(step) if action.NON_DISRUPTIVE else action.affected_hosts)
-    # A machine whose Node was deleted matters only if the plan creates or removes that machine.
+    # A machine whose Node was deleted matters only if the plan removes that machine.
     planned = {name for name in planned if name in managed or state.node(name)}
     limits, changed = policy.limits, changed_nodes(plan, view)
     return exclude(state, plan.target, limits, planned=planned, busy=busy, changed=changed)
@@ -40,7 +41,7 @@ def exclusion(plan: Plan, view: RunState, state: ClusterState, policy: PolicyCon
 def changed_nodes(plan: Plan, view: RunState) -> set[str]:
     """Return the names of the nodes that the run has started to change or create."""
     actions = (s.action for s in plan.steps if view.step(s.id).attempts)
-    return {a.machine if isinstance(a, AddNode) else a.node for a in actions} - {""}
+    return {a.node for a in actions if a.node} | view.successors
 
 
 def deleted_workers(plan: Plan, state: ClusterState, config: Config) -> set[str]:
@@ -52,7 +53,7 @@ def deleted_workers(plan: Plan, state: ClusterState, config: Config) -> set[str]
     deleted -= {
         s.action.place
         for s in plan.steps
-        if s.action.REMOVES_MACHINE or s.action.ON_CONTROL_PLANE or s.action.leaves_balancer(state)
+        if s.action.REMOVES_MACHINE or s.action.on_control_plane or s.action.leaves_balancer(state)
     }
     return deleted - {n for h in config.hosts if h.roles != ("worker",) for n in (h.name, h.node)}
 
@@ -103,6 +104,12 @@ def due_step(plan: Plan, view: RunState, worker: Worker) -> Step | None:
 def is_canary(plan: Plan, view: RunState, worker: Worker) -> bool:
     """Return whether a soak that has not completed depends on this worker alone."""
     return any(_canaries(s) == (worker.node,) and not view.step(s.id).done for s in plan.steps)
+
+
+def _is_group_soak(step: Step) -> bool:
+    """Return whether the step monitors a canary node whose name the plan does not know."""
+    action = step.action
+    return isinstance(action, Soak) and action.scope == "node" and action.condition is None
 
 
 def _canaries(step: Step) -> tuple[str, ...]:

@@ -21,15 +21,15 @@ from pawl.core.decision import approvals, dead_workers
 from pawl.core.decision.completion import Completion
 from pawl.core.decision.rollout import RolloutProgress
 from pawl.core.model.actions import (
-    AddNode,
     BackupEtcd,
     EnableEtcdDowngrade,
     MoveEtcdLeader,
-    RetireNode,
+    ReplaceMachine,
     UpgradeNode,
 )
 from pawl.core.model.actions.action import Action
 from pawl.core.model.actions.etcd_member import EtcdMemberAction
+from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step, Target
 from pawl.core.model.plural import counted
@@ -212,13 +212,24 @@ def _may_start(
     # After a crash, several nodes in progress can be down. They must not block each other.
     busy = [*running, *(rollout.in_progress.values() if rollout else ())]
     problem = _start_blocker(step.action, plan.target, state, running, busy)
-    if state.replaced_by and not _half_done(step, view, state):
-        problem = f"machines are being replaced by {state.replaced_by}."
+    if isinstance(step.action, ReplaceMachine) and _continues_replacement(step, state):
+        problem = None  # The step expects its machines to be down, and makes its own checks.
+    elif not _half_done(step, view, state):
+        problems = (p for g in state.groups for p in g.problems if p.kind == "rollout-active")
+        problem = next((f"{p.message} {p.remedy}" for p in problems), problem)
     if problem:
         return _wait_for_recovery(problem, step, view, now, policy)
     if step.id in view.interrupted or history.failures:
         return Start(step=step, why=f"Resuming this unfinished step. {step.why}".strip())
     return Start(step=step, why=step.why)
+
+
+def _continues_replacement(step: Step, state: ClusterState) -> bool:
+    return any(r.step == step.id for p in state.progress for r in p.replacements)
+
+
+def _upgrades_node(action: Action) -> bool:
+    return isinstance(action, UpgradeNode | ReplaceMachine) and bool(action.node)
 
 
 def _wait_for_metric_checks(
@@ -238,12 +249,10 @@ def _wait_for_metric_checks(
     runner's clock may be wrong.
     """
     gates = view.metric_checks
-    if gates is None or not gates.blocking or not isinstance(step.action, AddNode | UpgradeNode):
+    if gates is None or not gates.blocking or not _upgrades_node(step.action):
         return None
     before = [
-        view.step(earlier)
-        for earlier in step.after
-        if isinstance(plan.step(earlier).action, UpgradeNode | RetireNode)
+        view.step(earlier) for earlier in step.after if _upgrades_node(plan.step(earlier).action)
     ]
     completions = rollout.completions if rollout else []
     if rollout and step.slot and step.slot.node not in rollout.in_progress:
@@ -318,7 +327,7 @@ def _start_blocker(
             return "etcd has no quorum."
         if alarm := quorum.alarm_blocker(state):
             return alarm
-    if action.ON_CONTROL_PLANE or action.maintenance.components:
+    if action.on_control_plane or action.maintenance.components:
         why = _control_plane_blocker(action, state)
         if why:
             return why
@@ -364,7 +373,7 @@ def _node_blocker(node: str, state: ClusterState, running: list[Step]) -> str | 
     """Return a message if `node` cannot be taken out of service because other nodes are not Ready,
     otherwise None."""
     busy = {node, *(s.action.node for s in running)}
-    busy |= {s.action.machine for s in running if isinstance(s.action, AddNode)}
+    busy |= machines.in_replacement(state) | interrupted.skewed_nodes(state)
     not_ready = [n.name for n in state.nodes if not n.ready and n.name not in busy]
     if not_ready:
         return (

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from pawl.core.model.actions import (
-    AddControlPlane,
     FinalizeApiServer,
+    PublishTemplate,
     UpgradeApiServer,
     UpgradeController,
     UpgradeControlPlaneNode,
@@ -15,7 +15,7 @@ from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.model.version import Version
 
-_ControlPlaneUpgrade = AddControlPlane | FinalizeApiServer | UpgradeApiServer | UpgradeController
+_ControlPlaneUpgrade = FinalizeApiServer | UpgradeApiServer | UpgradeController
 
 
 def control_plane_hops(plan: Plan) -> dict[str, str]:
@@ -31,6 +31,12 @@ def control_plane_hops(plan: Plan) -> dict[str, str]:
                 Version.parse(part.source or part.target) <= Version.parse(part.target)
             ):
                 hops.setdefault(part.target, part.emulate)
+        if (
+            isinstance(action, PublishTemplate)
+            and action.role == "control-plane"
+            and Version.parse(action.source or action.target) < Version.parse(action.target)
+        ):
+            hops.setdefault(action.target, "")
     return {} if plan.is_rollback else hops
 
 

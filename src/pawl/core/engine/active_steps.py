@@ -22,6 +22,8 @@ class ActiveSteps:
     window_bound: set[str] = field(default_factory=set)
     """The steps that stop at a safe point when the maintenance window closes or a freeze begins."""
     over: anyio.Event = field(default_factory=anyio.Event)
+    resize_lock: anyio.Lock = field(default_factory=anyio.Lock)
+    """Held by the step that is changing the size of a machine group."""
     fatal: BaseException | None = None
     failed: str = ""
 

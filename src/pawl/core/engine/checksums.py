@@ -11,7 +11,6 @@ from pawl.core.engine.concurrent import gather
 from pawl.core.model.actions import (
     BackupEtcd,
     NodeAction,
-    RetireControlPlane,
     UpgradeAddOns,
     UpgradeControlPlaneNode,
     UpgradeEtcdMember,
@@ -19,10 +18,9 @@ from pawl.core.model.actions import (
 )
 from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
 from pawl.core.model.errors import ArtifactError, Unreachable
-from pawl.core.model.facts import markers, stacked
+from pawl.core.model.facts import stacked
 from pawl.core.model.facts.cluster import ClusterState, FileChecksums, Host
 from pawl.core.model.plan import Plan
-from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifacts, ProgressCallback, ignore_progress
 from pawl.core.ports.hosts import Runtime
@@ -134,19 +132,11 @@ async def _release_checksums(
     """Return the checksums of the binaries in component releases, as the artifact source provides
     them for each host's CPU architecture.
 
-    A new machine is assumed to have the architecture of the machine that it replaces.
-
     Raises:
         ArtifactError: The hosts have different architectures, and one host's is unknown.
     """
-    by_base_name = {
-        markers.base_name(h.name): h.architecture for h in state.hosts if h.architecture
-    }
     by_name = {h.name: h.architecture for h in state.hosts if h.architecture}
-    host_architectures = {
-        p.host: by_name.get(p.host) or by_base_name.get(markers.base_name(p.host), "")
-        for p in places
-    }
+    host_architectures = {p.host: by_name.get(p.host, "") for p in places}
     architectures = sorted(set(host_architectures.values()) - {""}) or [""]
     is_mixed = len(architectures) > 1
     hosts: dict[tuple[str, str, str], set[str]] = defaultdict(set)
@@ -216,19 +206,11 @@ def _current_releases(
     """Return the currently installed versions of the components that the plan stops or uses, with
     their hosts.
 
-    A process that resumes an interrupted run may have to restart any of them, including those on
-    machines that will be retired. All etcd members are included if the plan takes a snapshot,
+    A process that resumes an interrupted run may have to restart any of them.
+    All etcd members are included if the plan takes a snapshot,
     because any member may verify it.
     """
     components = {(p.host, p.component) for p in places} | _pods_stopped_with_kubelets(plan, state)
-    retired = {s.action.host for s in plan.steps if isinstance(s.action, RetireControlPlane)}
-    components |= {
-        (h.name, i.component)
-        for h in state.hosts
-        if h.name in retired
-        for i in h.installed
-        if i.component != CONTAINERD  # Retiring a machine never restarts its container runtime.
-    }
     upgraded_members = {
         s.action.host for s in plan.steps if isinstance(s.action, UpgradeEtcdMember)
     }

@@ -6,6 +6,7 @@ that are needed to execute a plan.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Protocol
 
@@ -16,11 +17,11 @@ from pawl.core.ports.artifacts import Artifacts
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.etcd import Etcd
+from pawl.core.ports.groups import GroupDriver
 from pawl.core.ports.hooks import Hooks
 from pawl.core.ports.hosts import Hosts, Kubeadm, Runtime
 from pawl.core.ports.journal import Journal
 from pawl.core.ports.kube import Kube, LeaderLeases
-from pawl.core.ports.machines import Machines
 from pawl.core.ports.observer import Observer
 from pawl.core.ports.pod_network import PodNetwork
 from pawl.core.ports.prober import Prober
@@ -75,7 +76,7 @@ class ClusterPorts(Protocol):
     @property
     def balancer(self) -> Balancer | None: ...
     @property
-    def machines(self) -> Machines | None: ...
+    def groups(self) -> Mapping[str, GroupDriver]: ...
     @property
     def artifacts(self) -> Artifacts: ...
     @property

@@ -8,6 +8,7 @@ or "" once the condition holds. That reason is shown to the operator.
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 
@@ -19,6 +20,7 @@ from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.state.shared_state import DrainState
 from pawl.core.engine.application_monitor import ApplicationMonitor
 from pawl.core.engine.run_scope import RunScope
+from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.actions.action import Action
 from pawl.core.model.errors import CheckExpired, StepFailed, Unreachable
 from pawl.core.model.events import Evidence, Milestone, Paused, Quarantined
@@ -85,6 +87,8 @@ class Context:
         self.drains, self.applications = drains, applications
         self._effects, self._record = run.effects, run.record
         self._readings, self._outages = run.cluster.readings, run.cluster.outages
+        self.fence, self.resize_lock = run.fence, run.live.resize_lock
+        self._running, self._milestone_prefix = run.live.steps, ""
         self._stopping = stopping
         self.gates = gates
         """A function that returns why the metric-based health checks since a given time block the
@@ -108,6 +112,19 @@ class Context:
         """Return the owner ID that this run stores on the nodes that it cordons, to identify them
         as its own."""
         return f"{OWNER_PREFIX}{self._record.run}"
+
+    def for_action(self, action: ReplaceMachine) -> Context:
+        """Return a context for this step's work on a machine that may be chosen during the run.
+
+        The run treats that machine as in progress. An unplanned machine has its own milestones.
+        """
+        other = copy.copy(self)
+        other.step = msgspec.structs.replace(self.step, action=action)
+        if action.host != self.step.action.host:
+            other._milestone_prefix = f"{action.host}/"
+        if self.step.id in self._running:
+            self._running[self.step.id] = other.step
+        return other
 
     def now(self) -> float:
         """Return the monotonic time in seconds, which is used for timeouts and soaks.
@@ -240,12 +257,14 @@ class Context:
     def reach(self, milestone: str, value: str = "") -> None:
         """Record progress within this step in the journal, so that later attempts can read it."""
         if self.milestone(milestone) != value:
-            record = Milestone(step=self.step.id, name=milestone, value=value)
+            record = Milestone(
+                step=self.step.id, name=self._milestone_prefix + milestone, value=value
+            )
             self.evidence(Milestone.EVIDENCE, record)
 
     def milestone(self, name: str) -> str | None:
         """Return the value with which this step reached a milestone, or None if it has not."""
-        return self._record.view().step(self.step.id).milestones.get(name)
+        return self._record.view().step(self.step.id).milestones.get(self._milestone_prefix + name)
 
     def has_reached(self, milestone: str) -> bool:
         return self.milestone(milestone) is not None

@@ -17,6 +17,7 @@ import anyio
 from pawl.core.engine.lease_watch import LeaseWatch
 from pawl.core.model.errors import Busy, Fenced, Refused, Temporary
 from pawl.core.model.facts import epochs
+from pawl.core.model.facts.groups import GroupProgress
 from pawl.core.ports.lease import LeaseRecord
 
 LEASE_SECONDS = 12.0
@@ -26,6 +27,7 @@ MAX_LEASE_SECONDS = 60.0
 """The longest time that pawl waits for a Lease to expire, regardless of its stated duration."""
 ATTEMPTS = 5
 NAME = "kube-system/pawl"
+Progress = tuple[GroupProgress, ...]
 
 
 class LeaseHeld(Busy):
@@ -73,7 +75,7 @@ class Election:
             floor = epoch_floor(current)
             can_keep_epoch = lease is not None and lease.holder == self._holder and current > floor
             epoch = current if can_keep_epoch else _next_epoch(max(current, floor))
-            if await self._write(epoch, lease):
+            if await self._write(epoch, lease, lease.progress if lease else ()):
                 return epoch
         raise _contended()
 
@@ -92,21 +94,23 @@ class Election:
         if requested_at - self._lease.since < _effective_duration(lease):
             raise LeaseHeld(lease.holder, alive, _effective_duration(lease))
 
-    async def renew(self, above: int = 0) -> int:
+    async def renew(self, above: int = 0, progress: Progress | None = None) -> int:
         """Renew the Lease and return its fencing token (epoch), first increasing the token if
         necessary so that it exceeds `above`.
 
         A Lease that was deleted or cleared is written again, because no other process holds it.
+        `progress` replaces the stored progress of the machine groups.
 
         Raises:
             Fenced: Another process holds the Lease, or has held it since the last renewal.
         """
         assert self.held is not None
         ours = self.held
+        progress = ours.progress if progress is None else progress
         current: LeaseRecord | None = ours
         for _ in range(ATTEMPTS):
             epoch = ours.epoch if ours.epoch > above else _next_epoch(above)
-            if await self._write(epoch, current):
+            if await self._write(epoch, current, progress):
                 return epoch
             current = await self._lease.read()
             if current is None or current.holder == self._holder:
@@ -120,8 +124,10 @@ class Election:
                 )
         raise _contended()
 
-    async def _write(self, epoch: int, current: LeaseRecord | None) -> bool:
-        record = LeaseRecord(holder=self._holder, epoch=epoch, duration=LEASE_SECONDS)
+    async def _write(self, epoch: int, current: LeaseRecord | None, progress: Progress) -> bool:
+        record = LeaseRecord(
+            holder=self._holder, epoch=epoch, duration=LEASE_SECONDS, progress=progress
+        )
         written = await self._lease.write(record, current)
         if written is not None:
             self.held = written
@@ -133,7 +139,9 @@ class Election:
         for _ in range(ATTEMPTS):
             if current is None or current.holder != self._holder:
                 return
-            free = LeaseRecord(holder="", epoch=current.epoch, duration=1.0)
+            free = LeaseRecord(
+                holder="", epoch=current.epoch, duration=1.0, progress=current.progress
+            )
             if await self._lease.write(free, current):
                 return
             current = await self._lease.read()

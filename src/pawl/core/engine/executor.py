@@ -56,9 +56,8 @@ class StepExecutor(Protocol):
     async def delete_test_pods(self, ctx: Context, /) -> list[str]:
         """Delete the objects that an interrupted pod network check left in the cluster."""
 
-    async def resume_provider(self, ctx: Context, /, *, run_ended: bool) -> list[str]:
-        """Resume the machine provider's automatic processes, such as those of an Auto Scaling
-        group, that a run has suspended."""
+    async def restore_groups(self, ctx: Context, /) -> list[str]:
+        """Restore the settings of the machine groups, such as suspended scaling processes."""
 
     async def revert_all(
         self, ctx: Context, plan: Plan, view: RunState, notes: list[str], /

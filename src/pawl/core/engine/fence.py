@@ -23,6 +23,7 @@ from pawl.core.engine.election import NAME as LEASE
 from pawl.core.engine.lease_watch import LEASE_POLL_SECONDS, LeaseWatch
 from pawl.core.model.errors import Fenced, PawlError, Refused, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import epochs
+from pawl.core.model.facts.groups import GroupProgress
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.hosts import Hosts, OutOfServiceRecord
 from pawl.core.ports.lock import LockRecord
@@ -259,6 +260,27 @@ class Fence:
                     "on hosts.",
                     RENEW_INTERVAL_SECONDS,
                 ) from error
+
+    def progress_of(self, group: str) -> GroupProgress:
+        """Return the unfinished changes to a machine group. There are none without the Lease."""
+        stored = self._election.held.progress if self._election.held else ()
+        return next((p for p in stored if p.group == group), GroupProgress(group=group))
+
+    async def store_progress(
+        self, group: str, change: Callable[[GroupProgress], GroupProgress]
+    ) -> None:
+        """Update a group's progress in the Lease. Raises `Fenced` after a takeover."""
+        await self.check(on_host=False)
+        async with self._renewing:
+            held, new = self._election.held, change(self.progress_of(group))
+            assert held is not None
+            others = tuple(p for p in held.progress if p.group != group)
+            try:
+                is_empty = new == GroupProgress(group=group)
+                await self._election.renew(progress=others if is_empty else (*others, new))
+            except Fenced as error:
+                self.lost = error
+                raise
 
     async def handle_rejection(self, epoch: int, rejection: Fenced) -> PawlError:
         """Return the error to raise after a host rejected a command because of its fencing token,

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 from pawl.core.decision import dead_workers
 from pawl.core.decision.pending_hooks import pending_hook_notes
 from pawl.core.engine.context import Context, Interrupted
@@ -55,7 +53,7 @@ class RunFinalizer:
                 ctx.evidence(paths.EVIDENCE, ctx.rollback_advice())
         why = _with_notes(why, *await self._executor.delete_test_pods(ctx))
         if outcome != "aborted":
-            why = _with_notes(why, *await self._resume_provider(run_ended=outcome == "done"))
+            why = _with_notes(why, *await self._restore_groups())
         view, has_ended = self._record.view(), outcome in run_state.ENDED
         why = _with_notes(why, *pending_hook_notes(self._plan, view, has_ended=has_ended))
         self._watchers.finish()
@@ -67,17 +65,16 @@ class RunFinalizer:
         self._record.append(ended)
         return ended
 
-    async def _resume_provider(self, *, run_ended: bool) -> list[str]:
-        """Resume the machine provider's automatic processes that the run suspended. A failure is
-        returned as a message instead of being raised."""
+    async def _restore_groups(self) -> list[str]:
+        """Restore the settings of the machine groups. A failure is returned as a message."""
         try:
             return await self._steps.with_retries(
                 self._steps.internal_step(RECOVERY_STEP),
                 self._cluster.state,
-                partial(self._executor.resume_provider, run_ended=run_ended),
+                self._executor.restore_groups,
             )
         except (StepFailed, Unreachable) as error:
-            return [f"Could not resume the machine provider's suspended processes: {error}"]
+            return [f"Could not restore the settings of a machine group: {error}"]
 
     async def abort(self, view: RunState, state: ClusterState, why: str) -> RunEnded:
         """Abort the run and revert its temporary changes.

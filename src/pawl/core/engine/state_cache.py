@@ -12,9 +12,6 @@ from pawl.core.engine.active_steps import ActiveSteps
 from pawl.core.engine.host_outages import HostOutages
 from pawl.core.engine.observation_history import ObservationHistory
 from pawl.core.model.actions import (
-    ReplaceEtcdMachine,
-    RetireControlPlane,
-    RetireNode,
     StageBinaries,
 )
 from pawl.core.model.facts.cluster import ClusterState
@@ -28,9 +25,6 @@ change. The interval is short, because the awaited change may be on any host."""
 FULL_INTERVAL_IDLE_SECONDS = 120.0
 """The seconds between observations of the whole cluster while no step is running. The interval is
 long, because such an observation delays the next step."""
-MACHINE_REMOVALS = (ReplaceEtcdMachine, RetireControlPlane, RetireNode)
-"""The types of step that remove a machine. Polls of the whole cluster are postponed while one runs,
-because they would wait for the removed machine to time out."""
 
 
 class StateCache:
@@ -78,7 +72,8 @@ class StateCache:
         """
         idle_interval = FULL_INTERVAL_WAITING_SECONDS if for_cluster else FULL_INTERVAL_IDLE_SECONDS
         running = self._live.steps.values()
-        is_removing_machine = any(isinstance(s.action, MACHINE_REMOVALS) for s in running)
+        # A full poll would wait for a removed machine to time out.
+        is_removing_machine = any(s.action.REMOVES_MACHINE for s in running)
         interval = FULL_INTERVAL_SECONDS if running and not is_removing_machine else idle_interval
         hosts = self._live.hosts()
         # A restarting etcd member or API server cannot be read, which a full poll would not change.

@@ -32,7 +32,7 @@ from pawl.core.model.waivers import Waiver
 Phase = Literal["preflight", "etcd", "control-plane", "nodes", "add-ons", "verify"]
 EstimateSource = Literal["default", "pods", "runs", "setting", "fixed"]
 """The source of a step's time estimate (see `pawl.core.scheduling.predict`)."""
-SCHEMA = 19
+SCHEMA = 20
 KEEP = "keep"
 """The keyword that an operator passes instead of an etcd version to leave etcd unchanged."""
 
@@ -84,9 +84,6 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     kubernetes: OptionalVersion = ""
     etcd: OptionalVersion = ""
     containerd: OptionalVersion = ""
-    etcd_strategy: Literal["in-place", "replace"] = "in-place"
-    control_plane_strategy: Literal["in-place", "replace"] = "in-place"
-    node_strategy: Literal["in-place", "replace"] = "in-place"
     two_step: bool = True
     only: tuple[Literal["etcd", "control-plane", "nodes"], ...] = ()
     pool: OptionalName = ""
@@ -128,21 +125,11 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def options(self) -> str:
         """Return the `pawl plan` command-line options that request this upgrade."""
-        strategies = {
-            "etcd": self.etcd_strategy,
-            "control-plane": self.control_plane_strategy,
-            "nodes": self.node_strategy,
-        }
         etcd = self.etcd or self.requested.get("etcd", "")
         given = [("--to", self.kubernetes), ("--etcd", etcd), ("--pool", self.pool)]
         given += [("--containerd", self.containerd)]
         given += [("--reboot", self.reboot or ""), *(("--hook", name) for name in self.hooks)]
         given += [("--only", part) for part in self.only]
-        given += [
-            ("--strategy", f"{p}={strategy}")
-            for p, strategy in strategies.items()
-            if strategy == "replace"
-        ]
         words = [word for option, value in given if value for word in (option, value)]
         words += ["--allow-untested"] if self.allow_untested else []
         words += ["--renew-certificates"] if self.renew_certificates else []

@@ -8,9 +8,9 @@ from typing import Literal
 import msgspec
 
 from pawl.core.model.actions import (
-    AddNode,
     InstallAddOn,
     MaintainNode,
+    ReplaceMachine,
     UpgradeAddOns,
     UpgradeNode,
 )
@@ -47,8 +47,8 @@ class NodeResult(msgspec.Struct, frozen=True, kw_only=True):
 def needs_check(actions: Iterable[Action]) -> bool:
     """Return whether any of the actions changes an add-on or puts a node into service."""
     return any(
-        isinstance(a, AddNode | InstallAddOn | UpgradeAddOns)
-        or (isinstance(a, UpgradeNode | MaintainNode) and a.node)
+        isinstance(a, InstallAddOn | UpgradeAddOns)
+        or (isinstance(a, UpgradeNode | MaintainNode | ReplaceMachine) and a.node)
         for a in actions
     )
 

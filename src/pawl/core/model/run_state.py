@@ -10,6 +10,7 @@ from __future__ import annotations
 import msgspec
 
 from pawl.core.model.actions.action import Action
+from pawl.core.model.actions.groups import SUCCESSORS
 from pawl.core.model.pod_network import NodeResult
 from pawl.core.model.rehearsal import Rehearsal
 
@@ -186,6 +187,11 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
 
     def step(self, step_id: str) -> StepState:
         return self.steps.get(step_id) or StepState(id=step_id)
+
+    @property
+    def successors(self) -> set[str]:
+        """Return the names of the nodes that the run has added to machine groups."""
+        return {n for s in self.steps.values() for n in s.milestones.get(SUCCESSORS, "").split()}
 
     def skips(self, action: Action) -> bool:
         """Return whether the action is for a node or a host that the run continues without."""

@@ -20,12 +20,13 @@ from pawl.core.model.dates import is_iso_date
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import Finding, Severity
 
-UNWAIVABLE_PREFIXES = ("PAWL-E", "PAWL-C", "PAWL-H", "PAWL-N", "PAWL-P", "PAWL-W")
+UNWAIVABLE_PREFIXES = ("PAWL-E", "PAWL-C", "PAWL-G", "PAWL-H", "PAWL-N", "PAWL-P", "PAWL-W")
 WAIVABLE_EXCEPTIONS = (
     "PAWL-H019",
     "PAWL-H023",
     "PAWL-H025",
     "PAWL-C010",
+    "PAWL-G008",
     "PAWL-W000",
     "PAWL-W105",
     "PAWL-W106",

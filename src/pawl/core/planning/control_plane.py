@@ -17,30 +17,26 @@ to their local API server. One `UpgradeControlPlaneNode` step can then upgrade t
 that server, instead of a `FinalizeApiServer` step (see
 `control_plane_nodes.combined_restart_node`).
 
-Replacing a control plane machine upgrades all of its components at once. In that case the
-controllers also emulate the old minor version and are finalized after the API servers. Replacement
-without emulation is refused, because the new controller manager would be newer than the oldest API
-server.
+`pawl.core.planning.groups` plans a control plane whose machines are replaced.
 """
 
 from __future__ import annotations
 
 from pawl.core.model.actions import (
-    AddControlPlane,
     FinalizeApiServer,
     PointOfNoReturn,
     RenewCertificates,
-    RetireControlPlane,
     Soak,
     UpgradeApiServer,
     UpgradeController,
 )
 from pawl.core.model.actions.checkpoints import CheckpointCondition
 from pawl.core.model.actions.controllers import CONTROLLERS
-from pawl.core.model.facts import edits, markers
+from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller, Node
 from pawl.core.model.facts.effective_version import effective_api_server_minor
 from pawl.core.model.version import Minor, Version
+from pawl.core.planning import groups
 from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgrade_order
 from pawl.core.planning.backups import add_point_of_no_return, back_up
 from pawl.core.planning.control_plane_nodes import (
@@ -49,12 +45,10 @@ from pawl.core.planning.control_plane_nodes import (
     finalize_with_kubelet,
 )
 from pawl.core.planning.control_plane_rollback import roll_back_control_plane
-from pawl.core.planning.draft import STAGE_DESCRIPTION, Draft
+from pawl.core.planning.draft import FINALIZE_APPROVAL, STAGE_DESCRIPTION, Draft
 from pawl.core.planning.kubeadm import plan_config_update
 from pawl.core.preflight import canary, renewal, skew
 from pawl.core.preflight.versions import mixed_direction_blocker, version_of
-
-FINALIZE_APPROVAL = "control-plane-finalize"
 
 
 def plan_control_plane(draft: Draft, target: Version) -> None:
@@ -71,6 +65,9 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
     if problem := mixed_direction_blocker("API servers", versions, target):
         draft.refuse(problem)
         return
+    if any(g.role == "control-plane" for g in draft.state.groups):
+        groups.plan_control_plane_groups(draft, target)
+        return
     if target < max(versions):
         servers = [(API_SERVER, a.host) for a in draft.state.api_servers]
         controllers = [(c.component, c.host) for c in draft.state.controllers]
@@ -86,24 +83,12 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
     finalizing = _any_serves(draft.state, target.minor_line)
     two_step = draft.target.two_step and skew.can_emulate(target, old) and not finalizing
     emulate = str(old) if two_step else ""
-    is_minor_upgrade = old < target.minor_line
     vip_holders = _hosts_losing_vip(draft.state, target)
-    if draft.target.control_plane_strategy == "replace":
-        if is_minor_upgrade and not two_step and not finalizing:
-            draft.refuse(
-                f"Replacing control plane machines would run a {target.minor_line} controller "
-                f"manager against {old} API servers, which violates the skew policy. Use "
-                "--strategy control-plane=in-place, or the two-step upgrade.",
-                "P003",
-            )
-            return
-        _replace(draft, target, emulate)
-    else:
-        _stage(draft, target)
-        if _needs_canary(draft, target, versions):
-            _plan_canary(draft, target)
-        _upgrade_all(draft, target, emulate)
-        plan_config_update(draft, "control-plane")
+    _stage(draft, target)
+    if _needs_canary(draft, target, versions):
+        _plan_canary(draft, target)
+    _upgrade_all(draft, target, emulate)
+    plan_config_update(draft, "control-plane")
     _finalize(draft, target, old, vip_holders)
     _upgrade_controllers(draft, target)
 
@@ -151,11 +136,6 @@ def _stage(draft: Draft, target: Version) -> None:
             for component, fact in sorted(components.items()):
                 if version_of(component, fact, draft.state) != target:
                     draft.stage("control-plane", server.host, component, target, STAGE_DESCRIPTION)
-
-
-def _controllers_on(state: ClusterState, host: str) -> list[str]:
-    """Return the names of the controllers that run on `host`."""
-    return sorted(c.component for c in state.controllers if c.host == host)
 
 
 def _needs_canary(draft: Draft, target: Version, versions: list[Version]) -> bool:
@@ -256,43 +236,6 @@ def _upgrade_api_server(draft: Draft, server: ApiServer, target: Version, emulat
         else "Restarts the API server with the new binary.",
         disruption=disruption(server.host, draft.state, draft.config),
     )
-
-
-def _replace(draft: Draft, target: Version, emulate: str) -> None:
-    servers = in_upgrade_order(draft.state)
-    old = [
-        a for a in servers if (v := version_of(API_SERVER, a, draft.state)) is None or v < target
-    ]
-    for server in old:
-        host = draft.state.host(server.host)
-        pool = host.pool if host else "default"
-        name = markers.successor_name(server.host, str(target))
-        if name == server.host:  # Created for this release, then rolled back in place.
-            for component in (API_SERVER, *_controllers_on(draft.state, server.host)):
-                draft.stage("control-plane", server.host, component, target)
-            _upgrade_api_server(draft, server, target, emulate)
-            continue
-        source = str(version_of(API_SERVER, server, draft.state) or "")
-        draft.add(
-            f"control-plane/{target}/add/{name}",
-            AddControlPlane(
-                machine=name,
-                pool=pool,
-                target=str(target),
-                emulate=emulate,
-                replaces=server.host,
-                source=source,
-            ),
-            why="Creates the replacement machine, verifies it, and adds it to the load balancer.",
-            risk="The provider must have capacity for an additional machine.",
-        )
-        draft.add(
-            f"control-plane/{target}/retire/{server.host}",
-            RetireControlPlane(host=server.host, successor=name, source=source),
-            why="Removes the old machine from the load balancer, waits for its requests to "
-            "complete, and deletes it.",
-            disruption=disruption(server.host, draft.state, draft.config),
-        )
 
 
 def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: set[str]) -> None:

@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pawl.core.model.actions import (
-    RetireControlPlane,
     UpgradeApiServer,
     UpgradeController,
 )
 from pawl.core.model.actions.controllers import CONTROLLERS
-from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState, Controller
 from pawl.core.model.facts.effective_version import effective_api_server_minor
 from pawl.core.model.version import Version
@@ -25,8 +23,6 @@ Versions = Mapping[tuple[str, str], Version]
 def roll_back_control_plane(draft: Draft, to: Versions, *, best_effort: bool = False) -> None:
     """Add the steps that roll API servers and controllers back to their previous versions. `to`
     gives the version for each (component, host) pair.
-
-    A replacement machine whose predecessor still exists is retired instead.
 
     Args:
         draft: The plan to extend. It is refused if an API server already serves a newer minor
@@ -50,20 +46,11 @@ def roll_back_control_plane(draft: Draft, to: Versions, *, best_effort: bool = F
             "P005",
         )
         return
-    retired = set()
-    for component, host in to:
-        old = markers.predecessors(state).get(host) if component == API_SERVER else None
-        if old and (not state.balancer or state.balancer_member(old) is not None):
-            _reinstate_old_machine(draft, old, host)
-            retired.add(host)
-        elif old:
-            _retire(draft, old, host, "Completes the removal of a machine that is out of service.")
-    remaining = {(name, host): old for (name, host), old in to.items() if host not in retired}
     # Controllers must not be newer than an API server, so they normally roll back first. A canary
     # is a minor ahead of them already, and would be two ahead after their rollback.
     parts = (_roll_back_controllers, _roll_back_api_servers)
     for roll_back in reversed(parts) if best_effort else parts:
-        roll_back(draft, state, remaining)
+        roll_back(draft, state, to)
 
 
 def _roll_back_controllers(draft: Draft, state: ClusterState, to: Versions) -> None:
@@ -92,39 +79,6 @@ def _roll_back_api_servers(draft: Draft, state: ClusterState, to: Versions) -> N
             else "Restarts the API server with the old binary, which can read all stored data.",
             disruption=disruption(server.host, draft.state, draft.config),
         )
-
-
-def _reinstate_old_machine(draft: Draft, old: str, new: str) -> None:
-    """Add the steps that return the old control plane machine to service and remove the new machine
-    that replaced it.
-
-    An interrupted retirement may already have stopped the old machine's components.
-    """
-    server = draft.state.api_server(old)
-    version = version_of(API_SERVER, server, draft.state) if server else None
-    if version is None:
-        draft.refuse(f"The version of API server {old} is unknown. Start it first.", "P002")
-        return
-    for c in draft.state.controllers:
-        if c.host == old:
-            _roll_back_controller(draft, c, version, version)
-    draft.add(
-        f"control-plane/{version}/upgrade/{old}",
-        UpgradeApiServer(host=old, source=str(version), target=str(version)),
-        why="Returns the API server to service, because its retirement is being rolled back.",
-    )
-    _retire(draft, new, old, f"Removes the replacement machine, because {old} still exists.")
-
-
-def _retire(draft: Draft, host: str, successor: str, why: str) -> None:
-    server = draft.state.api_server(successor)
-    version = str(version_of(API_SERVER, server, draft.state) or "") if server else ""
-    draft.add(
-        f"control-plane/{version}/retire/{host}",
-        RetireControlPlane(host=host, successor=successor, source=version),
-        why=why,
-        disruption=disruption(host, draft.state, draft.config),
-    )
 
 
 def _roll_back_controller(

@@ -16,8 +16,7 @@ from msgspec import UNSET
 
 from pawl.core.drain.planning.node_groups import NodeGroup
 from pawl.core.drain.planning.scenario import is_only_node
-from pawl.core.model.actions import AnyAction, StageBinaries
-from pawl.core.model.actions.action import AddMachine
+from pawl.core.model.actions import AnyAction, PublishTemplate, StageBinaries
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding, finding
@@ -36,6 +35,8 @@ STAGE_DESCRIPTION = (
     "component is stopped."
 )
 """The text that a plan shows for a step that uploads new binaries to a host in advance."""
+DRAIN_IMPACT = "the node's pods are evicted, respecting their PodDisruptionBudgets"
+FINALIZE_APPROVAL = "control-plane-finalize"
 MAX_SHARED_DEPENDENCIES = 16
 """If a group of parallel steps depends on more steps than this, only its first step lists them, and
 the others depend on that step. This keeps the size of a plan linear in the number of nodes."""
@@ -83,6 +84,9 @@ class Draft:
     """For a rollback, the containerd version to restore on each host."""
     maintained: set[str] = field(default_factory=set)
     """The hosts whose one-time maintenance, such as a reboot, is already part of a step."""
+    published: dict[tuple[str, Version], PublishTemplate] = field(default_factory=dict)
+    """The template updates of the plan, by group and version."""
+    is_rollback: bool = False
     problems: list[Finding] = field(default_factory=list)
     _parallel_group: list[str] | None = None
     """The IDs of the steps in the parallel group that is being built, if any."""
@@ -137,8 +141,6 @@ class Draft:
             approval: The approval that the step requires, if the policy enables it.
             keep: Add the step even if its end state is reached, because that state will not last.
         """
-        if isinstance(action, AddMachine):
-            self._assert_name_is_free(action)
         satisfied = (
             step_id not in self.stored_steps and action.is_staged(self.state, self.binaries)
             if isinstance(action, StageBinaries)
@@ -178,25 +180,6 @@ class Draft:
             self.frontier = (step_id,)
         if self._parallel_group is not None:
             self._parallel_group.append(step_id)
-
-    def _assert_name_is_free(self, action: AddMachine) -> None:
-        """Reject the plan if the name chosen for a replacement machine is already used by an
-        unrelated machine.
-
-        That machine would be mistaken for the replacement, and the pool would lose a machine.
-        """
-        state, name = self.state, action.machine
-        machine = state.machine(name)
-        if machine and machine.replaces in (action.replaces, action.predecessor_id(state)):
-            return
-        if machine or state.node(name) or state.api_server(name):
-            part = "control-plane" if action.ON_CONTROL_PLANE else "nodes"
-            self.refuse(
-                f"The replacement for {action.replaces} would be named {name}, but another "
-                "existing or planned machine has that name. Plan with "
-                f"`--strategy {part}=in-place`, or rename one of the machines.",
-                "P007",
-            )
 
     def _assert_invariants(self, step_id: str, action: AnyAction) -> None:
         """Reject the plan if a step would violate a safety invariant, such as etcd quorum or the

@@ -25,20 +25,20 @@ from pawl.core.model.actions import (
     EnableEtcdDowngrade,
     MoveEtcdLeader,
     PointOfNoReturn,
-    ReplaceEtcdMachine,
     Soak,
     UpgradeEtcdMember,
 )
 from pawl.core.model.actions.checkpoints import CheckpointCondition
-from pawl.core.model.facts import stacked
+from pawl.core.model.facts import machines, stacked
 from pawl.core.model.facts.cluster import ClusterState, EtcdMember
 from pawl.core.model.plan import Phase
 from pawl.core.model.version import Minor, Version, minor_of
+from pawl.core.planning import groups
 from pawl.core.planning.api_server_stops import API_SERVER, QUORUM_LOST, with_api_server_impact
 from pawl.core.planning.backups import add_point_of_no_return, back_up
 from pawl.core.planning.control_plane_nodes import combined_restart_node
 from pawl.core.planning.draft import STAGE_DESCRIPTION, Draft
-from pawl.core.preflight import etcd, quorum
+from pawl.core.preflight import etcd
 from pawl.core.preflight.versions import mixed_direction_blocker, version_of
 
 ABORTS_REQUESTS_ON_STOP = Minor(3, 4)
@@ -83,6 +83,10 @@ def needs_downgrade(state: ClusterState, target: Version) -> bool:
     return target.minor_line < (pending_cluster_minor(state) or lowest.minor_line)
 
 
+def has_groups(state: ClusterState) -> bool:
+    return any(g.role == "etcd" for g in state.groups)
+
+
 def plan_etcd(draft: Draft) -> None:
     """Add the steps that upgrade or downgrade etcd to the requested version."""
     if not draft.target.etcd:
@@ -95,13 +99,6 @@ def plan_etcd(draft: Draft) -> None:
             "Cannot determine the version of any etcd member. Fix the errors that `pawl status` "
             "reports first.",
             "P002",
-        )
-        return
-    if quorum.restart_causes_outage(state) and draft.target.etcd_strategy == "replace":
-        draft.refuse(
-            "etcd has fewer than three members, so replacing a machine would break quorum and pawl "
-            "could not hold its Lease. Use --strategy etcd=in-place, or add members first.",
-            "P003",
         )
         return
     highest, lowest = max(versions), min(versions)
@@ -126,7 +123,7 @@ def plan_etcd(draft: Draft) -> None:
         draft.refuse(problem)
     if path == (target,) and _upgrades_with_kubelets(draft, target):
         draft.etcd_with_kubelets = target
-        _stage(draft, _members_to_upgrade(state, target), target)
+        _stage(draft, _members_to_upgrade(draft, target), target)
         return
     for hop in path or (target,):
         _hop(draft, hop)
@@ -140,12 +137,12 @@ def _upgrades_with_kubelets(draft: Draft, target: Version) -> bool:
     return (
         bool(goal.kubernetes)
         and draft.includes("control-plane")
-        and goal.etcd_strategy == "in-place"
+        and not has_groups(state)
         and not _is_minor_upgrade(state, target)
         and all(
             state.installed(m.host, "etcd").pod
             and combined_restart_node(draft, m.host, Version.parse(goal.kubernetes))
-            for m in _members_to_upgrade(state, target)
+            for m in _members_to_upgrade(draft, target)
         )
     )
 
@@ -154,20 +151,22 @@ def complete_etcd(draft: Draft) -> None:
     """Add the etcd upgrade steps that remain to be done after the kubelets on the control plane
     nodes have been upgraded."""
     target = draft.etcd_with_kubelets
-    if target and _members_to_upgrade(draft.state, target):
+    if target and _members_to_upgrade(draft, target):
         _hop(draft, target)  # An API server was finalized without its kubelet.
     elif target:
         _converge(draft, target, keep=True, phase="control-plane")
 
 
-def _members_to_upgrade(state: ClusterState, target: Version) -> list[EtcdMember]:
-    """Return the etcd members that are unhealthy or older than `target`, in upgrade order."""
+def _members_to_upgrade(draft: Draft, target: Version) -> list[EtcdMember]:
+    """Return the members that are unhealthy, outdated or older than `target`, in upgrade order."""
+    state, is_final = draft.state, str(target) == draft.target.etcd and not draft.is_rollback
     todo = [
         m
         for m in state.members
         if (v := version_of("etcd", m, state)) is None
         or (v != target and not v > target)
         or not m.healthy
+        or (is_final and machines.is_outdated(state, m.host))
     ]
     return sorted(todo, key=lambda m: (m.healthy, m.leader, m.host))
 
@@ -180,22 +179,25 @@ def _members_not_at(state: ClusterState, target: Version) -> list[EtcdMember]:
 
 
 def _upgrade_action(draft: Draft, member: EtcdMember, target: Version) -> AnyAction:
+    """Return the action for a member. For a group's first member, also plan its template."""
     current = version_of("etcd", member, draft.state)
     source = str(current) if current is not None else ""
-    if draft.target.etcd_strategy == "replace":
-        return ReplaceEtcdMachine(host=member.host, source=source, target=str(target))
+    if group := machines.group_of(draft.state, member.host):
+        groups.publish(draft, group, target)
+        return groups.replacement(draft, group, member.host, target)
     return UpgradeEtcdMember(host=member.host, source=source, target=str(target))
 
 
 def _stage(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
     with draft.parallel():
         for member in sorted(todo, key=lambda m: m.host):
-            draft.stage("etcd", member.host, "etcd", target, STAGE_DESCRIPTION)
+            if not machines.group_of(draft.state, member.host):
+                draft.stage("etcd", member.host, "etcd", target, STAGE_DESCRIPTION)
 
 
 def _stage_and_back_up(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
     already_staged = draft.etcd_with_kubelets == target
-    if draft.target.etcd_strategy == "in-place" and not already_staged:
+    if not already_staged:
         _stage(draft, todo, target)
     back_up(
         draft,
@@ -224,14 +226,19 @@ def _transfer_leadership(draft: Draft, leader: EtcdMember, target: Version) -> N
 def _hop(draft: Draft, target: Version) -> None:
     """Add the steps that upgrade every outdated etcd member to `target`, which is at most one minor
     version newer."""
-    todo = _members_to_upgrade(draft.state, target)
+    todo = _members_to_upgrade(draft, target)
     if not todo:
         return
     base = f"etcd/{target}"
     single = len(draft.state.voters) == 1
     minor_hop = _is_minor_upgrade(draft.state, target)
     floor = etcd.floor_for(target.minor_line) if minor_hop else None
-    unknown = [m.name for m in todo if version_of("etcd", m, draft.state) is None]
+    unknown = [
+        m.name
+        for m in todo
+        if version_of("etcd", m, draft.state) is None
+        and m.host not in machines.in_replacement(draft.state)
+    ]
     if floor is not None and unknown:
         draft.refuse(
             f"Upgrading to etcd {target.minor_line} requires every member to run {floor.at_least} "
@@ -435,11 +442,11 @@ def _downgrade(draft: Draft, target: Version, highest: Version) -> None:
             "P005",
         )
         return
-    if draft.target.etcd_strategy == "replace":
+    if has_groups(draft.state):
         draft.refuse(
             "Machines cannot be replaced during an etcd downgrade, because members must not send "
-            "each other snapshots (etcd#19147). Use --strategy etcd=in-place.",
-            "P003",
+            "each other snapshots (etcd#19147). Restore a snapshot on all members instead.",
+            "P005",
         )
         return
     state = draft.state

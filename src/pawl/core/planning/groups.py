@@ -75,7 +75,8 @@ def _guard_control_plane(draft: Draft, target: Version, running: Sequence[Versio
 def plan_worker_group(draft: Draft, group: Group, target: Version) -> None:
     """Add the steps that replace a group's workers. A rollback has no soak."""
     old = _old_hosts(draft, group, target)
-    if old:
+    is_upgrade = any(n.kubelet != str(target) for n in draft.state.nodes) or bool(draft.steps)
+    if old or (not group.active and is_upgrade):  # An empty group can scale up later.
         publish(draft, group, target)
     nodes = rollout_order(draft, [n for n in map(draft.state.node_on, old) if n])
     for host in (h for h in old if draft.state.node_on(h) is None):

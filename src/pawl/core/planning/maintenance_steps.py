@@ -12,15 +12,14 @@ from functools import partial
 from msgspec.structs import replace
 
 from pawl.core.model.actions import DefragmentEtcd, MaintainNode, RenewCertificates, Soak
-from pawl.core.model.actions.action import AddMachine
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
 from pawl.core.model.facts import edits, markers
 from pawl.core.model.facts.cluster import Host, Node
 from pawl.core.model.plan import Phase
 from pawl.core.planning import api_server_stops, maintenance
 from pawl.core.planning.backups import back_up
-from pawl.core.planning.draft import Draft
-from pawl.core.planning.nodes import DRAIN_IMPACT, NO_DRAIN_IMPACT
+from pawl.core.planning.draft import DRAIN_IMPACT, Draft
+from pawl.core.planning.nodes import NO_DRAIN_IMPACT
 from pawl.core.planning.rollout import roll_out, rollout_order
 from pawl.core.preflight import renewal
 from pawl.core.preflight.container_runtime import planned_version
@@ -34,10 +33,9 @@ def plan_maintenance(draft: Draft) -> None:
     if not (target.maintains_nodes or target.renew_certificates):
         return
     _validate(draft)
-    draft.maintained |= {s.action.place for s in draft.steps if isinstance(s.action, AddMachine)}
     state = draft.state
     nodes = {n.host or n.name: n for n in state.nodes}
-    hosts = [h for h in state.hosts if target.pool in ("", h.maintenance_pool)]
+    hosts = [h for h in state.hosts if target.pool in ("", h.maintenance_pool) and not h.group]
     control_plane = {h.name for h in hosts if maintenance.components_of(h.name, state)}
 
     def order(host: Host) -> tuple[bool, bool, bool, str]:

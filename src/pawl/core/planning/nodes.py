@@ -1,13 +1,12 @@
 """Plans node upgrades: a canary first, then the other nodes, and finally kube-proxy.
 
-The in-place strategy cordons and drains a node, upgrades its kubelet, and waits until it is Ready.
-The replace strategy waits until a new machine is Ready before it removes an old one, and cordons
-all old nodes first so that no pod moves twice.
+pawl cordons and drains a node, upgrades its kubelet, and waits until it is Ready. The nodes of
+machine groups are replaced instead (see `pawl.core.planning.groups`).
 
 The first node of each pool is a canary and soaks with real pods on it. After the canary, pawl
-upgrades up to `max_unavailable` nodes at a time in place, or replaces up to `max_surge` nodes at a
-time (see `pawl.core.planning.rollout`). Control plane hosts that run a kubelet are always upgraded
-in place, one at a time, before the workers. If metric checks are enabled, the last nodes also soak.
+upgrades up to `max_unavailable` nodes at a time (see `pawl.core.planning.rollout`). Control plane
+hosts that run a kubelet are upgraded one at a time, before the workers. If metric checks are
+enabled, the last nodes also soak.
 """
 
 from __future__ import annotations
@@ -16,25 +15,21 @@ from collections.abc import Sequence
 from typing import Literal
 
 from pawl.core.model.actions import (
-    AddNode,
-    RetireNode,
+    ReplaceMachine,
     Soak,
-    TaintNodes,
-    UntaintNodes,
     UpgradeKubeProxy,
     UpgradeNode,
 )
 from pawl.core.model.actions.checkpoints import FINAL_SOAK, CheckpointCondition
-from pawl.core.model.facts import markers, stacked
+from pawl.core.model.facts import machines, markers, stacked
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, Node
 from pawl.core.model.version import Version, keeps_newer_patch
-from pawl.core.planning import add_ons, api_server_stops, maintenance
-from pawl.core.planning.draft import STAGE_DESCRIPTION, Draft
+from pawl.core.planning import add_ons, api_server_stops, groups, maintenance
+from pawl.core.planning.draft import DRAIN_IMPACT, STAGE_DESCRIPTION, Draft
 from pawl.core.planning.rollout import roll_out, rollout_order
 from pawl.core.preflight import skew
 from pawl.core.preflight.versions import version_of
 
-DRAIN_IMPACT = "the node's pods are evicted, respecting their PodDisruptionBudgets"
 NO_DRAIN_IMPACT = "the node's pods stay on it, and their containers can restart"
 
 
@@ -48,7 +43,8 @@ def plan_nodes(draft: Draft, target: Version) -> None:
                 "the control plane first (omit --only nodes)."
             )
         return
-    pools = sorted({draft.state.pool_of(n) for n in draft.state.nodes})
+    workers = {g.name: g for g in draft.state.groups if g.role == "worker"}
+    pools = sorted({*workers, *map(draft.state.pool_of, draft.state.nodes)})
     if draft.target.pool:
         if draft.target.pool not in pools:
             draft.refuse(
@@ -60,14 +56,12 @@ def plan_nodes(draft: Draft, target: Version) -> None:
     pools.sort(key=lambda p: (p != CONTROL_PLANE_POOL, p))
     rolled_back, earlier = False, None
     for pool in pools:
-        replace = draft.target.node_strategy == "replace" and pool != CONTROL_PLANE_POOL
         if newer := _too_new(draft, pool, target):
-            roll_back_nodes(draft, newer, target, replace=replace)
+            roll_back_nodes(draft, newer, target)
             rolled_back = True
-        if replace:
-            _replace(draft, pool, target)
-        else:
-            _in_place(draft, pool, target, earlier)
+        _in_place(draft, pool, target, earlier)
+        if pool in workers:
+            groups.plan_worker_group(draft, workers[pool], target)
         earlier = _add_ons(draft, target) if pool == CONTROL_PLANE_POOL else None
     for pool in pools:
         _plan_kube_proxies(draft, pool, target)
@@ -79,7 +73,9 @@ def _last_soak(draft: Draft, target: Version) -> None:
     """Add a final soak step, so that metric checks also cover the last upgraded nodes."""
     policy = draft.config.policy
     checks_enabled = draft.config.metrics is not None and policy.metric_checks.mode != "off"
-    changed = any(isinstance(s.action, UpgradeNode | RetireNode) for s in draft.steps)
+    changed = any(
+        isinstance(s.action, UpgradeNode | ReplaceMachine) and s.action.node for s in draft.steps
+    )
     if checks_enabled and changed and policy.soak.final:
         draft.add(
             f"nodes/{target}/soak",
@@ -90,7 +86,11 @@ def _last_soak(draft: Draft, target: Version) -> None:
 
 
 def _in_pool(draft: Draft, pool: str) -> list[Node]:
-    return [n for n in draft.state.nodes if draft.state.pool_of(n) == pool]
+    """Return the nodes of a pool that are upgraded in place."""
+    state = draft.state
+    return [
+        n for n in state.nodes if state.pool_of(n) == pool and not machines.is_in_group(state, n)
+    ]
 
 
 def _nodes_to_upgrade(draft: Draft, pool: str, target: Version) -> list[Node]:
@@ -143,55 +143,28 @@ def _too_new(draft: Draft, pool: str, target: Version) -> list[Node]:
     ]
 
 
-def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version, *, replace: bool) -> None:
+def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version) -> None:
     """Add the steps that roll these nodes back to an older kubelet version.
 
     The skew policy must allow that version. There is no canary, because the cluster ran the version
     before.
-
-    With `replace`, pawl first uncordons the old nodes that it cordoned. A new machine whose
-    predecessor still exists is simply retired. Any other is replaced by a machine with the old
-    image.
     """
-    todo = rollout_order(draft, nodes)
-    if replace:
-        _uncordon_remaining(draft, todo, target)
-    for node in todo:
-        current = version_of("kubelet", node, draft.state)
-        if not replace:
-            draft.stage("nodes", node.host or node.name, "kubelet", target)
-            draft.add(
-                f"nodes/{target}/upgrade/{node.name}",
-                UpgradeNode(
-                    node=node.name,
-                    source=str(current),
-                    target=str(target),
-                    restarts=_restarts(draft, node),
-                    maintenance=maintenance.for_node(draft, node),
-                    drain=draft.drains(node.name),
-                ),
-                why=f"{draft.drain_verb(node.name)} the node, restores its previous kubelet, and "
-                "uncordons it.",
-                risk="An older kubelet may not understand state that a newer minor version wrote.",
-                disruption=disruption(draft, node, _restarts(draft, node)),
-            )
-            continue
-        old = markers.predecessors(draft.state).get(node.host or node.name)
-        if not any((n.host or n.name) == old for n in draft.state.nodes):
-            _add_successor(draft, draft.state.pool_of(node), node, target)
-        _retire(draft, node, target)
-
-
-def _uncordon_remaining(draft: Draft, leaving: Sequence[Node], target: Version) -> None:
-    staying = {n.name for n in draft.state.nodes} - {n.name for n in leaving}
-    cordoned = [
-        n.name for n in draft.state.nodes if n.name in staying and markers.is_tainted_or_cordoned(n)
-    ]
-    if cordoned:
+    for node in rollout_order(draft, nodes):
+        draft.stage("nodes", node.host or node.name, "kubelet", target)
         draft.add(
-            f"nodes/{target}/uncordon",
-            UntaintNodes(nodes=tuple(sorted(cordoned))),
-            why="Uncordons the remaining old nodes, so that they can run pods again.",
+            f"nodes/{target}/upgrade/{node.name}",
+            UpgradeNode(
+                node=node.name,
+                source=_kubelet_version(node, draft),
+                target=str(target),
+                restarts=_restarts(draft, node),
+                maintenance=maintenance.for_node(draft, node),
+                drain=draft.drains(node.name),
+            ),
+            why=f"{draft.drain_verb(node.name)} the node, restores its previous kubelet, and "
+            "uncordons it.",
+            risk="An older kubelet may not understand state that a newer minor version wrote.",
+            disruption=disruption(draft, node, _restarts(draft, node)),
         )
 
 
@@ -306,80 +279,8 @@ def _add_ons(draft: Draft, target: Version) -> tuple[str, ...]:
     return before
 
 
-def _replace(draft: Draft, pool: str, target: Version) -> None:
-    old = [
-        n
-        for n in _in_pool(draft, pool)
-        if (v := version_of("kubelet", n, draft.state)) is None or v < target
-    ]
-    old = rollout_order(draft, old)
-    for node in [n for n in old if markers.successor_name(n.name, str(target)) == n.name]:
-        old.remove(node)  # Created for this release, then rolled back in place.
-        draft.stage("nodes", node.host or node.name, "kubelet", target)
-        _upgrade(draft, pool, node, target)
-    if not old:
-        return
-    upgraded = len(_at_target(draft, pool, target))
-    canary = old[:1] if upgraded <= 1 else []
-    cordon = TaintNodes(nodes=tuple(sorted(n.name for n in old)))
-    if canary:
-        _add_successor(draft, pool, old[0], target)
-    _cordon_old_nodes(draft, pool, cordon, target)
-    if canary:
-        _retire(draft, old[0], target)
-    rest = old[len(canary) :]
-    if rest and upgraded <= 1:
-        _soak(draft, pool, target, markers.successor_name(old[0].name, str(target)))
-
-    def replace_node(node: Node) -> None:
-        _add_successor(draft, pool, node, target)
-        _retire(draft, node, target)
-
-    roll_out(draft, f"nodes/{target}/{pool}/replace", rest, replace_node, "max_surge")
-
-
-def _cordon_old_nodes(draft: Draft, pool: str, action: TaintNodes, target: Version) -> None:
-    draft.add(
-        f"nodes/{target}/{pool}/cordon",
-        action,
-        why="Cordons the old nodes, so that evicted pods do not have to move twice.",
-        risk="Only the new nodes accept pods during the replacement, so they need enough capacity.",
-    )
-
-
-def _add_successor(draft: Draft, pool: str, node: Node, target: Version) -> None:
-    name = markers.successor_name(node.name, str(target))
-    draft.add(
-        f"nodes/{target}/add/{name}",
-        AddNode(
-            machine=name,
-            pool=pool,
-            target=str(target),
-            replaces=node.name,
-            source=_kubelet_version(node, draft),
-        ),
-        why="Creates a new node for the evicted pods and waits until it is Ready.",
-        risk="The provider must have capacity for an additional machine.",
-    )
-
-
 def _kubelet_version(node: Node, draft: Draft) -> str:
     return str(version_of("kubelet", node, draft.state) or "")
-
-
-def _retire(draft: Draft, node: Node, target: Version) -> None:
-    draft.add(
-        f"nodes/{target}/retire/{node.name}",
-        RetireNode(
-            node=node.name,
-            machine=node.host or node.name,
-            successor=markers.successor_name(node.name, str(target)),
-            source=_kubelet_version(node, draft),
-            maintenance=maintenance.for_retirement(draft, node),
-        ),
-        why="Drains the old node and removes its machine.",
-        disruption=DRAIN_IMPACT,
-    )
 
 
 def _plan_kube_proxies(draft: Draft, pool: str, target: Version) -> None:
@@ -387,9 +288,7 @@ def _plan_kube_proxies(draft: Draft, pool: str, target: Version) -> None:
     for node in _in_pool(draft, pool):
         current = version_of("kube-proxy", node, draft.state)
         kubelet = version_of("kubelet", node, draft.state)
-        stays = draft.target.node_strategy == "replace" or (
-            kubelet is not None and kubelet > target
-        )
+        stays = kubelet is not None and kubelet > target
         if current is not None and current != target and not (current > target and stays):
             todo.append(node)
     todo.sort(key=lambda n: (n.zone, n.name))
@@ -409,14 +308,4 @@ def plan_kube_proxy(draft: Draft, node: Node, target: Version) -> None:
         UpgradeKubeProxy(host=host, source=str(current or ""), target=str(target)),
         why="Restarts kube-proxy with this version. It must not be newer than any API server.",
         disruption="existing Service connections are kept; Service updates lag by a few seconds",
-    )
-
-
-def remove_orphaned_machine(draft: Draft, name: str, target: Version) -> None:
-    """Add a step that deletes a machine that has no Node object because its creation or removal was
-    interrupted."""
-    draft.add(
-        f"nodes/{target}/retire/{name}",
-        RetireNode(node=name, machine=name),
-        why="Deletes a machine that an interrupted step left behind.",
     )

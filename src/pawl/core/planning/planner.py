@@ -73,7 +73,7 @@ def plan(
 
     Args:
         state: The observed cluster state.
-        target: The requested versions and strategies.
+        target: The requested versions.
         config: The cluster's pawl.yaml.
         releases: The release to use for each intermediate minor version, such as {"1.37": "1.37.3"}
             or {"3.5": "3.5.33"}. etcd defaults to the newest release in the release data.

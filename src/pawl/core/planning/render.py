@@ -16,10 +16,8 @@ from msgspec.structs import asdict
 from pawl.core.decision import gate_condition
 from pawl.core.drain.planning.obstacles import RESOLUTIONS
 from pawl.core.model.actions import (
-    AddNode,
     InstallAddOn,
     PointOfNoReturn,
-    RetireNode,
     SetAddOnImages,
     Soak,
 )
@@ -53,7 +51,7 @@ the first `SHOWN_SIMILAR_STEPS` of them."""
 
 def describe_target(plan: Plan) -> str:
     """Describe a plan's version changes, such as "Kubernetes 1.36.0 -> 1.37.0, etcd 3.5.33 ->
-    3.6.14 (in-place)"."""
+    3.6.14"."""
     t = plan.target
     parts = []
     if t.kubernetes:
@@ -61,7 +59,7 @@ def describe_target(plan: Plan) -> str:
         parts.append(f"Kubernetes {current} -> {t.kubernetes}")
     if t.etcd:
         current = ", ".join(plan.source.versions.get("etcd", ())) or "unknown"
-        parts.append(f"etcd {current} -> {t.etcd} ({t.etcd_strategy})")
+        parts.append(f"etcd {current} -> {t.etcd}")
     for action in (s.action for s in plan.steps):
         if isinstance(action, InstallAddOn):
             parts.append(f"{name_of(action.workload)} {action.old} -> {action.new}")
@@ -306,13 +304,8 @@ def _step_lines(number: int, step: Step, shown: dict[str, list[str]]) -> list[st
 def _shortened(rendered: Iterable[tuple[Step, list[str]]]) -> list[str]:
     """Join the rendered lines of a plan's steps, abbreviating long sequences of similar steps. Each
     step is given as a (step, lines) pair."""
-
-    def kind(step: Step) -> type:
-        # The two steps of each node's replacement alternate, so they count as one kind.
-        return AddNode if isinstance(step.action, RetireNode) else type(step.action)
-
     lines: list[str] = []
-    for (_, bare), row in groupby(rendered, key=lambda s: (kind(s[0]), len(s[1]) == 1)):
+    for (_, bare), row in groupby(rendered, key=lambda s: (s[0].action.kind, len(s[1]) == 1)):
         steps = [step_lines for _, step_lines in row]
         if not bare or len(steps) <= MAX_SIMILAR_STEPS:
             lines += chain.from_iterable(steps)

@@ -10,6 +10,8 @@ from typing import Protocol
 
 import msgspec
 
+from pawl.core.model.facts.groups import GroupProgress
+
 NAMESPACE, NAME = "kube-system", "pawl"
 LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases"
 
@@ -26,6 +28,8 @@ class LeaseRecord(msgspec.Struct, frozen=True, kw_only=True):
     epoch: int
     duration: float
     version: str = ""
+    progress: tuple[GroupProgress, ...] = ()
+    """The unfinished changes to machine groups, which outlast the holder."""
 
 
 class Lease(Protocol):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Node
+from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.layout import CONTAINERD
 
@@ -20,8 +20,8 @@ def skip_reason(node: Node, state: ClusterState, target: Target) -> str | None:
     host = state.host(node.host or node.name)
     if not node.containerd:
         return "does not use containerd as its container runtime"
-    if target.node_strategy == "replace" and state.pool_of(node) != CONTROL_PLANE_POOL:
-        return "gets containerd from its machine image, because the node strategy is `replace`"
+    if host and host.group:
+        return "gets containerd from the template of its machine group"
     if host is None or not host.reachable:
         return "cannot be inspected over SSH"
     if not host.component(CONTAINERD).selected_version:

@@ -10,8 +10,8 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from pawl.core.model.actions import ReplaceEtcdMachine
 from pawl.core.model.actions.action import Action, ComponentAction
+from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.version import Version
@@ -30,9 +30,7 @@ def detect_drift(plan: Plan, pending: Sequence[Step], state: ClusterState) -> st
     """Describe an external change that invalidates the pending steps, or return None if none
     does."""
     ids = {m.host: m.member_id for m in state.members}
-    unchanged = ids == plan.source.members  # This saves a search through all steps.
-    steps = () if unchanged else plan.steps
-    rebuilt = {s.action.host for s in steps if isinstance(s.action, ReplaceEtcdMachine)}
+    rebuilt = machines.in_replacement(state)
     for host, member_id in plan.source.members.items():
         if ids and host not in ids and host not in rebuilt:
             return (

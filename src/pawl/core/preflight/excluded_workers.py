@@ -68,7 +68,6 @@ class Exclusion(Struct, frozen=True, kw_only=True):
             ),
             nodes=tuple(n for n in state.nodes if n.name not in nodes),
             hosts=tuple(h for h in state.hosts if h.name not in hosts),
-            machines=tuple(m for m in state.machines if m.name not in hosts),
             unread=tuple(u for u in state.unread if u.source not in sources),
         )
 
@@ -128,8 +127,6 @@ def exclude(
         for h in state.hosts
         if h.roles == ("worker",) and not h.reachable and h.name not in with_node
         if h.name not in busy and state.node(h.name) is None
-        # A machine without a node may be one that pawl is creating or removing.
-        if state.machine(h.name) is None or (planned is not None and h.name not in planned)
     ]
     limit = max(limits.max_quarantined, min(len(workers) // WORKERS_PER_SKIP, MAX_SKIPPED))
     suspects = [w.node for w in down if w.node in changed]

@@ -4,14 +4,14 @@ After a crash, a component may be down because pawl stopped it: an etcd member b
 switch and its restart, a drained API server, or a new machine that is still booting. A new plan
 must complete that work first instead of being refused. A real failure looks similar, so each
 predicate requires evidence: the host has a record that pawl stopped the component, the component
-has been switched to a new version, or the provider shows that pawl created the machine to replace
-one that still exists. Staged binaries are not enough, because `pawl run --prepare` stages them long
+has been switched to a new version, or pawl's Lease records that the machine is part of an
+unfinished replacement. Staged binaries are not enough, because `pawl run --prepare` stages them long
 before a run. Without evidence, the outage counts as a failure and the plan is refused.
 """
 
 from __future__ import annotations
 
-from pawl.core.model.facts import markers
+from pawl.core.model.facts import machines, markers
 from pawl.core.model.facts.cluster import (
     ApiServer,
     ClusterState,
@@ -22,7 +22,8 @@ from pawl.core.model.facts.cluster import (
     Unread,
 )
 from pawl.core.model.plan import Target
-from pawl.core.model.version import Version, has_reached
+from pawl.core.model.version import Version, has_reached, minor_of
+from pawl.core.preflight import skew
 from pawl.core.preflight.drift import is_about_host
 
 _ORDERLY = ("down", "starting", "stopping")
@@ -77,11 +78,7 @@ def is_member_interrupted(m: EtcdMember, state: ClusterState, target: Target) ->
     etcd = _live_component(m.host, "etcd", state)
     if etcd.stopped_by_pawl or (etcd.state in _ORDERLY and _is_mid_upgrade(m, state, target.etcd)):
         return True
-    if target.etcd_strategy != "replace":
-        return False
-    machine = state.machine(m.host)
-    gone = machine is None or not machine.running
-    return gone or (machine is not None and machine.versions.get("etcd") == target.etcd)
+    return m.host in machines.in_replacement(state)
 
 
 def is_server_interrupted(a: ApiServer, state: ClusterState) -> bool:
@@ -90,10 +87,10 @@ def is_server_interrupted(a: ApiServer, state: ClusterState) -> bool:
     drained = entry is None or entry.admin != "ready"
     if state.balancer and not drained and a.ready:
         return False
-    found, is_new = _live_component(a.host, "kube-apiserver", state), _is_new(a.host, state)
+    found = _live_component(a.host, "kube-apiserver", state)
     drained = drained and bool(state.balancer)
-    if is_new or is_replaced(a.host, state):
-        return drained or found.state in _ORDERLY or (is_new and not a.ready)
+    if a.host in machines.in_replacement(state):
+        return drained or not a.ready
     # The cluster state does not show who drained a running server, so staged binaries count here.
     has_two_versions = len({*found.staged, found.selected_version} - {""}) > 1
     if drained and (found.stopped_by_pawl or (has_two_versions and found.state != "down")):
@@ -106,7 +103,7 @@ def is_controller_interrupted(c: Controller, state: ClusterState) -> bool:
     because its new machine is still booting."""
     if c.healthy and c.version is not None:
         return False
-    is_replacing = _is_new(c.host, state) or is_replaced(c.host, state)
+    is_replacing = c.host in machines.in_replacement(state)
     return is_replacing or _is_mid_restart(c.host, c.component, state)
 
 
@@ -119,17 +116,19 @@ def out_of_service(state: ClusterState, target: Target) -> list[str]:
 def is_node_interrupted(n: Node, state: ClusterState) -> bool:
     """Return whether a node's state is explained by an unfinished upgrade step: either pawl
     cordoned the node, or it is a new replacement node that is not Ready yet."""
-    return markers.is_cordoned_by_pawl(n) or (not n.ready and _is_new(n.host or n.name, state))
+    return markers.is_cordoned_by_pawl(n) or (
+        not n.ready and n.name in machines.in_replacement(state) | skewed_nodes(state)
+    )
 
 
-def _is_new(host: str, state: ClusterState) -> bool:
-    return host in markers.predecessors(state)
-
-
-def is_replaced(host: str, state: ClusterState) -> bool:
-    """Return whether a replacement machine exists for this host."""
-    names = (host, markers.identity(state, host))
-    return any(m.name != host and m.replaces in names for m in state.machines)
+def skewed_nodes(state: ClusterState) -> set[str]:
+    """Return the new control plane nodes that may be NotReady until the last old API server is
+    replaced (finding G008)."""
+    span = skew.api_range(state)
+    nodes = (state.node_on(a.host) for a in state.api_servers if machines.group_of(state, a.host))
+    return {
+        n.name for n in nodes if n and span and (minor_of(n.kubelet or "") or span[0]) > span[0]
+    }
 
 
 def unexplained(state: ClusterState, target: Target) -> tuple[Unread, ...]:

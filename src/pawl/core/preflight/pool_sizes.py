@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections import Counter
 
-from pawl.core.model.facts import markers
+from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState
 from pawl.core.model.plan import Plan
 
 
 def pool_sizes(state: ClusterState) -> dict[str, int]:
-    """Return the number of machines in each node pool. A machine and its unfinished replacement
-    count as one."""
+    """Return the number of machines in each node pool. Groups maintain their own size, so their
+    machines do not count."""
     pools = {n.host or n.name: state.pool_of(n) for n in state.nodes}
     pools = {host: pool for host, pool in pools.items() if pool != CONTROL_PLANE_POOL}
     pools |= {a.host: CONTROL_PLANE_POOL for a in state.api_servers}
-    replaced = markers.predecessors(state)
-    counted = (pool for host, pool in pools.items() if replaced.get(host) not in pools)
-    return dict(sorted(Counter(counted).items()))
+    return dict(
+        sorted(Counter(p for h, p in pools.items() if not machines.group_of(state, h)).items())
+    )
 
 
 def shrunken_pools(plan: Plan, state: ClusterState) -> list[str]:
@@ -29,18 +29,3 @@ def shrunken_pools(plan: Plan, state: ClusterState) -> list[str]:
         for pool, size in plan.source.pool_sizes.items()
         if current.get(pool, 0) < size and plan.target.pool in ("", pool)
     ]
-
-
-def shrinkage_blocker(plan: Plan, state: ClusterState) -> str | None:
-    """Return an error message if the run removed machines and left a node pool smaller than before,
-    which means that the run has not succeeded.
-
-    A run that removes no machine cannot be the cause, so an autoscaler does not fail it.
-    """
-    removes = any(s.action.REMOVES_MACHINE for s in plan.steps)
-    if not removes or not (shrunken := shrunken_pools(plan, state)):
-        return None
-    return (
-        f"{' '.join(shrunken)} Add the missing machines and run `pawl resume`. If the smaller size "
-        "is intended, end the run with `pawl abort`, which keeps the new versions."
-    )

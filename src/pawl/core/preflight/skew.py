@@ -14,6 +14,8 @@ An API server counts as the version that it *emulates*: 1.37.0 with `--emulated-
 the APIs and features of 1.36. "Oldest" and "newest" cover all API servers, because a load balancer
 may route a component to any of them. A kubelet or controller whose kubeconfig points at its local
 API server, as kubeadm configures on control plane nodes, is compared only with that server.
+The same applies to a control plane machine in a group, whose components all change at once. The
+operator accepts that risk with a waiver (finding G008).
 
 The policy ignores patch releases.
 """
@@ -22,12 +24,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.endpoints import host_and_port
 from pawl.core.model.facts.cluster import ClusterState, Controller
 from pawl.core.model.facts.effective_version import (
     effective_api_server_minor,
     effective_controller_minor,
 )
+from pawl.core.model.settings.layout import WORKER
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.model.version_table import EMULATION_FLOOR, EMULATION_RANGE, WIDE_NODE_SKEW_SINCE
 
@@ -35,6 +39,7 @@ API_SERVER_SPREAD = 1
 CONTROLLER_OLDER = 1
 NODE_OLDER = 3
 NODE_OLDER_BEFORE_1_25 = 2
+_CLIENTS = (*WORKER, *CONTROLLERS)
 
 
 def can_emulate(target: Version, minor: Minor) -> bool:
@@ -81,8 +86,9 @@ def _local_api_ranges(state: ClusterState) -> dict[tuple[str, str], tuple[Minor,
     found: dict[tuple[str, str], tuple[Minor, Minor] | None] = {}
     for server in state.api_servers:
         minor, host = effective_api_server_minor(server, state), state.host(server.host)
-        for component in host.api_server_urls if host else ():
-            if uses_local_api_server(server.host, component, state):
+        is_replaced = host is not None and bool(host.group)
+        for component in _CLIENTS if is_replaced else host.api_server_urls if host else ():
+            if is_replaced or uses_local_api_server(server.host, component, state):
                 found[server.host, component] = (minor, minor) if minor else None
     return found
 
@@ -123,8 +129,7 @@ def skew_violations(state: ClusterState) -> tuple[str, ...]:
     everywhere = {"kubelet": span, "kube-proxy": span}
     if any(_node_sentences(kubelet, proxy, everywhere) for kubelet, proxy in versions):
         for node in state.nodes:
-            reached = local_ranges.get((node.host or node.name, "kubelet"), span)
-            ranges = {"kubelet": reached, "kube-proxy": span}
+            ranges = {c: local_ranges.get((node.host or node.name, c), span) for c in WORKER}
             sentences = _node_sentences(node.kubelet, node.kube_proxy, ranges)
             found.extend(s.format(node=node.name) for s in sentences)
     return tuple(found)

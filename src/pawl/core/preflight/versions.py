@@ -14,8 +14,7 @@ def version_of(
     """Return a component's version, or None if it is unknown or invalid.
 
     A running component reports its version. A stopped component counts as the version that it would
-    start with, and an etcd member whose machine is being rebuilt as the version in the machine's
-    image.
+    start with.
 
     Args:
         component: The component's name, such as "kubelet".
@@ -28,8 +27,6 @@ def version_of(
         reported = fact.version
     host = fact.host or getattr(fact, "name", "")
     text = reported or state.installed(host, component).selected_version
-    if not text and isinstance(fact, EtcdMember) and (machine := state.machine(host)):
-        text = machine.versions.get(component, "")
     try:
         version = Version.parse(text)
     except ValueError:

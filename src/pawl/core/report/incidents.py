@@ -32,7 +32,7 @@ Kind = Literal[
 HEALTH_WAIT = 30.0
 """The seconds that a run must wait for cluster health before the wait is reported as an incident.
 Shorter waits are routine after a component restarts."""
-MACHINE_EFFECTS = ("add-machine", "remove-machine", "replace-machine", "reboot")
+MACHINE_EFFECTS = ("retire-machine", "reboot")
 """The changes in a run's journal after which a host is expected to be unreachable."""
 
 
@@ -142,7 +142,7 @@ def _host_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
         if isinstance(event, journal.EffectIntended) and event.effect in MACHINE_EFFECTS:
             host = event.target.split()[0]
             replacing[host] = event.step
-            if event.effect == "remove-machine":
+            if event.effect == "retire-machine":
                 removed.add(host)
         elif isinstance(event, journal.StepDone):
             # A host that was lost before this process started has no event for its return.

@@ -23,12 +23,13 @@ class TemporaryChangeRow(msgspec.Struct, frozen=True, kw_only=True):
 
 
 REVERTING_EFFECTS: dict[str, tuple[str, ...]] = {
-    "drain-balancer": ("enable-balancer", "remove-from-balancer"),
+    "drain-balancer": ("enable-balancer", "remove-from-balancer", "retire-machine"),
     "cordon": ("uncordon", "delete-node"),
     "disable-scale-down": ("restore-scale-down", "uncordon", "delete-node"),
     "leave-load-balancers": ("return-to-load-balancers", "delete-node"),
     "taint": ("untaint", "delete-node"),
-    "stop": ("start", "recover", "replace-machine", "remove-machine"),
+    "stop": ("start", "recover"),
+    "hold-group": ("restore-group",),
     "enable-downgrade": ("cancel-downgrade",),
     "always-allow": ("revert-always-allow",),
 }

@@ -7,10 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 import msgspec
 
 from pawl.core.model.actions import (
-    AddControlPlane,
-    AddNode,
-    RetireControlPlane,
-    RetireNode,
+    ReplaceMachine,
     UpgradeControlPlaneNode,
 )
 from pawl.core.model.actions.action import Action, ComponentAction
@@ -118,15 +115,12 @@ def versions_after(action: Action) -> Iterator[ComponentVersion]:
                 yield from versions_after(change)
         case ComponentAction():
             yield action.component, action.place, _version_label(action.target, action.emulate)
-        case AddControlPlane() as a:
-            yield from ((c, a.machine, a.target) for c in CONTROL_PLANE[1:])
-            yield CONTROL_PLANE[0], a.machine, _version_label(a.target, a.emulate)
-        case RetireControlPlane() as a:
-            yield from ((c, a.host, GONE) for c in CONTROL_PLANE)
-        case AddNode() as a:
-            yield "kubelet", a.machine, a.target
-        case RetireNode() as a:
-            yield from ((c, a.node, GONE) for c in WORKER)
+        case ReplaceMachine():  # The successor continues the track of the old machine.
+            components = CONTROL_PLANE if action.role == "control-plane" else ()
+            for component in ("etcd",) if action.role == "etcd" else components:
+                yield component, action.host, action.target
+            if action.node:
+                yield "kubelet", action.host, action.target
 
 
 def _version_label(version: str, emulates: str) -> str:

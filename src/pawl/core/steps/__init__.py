@@ -12,19 +12,19 @@ from pawl.core.steps import (
     api_server,  # noqa: F401
     backup,  # noqa: F401
     certificates,  # noqa: F401
-    control_plane,  # noqa: F401
     control_plane_node,  # noqa: F401
     controllers,  # noqa: F401
     etcd_cluster,  # noqa: F401
     etcd_member,  # noqa: F401
-    etcd_replace,  # noqa: F401
     kubeadm,  # noqa: F401
     nodes,  # noqa: F401
     staging,  # noqa: F401
 )
-from pawl.core.steps.abort import resume_provider, revert_all
+from pawl.core.steps.abort import revert_all
 from pawl.core.steps.checkpoints import clock_blockers
 from pawl.core.steps.executors import perform
+from pawl.core.steps.groups import rollout  # noqa: F401
+from pawl.core.steps.groups.control import restore_groups
 from pawl.core.steps.pod_network import delete_test_pods
 from pawl.core.steps.recovery import restore_components, uncordon_unchanged_nodes
 from pawl.core.steps.staging import stage_ahead
@@ -34,7 +34,7 @@ __all__ = [
     "delete_test_pods",
     "perform",
     "restore_components",
-    "resume_provider",
+    "restore_groups",
     "revert_all",
     "stage_ahead",
     "uncordon_unchanged_nodes",

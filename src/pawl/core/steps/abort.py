@@ -12,15 +12,15 @@ from msgspec.structs import replace
 from pawl.core.drain.execution import temporary_changes
 from pawl.core.engine.context import Context
 from pawl.core.model.actions.api_server import ApiServerAction
-from pawl.core.model.binaries import checksums_for
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
-from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.steps import api_server, component, cordons, nodes
 from pawl.core.steps.executors import perform
+from pawl.core.steps.groups.control import restore_groups
+from pawl.core.steps.groups.replacement import settle_replacements
 
 REQUIRED_SOURCES = ("nodes", "load balancer")
 """The data sources that an abort must be able to read, to find the nodes that pawl cordoned and the
@@ -52,6 +52,10 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
                 completed_hosts.add(step.action.host)
             except StepFailed as error:
                 first_error = first_error or error
+    try:
+        notes += await settle_replacements(ctx)
+    except StepFailed as error:
+        first_error = first_error or error
     state = await _observe_completely(ctx)
     for node in state.nodes:
         if node.cordoned_by == ctx.owner or markers.has_deletion_taint(node):
@@ -60,7 +64,7 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
         if await nodes.remove_upgrade_taint(ctx, node):
             notes.append(f"Removed pawl's taint from node {node.name}.")
     notes += await cordons.restore_scale_down(ctx)
-    notes += await resume_provider(ctx)
+    notes += await restore_groups(ctx)
     notes += await temporary_changes.revert_changes(ctx, include_in_use=True)
     for host in _drained_hosts(state):
         if host in {*view.drained, *completed_hosts}:
@@ -71,47 +75,6 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
     if first_error is not None:
         raise first_error
     return " ".join(notes) or "There were no temporary changes to revert."
-
-
-async def resume_provider(ctx: Context, *, run_ended: bool = True) -> list[str]:
-    """Resume the cloud provider's automatic processes that terminate machines, if this upgrade run
-    or an earlier, killed run suspended them.
-
-    The provider is also configured to create new machines with the versions that run now.
-
-    Args:
-        run_ended: Whether the run has ended, as opposed to being paused.
-
-    Returns:
-        One sentence per resumed process.
-    """
-    provider = ctx.tools.machines
-    running_versions = {
-        m.name: release
-        for m in ctx.state.machines
-        for component_name in ["kubelet" if "worker" in m.roles else "kube-apiserver"]
-        if (release := ctx.state.installed(m.name, component_name).running_version)
-    }
-    suspended = (
-        await provider.pending_cleanup(running_versions, run_ended=run_ended)
-        if provider is not None
-        else ()
-    )
-    if provider is None or not suspended:
-        return []
-    checksums = {
-        m.name: checksums_for(
-            ctx.plan.binaries,
-            m.name,
-            running_versions[m.name],
-            WORKER if "worker" in m.roles else CONTROL_PLANE,
-        )
-        for m in ctx.state.machines
-        if m.name in running_versions
-    }
-    async with ctx.effect("revert-machines", " ".join(suspended), on_host=False):
-        await provider.clean_up(running_versions, run_ended=run_ended, checksums=checksums)
-    return [*suspended]
 
 
 async def _observe_completely(ctx: Context) -> ClusterState:

@@ -7,13 +7,9 @@ from functools import partial
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Context
 from pawl.core.model.actions import StageBinaries
-from pawl.core.model.actions.action import Action
 from pawl.core.model.binaries import HostComponent, approved_checksums, contains_files
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.cluster import ClusterState, FileChecksums
-
-STARTUP_SECONDS = 60.0
-"""The timeout for all components on a new machine to start."""
 
 
 def require_checksums(ctx: Context, place: HostComponent) -> FileChecksums:
@@ -71,20 +67,6 @@ async def require_approved(ctx: Context, place: HostComponent) -> None:
     plan approves."""
     if mismatch := await checksum_mismatch(ctx, place):
         raise StepFailed(f"{mismatch} Find out what changed it, then run `pawl resume`.")
-
-
-async def verify_new_machine(ctx: Context, action: Action) -> None:
-    """Raise `StepFailed` unless a new machine runs the approved binaries."""
-    for place in action.installs(ctx.state):
-
-        async def mismatch(place: HostComponent = place) -> str | None:
-            return await checksum_mismatch(ctx, place)
-
-        if reason := await ctx.poll(mismatch, STARTUP_SECONDS):
-            raise StepFailed(
-                f"{reason} Build the machine image from the same files, or add their location to "
-                "`artifacts`, and create a new plan."
-            )
 
 
 async def all_mismatches(ctx: Context, state: ClusterState) -> list[str]:

@@ -21,7 +21,6 @@ from pawl.core.model import waivers
 from pawl.core.model.actions import (
     PointOfNoReturn,
     Preflight,
-    RetireControlPlane,
     Soak,
     VerifyUpgrade,
 )
@@ -32,7 +31,7 @@ from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState, Installed
 from pawl.core.model.findings import Finding, Severity
-from pawl.core.model.plan import Plan, Step
+from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.run_state import LEFT_OUT, UNHEALTHY, RunState
 from pawl.core.model.settings.config import Config
@@ -42,12 +41,13 @@ from pawl.core.ports.observer import StatePart
 from pawl.core.preflight import checks, interrupted, invariants, skew
 from pawl.core.preflight.checks import hosts
 from pawl.core.preflight.drift import is_about_host
-from pawl.core.preflight.pool_sizes import shrinkage_blocker, shrunken_pools
+from pawl.core.preflight.pool_sizes import shrunken_pools
 from pawl.core.preflight.root_causes import root_causes
 from pawl.core.steps import binaries, cordons, etcd_health, startup
 from pawl.core.steps.applications import regression_blocker, wait_for_applications
 from pawl.core.steps.backup import refresh_snapshot
 from pawl.core.steps.executors import performs
+from pawl.core.steps.groups.replacement import settle_replacements
 from pawl.core.steps.pod_network import require_pod_network, take_baseline
 
 CHECK_INTERVAL_SECONDS = 5.0
@@ -77,6 +77,8 @@ async def preflight(action: Preflight, ctx: Context) -> str:
             "the plan was created from a saved state and has no checksums, so it is only for "
             "review. Create a plan from the live cluster with `pawl plan`."
         )
+    for settled in await settle_replacements(ctx):
+        ctx.waiting(settled)
     began = blocked_since = ctx.now()
     recovery_timeout = max(TRANSIENT_SECONDS, ctx.policy.recovery_timeout)
     while True:
@@ -406,20 +408,6 @@ def _late_nodes_note(ctx: Context) -> str:
     )
 
 
-def _persistent_steps(plan: Plan) -> list[Step]:
-    """Return the plan's steps whose changes must still be in effect at the end of the upgrade.
-
-    Steps on a control-plane machine that a later hop replaced are left out.
-    """
-    lasting = [s for s in plan.steps if s.action.MUST_PERSIST]
-    retired = {s.action.host for s in lasting if isinstance(s.action, RetireControlPlane)}
-    return [
-        s
-        for s in lasting
-        if isinstance(s.action, RetireControlPlane) or s.action.place not in retired
-    ]
-
-
 async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | None:
     await ctx.observe_all()
     state = ctx.exclusion().apply(ctx.state)
@@ -431,8 +419,10 @@ async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | No
     quarantined = ctx.quarantined
     incomplete = [
         s.id
-        for s in _persistent_steps(ctx.plan)
-        if s.action.is_complete(state) is False and not ctx.skips(s.action)
+        for s in ctx.plan.steps
+        if s.action.MUST_PERSIST
+        and s.action.is_complete(state) is False
+        and not ctx.skips(s.action)
     ]
     if incomplete:
         return (
@@ -441,8 +431,6 @@ async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | No
         )
     if unavailable := ctx.unavailable_worker_blocker():
         return unavailable
-    if shrunken := shrinkage_blocker(ctx.plan, ctx.state):
-        return shrunken
     marked = [
         n.name
         for n in state.nodes

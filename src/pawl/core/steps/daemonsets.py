@@ -13,7 +13,6 @@ from collections.abc import Sequence
 
 from pawl.core.drain.inventory.daemonset_gaps import DaemonSetGap, daemonset_gaps
 from pawl.core.engine.context import Context, Interrupted
-from pawl.core.model.actions import AddNode
 
 
 async def wait_for_daemonsets(ctx: Context, node: str) -> str:
@@ -77,7 +76,7 @@ class _DaemonSetPoller:
         facts = await self.ctx.workloads()
         if not facts.complete:
             self.unread = f"; its DaemonSets could not be determined ({facts.unread[0].source})"
-        new_nodes = [s.action.machine for s in self.ctx.plan.steps if isinstance(s.action, AddNode)]
+        new_nodes = [n.name for n in facts.nodes if n.name not in self.ctx.plan.source.cordoned]
         self.missing = daemonset_gaps(facts, self.node, new_nodes)
 
 

@@ -8,12 +8,12 @@ again until this run has cordoned the node.
 from __future__ import annotations
 
 from pawl.core.engine.context import Context, Interrupted
-from pawl.core.model.actions import MaintainNode, RetireNode, UpgradeNode
+from pawl.core.model.actions import MaintainNode, ReplaceMachine, UpgradeNode
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.settings.hooks import HookConfig, HookPoint
 from pawl.core.steps.node_checks import require_drained
 
-HookedAction = UpgradeNode | MaintainNode | RetireNode
+HookedAction = UpgradeNode | MaintainNode | ReplaceMachine
 RETRY_SECONDS = 10.0
 
 
@@ -73,7 +73,7 @@ def _variables(ctx: Context, action: HookedAction, hook: HookConfig) -> dict[str
     """Return the environment variables that describe the node and the step to a hook."""
     name = action.on(ctx.state)
     host = ctx.state.host(name)
-    operations = {MaintainNode: "maintain", RetireNode: "replace"}
+    operations = {MaintainNode: "maintain", ReplaceMachine: "replace"}
     operation = operations.get(type(action), "upgrade")
     return {
         "PAWL_CLUSTER": ctx.plan.cluster,
@@ -81,7 +81,7 @@ def _variables(ctx: Context, action: HookedAction, hook: HookConfig) -> dict[str
         "PAWL_HOOK": hook.when,
         "PAWL_OPERATION": "rollback" if ctx.plan.is_rollback else operation,
         "PAWL_NODE": action.node,
-        "PAWL_NODE_RETURNS": "false" if isinstance(action, RetireNode) else "true",
+        "PAWL_NODE_RETURNS": "false" if isinstance(action, ReplaceMachine) else "true",
         "PAWL_HOST": name,
         "PAWL_ADDRESS": host.address if host else "",
         "PAWL_POOL": host.maintenance_pool if host else "default",

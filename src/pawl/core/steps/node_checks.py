@@ -13,7 +13,7 @@ from pawl.core.drain.inventory.collector import BARE
 from pawl.core.drain.inventory.owners import is_custom
 from pawl.core.drain.planning.local_data import local_data_obstacles
 from pawl.core.engine.context import Context, Interrupted
-from pawl.core.model.actions import NodeAction, RetireNode
+from pawl.core.model.actions import NodeAction, ReplaceMachine
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plural import abbreviate
@@ -32,7 +32,7 @@ def is_api_redundant(state: ClusterState) -> bool:
     return len(state.api_servers) > 1 and len(state.voters) > 2
 
 
-async def require_drained(ctx: Context, action: NodeAction | RetireNode) -> None:
+async def require_drained(ctx: Context, action: NodeAction | ReplaceMachine) -> None:
     """Check that the step's node is still cordoned, and empty if the step drains it.
 
     The check is skipped if the API is unavailable while pawl has stopped the host's control plane.
@@ -52,7 +52,7 @@ async def require_drained(ctx: Context, action: NodeAction | RetireNode) -> None
         node = (await observe_nodes(ctx)).node(action.node)
         if node is None:
             return
-        is_drained = isinstance(action, RetireNode) or action.drain
+        is_drained = isinstance(action, ReplaceMachine) or action.drain
         pods = await _new_pods(ctx, node.name) if is_drained and node.unschedulable else []
     except Unreachable:
         if is_stopped:

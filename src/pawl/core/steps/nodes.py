@@ -1,4 +1,4 @@
-"""Upgrade nodes, in place or by replacing their machines.
+"""Upgrade nodes in place.
 
 pawl's cordon records the run that set it. A cordon from another owner is never taken over or
 removed. A node that cannot be drained is uncordoned before the step fails.
@@ -18,47 +18,35 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 
-from pawl.core.drain.execution.drain import is_deletion_waived
 from pawl.core.drain.execution.node_markers import NODES, observe_nodes
 from pawl.core.drain.execution.unavailable_pods import wait_for_node_bound_pods
 from pawl.core.engine.context import Context, Interrupted, WaitTimeout
 from pawl.core.model.actions import (
-    AddNode,
     MaintainNode,
     NodeAction,
-    RetireNode,
-    TaintNodes,
+    ReplaceMachine,
     UntaintNodes,
     UpgradeNode,
 )
 from pawl.core.model.actions.maintenance import BOOT_ID
-from pawl.core.model.binaries import checksums_for
 from pawl.core.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.plural import counted
-from pawl.core.model.settings.layout import WORKER
-from pawl.core.ports.machines import MachineImage
-from pawl.core.ports.watch import WatchedVolume, WatchEvent
 from pawl.core.preflight.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
-from pawl.core.steps import binaries, component, hooks, host_restart, startup, static_pods
+from pawl.core.steps import component, hooks, host_restart, startup, static_pods
 from pawl.core.steps.applications import wait_for_applications
 from pawl.core.steps.cordons import (
     NodeQuarantined,
     cordon,
     cordon_and_drain,
-    set_scale_down,
     uncordon,
 )
-from pawl.core.steps.daemonsets import wait_for_daemonsets
-from pawl.core.steps.etcd_replace import claim, require_provider
 from pawl.core.steps.executors import performs
-from pawl.core.steps.node_checks import DRAINED, OUTDATED, require_drained, require_no_local_data
+from pawl.core.steps.node_checks import DRAINED, OUTDATED, require_drained
 from pawl.core.steps.pod_network import require_pod_network
 from pawl.core.steps.reachability import wait_for_host
 
-KUBE_PROXY_TIMEOUT_SECONDS = 30.0
-"""Timeout for kube-proxy on a new machine, which is usually healthy a second after its node."""
 MAINTAINED = "maintained"
 """The milestone of a step with maintenance that has completed the work that follows the drain."""
 
@@ -148,7 +136,7 @@ async def drain_and_maintain(ctx: Context, action: NodeAction, *, required: bool
     `cordon_and_drain` for `required` and the errors."""
     if not ctx.has_reached(DRAINED):
         await startup.require_restartable(ctx, action.on(ctx.state))
-    await _drain_with_hooks(ctx, action, required=required)
+    await drain_with_hooks(ctx, action, required=required)
     # The newer kubelet may not work with the older containerd, so a rollback reverts it first.
     reverts_runtime = ctx.plan.is_rollback and action.maintenance.containerd
     if reverts_runtime and isinstance(action, UpgradeNode) and not action.is_at_target(ctx.state):
@@ -158,7 +146,7 @@ async def drain_and_maintain(ctx: Context, action: NodeAction, *, required: bool
         ctx.reach(MAINTAINED)
 
 
-async def _drain_with_hooks(
+async def drain_with_hooks(
     ctx: Context, action: hooks.HookedAction, *, required: bool = False
 ) -> None:
     """Drain the node between its drain hooks, unless this step has drained it and it has stayed
@@ -169,10 +157,10 @@ async def _drain_with_hooks(
             if action.node:
                 await wait_for_applications(ctx, outages_only=True)
             await hooks.run(ctx, action, "before_drain")
-        if not isinstance(action, RetireNode) and not action.drain:
+        if not isinstance(action, ReplaceMachine) and not action.drain:
             await cordon(ctx, action.node)
         elif action.node:
-            will_delete = isinstance(action, RetireNode)
+            will_delete = isinstance(action, ReplaceMachine)
             await cordon_and_drain(ctx, action.node, will_delete=will_delete, required=required)
         if action.maintenance:
             ctx.reach(DRAINED)
@@ -260,63 +248,6 @@ async def run_kubeadm(ctx: Context, host: str, action: UpgradeNode) -> None:
         raise
 
 
-@performs(AddNode)
-async def add_node(action: AddNode, ctx: Context) -> str:
-    machines = require_provider(ctx)
-    if not any(m.name == action.machine and m.running for m in await machines.list()):
-        async with ctx.effect("add-machine", action.machine, on_host=False) as epoch:
-            image = MachineImage(
-                versions={"kubernetes": action.target},
-                checksums=checksums_for(ctx.plan.binaries, action.machine, action.target, WORKER),
-                epoch=epoch,
-                replaces=action.predecessor_id(ctx.state),
-            )
-            await machines.add(action.machine, "worker", action.pool, image)
-    await claim(ctx, action.machine)
-    ready = partial(node_unready_reason, action.machine, action.target)
-    await ctx.until(ready, seconds=ctx.timeouts.node_ready, interruptible=True, parts=NODES)
-    await set_scale_down(ctx, action.machine, disabled=True)  # It is empty until the next drain.
-    await binaries.verify_new_machine(ctx, action)
-    daemonset_note = await wait_for_daemonsets(ctx, action.machine)
-    proxy_note = await _wait_for_kube_proxy(ctx, action.machine)
-    await require_pod_network(ctx, action.machine)
-    if (node := (await observe_nodes(ctx)).node(action.machine)) and node.cordoned_by:
-        await uncordon(ctx, action.machine)  # A failed network check has cordoned it.
-    # It must still be Ready.
-    await ctx.until(ready, seconds=ctx.timeouts.node_ready, interruptible=True, parts=NODES)
-    return f"node {action.machine} is Ready at {action.target}{proxy_note}{daemonset_note}."
-
-
-async def _wait_for_kube_proxy(ctx: Context, host: str) -> str:
-    """Wait until kube-proxy on a new machine listens on its health check port, because pods on that
-    node cannot reach Services without kube-proxy.
-
-    Returns a note if that times out. A kube-proxy that runs as a pod is not checked here.
-    """
-    seconds, port = KUBE_PROXY_TIMEOUT_SECONDS, ctx.tools.config.layout.kube_proxy_health_port
-    if not any(n.kube_proxy for n in ctx.state.nodes if n.host != host):
-        return ""
-
-    async def blocker() -> str | None:
-        silent = await ctx.tools.hosts.listens(host, port) is False
-        return f"kube-proxy on {host} has not opened its health port yet." if silent else None
-
-    if await ctx.poll(blocker, seconds):
-        return f"; its kube-proxy did not open port {port} within {seconds:.0f} s"
-    return ""
-
-
-@performs(TaintNodes)
-async def taint_nodes(action: TaintNodes, ctx: Context) -> str:
-    state = await observe_nodes(ctx)
-    for name in action.nodes:
-        node = state.node(name)
-        if node is not None and not markers.has_upgrade_taint(node):
-            async with ctx.effect("taint", name, on_host=False):
-                await ctx.tools.kube.taint(name, markers.UPGRADE_TAINT)
-    return f"{counted(len(action.nodes), 'old node', 'take')} no new pods."
-
-
 async def remove_upgrade_taint(ctx: Context, node: Node) -> bool:
     """Remove pawl's NoSchedule taint from the node, and return whether it had one."""
     taints = [t for t in node.taints if t.key == markers.UPGRADE_TAINT.key]
@@ -334,79 +265,3 @@ async def untaint_nodes(action: UntaintNodes, ctx: Context) -> str:
             await remove_upgrade_taint(ctx, node)
         await uncordon(ctx, name)
     return f"{counted(len(action.nodes), 'node', 'take')} pods again."
-
-
-@performs(RetireNode)
-async def retire_node(action: RetireNode, ctx: Context) -> str:
-    name = action.node
-    machines = require_provider(ctx)
-    node = (await observe_nodes(ctx)).node(name)
-    await require_no_local_data(ctx, name)
-    if node is not None:
-        await set_scale_down(ctx, action.successor, disabled=True)
-        drains = node.ready or ctx.has_reached(DRAINED)
-        if drains:
-            try:
-                await _drain_with_hooks(ctx, action)
-            except NodeQuarantined as quarantine:
-                return quarantine.note(name)
-        else:
-            await _require_no_pods(ctx, name)
-        await _wait_for_detach(ctx, name)
-        await require_no_local_data(ctx, name)
-        await (require_drained(ctx, action) if drains else _require_no_pods(ctx, name))
-        async with ctx.effect("delete-node", name, on_host=False):
-            await ctx.tools.kube.delete_node(name)
-    if any(m.name == action.machine for m in await machines.list()):
-        async with ctx.effect("remove-machine", action.machine, on_host=False):
-            await machines.remove(action.machine)
-    await set_scale_down(ctx, action.successor, disabled=False)
-    pods = counted(ctx.pods_moved(), "pod")
-    return f"deleted node {name}; {pods} moved from it."
-
-
-async def _require_no_pods(ctx: Context, name: str) -> None:
-    """Fail if a NotReady node still has pods, because they may still be running.
-
-    Unmanaged pods are allowed if the plan has a waiver for them.
-    """
-    pods = await ctx.tools.kube.pods_on(name)
-    moving = [
-        p for p in pods if not p.stays_on_node and (p.owner or not is_deletion_waived(p, ctx))
-    ]
-    if moving:
-        raise StepFailed(
-            f"node {name} is not Ready and still has {counted(len(moving), 'pod')}, which may "
-            "still be running. Recover or delete the node, then run `pawl resume`."
-        )
-
-
-async def _wait_for_detach(ctx: Context, name: str) -> None:
-    """Wait until no volume is attached to the node.
-
-    If the machine is deleted earlier, other nodes cannot attach its volumes for six minutes or
-    more.
-    """
-
-    def is_relevant(change: WatchEvent) -> bool:
-        item = getattr(change, "item", None)
-        return item is None or (isinstance(item, WatchedVolume) and item.node == name)
-
-    await ctx.drains.begin()
-    timeout = ctx.timeouts.volume_detach
-    deadline = ctx.now() + timeout
-    with ctx.drains.cache.subscribe(is_relevant) as subscription:
-        while True:
-            subscription.clear()
-            count = await ctx.tools.kube.volumes_attached(name)
-            if not count:
-                return
-            ctx.safe_point()
-            ctx.waiting(f"{counted(count, 'volume', 'are')} still attached to {name}.")
-            if ctx.now() >= deadline:
-                raise StepFailed(
-                    f"{counted(count, 'volume', 'are')} still attached to {name} after "
-                    f"{timeout:.0f} s, so the machine was kept. Check the VolumeAttachments, then "
-                    "run `pawl resume`."
-                )
-            await subscription.wait(deadline - ctx.now())

@@ -5,11 +5,17 @@ from __future__ import annotations
 
 import math
 
+import msgspec
+
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.objects import LeaseObject, micro_time
+from pawl.core.model.errors import UnexpectedState
+from pawl.core.model.facts.groups import GroupProgress
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.lease import LEASES, NAME, NAMESPACE, LeaseRecord
 
+PROGRESS = "pawl.dev/groups"
+"""The annotation that stores `LeaseRecord.progress` as JSON."""
 CONFLICT = (404, 409)
 """HTTP statuses for a write to a Lease that was deleted or modified concurrently."""
 RELEASE_REJECTED = (403, 404, 409)
@@ -39,17 +45,21 @@ class ApiLease:
         }
         if over is None or over.holder != wanted.holder:
             spec["acquireTime"] = now
+        metadata: dict[str, object] = {}
+        if wanted.progress != (over.progress if over else ()):
+            text = msgspec.json.encode(wanted.progress).decode() if wanted.progress else None
+            metadata["annotations"] = {PROGRESS: text}
         try:
             if over is None:
                 body = {
                     "apiVersion": "coordination.k8s.io/v1",
                     "kind": "Lease",
-                    "metadata": {"name": NAME, "namespace": NAMESPACE},
+                    "metadata": {"name": NAME, "namespace": NAMESPACE, **metadata},
                     "spec": spec,
                 }
                 written = await self._client.send("POST", LEASES, body, LeaseObject)
             else:
-                body = {"metadata": {"resourceVersion": over.version}, "spec": spec}
+                body = {"metadata": {"resourceVersion": over.version, **metadata}, "spec": spec}
                 path = f"{LEASES}/{NAME}"
                 written = await self._client.send("PATCH", path, body, LeaseObject, patch=True)
         except KubeRefused as error:
@@ -60,8 +70,16 @@ class ApiLease:
 
 
 def _record(lease: LeaseObject) -> LeaseRecord:
-    spec = lease.spec
+    spec, text = lease.spec, lease.metadata.annotations.get(PROGRESS, "[]")
+    try:
+        progress = msgspec.json.decode(text, type=tuple[GroupProgress, ...])
+    except msgspec.DecodeError as error:
+        raise UnexpectedState(
+            f"the annotation {PROGRESS} of the Lease {NAMESPACE}/{NAME} is invalid ({error}). "
+            "Check the size and settings of each machine group, then remove the annotation."
+        ) from error
     return LeaseRecord(
+        progress=progress,
         holder=spec.holder or "",
         epoch=spec.transitions or 0,
         duration=spec.duration or 0,

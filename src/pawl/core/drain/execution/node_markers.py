@@ -37,7 +37,7 @@ async def leave_load_balancers(ctx: Context, name: str) -> None:
 
 
 async def restore_markers(ctx: Context, node: str) -> None:
-    """Restore the node's cordon, and the taints that earlier steps added to other nodes.
+    """Restore the node's cordon, and the taints that the step added to other nodes.
 
     Nodes that a later step taints are left alone, because their replacements do not exist yet. The
     watch cache only triggers the check; changes are based on a new observation.

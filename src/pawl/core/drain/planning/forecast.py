@@ -29,6 +29,7 @@ from pawl.core.drain.planning.scenario import (
     upgrade_in_place,
 )
 from pawl.core.model.downtime import AnnouncedDowntime
+from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
 from pawl.core.model.facts.markers import is_cordoned_by_pawl
 from pawl.core.model.findings import Severity
@@ -80,8 +81,26 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def nodes_to_drain(state: ClusterState, target: Target) -> tuple[str, ...]:
-    """Return the nodes whose kubelet version changes or that need requested maintenance."""
-    return tuple(dict.fromkeys((*nodes_to_upgrade(state, target), *_maintained(state, target))))
+    """Return the nodes that are upgraded, are replaced or need requested maintenance."""
+    in_place = (*nodes_to_upgrade(state, target), *_maintained(state, target))
+    grouped = {n.name for n in state.nodes if machines.is_in_group(state, n)}
+    return (*(n for n in dict.fromkeys(in_place) if n not in grouped), *_replaced(state, target))
+
+
+def _replaced(state: ClusterState, target: Target) -> dict[str, bool]:
+    """Return the nodes whose machines are replaced, and whether each successor is added first."""
+    found = {}
+    for group in state.groups if target.kubernetes else ():
+        part = "nodes" if group.role == "worker" else group.role
+        if part not in (target.only or ("nodes", "control-plane")):
+            continue
+        for machine in group.active if part != "nodes" or target.pool in ("", group.name) else ():
+            node = state.node_on(machine.name)
+            if node and (
+                machine.outdated or not machines.is_release(node.kubelet or "", target.kubernetes)
+            ):
+                found[node.name] = group.surges
+    return found
 
 
 def _maintained(state: ClusterState, target: Target) -> Iterator[str]:
@@ -123,11 +142,41 @@ def forecast_drains(
     """
     if facts.gaps:
         return DrainForecast(unread=facts.gaps)
-    nodes = nodes_to_drain(state, target)
-    replaced = target.node_strategy == "replace"
-    move_plan = plan_pod_moves(
-        facts, _scenario(facts, state, nodes, target), pace=pace, eviction_timeout=eviction_timeout
+    first, *others = (
+        _forecast(
+            facts,
+            state,
+            target,
+            scenario,
+            plan_pod_moves(facts, scenario, pace=pace, eviction_timeout=eviction_timeout),
+        )
+        for scenario in _scenarios(facts, state, target)
     )
+    return _merged(first, others[0]) if others else first
+
+
+def _merged(in_place: DrainForecast, surged: DrainForecast) -> DrainForecast:
+    """Combine the forecasts of a cluster in which only some nodes get a successor first."""
+    downtime = {d.workload: d for d in surged.downtime}
+    for d in in_place.downtime:
+        nodes = (*d.nodes, *downtime[d.workload].nodes) if d.workload in downtime else d.nodes
+        downtime[d.workload] = msgspec.structs.replace(d, nodes=nodes)
+    return msgspec.structs.replace(
+        in_place,
+        drain_seconds=in_place.drain_seconds | surged.drain_seconds,
+        unhealthy=in_place.unhealthy | surged.unhealthy,
+        unhealthy_ready=in_place.unhealthy_ready | surged.unhealthy_ready,
+        downtime=tuple(sorted(downtime.values())),
+        rolling_restarts=tuple(sorted({*in_place.rolling_restarts, *surged.rolling_restarts})),
+        obstacles=tuple(dict.fromkeys((*in_place.obstacles, *surged.obstacles))),
+        temporary_changes=tuple(sorted({*in_place.temporary_changes, *surged.temporary_changes})),
+    )
+
+
+def _forecast(
+    facts: Workloads, state: ClusterState, target: Target, scenario: Scenario, move_plan: MovePlan
+) -> DrainForecast:
+    nodes, replaced = scenario.old, not scenario.in_place
     moving = [w for w in move_plan.workloads if w.moving]
     unhealthy: dict[str, tuple[str, ...]] = {}
     others = []
@@ -230,7 +279,7 @@ def _zone_obstacles(
 ) -> Iterator[Obstacle]:
     """Yield an obstacle for each workload with zonal volumes in a node pool that spans zones.
 
-    pawl passes only the pool to the machine provider, so the new node may be in a different zone.
+    The group chooses the zone of each new machine.
     """
     pools = {n.name: state.pool_of(n) for n in state.nodes if n.name in nodes}
     zones: dict[str, set[str]] = defaultdict(set)
@@ -245,7 +294,7 @@ def _zone_obstacles(
                 workload=w.key,
                 message=f"has volumes in {' and '.join(w.zones)}, but a new node of its pool may "
                 "be created in another zone.",
-                remedy="Create one pool per zone, or use --strategy nodes=in-place.",
+                remedy="Create one machine group per zone.",
             )
 
 
@@ -257,18 +306,25 @@ def unplanned_changes(
     return tuple(x for x in forecast.temporary_changes if x not in planned)
 
 
-def _scenario(
-    facts: Workloads, state: ClusterState, nodes: Sequence[str], target: Target
-) -> Scenario:
-    only = {n.name for n in facts.nodes}.intersection(nodes)
-    if only and target.node_strategy == "replace":
-        return replace_all(facts, version=target.kubernetes, only=only, surge=1)
-    usable = {n.name for n in state.nodes if not n.unschedulable or is_cordoned_by_pawl(n)}
-    return msgspec.structs.replace(
-        upgrade_in_place(facts, {n for n in only if not is_only_node(n, state.nodes)}),
-        unavailable=frozenset(n.name for n in facts.nodes) - usable,
-        replaces_pods=bool(only or target.kubernetes),
-    )
+def _scenarios(facts: Workloads, state: ClusterState, target: Target) -> Iterator[Scenario]:
+    """Yield the scenario for the nodes that are drained without a successor, and then the one for
+    the other nodes. At least one is yielded."""
+    only = {n.name for n in facts.nodes}.intersection(nodes_to_drain(state, target))
+    replaced = _replaced(state, target)
+    surged = {name for name in only if replaced.get(name)}
+    if (rest := only - surged) or not surged:
+        usable = {n.name for n in state.nodes if not n.unschedulable or is_cordoned_by_pawl(n)}
+        yield msgspec.structs.replace(
+            upgrade_in_place(
+                facts, {n for n in rest if n in replaced or not is_only_node(n, state.nodes)}
+            ),
+            deleted=tuple(sorted(rest & replaced.keys())),
+            unavailable=frozenset(n.name for n in facts.nodes) - usable,
+            replaces_pods=bool(only or target.kubernetes),
+        )
+    if surged:
+        scenario = replace_all(facts, only=surged, surge=1)
+        yield msgspec.structs.replace(scenario, deleted=scenario.old)
 
 
 def _changes_for(moving: Sequence[WorkloadPlan]) -> Iterator[PlannedChange]:

@@ -51,7 +51,7 @@ def local_data_obstacles(facts: Workloads, deleted: Collection[str]) -> Iterator
                 blocks_forever=bool(pods),
                 message=f"{'stores' if volume.node_terms or pods else 'may store'} {data} on "
                 f"{abbreviate(homes)}. The data is lost when the machine is deleted.",
-                remedy="Move the data and delete the volume, or use --strategy nodes=in-place.",
+                remedy="Move the data and delete the volume, or upgrade the node in place.",
             )
 
 

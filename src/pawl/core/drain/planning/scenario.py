@@ -28,7 +28,7 @@ class Scenario(FrozenStruct, frozen=True, kw_only=True):
         surge: The number of nodes per wave, or 0 for all at once.
         canary: Whether the first wave is a single node.
         in_place: Whether each replacement is the old node itself after its upgrade.
-        deleted: The old nodes whose machines are deleted. Control plane nodes never are.
+        deleted: The old nodes whose machines are deleted.
         unavailable: The nodes that accept no pods during the whole run.
         replaces_pods: Whether the run replaces any pod, in a drain or in a Kubernetes upgrade.
     """
@@ -65,23 +65,14 @@ def replace_all(
     """Return a scenario that replaces each worker with a node of the same size and labels.
 
     Nodes that already run `version` are skipped. If `only` is given, only those nodes are replaced.
-    A replacement node that already exists is used unchanged.
     """
-    by_name = {n.name: n for n in facts.nodes}
     old = [
         n
         for n in facts.nodes
         if (n.name in only if only else not any(k in n.labels for k in CONTROL_PLANE))
         and not (version and n.version == version)
     ]
-    new = []
-    for n in old:
-        name = (
-            markers.successor_name(n.name, version)
-            if version
-            else f"{markers.base_name(n.name)}-new"
-        )
-        new.append(by_name.get(name) or replacement_node(n, name))
+    new = [replacement_node(n, f"{n.name} (new)") for n in old]
     deleted = tuple(n.name for n in old if n.labels.keys().isdisjoint(CONTROL_PLANE))
     return Scenario(
         old=tuple(n.name for n in old), new=tuple(new), surge=surge, canary=canary, deleted=deleted

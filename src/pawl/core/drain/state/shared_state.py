@@ -15,7 +15,7 @@ from pawl.core.drain.planning.planner import DrainPlanner
 from pawl.core.drain.planning.throttle import Throttle
 from pawl.core.drain.state.invariants import DrainInvariants
 from pawl.core.drain.state.watch_cache import WatchCache
-from pawl.core.model.actions import AddNode, NodeAction, RetireNode, TaintNodes
+from pawl.core.model.actions import NodeAction, ReplaceMachine
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import counted
@@ -73,17 +73,14 @@ class DrainState:
         """The cordons, taints and load balancer drains that pawl has reapplied after another client
         reverted them, as (node or host, kind) pairs."""
         self.tainted_before: dict[str, tuple[str, ...]] = {}
-        """For each step ID, the nodes that earlier steps of the plan taint."""
-        tainted: tuple[str, ...] = ()
-        for step in plan.steps:
-            self.tainted_before[step.id] = tainted
-            tainted += step.action.nodes if isinstance(step.action, TaintNodes) else ()
+        """For each step ID, the nodes that must stay tainted during its drain."""
         self._plan, self._group = plan, group
         self.busy_nodes = busy_nodes
         self._nodes_to_remove = {
-            s.action.node for s in plan.steps if isinstance(s.action, RetireNode)
+            s.action.node
+            for s in plan.steps
+            if isinstance(s.action, ReplaceMachine) and s.action.surge
         }
-        self._nodes_to_add = {s.action.machine for s in plan.steps if isinstance(s.action, AddNode)}
         self._limit_is_set = False
 
     async def begin(self) -> None:
@@ -98,7 +95,12 @@ class DrainState:
         can always be drained, and a node that is replaced has a successor for its pods.
         """
         node = state.node(step.action.node)
-        if not step.slot or node is None or node.unschedulable or step.action.REMOVES_MACHINE:
+        if (
+            not step.slot
+            or node is None
+            or node.unschedulable
+            or node.name in self._nodes_to_remove
+        ):
             return None
         pool = state.pool_of(node)
         peers = {n.name for n in state.nodes if n.zone == node.zone and state.pool_of(n) == pool}
@@ -121,16 +123,15 @@ class DrainState:
         """Return the nodes that will be removed and whose pods must therefore fit on the other
         existing nodes.
 
-        While new nodes are still to be added, these are only the nodes being drained; afterward,
-        they are all nodes that will be removed. Nodes that are upgraded in place are excluded,
-        because their pods can return. The set is empty during a rolling restart, which counts a pod
-        and its replacement.
+        These are the nodes that have a successor and are being drained. The pods of other nodes can
+        wait for their node or its replacement. The set is empty during a rolling restart, which
+        counts a pod and its replacement.
         """
         if self.restarting:
             return set()
         nodes = self.cache.nodes
-        adds_nodes = any(name not in nodes or not nodes[name].ready for name in self._nodes_to_add)
-        return self._nodes_to_remove & self.busy_nodes() if adds_nodes else self._nodes_to_remove
+        busy = self._nodes_to_remove & self.busy_nodes()
+        return {name for name in busy if name in nodes and nodes[name].unschedulable}
 
     def cap(self, facts: Workloads) -> None:
         """Set the limit on concurrent pod starts from the number of pods that the plan moves.
@@ -141,7 +142,9 @@ class DrainState:
             return
         self._limit_is_set = True
         nodes = {
-            s.action.node for s in self._plan.steps if isinstance(s.action, RetireNode | NodeAction)
+            s.action.node
+            for s in self._plan.steps
+            if isinstance(s.action, ReplaceMachine | NodeAction)
         }
         kinds = {c.key: c.kind for c in facts.controllers}
         moves = sum(

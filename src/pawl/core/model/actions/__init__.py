@@ -17,7 +17,6 @@ from pawl.core.model.actions.api_server import FinalizeApiServer, UpgradeApiServ
 from pawl.core.model.actions.backup import BackupEtcd
 from pawl.core.model.actions.certificates import RenewCertificates
 from pawl.core.model.actions.checkpoints import PointOfNoReturn, Preflight, Soak, VerifyUpgrade
-from pawl.core.model.actions.control_plane import AddControlPlane, RetireControlPlane
 from pawl.core.model.actions.control_plane_node import UpgradeControlPlaneNode
 from pawl.core.model.actions.controllers import UpgradeController, UpgradeKubeProxy
 from pawl.core.model.actions.etcd_cluster import (
@@ -27,13 +26,11 @@ from pawl.core.model.actions.etcd_cluster import (
     EnableEtcdDowngrade,
     MoveEtcdLeader,
 )
-from pawl.core.model.actions.etcd_member import ReplaceEtcdMachine, UpgradeEtcdMember
+from pawl.core.model.actions.etcd_member import UpgradeEtcdMember
+from pawl.core.model.actions.groups import PublishTemplate, ReplaceMachine, VerifyGroup
 from pawl.core.model.actions.kubeadm import StageImages, UpdateKubeadmConfig
 from pawl.core.model.actions.nodes import (
-    AddNode,
     MaintainNode,
-    RetireNode,
-    TaintNodes,
     UntaintNodes,
     UpgradeNode,
 )
@@ -48,7 +45,6 @@ AnyAction = (
     | BackupEtcd
     | MoveEtcdLeader
     | UpgradeEtcdMember
-    | ReplaceEtcdMachine
     | ConvergeEtcd
     | DefragmentEtcd
     | EnableEtcdDowngrade
@@ -57,12 +53,10 @@ AnyAction = (
     | UpgradeApiServer
     | FinalizeApiServer
     | UpgradeController
-    | AddControlPlane
-    | RetireControlPlane
-    | AddNode
-    | TaintNodes
+    | PublishTemplate
+    | ReplaceMachine
+    | VerifyGroup
     | UntaintNodes
-    | RetireNode
     | UpgradeNode
     | UpgradeControlPlaneNode
     | MaintainNode

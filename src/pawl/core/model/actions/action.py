@@ -16,9 +16,7 @@ import msgspec
 
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE, Maintenance
 from pawl.core.model.binaries import HostComponent
-from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.names import Name, OptionalName, OptionalVersion, VersionText
 from pawl.core.model.version import Minor, Version, has_reached
 
 
@@ -46,8 +44,12 @@ class Action(
     ON_CONTROL_PLANE: ClassVar[bool] = False
     """Whether the step disrupts an etcd member or control plane node. Such steps never overlap."""
     REMOVES_MACHINE: ClassVar[bool] = False
-    """Whether the step removes a machine from its pool. If so, the run's final verification checks
-    the pool sizes."""
+    """Whether the step deletes a machine."""
+
+    @property
+    def on_control_plane(self) -> bool:
+        """Return `ON_CONTROL_PLANE`, unless the answer depends on the action's fields."""
+        return self.ON_CONTROL_PLANE
 
     @property
     def kind(self) -> str:
@@ -135,38 +137,6 @@ class Action(
     def is_half_complete(self, state: ClusterState) -> bool:
         """Return whether the step has stopped a component and not yet restarted it."""
         return False
-
-
-class AddMachine(Action, frozen=True, kw_only=True):
-    """Create a machine that runs version `target`, as a replacement for the host or node named in
-    `replaces`, which runs version `source`."""
-
-    machine: Name
-    pool: Name
-    target: VersionText
-    replaces: OptionalName = ""
-    source: OptionalVersion = ""
-
-    @property
-    def place(self) -> str:
-        return self.machine
-
-    def predecessor_id(self, state: ClusterState) -> str:
-        """Return the ID of the host that is being replaced, as the machine provider records it on
-        the new machine (`Machine.replaces`)."""
-        node = state.node(self.replaces)
-        return markers.identity(state, (node.host if node else "") or self.replaces)
-
-    def during(self, state: ClusterState) -> ClusterState:
-        return self.with_machine(state, ready=False)
-
-    def after(self, state: ClusterState) -> ClusterState:
-        return self.with_machine(state, ready=True)
-
-    def with_machine(self, state: ClusterState, *, ready: bool) -> ClusterState:
-        """Return a copy of the cluster state with the new machine added, either ready or still
-        booting."""
-        raise NotImplementedError
 
 
 class ComponentAction(Action, frozen=True, kw_only=True):

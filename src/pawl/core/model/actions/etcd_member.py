@@ -1,13 +1,11 @@
-"""Actions that upgrade one etcd member, in place or on a new machine with the same data disk."""
+"""Actions that upgrade one etcd member in place."""
 
 from __future__ import annotations
-
-from msgspec.structs import replace
 
 from pawl.core.model.actions.action import ComponentAction, all_of
 from pawl.core.model.actions.etcd_cluster import storage_version_of
 from pawl.core.model.facts import edits, etcd_flags, stacked
-from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.names import Name, OptionalVersion, VersionText
 from pawl.core.model.version import Minor
 
@@ -75,31 +73,3 @@ class UpgradeEtcdMember(EtcdMemberAction, frozen=True, kw_only=True, tag="upgrad
         etcd = state.installed(self.host, "etcd")
         next_flags = etcd_flags.next_start(self.target, state.members, etcd.flags, etcd)
         return edits.installed(super().after(state), self.host, "etcd", flags=next_flags)
-
-
-class ReplaceEtcdMachine(EtcdMemberAction, frozen=True, kw_only=True, tag="replace-etcd-machine"):
-    """Recreate an etcd member's machine from the new image, keeping its data disk and address."""
-
-    SECONDS = 20.0
-
-    host: Name
-    source: OptionalVersion
-    target: VersionText
-
-    def during(self, state: ClusterState) -> ClusterState:
-        state = edits.etcd_down(state, self.host)
-        state = edits.host(state, self.host, reachable=False, installed=())
-        state = edits.machine(state, self.host, running=False)
-        lost = Unread(source=f"host {self.host}", why=f"{self.host} is stopped")
-        return replace(state, unread=(*state.unread, lost))
-
-    def after(self, state: ClusterState) -> ClusterState:
-        state = edits.host(state, self.host, reachable=True)
-        state = edits.machine(state, self.host, running=True, versions={"etcd": self.target})
-        lost = f"host {self.host}"
-        state = replace(state, unread=tuple(u for u in state.unread if u.source != lost))
-        return super().after(state)
-
-    def is_half_complete(self, state: ClusterState) -> bool:
-        member = state.member(self.host)
-        return self.is_complete(state) is not True and not (member and member.healthy)

@@ -63,7 +63,7 @@ class ReplaceMachine(GroupAction, frozen=True, kw_only=True, tag="replace-machin
             step then selects an old machine, unless only `keep` of them are left.
         surge: Whether the new machine is added before the old one is removed.
         canary: Whether this is the first machine from the template.
-        starting: The new machines that may be unavailable. Only a running step sets this.
+        successor: The host name of the new machine. Only a running step sets this.
     """
 
     SECONDS = 120.0  # An assumption for a cloud VM, until earlier runs provide durations.
@@ -79,7 +79,7 @@ class ReplaceMachine(GroupAction, frozen=True, kw_only=True, tag="replace-machin
     surge: bool = False
     canary: bool = False
     maintenance: Maintenance = NO_MAINTENANCE
-    starting: tuple[Name, ...] = ()
+    successor: OptionalName = ""
 
     @property
     def on_control_plane(self) -> bool:
@@ -91,7 +91,7 @@ class ReplaceMachine(GroupAction, frozen=True, kw_only=True, tag="replace-machin
 
     @property
     def affected_hosts(self) -> tuple[str, ...]:
-        return tuple(dict.fromkeys(filter(None, (self.host, self.node, *self.starting))))
+        return tuple(dict.fromkeys(filter(None, (self.host, self.node, self.successor))))
 
     def on(self, state: ClusterState) -> str:
         return self.host

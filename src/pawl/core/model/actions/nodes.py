@@ -1,80 +1,24 @@
-"""Actions that upgrade nodes, in place or by replacing their machines."""
+"""Actions that upgrade nodes in place."""
 
 from __future__ import annotations
 
 from typing import Literal
 
-from msgspec.structs import replace
-
 from pawl.core.model.actions.action import (
     Action,
-    AddMachine,
     ComponentAction,
     all_of,
-    host_components,
     is_unread,
 )
 from pawl.core.model.actions.container_runtime import containerd_change
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE, Maintenance
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.facts import edits, markers
-from pawl.core.model.facts.cluster import ClusterState, Host, Node
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.names import Name, OptionalName, OptionalVersion, VersionText
-from pawl.core.model.version import Minor, has_reached
+from pawl.core.model.version import Minor
 
 _OUR_CORDON = markers.OWNER_PREFIX + "projected"
-
-
-class AddNode(AddMachine, frozen=True, kw_only=True, tag="add-node"):
-    """Create a worker. The step is complete when its node is Ready at version `target`."""
-
-    ENDS_WITH_CHECKS = True
-    SECONDS = 3.5
-
-    def is_complete(self, state: ClusterState) -> bool | None:
-        node = state.node(self.machine)
-        if node is None:
-            return None if is_unread(state, "nodes") else False
-        return all_of(node.ready, has_reached(node.kubelet, "", self.target))
-
-    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
-        return host_components(self.machine, self.target, *_components(state))
-
-    def with_machine(self, state: ClusterState, *, ready: bool) -> ClusterState:
-        name, version, components = self.machine, self.target, _components(state)
-        proxy = version if "kube-proxy" in components else None
-        node = Node(name=name, host=name, kubelet=version, kube_proxy=proxy, ready=ready)
-        host = Host(name=name, address="", roles=("worker",), pool=self.pool, reachable=True)
-        state = edits.add_machine(
-            state, host, version, components, replaces=self.predecessor_id(state)
-        )
-        return replace(state, nodes=(*(n for n in state.nodes if n.name != name), node))
-
-
-def _components(state: ClusterState) -> tuple[str, ...]:
-    """Return the components that run on every worker host."""
-    proxies = any(n.kube_proxy for n in state.nodes)
-    return ("kubelet", "kube-proxy") if proxies else ("kubelet",)
-
-
-class TaintNodes(Action, frozen=True, kw_only=True, tag="cordon-nodes"):
-    """Add pawl's NoSchedule taint to all old nodes, so that an evicted pod is not scheduled onto
-    another old node and evicted again."""
-
-    SECONDS = 0.5
-
-    nodes: tuple[Name, ...]
-
-    def is_complete(self, state: ClusterState) -> bool | None:
-        if is_unread(state, "nodes"):
-            return None
-        return all(markers.has_upgrade_taint(n) for n in map(state.node, self.nodes) if n)
-
-    def after(self, state: ClusterState) -> ClusterState:
-        for node in map(state.node, self.nodes):
-            if node and not markers.has_upgrade_taint(node):
-                state = edits.node(state, node.name, taints=(*node.taints, markers.UPGRADE_TAINT))
-        return state
 
 
 class UntaintNodes(Action, frozen=True, kw_only=True, tag="uncordon-nodes"):
@@ -94,45 +38,6 @@ class UntaintNodes(Action, frozen=True, kw_only=True, tag="uncordon-nodes"):
             if node:
                 state = edits.node(state, node.name, **markers.fields_without_markers(node))
         return state
-
-
-class RetireNode(Action, frozen=True, kw_only=True, tag="retire-node"):
-    """Cordon and drain a node, wait for its volumes to detach, and delete it and its machine.
-
-    The node runs kubelet version `source`, and `successor` is its replacement. The machine's name
-    is stored separately, because it can differ from the node's, and the Node object that links the
-    two is deleted first.
-    """
-
-    SECONDS = 15.0  # Two tiers of pods, each waiting for a replacement and taking 5 s to stop.
-    SECONDS_WITHOUT_DRAIN = 1.0
-    MUST_PERSIST = True
-    REMOVES_MACHINE = True
-
-    node: Name
-    machine: Name
-    successor: OptionalName = ""
-    source: OptionalVersion = ""
-    maintenance: Maintenance = NO_MAINTENANCE
-
-    def on(self, state: ClusterState) -> str:
-        return self.machine
-
-    @property
-    def affected_hosts(self) -> tuple[str, ...]:
-        return (self.machine, self.node)
-
-    def is_complete(self, state: ClusterState) -> bool | None:
-        if is_unread(state, "nodes", "machines"):
-            return None
-        return state.node(self.node) is None and state.machine(self.machine) is None
-
-    def during(self, state: ClusterState) -> ClusterState:
-        return edits.node(state, self.node, unschedulable=True, cordoned_by=_OUR_CORDON)
-
-    def after(self, state: ClusterState) -> ClusterState:
-        state = replace(state, nodes=tuple(n for n in state.nodes if n.name != self.node))
-        return edits.remove_machine(state, self.machine)
 
 
 class UpgradeNode(ComponentAction, frozen=True, kw_only=True, tag="upgrade-node"):

@@ -14,7 +14,7 @@ from msgspec.structs import force_setattr
 
 from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting, Source
 from pawl.core.model.facts.fact import Fact
-from pawl.core.model.facts.groups import Group
+from pawl.core.model.facts.groups import Group, GroupProgress
 from pawl.core.model.facts.indexed import Indexed, indexed
 from pawl.core.model.facts.startup import ApiServerTrust, KubeletIdentity, StartupProblem
 from pawl.core.model.facts.workloads import AddOn, ApiService, DisruptionBudget, Workload
@@ -367,27 +367,6 @@ class Host(Fact, frozen=True, kw_only=True):
         return next(found, Installed(component=component))
 
 
-class Machine(Fact, frozen=True, kw_only=True):
-    """A virtual machine, as reported by the infrastructure provider that manages it.
-
-    Attributes:
-        versions: The component versions in the machine's image.
-        replaced_by: Describes any process other than pawl that may replace the machine now, and how
-            to stop it.
-        replaces: The `Image.replaces` value that pawl created the machine with, or "".
-    """
-
-    name: str
-    address: str
-    roles: tuple[str, ...]
-    pool: str = "default"
-    identity: str = ""
-    running: bool = True
-    versions: dict[str, str] = {}
-    replaced_by: str = ""
-    replaces: str = ""
-
-
 class ClusterState(Fact, frozen=True, kw_only=True):
     """The result of one observation of the cluster.
 
@@ -406,8 +385,8 @@ class ClusterState(Fact, frozen=True, kw_only=True):
     nodes: tuple[Node, ...] = ()
     unmanaged_nodes: tuple[Node, ...] = ()
     balancer: tuple[BalancerMember, ...] = ()
-    machines: tuple[Machine, ...] = ()
     groups: tuple[Group, ...] = ()
+    progress: tuple[GroupProgress, ...] = ()
     unavailable_apis: tuple[ApiService, ...] = ()
     budgets: tuple[DisruptionBudget, ...] = ()
     workloads: tuple[Workload, ...] = ()
@@ -485,15 +464,6 @@ class ClusterState(Fact, frozen=True, kw_only=True):
 
     def group(self, name: str) -> Group | None:
         return next((g for g in self.groups if g.name == name), None)
-
-    def machine(self, name: str) -> Machine | None:
-        return indexed(self, "machines").find("name", name)
-
-    @property
-    def replaced_by(self) -> str:
-        """Return a description of any process other than pawl that may currently replace the
-        cluster's machines, or "" if there is none."""
-        return next(filter(None, indexed(self, "machines").counts("replaced_by")), "")
 
     @property
     def voters(self) -> tuple[EtcdMember, ...]:

@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from pawl.core.model.facts import flags
-from pawl.core.model.facts.cluster import ClusterState, FileChecksums, Host, Installed, Machine
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.indexed import indexed
 
 F = TypeVar("F", bound=Struct)
@@ -46,10 +46,6 @@ def controller(state: ClusterState, component: str, host: str, **changes: object
             for c in state.controllers
         ),
     )
-
-
-def machine(state: ClusterState, name: str, **changes: object) -> ClusterState:
-    return replace(state, machines=_with(changes, state.machines, "name", name))
 
 
 def _with(changes: dict[str, object], facts: tuple[F, ...], key: str, value: str) -> tuple[F, ...]:
@@ -122,51 +118,14 @@ def api_server_down(state: ClusterState, host: str) -> ClusterState:
     return stopped(state, host, "kube-apiserver")
 
 
-def add_machine(
-    state: ClusterState,
-    new: Host,
-    version: str,
-    components: Collection[str],
-    component_flags: tuple[str, ...] = (),
-    replaces: str = "",
+def machines(
+    state: ClusterState, group: str, names: Collection[str], **changes: object
 ) -> ClusterState:
-    """Return a copy of the cluster state with a new machine that runs these components at this
-    version."""
-    ready: dict[str, FileChecksums] = {version: {}}
-    found = tuple(
-        Installed(
-            component=c,
-            running_version=version,
-            selected_version=version,
-            staged=ready,
-            flags=component_flags,
-        )
-        for c in components
-    )
-    machine = Machine(
-        name=new.name,
-        address="",
-        roles=new.roles,
-        pool=new.pool,
-        versions=dict.fromkeys(components, version),
-        replaces=replaces,
-    )
-    state = remove_machine(state, new.name)
-    return replace(
-        state,
-        hosts=(*state.hosts, replace(new, installed=found)),
-        machines=(*state.machines, machine),
-    )
-
-
-def remove_machine(state: ClusterState, name: str) -> ClusterState:
-    """Return a copy of the cluster state without a machine, its control plane components and its
-    load balancer entry."""
-    return replace(
-        state,
-        hosts=tuple(h for h in state.hosts if h.name != name),
-        api_servers=tuple(a for a in state.api_servers if a.host != name),
-        controllers=tuple(c for c in state.controllers if c.host != name),
-        balancer=tuple(b for b in state.balancer if b.host != name),
-        machines=tuple(m for m in state.machines if m.name != name),
-    )
+    """Return a copy of the cluster state with `changes` applied to the named machines of a group."""
+    found = state.group(group)
+    if found is None:
+        return state
+    edited = indexed(found, "machines")
+    for name in names:
+        edited = edited.edited(name, changes)
+    return replace(state, groups=_with({"machines": edited}, state.groups, "name", group))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal
 
 from pawl.core.model.facts.fact import Fact
+from pawl.core.model.facts.indexed import indexed
 
 GroupRole = Literal["etcd", "control-plane", "worker"]
 
@@ -59,6 +60,11 @@ class Machine(Fact, frozen=True, kw_only=True):
     terminating: bool = False
     disk: str = ""
 
+    @property
+    def keeps_name(self) -> bool:
+        """Return whether the machine's replacement will have the same name."""
+        return self.name != self.id
+
 
 class Group(Fact, frozen=True, kw_only=True):
     """A machine group, as its driver reports it.
@@ -87,8 +93,16 @@ class Group(Fact, frozen=True, kw_only=True):
         """Return the machines that are not being deleted."""
         return tuple(m for m in self.machines if not m.terminating)
 
+    @property
+    def surges(self) -> bool:
+        """Return whether pawl adds each new machine first. An etcd member needs the old disk."""
+        return self.can_surge and self.role != "etcd"
+
     def machine(self, machine_id: str) -> Machine | None:
-        return next((m for m in self.machines if m.id == machine_id), None)
+        return indexed(self, "machines").find("id", machine_id) if machine_id else None
+
+    def named(self, host: str) -> Machine | None:
+        return indexed(self, "machines").find("name", host)
 
 
 class Replacement(Fact, frozen=True, kw_only=True):

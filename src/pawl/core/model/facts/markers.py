@@ -6,10 +6,7 @@ belong to other tools.
 
 from __future__ import annotations
 
-import re
-
-from pawl.core.model.facts.cluster import ClusterState, Node, Taint
-from pawl.core.model.version import Version
+from pawl.core.model.facts.cluster import Node, Taint
 
 OWNER_PREFIX = "pawl:"
 """For a node that pawl cordoned, `Node.cordoned_by` is this prefix followed by the run ID."""
@@ -44,10 +41,6 @@ before the change."""
 NETWORK_CHECK = "pawl.dev/network-check"
 """The label on the short-lived pods and Services with which pawl tests the pod network."""
 
-_GENERATION = re.compile(r"-v1\d{3,}$")
-"""Matches the Kubernetes 1.x version suffix in the name of a replacement machine, such as "-v1370".
-It does not match names such as gpu-v100."""
-
 
 def is_cordoned_by_pawl(node: Node) -> bool:
     """Return whether the node was cordoned by pawl."""
@@ -78,39 +71,3 @@ def fields_without_markers(node: Node) -> dict[str, object]:
     uncordoned: dict[str, object] = {"unschedulable": False, "cordoned_by": ""}
     rest = tuple(t for t in node.taints if t.key != UPGRADE_TAINT.key and t != DELETION_TAINT)
     return {"taints": rest, **(uncordoned if is_cordoned_by_pawl(node) else {})}
-
-
-def successor_name(name: str, version: str) -> str:
-    """Return the name for a new machine that runs `version` and replaces the machine `name`.
-
-    worker-1 becomes worker-1-v1370, which later becomes worker-1-v1380. The name is deterministic,
-    so planning again after a crash never creates a second replacement.
-    """
-    v = Version.parse(version)
-    return f"{_GENERATION.sub('', name)}-v{v.major}{v.minor}{v.patch}"
-
-
-def base_name(name: str) -> str:
-    """Return a machine's name without the version suffix that pawl appends to replacement machines.
-    The name alone never proves that pawl created a machine."""
-    return _GENERATION.sub("", name)
-
-
-def identity(state: ClusterState, host: str) -> str:
-    """Return the ID that the infrastructure provider assigned to a host, or the host's name if it
-    has no such ID."""
-    machine = state.machine(host)
-    return (machine.identity if machine else "") or host
-
-
-def predecessors(state: ClusterState) -> dict[str, str]:
-    """Map each machine that pawl created to the host that it replaces, if that host still exists.
-
-    These are the unfinished replacements. They come from the provider's record
-    (`Machine.replaces`), never from the names.
-    """
-    names = (*(a.host for a in state.api_servers), *(n.host or n.name for n in state.nodes))
-    existing = {m.identity: m.name for m in state.machines if m.identity}
-    existing |= {name: name for name in names}
-    found = ((m.name, existing.get(m.replaces, m.name)) for m in state.machines)
-    return {new: old for new, old in found if old != new}

@@ -21,7 +21,7 @@ from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.settings.hooks import HookConfig
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
-from pawl.core.model.settings.machines import HostConfig, MachinesConfig, Role, WorkersConfig
+from pawl.core.model.settings.machines import HostConfig, Role, WorkersConfig
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.model.settings.policy import BackupConfig, PolicyConfig
 from pawl.core.model.settings.probes import ProbesConfig
@@ -86,7 +86,6 @@ class Config(Section, frozen=True, kw_only=True):
     groups: tuple[GroupConfig, ...] = ()
     """The machine groups, whose machines pawl replaces. Do not list them in `hosts`."""
     workers: WorkersConfig = field(default_factory=WorkersConfig)
-    machines: MachinesConfig = field(default_factory=MachinesConfig)
     aws: AwsConfig = field(default_factory=AwsConfig)
     layout: LayoutConfig = field(default_factory=LayoutConfig)
     add_ons: tuple[AddOnConfig, ...] = ()

@@ -1,57 +1,12 @@
-"""The `hosts` and `machines` sections of pawl.yaml: the cluster's hosts and their provider."""
+"""The `hosts` and `workers` sections of pawl.yaml: the hosts that are upgraded in place."""
 
 from __future__ import annotations
 
 from typing import Literal
 
-from msgspec import field
-
-from pawl.core.model.settings.section import LocalPath, Section
-
-PROVIDERS = ("none", "terraform", "aws")
-"""The built-in values of `machines.provider`."""
+from pawl.core.model.settings.section import Section
 
 Role = Literal["etcd", "control-plane", "worker", "load-balancer"]
-
-
-class TerraformConfig(Section, frozen=True, kw_only=True):
-    """The Terraform or OpenTofu configuration that declares the machines. See
-    docs/how-to/terraform.md."""
-
-    directory: LocalPath
-    """Directory of the cluster's root module, in which you ran `terraform init`."""
-    command: tuple[str, ...] = ("terraform",)
-    """The Terraform executable and any leading arguments, such as `[tofu]`."""
-    var_files: tuple[LocalPath, ...] = ()
-    """Variable files that Terraform does not load automatically."""
-    environment: tuple[str, ...] = ()
-    """Additional environment variables to pass to Terraform, by name or glob pattern
-    (`VAULT_*`)."""
-
-
-class MachinesConfig(Section, frozen=True, kw_only=True):
-    """The provider that creates and deletes machines. With `none`, pawl upgrades only in place."""
-
-    provider: str = "none"
-    """`none`, `terraform` (machines declared in Terraform or OpenTofu), `aws` (control plane and
-    worker instances in Auto Scaling groups), or your own provider as `module:Class`."""
-    options: dict[str, str] = field(default_factory=dict)
-    """Settings for your own provider. pawl does not interpret them."""
-    terraform: TerraformConfig | None = None
-    """The Terraform configuration, for the `terraform` provider."""
-
-    @property
-    def can_add_machines(self) -> bool:
-        """Return whether pawl may add and remove machines.
-
-        Machines that are declared in Terraform can only be recreated.
-        """
-        return self.provider not in ("none", "terraform")
-
-    @property
-    def can_recreate_machines(self) -> bool:
-        """Return whether the provider can recreate a machine with the same disk and address."""
-        return self.provider not in ("none", "aws")
 
 
 class HostConfig(Section, frozen=True, kw_only=True):

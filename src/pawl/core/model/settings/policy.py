@@ -85,7 +85,7 @@ class TimeoutConfig(Section, frozen=True, kw_only=True):
     """Timeout for all volumes to detach from a node before its machine is deleted. After the
     timeout, pawl keeps the machine so that you can inspect the VolumeAttachments."""
     machine_ready: Seconds = 600.0
-    """Timeout for a recreated machine to become reachable."""
+    """Timeout for a new machine of a group to become healthy, and for an old one to terminate."""
     reboot: Seconds = 900.0
     """Timeout for a host to reboot and become reachable again."""
     stage: Seconds = 300.0

@@ -13,7 +13,7 @@ from itertools import takewhile
 import msgspec
 from msgspec.structs import replace
 
-from pawl.core.model.actions import BackupEtcd
+from pawl.core.model.actions import BackupEtcd, PublishTemplate
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, RollbackPath, Step
 from pawl.core.model.run_state import RunState
@@ -22,6 +22,9 @@ from pawl.core.preflight import canary
 
 NOTHING = RollbackPath(
     name="none", description="Nothing has changed yet, so no rollback is needed."
+)
+_PREVIOUS_IMAGE = RollbackPath(
+    name="none", description="To return to the old image, revert the template and plan again."
 )
 SNAPSHOT = "snapshot"
 EVIDENCE = "rollback-advice"
@@ -58,6 +61,8 @@ def with_rollback_paths(steps: Sequence[Step], state: ClusterState) -> tuple[Ste
         if rollback := rollback_of(step.action, state):
             restores = _snapshots(rollback.path.description, backups) if rollback.closed else []
             path = restores[0].path if restores else rollback.path
+        elif isinstance(step.action, PublishTemplate):
+            path = _PREVIOUS_IMAGE
         annotated.append(replace(step, rollback=path))
     return tuple(annotated)
 

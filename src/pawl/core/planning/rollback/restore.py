@@ -27,10 +27,9 @@ from typing import Literal
 
 import msgspec
 
-from pawl.core.model.actions import AddControlPlane, UpgradeApiServer
+from pawl.core.model.actions import UpgradeApiServer
 from pawl.core.model.backup import BackupRecord
 from pawl.core.model.errors import Refused
-from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.settings import openssh
@@ -126,10 +125,10 @@ def versions_after_restore(
     hop = f"{snapshot.backup.step.rpartition('/')[0]}/"
     first_upgrades: dict[str, Step] = {}
     for step in dropwhile(lambda step: not step.id.startswith(hop), plan.steps):
-        if isinstance(step.action, UpgradeApiServer | AddControlPlane):
-            first_upgrades.setdefault(markers.base_name(_host(step.action)), step)
-    for server in state.api_servers:  # The original machine may have been replaced since.
-        upgrade = first_upgrades.get(markers.base_name(server.host))
+        if isinstance(step.action, UpgradeApiServer):
+            first_upgrades.setdefault(step.action.host, step)
+    for server in state.api_servers:
+        upgrade = first_upgrades.get(server.host)
         if upgrade is None or not (source := upgrade.action.source):
             continue
         # A later hop is usually rolled back first, but not if its rollback failed in a rehearsal.
@@ -138,10 +137,6 @@ def versions_after_restore(
             controllers = [c.component for c in state.controllers if c.host == server.host]
             versions |= {(c, server.host): source for c in (API_SERVER, *controllers)}
     return versions
-
-
-def _host(action: UpgradeApiServer | AddControlPlane) -> str:
-    return action.host if isinstance(action, UpgradeApiServer) else action.machine
 
 
 def bump_for(version: str, current_revision: int = 0) -> int:

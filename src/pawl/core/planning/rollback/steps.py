@@ -13,18 +13,12 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from pawl.core.model.actions import (
-    AddControlPlane,
-    AddNode,
     AnyAction,
     EnableEtcdDowngrade,
     InstallAddOn,
     MaintainNode,
     NodeAction,
-    ReplaceEtcdMachine,
-    RetireControlPlane,
-    RetireNode,
     StageBinaries,
-    TaintNodes,
     UntaintNodes,
     UpgradeAddOns,
     UpgradeApiServer,
@@ -35,8 +29,10 @@ from pawl.core.model.actions import (
     VerifyUpgrade,
 )
 from pawl.core.model.actions.etcd_member import EtcdMemberAction
+from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.groups import Group, GroupRole
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.plan import Origin, Plan, Step, Target
 from pawl.core.model.run_state import ENDED, RunState
@@ -44,6 +40,7 @@ from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Version
 from pawl.core.planning import add_ons as plan_add_ons
 from pawl.core.planning import etcd as plan_etcd
+from pawl.core.planning import groups
 from pawl.core.planning import nodes as plan_nodes
 from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.planning.control_plane_rollback import roll_back_control_plane
@@ -53,7 +50,7 @@ from pawl.core.planning.maintenance_steps import roll_back_containerd
 from pawl.core.planning.planner import source_of
 from pawl.core.planning.restarts import with_api_downtime
 from pawl.core.planning.rollback.paths import NOTHING, steps_to_undo
-from pawl.core.planning.rollback.undo import StepRollback, old_and_new_machine
+from pawl.core.planning.rollback.undo import StepRollback
 from pawl.core.preflight import canary
 
 PREFIX = "rollback/"
@@ -84,7 +81,7 @@ def plan_rollback(
         )
     actions = [a for step, _ in changed for a in _split(step.action)]
     warnings = tuple(
-        _best_effort_warning(step, rollback) for step, rollback in changed if rollback.best_effort
+        dict.fromkeys(_best_effort_warning(step, r) for step, r in changed if r.best_effort)
     )
     rollback_plan = _plan(
         plan, Origin(run=view.run, to_step=kept), actions, state, config, warnings=warnings
@@ -102,6 +99,8 @@ def plan_rollback(
 
 def _best_effort_warning(step: Step, rollback: StepRollback) -> Finding:
     backup = f"{step.id.partition('/upgrade/')[0]}/{canary.BACKUP}"
+    if isinstance(step.action, GroupAction):
+        backup = f"control-plane/{step.action.target}/backup"
     return Finding(
         code="PAWL-C029",
         severity=Severity.WARNING,
@@ -176,9 +175,10 @@ def _plan(
     """
     draft = Draft(
         state=state,
-        target=_target(plan, actions, state),
+        target=_target(plan, actions),
         config=config,
         releases={},
+        is_rollback=True,
         binaries=plan.binaries,
         previous_containerd={
             a.on(state): a.maintenance.previous_containerd
@@ -195,8 +195,8 @@ def _plan(
     _add_ons(draft, actions, "before")
     for (component, host), version in (to_stage or {}).items():
         facts = draft.state.host(host)
-        if facts is None or facts.component(component).selected_version == version:
-            continue  # The host is being retired, or already has this version.
+        if facts is None or facts.group or facts.component(component).selected_version == version:
+            continue  # The host is replaced, or already has this version.
         draft.add(
             f"restore/stage/{component}/{host}",
             StageBinaries(host=host, component=component, version=version),
@@ -238,29 +238,26 @@ def _as_rollback_step(step: Step) -> Step:
     )
 
 
-def _target(plan: Plan, actions: list[AnyAction], state: ClusterState) -> Target:
+def _target(plan: Plan, actions: list[AnyAction]) -> Target:
     """Return the target versions for a rollback, which are the versions that the cluster ran before
     these actions.
 
-    `actions` is ordered newest first, so the oldest action determines each version. Replaced etcd
-    machines are replaced again with the old image, except in an online downgrade, which must be
-    done in place.
+    `actions` is ordered newest first, so the oldest action determines each version.
     """
     etcd = kubernetes = ""
     for action in actions:
-        if isinstance(action, EtcdMemberAction):
+        if isinstance(action, EtcdMemberAction) or (
+            isinstance(action, GroupAction) and action.role == "etcd"
+        ):
             etcd = action.source
         elif isinstance(action, EnableEtcdDowngrade):
             etcd = max(plan.source.versions["etcd"], key=Version.parse)
         elif source := action.source:
             kubernetes = source
-    without_downgrade = bool(etcd) and not plan_etcd.needs_downgrade(state, Version.parse(etcd))
-    rebuilt = without_downgrade and any(isinstance(a, ReplaceEtcdMachine) for a in actions)
     return replace(
         plan.target,
         kubernetes=kubernetes,
         etcd=etcd,
-        etcd_strategy="replace" if rebuilt else "in-place",
         only=(),
         containerd="",
         hooks=(),
@@ -286,25 +283,35 @@ def _kube_proxies(draft: Draft, actions: list[AnyAction]) -> None:
 
 def _nodes(draft: Draft, actions: list[AnyAction]) -> None:
     in_place = {a.node: a.source for a in actions if isinstance(a, UpgradeNode)}
-    replaced = {}
-    for action in actions:
-        if isinstance(action, AddNode | RetireNode):
-            old, new = old_and_new_machine(action)
-            replaced[new] = action.source
-            for name in (old, new):
-                if draft.state.node(name) is None and draft.state.machine(name) is not None:
-                    plan_nodes.remove_orphaned_machine(draft, name, Version.parse(action.source))
-    cordoned = [n for a in actions if isinstance(a, TaintNodes) for n in a.nodes]
-    if cordoned:
+    for group, version in _publish_previous(draft, actions, "worker"):
+        tainted = (n for m in group.active if (n := draft.state.node_on(m.name)))
         draft.add(
-            "nodes/uncordon",
-            UntaintNodes(nodes=tuple(n for n in cordoned if draft.state.node(n) is not None)),
+            f"nodes/{version}/{group.name}/uncordon",
+            UntaintNodes(nodes=tuple(n.name for n in tainted)),
             why="Uncordons the remaining old nodes, so that they can run pods again.",
         )
-    for sources, replace_them in ((replaced, True), (in_place, False)):
-        for source in dict.fromkeys(sources.values()):
-            nodes = [n for n in draft.state.nodes if sources.get(n.name) == source]
-            plan_nodes.roll_back_nodes(draft, nodes, Version.parse(source), replace=replace_them)
+        groups.plan_worker_group(draft, group, version)
+    for source in dict.fromkeys(in_place.values()):
+        nodes = [n for n in draft.state.nodes if in_place.get(n.name) == source]
+        plan_nodes.roll_back_nodes(draft, nodes, Version.parse(source))
+
+
+def _publish_previous(
+    draft: Draft, actions: list[AnyAction], role: GroupRole
+) -> list[tuple[Group, Version]]:
+    """Add the steps that publish the previous templates, and return each group with its version.
+
+    An earlier revision cannot be reused, because it can refer to files that were overwritten.
+    """
+    oldest = {a.group: a for a in actions if isinstance(a, GroupAction) and a.role == role}
+    found = []
+    for name, action in oldest.items():
+        if (group := draft.state.group(name)) is None:
+            draft.refuse(f"Cannot read the group {name}. Check `pawl status`.", "P002")
+            continue
+        found.append((group, Version.parse(action.source)))
+        groups.publish(draft, *found[-1], source=action.target)
+    return found
 
 
 def _control_plane(draft: Draft, actions: list[AnyAction], *, best_effort: bool) -> None:
@@ -315,12 +322,8 @@ def _control_plane(draft: Draft, actions: list[AnyAction], *, best_effort: bool)
                 to[API_SERVER, action.host] = Version.parse(action.source)
             case UpgradeController():
                 to[action.component, action.host] = Version.parse(action.source)
-            case AddControlPlane() | RetireControlPlane():
-                _, new = old_and_new_machine(action)
-                for c in draft.state.controllers:
-                    if c.host == new:
-                        to[c.component, new] = Version.parse(action.source)
-                to[API_SERVER, new] = Version.parse(action.source)
+    if published := _publish_previous(draft, actions, "control-plane"):
+        groups.plan_control_plane_groups(draft, min(version for _, version in published))
     if to:
         roll_back_control_plane(draft, to, best_effort=best_effort)
 
@@ -330,5 +333,5 @@ def _etcd(draft: Draft, actions: list[AnyAction]) -> None:
     downgraded = any(Version.parse(a.source) > Version.parse(a.target) for a in member_actions)
     if downgraded or any(isinstance(a, EnableEtcdDowngrade) for a in actions):
         plan_etcd.undo_downgrade(draft)
-    elif member_actions:
+    elif _publish_previous(draft, actions, "etcd") or member_actions:
         plan_etcd.plan_etcd(draft)

@@ -18,15 +18,12 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pawl.core.model.actions import (
-    AddControlPlane,
-    AddNode,
     EnableEtcdDowngrade,
     FinalizeApiServer,
     InstallAddOn,
     NodeAction,
-    RetireControlPlane,
-    RetireNode,
-    TaintNodes,
+    PublishTemplate,
+    ReplaceMachine,
     UpgradeAddOns,
     UpgradeApiServer,
     UpgradeController,
@@ -36,19 +33,18 @@ from pawl.core.model.actions import (
 from pawl.core.model.actions.action import Action, ComponentAction
 from pawl.core.model.actions.container_runtime import containerd_change
 from pawl.core.model.actions.etcd_member import EtcdMemberAction
+from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
-from pawl.core.model.facts import markers
 from pawl.core.model.facts.add_ons import name_of, release_of
-from pawl.core.model.facts.cluster import ApiServer, ClusterState
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.effective_version import effective_api_server_minor
 from pawl.core.model.plan import RollbackPath, Step
 from pawl.core.model.version import Minor, Version, minor_of
-from pawl.core.planning.etcd import pending_cluster_minor
+from pawl.core.planning.etcd import has_groups, pending_cluster_minor
 from pawl.core.preflight import etcd, skew
 from pawl.core.preflight.canary import canary_host
 from pawl.core.preflight.versions import version_of
 
-AddedOrRetired = AddNode | RetireNode | AddControlPlane | RetireControlPlane
 BEST_EFFORT = "best-effort"
 """The name of the rollback method for a canary API server, which is only best effort."""
 
@@ -117,15 +113,8 @@ def _kubernetes_rollback(action: Action, state: ClusterState) -> StepRollback | 
             return _available("old-binary", how)
         case EnableEtcdDowngrade():
             return _CANCEL if _is_downgrading(state) else None
-        case AddControlPlane() | RetireControlPlane():
-            return _control_plane_machine(action, state)
-        case AddNode() | RetireNode():
-            return _node_machine(action, state)
-        case TaintNodes():
-            cordoned = any(
-                markers.has_upgrade_taint(n) for n in state.nodes if n.name in action.nodes
-            )
-            return _OLD_NODES if cordoned else None
+        case PublishTemplate() | ReplaceMachine() if action.changes_version:
+            return _group(action, state)
         case UpgradeAddOns() if changed := action.changed(state):
             names = " and ".join(map(name_of, changed))
             return _available("old-add-on", f"The previous images of {names} are restored.")
@@ -143,7 +132,7 @@ def rehearsed_rollback(step: Step, failed: Collection[str]) -> StepRollback | No
     """
     action = step.action
     version = next((v for v in failed if step.id.startswith(f"control-plane/{v}/")), "")
-    if version and isinstance(action, UpgradeApiServer | AddControlPlane | RetireControlPlane):
+    if version and isinstance(action, UpgradeApiServer | GroupAction):
         return _unavailable(
             f"The rollback of the API servers from {version} failed in the plan's rehearsal. To "
             f"attempt it regardless, plan a downgrade with `pawl plan --to {action.source}`."
@@ -168,7 +157,7 @@ def _has_effect(action: ComponentAction, state: ClusterState) -> bool:
 # -- etcd ------------------------------------------------------------------------------------------
 
 
-def _etcd(action: EtcdMemberAction, state: ClusterState) -> StepRollback:
+def _etcd(action: EtcdMemberAction | GroupAction, state: ClusterState) -> StepRollback:
     source, target = Version.parse(action.source), Version.parse(action.target)
     if source > target:  # The step was a downgrade.
         if _is_downgrading(state):
@@ -181,7 +170,7 @@ def _etcd(action: EtcdMemberAction, state: ClusterState) -> StepRollback:
             f"etcd members are rolled back to {source} one at a time, keeping their data.",
         )
     rule = etcd.downgrade_rule(cluster, source.minor_line)
-    if rule is not None and source >= rule.at_least:
+    if rule is not None and source >= rule.at_least and not has_groups(state):
         return _available("downgrade", f"etcd is rolled back to {source} with an online downgrade.")
     return _unavailable(
         f"etcd's cluster version is {cluster}, so etcd {source} cannot start, and there is no "
@@ -205,16 +194,10 @@ _CANCEL = _available(
 # -- the control plane -----------------------------------------------------------------------------
 
 
-def _server(host: str, state: ClusterState) -> ApiServer | None:
-    """Return the API server on `host`, or on the machine that has replaced it."""
-    same = (a for a in state.api_servers if markers.base_name(a.host) == markers.base_name(host))
-    return state.api_server(host) or next(same, None)
-
-
 def _blocked_if_serving(host: str, minor: Minor, state: ClusterState) -> StepRollback | None:
     """Return a result that marks rollback as impossible if the API server on the host already
     serves the minor version `minor` or a later one. Otherwise, return None."""
-    server = _server(host, state)
+    server = state.api_server(host)
     if server is not None and server.version is None:  # Stopped: use its last known version.
         last = version_of("kube-apiserver", server, state)
         server = replace(server, version=str(last) if last else None)
@@ -281,52 +264,24 @@ def _control_plane(source: Version) -> StepRollback:
     return _available("old-binary", how)
 
 
-def _control_plane_machine(
-    action: AddControlPlane | RetireControlPlane, state: ClusterState
-) -> StepRollback | None:
-    old, new = old_and_new_machine(action)
-    if not action.source:
-        return None
+# -- machine groups --------------------------------------------------------------------------------
+
+
+def _group(action: GroupAction, state: ClusterState) -> StepRollback:
+    """Return the rollback of a group. Its template's version cannot be observed, so a step that
+    has started always counts as in effect."""
     source = Version.parse(action.source)
-    if closed := _blocked_if_serving(new, source.minor_line + 1, state):
-        return closed
-    server = state.api_server(new)
-    if server is None:
-        return None
-    if server.version == action.source and state.machine(old) is None:
-        return None  # Already rolled back.
-    return _available(
-        "old-binary",
-        f"The control plane is rolled back to {source}. A new machine is retired if its "
-        "predecessor still exists, and otherwise restarts with the old binary.",
+    how = (
+        f"The template of group {action.group} is published again for {source}, and the new "
+        "machines are replaced."
     )
-
-
-# -- nodes -----------------------------------------------------------------------------------------
-
-
-def _node_machine(action: AddNode | RetireNode, state: ClusterState) -> StepRollback | None:
-    old, new = old_and_new_machine(action)
-    old_node = state.node(old)
-    new_exists = state.node(new) is not None or state.machine(new) is not None
-    if not new_exists and not (old_node is not None and markers.is_tainted_or_cordoned(old_node)):
-        return None
-    return _OLD_NODES
-
-
-_OLD_NODES = _available(
-    "old-nodes",
-    "Remaining old nodes are uncordoned, deleted ones are recreated at the old version, and the "
-    "new nodes are retired.",
-)
-
-
-def old_and_new_machine(action: AddedOrRetired) -> tuple[str, str]:
-    """Return the names of a replaced machine and of the new machine that replaces it."""
-    match action:
-        case AddNode() | AddControlPlane():
-            return action.replaces, action.machine
-        case RetireNode():
-            return action.node, action.successor
-        case RetireControlPlane():
-            return action.host, action.successor
+    if action.role == "etcd" and (rollback := _etcd(action, state)).closed:
+        return rollback
+    servers = state.api_servers if action.role == "control-plane" else ()
+    newer = [r for a in servers if (r := _blocked_if_serving(a.host, source.minor_line + 1, state))]
+    if len(newer) > 1 or (newer and len(servers) == 1):
+        return newer[0]
+    if newer:
+        caveat = "This is best effort, because Kubernetes does not support downgrades."
+        return _available(BEST_EFFORT, f"{how} {caveat}")
+    return _available("old-nodes", how)

@@ -14,6 +14,7 @@ from pawl.core.preflight.checks import (
     control_plane,
     etcd,
     etcd_version,
+    groups,
     hosts,
     in_use,
     nodes,
@@ -30,6 +31,7 @@ from pawl.core.preflight.checks.facts import REGISTRY, Facts, FlagRejection
 __all__ = ["CODES", "Facts", "FlagRejection", "run"]
 
 SUBJECTS = (
+    groups,
     hosts,
     startup,
     prerequisites,
@@ -52,13 +54,12 @@ SUBJECTS = (
 CODES: dict[str, str] = {
     **REGISTRY.codes,
     "PAWL-C029": "the rollback is best effort",
+    "PAWL-G012": "a template would skip an intermediate version",
     "PAWL-P001": "the target cannot be reached as requested",
     "PAWL-P002": "the planner needs a component that is down",
-    "PAWL-P003": "the strategy cannot be used on this cluster",
     "PAWL-P004": "a step would violate a safety invariant",
     "PAWL-P005": "a downgrade is not possible",
     "PAWL-P006": "a stored plan cannot be verified",
-    "PAWL-P007": "the name of a replacement machine is taken",
     "PAWL-P008": "a run cannot be rolled back as requested",
     "PAWL-P009": "an etcd member cannot be restored",
     "PAWL-K004": "a waiver matches no finding",

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.endpoints import host_and_port
 from pawl.core.model.facts import flags, stacked
 from pawl.core.model.facts.cluster import ClusterState
@@ -65,14 +64,14 @@ def servers_ready(facts: Facts) -> Iterator[Finding]:
 def balanced(facts: Facts) -> Iterator[Finding]:
     """Report a load balancer with too few API servers to take one out of service.
 
-    While one server is out, `limits.min_api_servers` others must keep serving. The replace strategy
-    adds the new machine first, so it needs one server fewer.
+    While one server is out, `limits.min_api_servers` others must keep serving. A group that adds the
+    new machine first needs one server fewer.
     """
     state = facts.state
     if not facts.touches_control_plane:
         return
     servers = state.api_servers
-    replacing = facts.target.control_plane_strategy == "replace"
+    replacing = {g.surges for g in state.groups if g.role == "control-plane"} == {True}
     if len(servers) == 1 and not replacing:
         yield finding(
             "C003",
@@ -122,8 +121,7 @@ def balanced(facts: Facts) -> Iterator[Finding]:
             f"Re-enable {', '.join(drained)} in the load balancer. If an interrupted run drained "
             "it, use `pawl run` or `pawl abort`."
             if drained
-            else "Add API servers, use --strategy control-plane=replace, or lower "
-            "policy.limits.min_api_servers.",
+            else "Add API servers, or lower policy.limits.min_api_servers.",
         )
 
 
@@ -234,21 +232,19 @@ def writable(facts: Facts) -> Iterator[Finding]:
         return
     minor = Version.parse(facts.target.kubernetes).minor_line
     emulates = facts.target.two_step and minor > max(span[0], EMULATION_FLOOR)
-    replaces = facts.target.control_plane_strategy == "replace"  # Controllers then emulate too.
     for server in facts.state.api_servers:
-        for component in ("kube-apiserver", *(CONTROLLERS if replaces else ())):
-            installed = facts.state.installed(server.host, component)
-            unsafe = next((f for f in installed.flags if not flags.is_safe_for_systemd(f)), "")
-            if unsafe and not installed.pod and (emulates or flags.emulated_minor(installed.flags)):
-                yield finding(
-                    "C021",
-                    f"{component} on {server.host}",
-                    f"has the flag {unsafe!r}, which systemd would split or expand when pawl "
-                    f"rewrites the flags to set {flags.EMULATED_VERSION}.",
-                    "Move the setting to a configuration file, or use --single-step, which "
-                    "changes no flags but has no safe rollback.",
-                    where=facts.flags_at(server.host, component),
-                )
+        installed = facts.state.installed(server.host, "kube-apiserver")
+        unsafe = next((f for f in installed.flags if not flags.is_safe_for_systemd(f)), "")
+        if unsafe and not installed.pod and (emulates or flags.emulated_minor(installed.flags)):
+            yield finding(
+                "C021",
+                f"kube-apiserver on {server.host}",
+                f"has the flag {unsafe!r}, which systemd would split or expand when pawl "
+                f"rewrites the flags to set {flags.EMULATED_VERSION}.",
+                "Move the setting to a configuration file, or use --single-step, which "
+                "changes no flags but has no safe rollback.",
+                where=facts.flags_at(server.host, "kube-apiserver"),
+            )
 
 
 @check(C007="a controller is unhealthy")
@@ -402,57 +398,15 @@ def haproxy_rewrite(facts: Facts) -> Iterator[Finding]:
     replaces control plane machines."""
     balancer = facts.config.load_balancer
     problem = next((m.rewrite_blocker for m in facts.state.balancer if m.rewrite_blocker), None)
-    if problem and facts.touches_control_plane and facts.target.control_plane_strategy == "replace":
+    if problem and facts.changes_api_backends:
         yield finding(
             "C027",
             "load balancer",
             f"cannot be updated with the new control plane machines: {problem}.",
             "Give all servers of the backend the same options, outside any .if block, and remove "
-            "per-server options such as id and addr. Or use --strategy control-plane=in-place.",
+            "per-server options such as id and addr.",
             where=f"{balancer.host}:{balancer.config}" if balancer else "",
         )
-
-
-@check(C013="control plane machines cannot be replaced")
-def replaceable(facts: Facts) -> Iterator[Finding]:
-    if not facts.touches_control_plane or facts.target.control_plane_strategy != "replace":
-        return
-    if not facts.config.machines.can_add_machines:
-        yield finding(
-            "C013",
-            "control plane",
-            "machines cannot be replaced, because pawl.yaml configures no provider that can create "
-            "and delete machines.",
-            "Set machines.provider, or use --strategy control-plane=in-place.",
-        )
-    if any(m.fixed for m in facts.state.balancer):
-        yield finding(
-            "C013",
-            "load balancer",
-            "is an HAProxy that cannot add servers at runtime: it is older than 2.6, or its "
-            "backend uses a static algorithm (static-rr or a map-based hash).",
-            "Upgrade HAProxy, configure `balance leastconn` or `hash-type consistent`, or use "
-            "--strategy control-plane=in-place.",
-        )
-    kubelets = {n.host or n.name for n in facts.state.nodes}
-    for host in facts.state.hosts:
-        if "control-plane" not in host.roles:
-            continue
-        if "etcd" in host.roles:
-            yield finding(
-                "C013",
-                f"host {host.name}",
-                "also runs an etcd member, which would be lost if the machine were replaced.",
-                "Use --strategy control-plane=in-place.",
-            )
-        if host.name in kubelets:
-            yield finding(
-                "C013",
-                f"host {host.name}",
-                "runs a kubelet; a new machine's kubelet would be newer than the oldest API "
-                "server.",
-                "Use --strategy control-plane=in-place.",
-            )
 
 
 @check(C014="kubectl on a host is outside the supported version skew")

@@ -264,7 +264,7 @@ def dropped(facts: Facts) -> Iterator[Finding]:
         installed = host.component("etcd")
         migrated = etcd_flags.for_version(facts.target.etcd, installed.flags)
         for flag, row in etcd.dropped_flags(installed.flags, target):
-            if facts.target.etcd_strategy == "in-place" and flag not in migrated:
+            if not host.group and flag not in migrated:
                 (replacement,) = etcd_flags.for_version(facts.target.etcd, (flag,))
                 yield finding(
                     "E012",
@@ -363,7 +363,7 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
                 warn=not restarts,
                 where=facts.flags_at(host.name, "etcd"),
             )
-        if facts.touches_etcd and facts.target.etcd_strategy == "in-place":
+        if facts.touches_etcd and not host.group:
             upgraded = replace(
                 installed, flags=etcd_flags.for_version(facts.target.etcd, installed.flags)
             )
@@ -384,7 +384,7 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
 @check(E031="an etcd member's configured data directory has no data")
 def data_directory(facts: Facts) -> Iterator[Finding]:
     """Report running etcd members whose data directory setting was changed after they started."""
-    in_place = facts.touches_etcd and facts.target.etcd_strategy == "in-place"
+    in_place = facts.touches_etcd
     for host in facts.state.hosts:
         member, directory = (
             facts.state.member(host.name),
@@ -471,27 +471,4 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
                 _subject(m),
                 f"({m.client_url}) does not match any host in pawl.yaml.",
                 "Add the host with the role etcd, or remove the member.",
-            )
-
-
-@check(E021="the etcd machines cannot be replaced")
-def replaceable(facts: Facts) -> Iterator[Finding]:
-    if not facts.touches_etcd or facts.target.etcd_strategy != "replace":
-        return
-    if not facts.config.machines.can_recreate_machines:
-        yield finding(
-            "E021",
-            "etcd",
-            "machines cannot be replaced, because machines.provider is not a provider that can "
-            "recreate a machine with the same disk and address.",
-            "Set machines.provider to terraform, or use --strategy etcd=in-place.",
-        )
-    for host in facts.state.hosts:
-        if "etcd" in host.roles and len(set(host.roles)) > 1:
-            yield finding(
-                "E021",
-                f"host {host.name}",
-                f"has the roles {', '.join(sorted(host.roles))}, and replacing it would stop all "
-                "of them.",
-                "Use --strategy etcd=in-place.",
             )

@@ -12,7 +12,9 @@ from dataclasses import dataclass, field
 
 from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model.binaries import Binaries
+from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.groups import Group, GroupRole
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
@@ -77,9 +79,13 @@ class Facts:
     def makes_backup(self) -> bool:
         """Return whether the plan contains an etcd snapshot.
 
-        It does if it touches etcd, or if API servers will serve a newer minor version.
+        It does if it touches etcd, replaces API servers, or lets them serve a newer minor version.
         """
-        if self.touches_etcd or self.target.defragment_etcd:
+        if (
+            self.touches_etcd
+            or self.target.defragment_etcd
+            or self.replaced_groups("control-plane")
+        ):
             return True
         span = skew.api_range(self.state)
         return (
@@ -95,6 +101,35 @@ class Facts:
     @property
     def drains_nodes(self) -> bool:
         return self.touches_nodes or self.target.maintains_nodes
+
+    def group_target(self, group: Group) -> str:
+        """Return the version that the plan gives a group, or "" if the plan excludes the group."""
+        if group.role == "etcd":
+            return self.target.etcd if self.touches_etcd else ""
+        has_pool = self.touches_nodes and self.target.pool in ("", group.name)
+        is_included = has_pool if group.role == "worker" else self.touches_control_plane
+        return self.target.kubernetes if is_included else ""
+
+    def replaced_groups(self, role: GroupRole | None = None) -> list[Group]:
+        """Return the groups, optionally of one role, in which the plan replaces a machine."""
+        return [
+            g
+            for g in self.state.groups
+            if role in (None, g.role) and (target := self.group_target(g))
+            if any(
+                m.outdated
+                or not machines.is_release(
+                    machines.running_version(self.state, g.role, m.name), target
+                )
+                for m in g.active
+            )
+        ]
+
+    @property
+    def changes_api_backends(self) -> bool:
+        """Return whether the plan adds new API servers to the load balancer."""
+        groups = self.replaced_groups("control-plane")
+        return any(g.surges or not m.keeps_name for g in groups for m in g.machines)
 
     def _kubernetes(self, part: str) -> bool:
         included = not self.target.only or part in self.target.only

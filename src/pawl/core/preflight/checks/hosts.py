@@ -32,13 +32,6 @@ def complete(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check(H016="another process is replacing machines")
-def replaced(facts: Facts) -> Iterator[Finding]:
-    if by := facts.state.replaced_by:
-        remedy = "Wait until the replacement finishes, or cancel it."
-        yield finding("H016", "machines", f"are being replaced by {by}.", remedy)
-
-
 @check(H002="a host cannot be reached")
 def reachable(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:

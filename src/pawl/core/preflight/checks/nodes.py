@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from pawl.core.drain.planning.forecast import nodes_to_drain
 from pawl.core.drain.planning.scenario import is_only_node
+from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
@@ -93,22 +94,6 @@ def versions(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check(N006="nodes cannot be replaced")
-def replaceable(facts: Facts) -> Iterator[Finding]:
-    if (
-        facts.touches_nodes
-        and facts.target.node_strategy == "replace"
-        and not facts.config.machines.can_add_machines
-    ):
-        yield finding(
-            "N006",
-            "nodes",
-            "cannot be replaced, because pawl.yaml configures no provider that can create and "
-            "delete machines.",
-            "Set machines.provider, or use --strategy nodes=in-place.",
-        )
-
-
 @check(N013="a limit refers to a pool that does not exist")
 def pool_limits(facts: Facts) -> Iterator[Finding]:
     """Report per-pool limits that have no effect, for example because of a misspelled name."""
@@ -128,7 +113,8 @@ def spare_capacity(facts: Facts) -> Iterator[Finding]:
     """Report a cluster that has no second schedulable node to receive the pods of a drained
     node."""
     nodes, planned = facts.state.nodes, nodes_to_drain(facts.state, facts.target)
-    if not planned or facts.target.node_strategy != "in-place":
+    groups = (machines.group_of(facts.state, n.host) for n in map(facts.state.node, planned) if n)
+    if all(g and g.surges for g in groups):
         return
     schedulable = [
         n
@@ -151,7 +137,7 @@ def spare_capacity(facts: Facts) -> Iterator[Finding]:
             "nodes",
             f"{counted(len(schedulable), 'node', 'accept')} pods, so evicted pods stay Pending "
             "until the drained node is uncordoned.",
-            "Announce the downtime, add a node, or use --strategy nodes=replace.",
+            "Announce the downtime, or add a node.",
             warn=True,
         )
 

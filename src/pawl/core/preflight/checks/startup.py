@@ -55,7 +55,7 @@ def _restart_test(facts: Facts) -> Callable[[Host, str], bool]:
             return component == "kubelet" and host.name in upgraded
         if component == "kubeadm":
             return True
-        if facts.target.node_strategy == "replace" and "control-plane" not in host.roles:
+        if host.group:
             return False
         if component == "kubelet":
             return host.name in upgraded

@@ -17,7 +17,7 @@ from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.actions.groups import SUCCESSORS
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
-from pawl.core.model.errors import NEXT_ACTION, StepFailed, Temporary, Unreachable
+from pawl.core.model.errors import NEXT_ACTION, StepFailed, Unreachable
 from pawl.core.model.facts import machines, markers
 from pawl.core.model.facts.groups import Machine
 from pawl.core.model.plural import counted
@@ -102,7 +102,10 @@ class MachineReplacement:
         ctx, action = self._ctx, self._action
         if action.role != "worker":
             return
-        group, source = await self._control.driver.describe(), template.publication(ctx, action).source
+        group, source = (
+            await self._control.driver.describe(),
+            template.publication(ctx, action).source,
+        )
         old = machines.remaining(await ctx.observe(), group, source, action.target)
         found = [n for m in old if (n := ctx.state.node_on(m.name)) and n.ready]
         for node in (n for n in found if not markers.has_upgrade_taint(n)):
@@ -148,7 +151,9 @@ class MachineReplacement:
             return None if await control.successor() else f"group {control.name} is launching."
 
         # If the size drops during a launch, the group itself chooses the machine to delete.
-        await ctx.poll(launch_blocker, 0 if has_failed else ctx.timeouts.machine_ready, POLL_SECONDS)
+        await ctx.poll(
+            launch_blocker, 0 if has_failed else ctx.timeouts.machine_ready, POLL_SECONDS
+        )
         if (new := await control.successor()) is None:
             await control.cancel_launch()
             await control.end()
@@ -204,7 +209,9 @@ async def _settle(ctx: Context, control: GroupControl) -> str:
     record, group = control.record, await control.driver.describe()
     host, size = record.machine.name, control.progress.size
     planned = (s.action for s in ctx.plan.steps)
-    hooks = (a.maintenance for a in planned if isinstance(a, ReplaceMachine) and a.group == group.name)
+    hooks = (
+        a.maintenance for a in planned if isinstance(a, ReplaceMachine) and a.group == group.name
+    )
     action = ReplaceMachine(
         group=group.name,
         role=group.role,
@@ -216,7 +223,9 @@ async def _settle(ctx: Context, control: GroupControl) -> str:
     )
     if record.retiring and not record.discarding:
         new, state = group.machine(record.successor), await ctx.observe()
-        if record.failed and (new is None or successor.unhealthy_reason(group.role, new.name, state)):
+        if record.failed and (
+            new is None or successor.unhealthy_reason(group.role, new.name, state)
+        ):
             return f"The replacement of {host} is still unhealthy. A new plan replaces it first."
         await MachineReplacement(ctx, action, control).run()
         return f"Completed the replacement of {host}."

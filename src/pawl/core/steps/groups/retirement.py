@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from functools import partial
 
+from pawl.core.drain.execution.drain import is_deletion_waived
+from pawl.core.drain.execution.node_markers import observe_nodes
 from pawl.core.engine.context import Context
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Replacement
 from pawl.core.model.plural import counted
-from pawl.core.drain.execution.drain import is_deletion_waived
-from pawl.core.drain.execution.node_markers import observe_nodes
 from pawl.core.ports.watch import WatchedVolume, WatchEvent
 from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 from pawl.core.steps import api_server, etcd_health, nodes
@@ -45,9 +45,7 @@ async def leave_service(ctx: Context, action: ReplaceMachine, *, has_served: boo
         current = {m.name for m in group.active if not m.outdated} if group else set()
         prefer = tuple(m.host for m in members if m.host in current)
         await etcd_health.prepare_stop(ctx, action.host, prefer)
-    elif action.role == "control-plane" and (await ctx.observe()).in_balancer(action.host):
-        await api_server.leave_balancer(ctx, action.host)
-    elif action.role == "control-plane" and has_served:
+    elif action.role == "control-plane":
         await api_server.leave_balancer(ctx, action.host)
 
 
@@ -88,7 +86,9 @@ async def delete(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
             raise Temporary(reason, 5.0)
         entry = ctx.state.balancer_member(action.host)
         await control.update(
-            retiring=True, node=node.name if node else action.node, backend=entry.name if entry else ""
+            retiring=True,
+            node=node.name if node else action.node,
+            backend=entry.name if entry else "",
         )
         if node and control.record.machine.keeps_name and not control.record.surge:
             await _delete_node(ctx, node.name)  # The successor must not inherit this Node.
@@ -111,7 +111,9 @@ async def delete(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
     await remove_leftovers(ctx, control, control.record.node, control.record.backend)
 
 
-def _shutdown_blocker(action: ReplaceMachine, record: Replacement, state: ClusterState) -> str | None:
+def _shutdown_blocker(
+    action: ReplaceMachine, record: Replacement, state: ClusterState
+) -> str | None:
     """Return what to wait for after a deletion, or None. A drained worker may shut down later."""
     group = state.group(action.group)
     if group is None:

@@ -137,7 +137,9 @@ async def verify_group(action: VerifyGroup, ctx: Context) -> str:
     return f"group {group.name} runs {action.target}{notes}."
 
 
-def _late_replacement(ctx: Context, action: VerifyGroup, group: Group, old: Machine) -> ReplaceMachine:
+def _late_replacement(
+    ctx: Context, action: VerifyGroup, group: Group, old: Machine
+) -> ReplaceMachine:
     """Return the action for an unplanned machine, with the hooks of the planned ones."""
     late = ReplaceMachine(
         group=group.name,
@@ -163,7 +165,9 @@ def _driver_blocker(name: str, state: ClusterState) -> str | None:
     group = state.group(name)
     if group is None:
         return f"group {name} could not be read."
-    return next((f"{p.message} {p.remedy}" for p in group.problems if p.kind == "cannot-replace"), None)
+    return next(
+        (f"{p.message} {p.remedy}" for p in group.problems if p.kind == "cannot-replace"), None
+    )
 
 
 async def _add_on_images(ctx: Context) -> list[str]:

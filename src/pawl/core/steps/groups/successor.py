@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from pawl.core.engine.context import Context
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.errors import StepFailed
@@ -55,9 +57,11 @@ def unhealthy_reason(role: GroupRole, host: str, state: ClusterState) -> str | N
 
 
 def _mismatch(action: ReplaceMachine, new: Machine, state: ClusterState) -> str | None:
-    """Return how a new machine differs from the plan, or None. Any version matches no target."""
+    """Return how a new machine differs from the plan, or None. An empty target accepts it."""
     host, node = new.name, state.node_on(new.name)
-    versions = {machines.COMPONENTS[action.role]: machines.running_version(state, action.role, host)}
+    versions = {
+        machines.COMPONENTS[action.role]: machines.running_version(state, action.role, host)
+    }
     if action.role == "control-plane":
         versions |= {c.component: c.version or "" for c in state.controllers if c.host == host}
         versions.pop("cloud-controller-manager", None)  # It has its own releases.
@@ -70,7 +74,9 @@ def _mismatch(action: ReplaceMachine, new: Machine, state: ClusterState) -> str 
     return None
 
 
-async def wait_until_healthy(ctx: Context, action: ReplaceMachine, control: GroupControl) -> Machine:
+async def wait_until_healthy(
+    ctx: Context, action: ReplaceMachine, control: GroupControl
+) -> Machine:
     """Wait until the replacement has a healthy new machine, and return that machine.
 
     Raises:
@@ -80,9 +86,9 @@ async def wait_until_healthy(ctx: Context, action: ReplaceMachine, control: Grou
     while True:
         ctx.safe_point()
         new, state = await control.successor(), await ctx.observe()
-        ctx.expect_unavailable(machines.in_replacement(state))
         reason: str | None = f"group {action.group} has not launched a new machine."
         if new is not None:
+            ctx.for_action(replace(action, successor=new.name))  # Alerts about it are expected.
             if mismatch := _mismatch(action, new, state):
                 raise BadMachine(mismatch)
             disk = control.record.machine.disk if action.role == "etcd" else ""

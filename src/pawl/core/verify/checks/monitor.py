@@ -20,7 +20,7 @@ import anyio
 import anyio.to_thread
 import msgspec
 
-from pawl.core.model.actions import AddNode, RetireNode, UpgradeNode
+from pawl.core.model.actions import ReplaceMachine, UpgradeNode
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import PawlError
 from pawl.core.model.events import Evidence, HealthChecksEvaluated, HealthChecksStarted, Paused
@@ -289,7 +289,7 @@ def split_by_plan(plan: Plan, state: ClusterState) -> tuple[frozenset[str], froz
         return frozenset(), frozenset(nodes)
     target = Version.parse(plan.target.kubernetes)
     new = frozenset(n.name for n in state.nodes if version_of("kubelet", n, state) == target)
-    retired = {s.action.node for s in plan.steps if isinstance(s.action, RetireNode)}
+    retired = {s.action.node for s in plan.steps if s.action.REMOVES_MACHINE and s.action.node}
     return new, frozenset(nodes | retired) - new
 
 
@@ -298,7 +298,7 @@ def first_upgrade_time(plan: Plan, run_state: RunState) -> float | None:
     ends = [
         run_state.step(step.id).ended_at
         for step in plan.steps
-        if isinstance(step.action, AddNode | UpgradeNode)
+        if isinstance(step.action, ReplaceMachine | UpgradeNode) and step.action.node
     ]
     return min((e for e in ends if e is not None), default=None)
 

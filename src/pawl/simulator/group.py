@@ -1,0 +1,114 @@
+"""A simulated machine group, which launches machines from its template up to its size."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from pawl.core.model.facts.groups import Group, GroupProblem, GroupRole, Machine
+from pawl.simulator.machine import BOOT_SECONDS, SimHost
+
+if TYPE_CHECKING:
+    from pawl.simulator.world import World
+
+
+@dataclass
+class SimGroup:
+    """A group and its template.
+
+    Attributes:
+        components: The components that the template installs at `version`.
+        can_surge: Whether it resembles an Auto Scaling group. Otherwise, it resembles Terraform,
+            and a new machine takes the name and address of the deleted one.
+        boots: Whether a machine from the template starts.
+        has_capacity: Whether the provider can launch machines.
+        installs: The version that a faulty template installs instead of `version`.
+        revisions: The template revision of each machine, by host name.
+    """
+
+    name: str
+    role: GroupRole
+    version: str
+    components: tuple[str, ...]
+    size: int
+    can_surge: bool = True
+    revision: int = 1
+    boots: bool = True
+    has_capacity: bool = True
+    installs: str = ""
+    launches: int = 0
+    revisions: dict[str, int] = field(default_factory=dict)
+    settings: dict[str, str] = field(default_factory=dict)
+    problems: tuple[GroupProblem, ...] = ()
+
+    def describe(self, world: World) -> Group:
+        machines = (
+            Machine(
+                id=host.machine_id,
+                name=name,
+                address=host.address,
+                outdated=revision != self.revision,
+                disk=f"{'data' if host.disk_has_data else 'blank'}-{name}" * (self.role == "etcd"),
+            )
+            for name, revision in sorted(self.revisions.items())
+            for host in [world.hosts[name]]
+        )
+        return Group(
+            name=self.name,
+            role=self.role,
+            size=self.size,
+            machines=tuple(machines),
+            revision=str(self.revision),
+            can_surge=self.can_surge,
+            settings=dict(self.settings),
+            problems=self.problems,
+        )
+
+    def publish(self, world: World, version: str) -> None:
+        if version != self.version:
+            self.version, self.revision = version, self.revision + 1
+            world.changed("publish", f"{self.name} {version}")
+
+    def fill(self, world: World) -> None:
+        """Launch machines until the group has its size."""
+        while self.has_capacity and len(self.revisions) < self.size:
+            self._launch(world)
+
+    def _launch(self, world: World, old: SimHost | None = None) -> None:
+        self.launches += 1
+        machine_id = f"{self.name}-new-{self.launches}"
+        subnet = list(world.groups).index(self.name) * 16 + self.launches // 250
+        host = SimHost(
+            name=old.name if old else machine_id,
+            address=old.address if old else f"198.19.{subnet}.{self.launches % 250 + 1}",
+            roles=(self.role,),
+            pool=self.name,
+            group=self.name,
+            up=False,
+            machine_id=machine_id,
+            disk_has_data=old is None or old.name not in world.blank_disks,
+        )
+        for component in self.components:
+            host.install(component, self.installs or self.version)
+        world.hosts[host.name], self.revisions[host.name] = host, self.revision
+        if old is None:
+            world.excused.add(host.name)
+        world.changed("add-machine", host.name)
+
+        def boot() -> None:
+            if world.hosts.get(host.name) is host:
+                world.boot(host.name)
+
+        if self.boots:
+            world.later(BOOT_SECONDS, boot)
+
+    def terminate(self, world: World, name: str, *, shrink: bool = False) -> None:
+        """Delete a machine, and launch its replacement unless the group shrinks."""
+        world.power_off(name)
+        world.changed("remove-machine", name)
+        host = world.hosts.pop(name)
+        del self.revisions[name]
+        self.size -= shrink
+        if host.machine_id != name and not shrink:
+            self._launch(world, host)
+        self.fill(world)
