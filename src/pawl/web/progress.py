@@ -39,7 +39,7 @@ def kubernetes_versions(plan: Plan) -> tuple[str, str]:
     source = target = plan.source.releases.get("kubernetes", "")
     for step in plan.steps:
         for component, _, version in versions_after(step.action):
-            if component == API_SERVER and version and version != GONE:
+            if component == API_SERVER and version:
                 target = version
     return source, target
 
@@ -53,7 +53,7 @@ def phases(plan: Plan, run: RunState) -> list[tuple[str, int, int]]:
 
 
 def node_groups(plan: Plan, run: RunState, *, alive: bool) -> tuple[NodeGroup, ...]:
-    """Return the progress of each node that a plan upgrades, adds or removes, grouped by role.
+    """Return the progress of each node that a plan upgrades or replaces, grouped by role.
 
     `alive` is whether a process is executing the run.
     """
@@ -68,7 +68,7 @@ def node_groups(plan: Plan, run: RunState, *, alive: bool) -> tuple[NodeGroup, .
         version = by_component[component][0][0].action.source
         for step, new_version in by_component[component]:
             if run.step(step.id).done:
-                version = "removed" if new_version == GONE else new_version
+                version = new_version
         steps = [step for each in by_component.values() for step, _ in each]
         state = _node_state(steps, run, alive=alive)
         groups.setdefault(ROLES[component], []).append(Node(node, state, version))

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 import pawl.core.steps
+from support.sim.groups import SKEW_WAIVER, apply_groups
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.engine.effects import Effect, EffectHook
 from pawl.core.engine.run_journal import RunListener
@@ -82,19 +83,22 @@ def virtual(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
 
 
 def build_plan(cluster: SimCluster, target: Target = FULL_UPGRADE, **more: Any) -> Plan:
+    target = apply_groups(cluster, target)
+    if any(g.role == "control-plane" for g in cluster.config.groups):
+        more.setdefault("waivers", (SKEW_WAIVER,))
     return plan_with_checksums(cluster.state(), target, cluster.config, **more)
 
 
 def plan_with_drain_forecast(cluster: SimCluster, target: Target, **more: Any) -> Plan:
     """Build a plan that includes the drain forecast for the workloads, as `pawl plan` does."""
+    target = apply_groups(cluster, target)
     state, world = cluster.state(), cluster.world
     policy = cluster.config.policy
     eviction_timeout = policy.timeouts.eviction
     moves = forecast_drains(
         workload_facts(world), state, target, pace=policy.pace, eviction_timeout=eviction_timeout
     )
-    return plan_with_checksums(
-        state, target, cluster.config, evidence=PlanEvidence(moves=moves), **more
+    return build_plan(cluster, target, evidence=PlanEvidence(moves=moves), **more
     )
 
 

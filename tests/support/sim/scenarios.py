@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
+from support.sim.groups import grouped
 from pawl.core.drain.inventory import facts as inventory
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.engine.effects import Effect
@@ -105,13 +106,6 @@ async def successful_upgrade(cluster: SimCluster, target: Target) -> Files:
     return {**plan_files(plan), "run.txt": output, "report.md": report(cluster, plan)}
 
 
-def target_with_strategy(strategy: str) -> Target:
-    return replace(
-        FULL_UPGRADE,
-        etcd_strategy=strategy,
-        control_plane_strategy=strategy,
-        node_strategy=strategy,
-    )
 
 
 # -- successful upgrades --------------------------------------------------------------------------
@@ -125,7 +119,7 @@ async def in_place() -> Files:
 @scenario
 async def machine_replacement() -> Files:
     return await successful_upgrade(
-        SimCluster(elections=None, policy=FAST_POLICY), target_with_strategy("replace")
+        grouped(elections=None, policy=FAST_POLICY), FULL_UPGRADE
     )
 
 

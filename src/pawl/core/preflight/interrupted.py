@@ -5,8 +5,8 @@ switch and its restart, a drained API server, or a new machine that is still boo
 must complete that work first instead of being refused. A real failure looks similar, so each
 predicate requires evidence: the host has a record that pawl stopped the component, the component
 has been switched to a new version, or pawl's Lease records that the machine is part of an
-unfinished replacement. Staged binaries are not enough, because `pawl run --prepare` stages them long
-before a run. Without evidence, the outage counts as a failure and the plan is refused.
+unfinished replacement. Staged binaries are not enough, because `pawl run --prepare` stages them
+long before a run. Without evidence, the outage counts as a failure and the plan is refused.
 """
 
 from __future__ import annotations

@@ -14,7 +14,8 @@ from pawl.core.report.measured import MemberDowntime, ProbeResults
 from pawl.core.scheduling.predict import busy_seconds
 
 ETCD, API_SERVER = "etcd", "kube-apiserver"
-DISRUPTING_EFFECTS = {"drain-balancer": API_SERVER, "replace-machine": ETCD}
+_ETCD_STEPS = ("etcd/", "rollback/etcd/")
+DISRUPTING_EFFECTS = {"drain-balancer": API_SERVER}
 """Maps each operation that takes a control plane component out of service, other than `stop`, to
 the component that it affects."""
 
@@ -120,6 +121,8 @@ def planned_outages(events: Sequence[AnyEvent], end: float) -> Iterator[Outage]:
             component = (
                 component if event.effect == "stop" else DISRUPTING_EFFECTS.get(event.effect, "")
             )
+            if event.effect == "retire-machine" and event.step.startswith(_ETCD_STEPS):
+                component = ETCD
             if component in (ETCD, API_SERVER):
                 out.setdefault((host, component), event)
         for (host, component), cause in list(out.items()):

@@ -45,9 +45,12 @@ def tracks_from_actions(
         completed: The completed actions, each with its end time.
     """
     running = [(start, entry) for entry in _running_versions(before)] if before is not None else []
-    return _build_tracks(
-        [*running, *((at, entry) for at, action in completed for entry in versions_after(action))]
-    )
+    proxies = {host for _, (name, host, version) in running if name == "kube-proxy" and version}
+    for at, action in completed:
+        running += [(at, entry) for entry in versions_after(action)]
+        if isinstance(action, ReplaceMachine) and action.host in proxies:
+            running.append((at, ("kube-proxy", action.host, GONE)))
+    return _build_tracks(running)
 
 
 def tracks_from_observations(states: Sequence[ClusterState]) -> tuple[Track, ...]:
@@ -106,8 +109,7 @@ def _running_versions(state: ClusterState) -> Iterator[ComponentVersion]:
 
 
 def versions_after(action: Action) -> Iterator[ComponentVersion]:
-    """Yield the new version of each component that a step's action changes, or `GONE` if the action
-    removes the component."""
+    """Yield the new version of each component that a step's action changes."""
     match action:
         case UpgradeControlPlaneNode():
             yield action.component, action.place, action.target

@@ -121,7 +121,7 @@ def api_server_down(state: ClusterState, host: str) -> ClusterState:
 def machines(
     state: ClusterState, group: str, names: Collection[str], **changes: object
 ) -> ClusterState:
-    """Return a copy of the cluster state with `changes` applied to the named machines of a group."""
+    """Return a copy of the cluster state with `changes` applied to these machines of a group."""
     found = state.group(group)
     if found is None:
         return state

@@ -64,8 +64,8 @@ def servers_ready(facts: Facts) -> Iterator[Finding]:
 def balanced(facts: Facts) -> Iterator[Finding]:
     """Report a load balancer with too few API servers to take one out of service.
 
-    While one server is out, `limits.min_api_servers` others must keep serving. A group that adds the
-    new machine first needs one server fewer.
+    While one server is out, `limits.min_api_servers` others must keep serving. A group that adds
+    the new machine first needs one server fewer.
     """
     state = facts.state
     if not facts.touches_control_plane:

@@ -220,6 +220,6 @@ def maintenance(facts: Facts) -> Iterator[Finding]:
                 yield finding(
                     "G016",
                     _subject(group),
-                    f"cannot run the hook {hook.name}, because pawl does not log in to its machines.",
+                    f"cannot run the hook {hook.name}, because pawl has no SSH access to it.",
                     "Run the hook on the runner, or limit its `pools`.",
                 )

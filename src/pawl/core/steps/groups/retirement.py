@@ -30,7 +30,7 @@ async def is_active(control: GroupControl) -> bool:
 async def leave_service(ctx: Context, action: ReplaceMachine, *, has_served: bool = True) -> None:
     """Drain the machine's node, and move its API traffic or etcd leadership elsewhere.
 
-    Pods on a NotReady node block this step if the machine `has_served`, because they may be running.
+    Pods on a NotReady node block this step if the machine `has_served`, since they may be running.
     """
     if action.node and (node := (await observe_nodes(ctx)).node(action.node)):
         await require_no_local_data(ctx, node.name)

@@ -1,0 +1,84 @@
+"""Helpers for simulated runs that replace machines."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Callable
+from contextlib import suppress
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.core.engine.effects import Effect
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.actions import ReplaceMachine
+from pawl.core.model.errors import Fenced, Refused, StepFailed
+from pawl.core.model.events import Aborted, RunEnded, StepDone
+from pawl.core.model.facts.groups import GroupProblem, GroupRole
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.policy import LimitConfig
+from pawl.core.planning.rollback.paths import available_rollbacks
+from pawl.core.planning.rollback.steps import plan_rollback
+from pawl.simulator.cluster import SimCluster, SimLock
+from pawl.simulator.dry_run import simulate_run
+from pawl.simulator.journal import MemoryJournal
+from pawl.simulator.kubernetes.rollout import SimAddOn
+from pawl.simulator.virtual import run_virtual
+from pawl.simulator.world import World
+from support.sim.groups import ALL_ROLES, POLICY, assert_settled, grouped
+from support.sim.harness import (FULL_UPGRADE, RUN, Crash, CrashAtEachEffect, EffectRecorder, approve, build_plan, plan_with_drain_forecast, resume, run_plan, versions, virtual)
+
+PATCH = Target(kubernetes="1.36.1")
+
+
+def target_for(role: GroupRole) -> Target:
+    """Return the smallest upgrade that replaces the machines of a role."""
+    if role == "etcd":
+        return Target(etcd="3.6.14", only=("etcd",))
+    return replace(PATCH, only=("nodes" if role == "worker" else role,))
+
+
+class At:
+    """An effect hook that calls a function before or after the nth effect with a name."""
+
+    def __init__(self, when: str, name: str, call: Callable[[], object], nth: int = 1) -> None:
+        self._point, self._call, self._left = (when, name), call, nth
+
+    def _reach(self, when: str, effect: Effect) -> None:
+        if (when, effect.name) == self._point:
+            self._left -= 1
+            if self._left == 0:
+                self._call()
+
+    async def before(self, effect: Effect) -> None:
+        self._reach("before", effect)
+
+    async def after(self, effect: Effect) -> None:
+        self._reach("after", effect)
+
+
+def kill() -> None:
+    raise Crash
+
+
+def changes(cluster: SimCluster, verb: str) -> list[str]:
+    return [c.target for c in cluster.world.changes if c.verb == verb]
+
+
+async def complete(cluster: SimCluster, plan: Plan, run: str = RUN, hook: At | None = None) -> None:
+    ended = await run_plan(cluster, plan, run=run, hook=hook)
+    assert ended.outcome == "done", ended.why
+
+
+async def abort(cluster: SimCluster, plan: Plan) -> None:
+    cluster.journal.append(Aborted(at=cluster.world.now, run=RUN, why="test.", by="ana"))
+    ended = await run_plan(cluster, plan)
+    assert ended.outcome == "aborted", ended.why
+
+
+async def roll_back(cluster: SimCluster, plan: Plan) -> Plan:
+    view = read_run_state(cluster.journal, RUN)
+    rollback = plan_rollback(plan, view, cluster.state(), cluster.config)
+    await complete(cluster, rollback, "run-back")
+    return rollback
