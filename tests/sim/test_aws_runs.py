@@ -7,17 +7,17 @@ import runpy
 import anyio
 import msgspec
 import pytest
+from pawl.core.ports.machines import MachineImage
+from pawl.infra.aws.machines import AwsMachines
 
 from pawl.core.engine.effects import Effect
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.events import Aborted, EffectDone, EffectIntended, StepDone
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.layout import CONTROL_PLANE
-from pawl.core.ports.machines import MachineImage
 from pawl.core.scheduling import predict
 from pawl.infra.aws.api import classify_error
 from pawl.infra.aws.groups import INTERFERING_PROCESSES
-from pawl.infra.aws.machines import AwsMachines
 from support.paths import ROOT
 from support.sim.aws import (
     BOOT,

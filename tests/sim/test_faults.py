@@ -9,6 +9,7 @@ from pathlib import Path
 import anyio
 import pytest
 from msgspec.structs import replace
+from pawl.core.ports.machines import MachineImage
 
 from pawl.core.adapters.store import SqliteJournal
 from pawl.core.engine.effects import Effect
@@ -19,7 +20,6 @@ from pawl.core.model.events import Aborted, Approved, StepDone, StepFailed
 from pawl.core.model.facts.cluster import Machine
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.core.ports.machines import MachineImage
 from pawl.core.report import report
 from pawl.simulator.cluster import SimCluster, SimLock
 from pawl.simulator.journal import MemoryJournal

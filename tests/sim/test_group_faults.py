@@ -3,32 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
-from collections.abc import Callable
-from contextlib import suppress
 
 import pytest
 from msgspec.structs import replace
 
-from pawl.core.engine.effects import Effect
-from pawl.core.engine.run_journal import read_run_state
-from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.errors import Fenced, Refused, StepFailed
-from pawl.core.model.events import Aborted, RunEnded, StepDone
-from pawl.core.model.facts.groups import GroupProblem, GroupRole
-from pawl.core.model.plan import Plan, Target
-from pawl.core.model.settings.policy import LimitConfig
-from pawl.core.planning.rollback.paths import available_rollbacks
-from pawl.core.planning.rollback.steps import plan_rollback
+from pawl.core.model.facts.groups import GroupRole
 from pawl.simulator.cluster import SimCluster, SimLock
-from pawl.simulator.dry_run import simulate_run
 from pawl.simulator.journal import MemoryJournal
-from pawl.simulator.kubernetes.rollout import SimAddOn
-from pawl.simulator.virtual import run_virtual
-from pawl.simulator.world import World
+from support.sim.group_runs import At, abort, changes, complete, kill, roll_back, target_for
 from support.sim.groups import ALL_ROLES, POLICY, assert_settled, grouped
-from support.sim.group_runs import PATCH, At, abort, changes, complete, kill, roll_back, target_for
-from support.sim.harness import (FULL_UPGRADE, RUN, Crash, CrashAtEachEffect, EffectRecorder, approve, build_plan, plan_with_drain_forecast, resume, run_plan, versions, virtual)
+from support.sim.harness import (
+    Crash,
+    build_plan,
+    plan_with_drain_forecast,
+    resume,
+    run_plan,
+    versions,
+    virtual,
+)
 
 SURGING = ["control-plane", "worker"]
 WORKERS = target_for("worker")
@@ -44,15 +37,26 @@ WORKERS = target_for("worker")
     ],
 )
 @virtual
-async def test_failed_canary_is_removed_and_resumes_after_a_fix(role: GroupRole, field: str, value: object, message: str) -> None:
+async def test_failed_canary_is_removed_and_resumes_after_a_fix(
+    role: GroupRole, field: str, value: object, message: str
+) -> None:
     cluster = grouped(role)
     (group,) = cluster.world.groups.values()
-    plan, old, healthy = build_plan(cluster, target_for(role)), {*group.revisions}, getattr(group, field)
+    plan, old, healthy = (
+        build_plan(cluster, target_for(role)),
+        {*group.revisions},
+        getattr(group, field),
+    )
     setattr(group, field, value)
     ended = await run_plan(cluster, plan)
-    assert ended.outcome == "failed" and message in ended.why
+    assert ended.outcome == "failed"
+    assert message in ended.why
     assert ended.why.splitlines()[-1].startswith("Next: Fix the template")
-    assert {*group.revisions} == old and not old & {*changes(cluster, "cordon"), *changes(cluster, "drain")}
+    assert {*group.revisions} == old
+    assert not old & {
+        *changes(cluster, "cordon"),
+        *changes(cluster, "drain"),
+    }
     assert_settled(cluster)
     setattr(group, field, healthy)
     group.revision += 1
@@ -78,14 +82,18 @@ async def test_removal_of_a_failed_canary_survives_a_crash(role: GroupRole) -> N
 @pytest.mark.parametrize("fault", ["no boot", "wrong version"])
 @pytest.mark.parametrize("role", ALL_ROLES)
 @virtual
-async def test_failed_canary_without_a_surge_is_replaced_again(role: GroupRole, fault: str, remedy: str) -> None:
+async def test_failed_canary_without_a_surge_is_replaced_again(
+    role: GroupRole, fault: str, remedy: str
+) -> None:
     cluster = grouped(role, surge=False)
     (group,) = cluster.world.groups.values()
     before, plan = versions(cluster), build_plan(cluster, target_for(role))
     group.boots, group.installs = fault != "no boot", group.version
     ended = await run_plan(cluster, plan)
-    assert ended.outcome == "failed" and "`pawl rollback`" in ended.why
-    assert len(changes(cluster, "remove-machine")) == 1 and cluster.world.etcd.has_quorum()
+    assert ended.outcome == "failed"
+    assert "`pawl rollback`" in ended.why
+    assert len(changes(cluster, "remove-machine")) == 1
+    assert cluster.world.etcd.has_quorum()
     group.boots, group.installs, group.revision = True, "", group.revision + 1
     if remedy == "resume":
         resume(cluster)
@@ -105,8 +113,10 @@ async def test_empty_etcd_disk_halts_until_the_original_is_attached() -> None:
     plan, world = build_plan(cluster, target_for("etcd")), cluster.world
     world.blank_disks.add("etcd-2")
     ended = await run_plan(cluster, plan)
-    assert ended.outcome == "failed" and "has the disk blank-etcd-2, not data-etcd-2" in ended.why
-    assert changes(cluster, "remove-machine") == ["etcd-2"] and world.etcd.has_quorum()
+    assert ended.outcome == "failed"
+    assert "has the disk blank-etcd-2, not data-etcd-2" in ended.why
+    assert changes(cluster, "remove-machine") == ["etcd-2"]
+    assert world.etcd.has_quorum()
     world.hosts["etcd-2"].disk_has_data = True
     world.reboot("etcd-2")
     resume(cluster)
@@ -119,7 +129,8 @@ async def test_etcd_member_with_other_data_halts_the_run() -> None:
     cluster = grouped("etcd", elections=None)
     hook = At("after", "retire-machine", lambda: cluster.world.etcd.corrupt.add("etcd-2"))
     ended = await run_plan(cluster, build_plan(cluster, target_for("etcd")), hook=hook)
-    assert ended.outcome == "failed" and "different data" in ended.why
+    assert ended.outcome == "failed"
+    assert "different data" in ended.why
     assert changes(cluster, "remove-machine") == ["etcd-2"]
 
 
@@ -130,8 +141,11 @@ async def test_template_change_stops_the_run(role: GroupRole, effect: str, nth: 
     cluster = grouped(role)
     (group,) = cluster.world.groups.values()
     plan = build_plan(cluster, target_for(role))
-    ended = await run_plan(cluster, plan, hook=At("after", effect, lambda: setattr(group, "revision", 9), nth))
-    assert ended.outcome == "failed" and "changed from revision 2 to 9" in ended.why
+    ended = await run_plan(
+        cluster, plan, hook=At("after", effect, lambda: setattr(group, "revision", 9), nth)
+    )
+    assert ended.outcome == "failed"
+    assert "changed from revision 2 to 9" in ended.why
     assert [*group.revisions.values()].count(1) == 2
     await abort(cluster, plan)
     assert_settled(cluster)
@@ -143,7 +157,9 @@ async def test_suspended_process_deletes_no_second_machine(role: GroupRole) -> N
     cluster, frozen = grouped(role), asyncio.Event()
     plan, first = build_plan(cluster, target_for(role)), cluster.session("first")
     hook = At("before", "retire-machine", lambda: (first.process.freeze(), frozen.set()))
-    suspended = asyncio.create_task(run_plan(cluster, plan, session=first, holder="first", hook=hook, lock=SimLock()))
+    suspended = asyncio.create_task(
+        run_plan(cluster, plan, session=first, holder="first", hook=hook, lock=SimLock())
+    )
     await frozen.wait()
     cluster.journal = MemoryJournal()
     await complete(cluster, plan)
@@ -156,7 +172,13 @@ async def test_suspended_process_deletes_no_second_machine(role: GroupRole) -> N
 
 @pytest.mark.parametrize(
     ("effect", "victim"),
-    [("publish", ""), ("surge", "worker-1"), ("surge", "worker-3"), ("surge", "default-new-1"), ("cordon", "worker-1")],
+    [
+        ("publish", ""),
+        ("surge", "worker-1"),
+        ("surge", "worker-3"),
+        ("surge", "default-new-1"),
+        ("cordon", "worker-1"),
+    ],
 )
 @virtual
 async def test_spot_interruption_leaves_no_old_or_extra_machine(effect: str, victim: str) -> None:
@@ -181,16 +203,20 @@ async def test_outdated_machine_from_a_warm_pool_is_not_a_successor() -> None:
     revisions = cluster.world.groups["default"].revisions
     hook = At("after", "surge", lambda: revisions.update({"default-new-1": 1}))
     ended = await run_plan(cluster, build_plan(cluster, WORKERS), hook=hook)
-    assert ended.outcome == "failed" and "not created from the current template" in ended.why
+    assert ended.outcome == "failed"
+    assert "not created from the current template" in ended.why
     assert_settled(cluster)
 
 
 @virtual
 async def test_publish_command_that_replaces_a_machine_stops_the_run() -> None:
     cluster = grouped("worker")
-    cluster.world.on("after", "publish", "default", lambda w: w.groups["default"].terminate(w, "worker-2"))
+    cluster.world.on(
+        "after", "publish", "default", lambda w: w.groups["default"].terminate(w, "worker-2")
+    )
     ended = await run_plan(cluster, build_plan(cluster, WORKERS))
-    assert ended.outcome == "failed" and "lost worker-2" in ended.why
+    assert ended.outcome == "failed"
+    assert "lost worker-2" in ended.why
     assert changes(cluster, "cordon") == []
 
 
@@ -203,7 +229,8 @@ async def test_rejected_driver_call_leaves_every_api_server_serving(effect: str)
     cluster = grouped("control-plane")
     plan = build_plan(cluster, target_for("control-plane"))
     ended = await run_plan(cluster, plan, hook=At("before", effect, reject))
-    assert ended.outcome == "failed" and "AccessDenied" in ended.why
+    assert ended.outcome == "failed"
+    assert "AccessDenied" in ended.why
     assert {entry.admin for entry in cluster.world.balancer.values()} == {"ready"}
     resume(cluster)
     await complete(cluster, plan)
@@ -223,12 +250,18 @@ async def test_blocking_pdb_is_reported_during_planning() -> None:
 @virtual
 async def test_stalled_drain_restores_scaling_and_resumes_with_the_same_successor() -> None:
     """aws-node-termination-handler#434, eks-rolling-update#29 and #126, upgrade-manager#324."""
-    cluster = grouped("worker", policy=replace(POLICY, timeouts=replace(POLICY.timeouts, eviction=30.0)))
+    cluster = grouped(
+        "worker", policy=replace(POLICY, timeouts=replace(POLICY.timeouts, eviction=30.0))
+    )
     plan, web = build_plan(cluster, WORKERS), cluster.world.pods.deployments[0]
     web.surges = False
-    ended = await run_plan(cluster, plan, hook=At("after", "surge", lambda: setattr(web, "minimum", web.replicas)))
-    assert ended.outcome == "paused" and "web-budget" in ended.why
-    assert changes(cluster, "remove-machine") == [] and not cluster.world.nodes["worker-1"].unschedulable
+    ended = await run_plan(
+        cluster, plan, hook=At("after", "surge", lambda: setattr(web, "minimum", web.replicas))
+    )
+    assert ended.outcome == "paused"
+    assert "web-budget" in ended.why
+    assert changes(cluster, "remove-machine") == []
+    assert not cluster.world.nodes["worker-1"].unschedulable
     assert cluster.world.groups["default"].settings == {"scaling": "active"}
     web.minimum = 3
     resume(cluster)
@@ -237,9 +270,13 @@ async def test_stalled_drain_restores_scaling_and_resumes_with_the_same_successo
     assert_settled(cluster)
 
 
-@pytest.mark.parametrize(("role", "other"), [("etcd", "etcd-3"), ("control-plane", "cp-3"), ("worker", "worker-3")])
+@pytest.mark.parametrize(
+    ("role", "other"), [("etcd", "etcd-3"), ("control-plane", "cp-3"), ("worker", "worker-3")]
+)
 @virtual
-async def test_no_machine_is_deleted_while_another_is_unhealthy(role: GroupRole, other: str) -> None:
+async def test_no_machine_is_deleted_while_another_is_unhealthy(
+    role: GroupRole, other: str
+) -> None:
     """kubernetes/kops#7258."""
     cluster = grouped(role, elections=None)
     plan, world = build_plan(cluster, target_for(role)), cluster.world
@@ -250,7 +287,8 @@ async def test_no_machine_is_deleted_while_another_is_unhealthy(role: GroupRole,
             world.nodes[other].last_report = 0.0
 
     ended = await run_plan(cluster, plan, hook=At("after", "publish", fail))
-    assert ended.outcome == "failed" and other in ended.why
+    assert ended.outcome == "failed"
+    assert other in ended.why
     assert changes(cluster, "remove-machine") == []
 
 
@@ -259,7 +297,9 @@ async def test_etcd_leader_is_never_deleted() -> None:
     """kubernetes/kops#9464."""
     cluster, leading = grouped("etcd", elections=None), []
     for host in cluster.world.etcd.members:
-        cluster.world.on("before", "retire", host, lambda w, h=host: leading.append(w.etcd.leader == h))
+        cluster.world.on(
+            "before", "retire", host, lambda w, h=host: leading.append(w.etcd.leader == h)
+        )
     hook = At("after", "publish", lambda: cluster.world.etcd.lead("etcd-2"))
     await complete(cluster, build_plan(cluster, target_for("etcd")), hook=hook)
     assert leading == [False] * 3
@@ -271,8 +311,14 @@ async def test_groups_roll_in_turn_and_add_each_node_before_a_drain() -> None:
     cluster, ready = SimCluster(workers=4, policy=POLICY), []
     cluster.add_group("worker", "a", ("worker-1", "worker-2"))
     cluster.add_group("worker", "b")
-    hook = At("before", "cordon", lambda: ready.extend(n.name for n in cluster.state().nodes if n.ready))
+    hook = At(
+        "before", "cordon", lambda: ready.extend(n.name for n in cluster.state().nodes if n.ready)
+    )
     await complete(cluster, build_plan(cluster, WORKERS), hook=hook)
     cycle = ["add-machine", "cordon", "remove-machine"]
-    assert [c.verb for c in cluster.world.changes if c.verb in (*cycle, "publish")] == ["publish", *cycle, *cycle] * 2
+    assert [c.verb for c in cluster.world.changes if c.verb in (*cycle, "publish")] == [
+        "publish",
+        *cycle,
+        *cycle,
+    ] * 2
     assert "a-new-1" in ready

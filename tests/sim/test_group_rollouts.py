@@ -2,33 +2,41 @@
 
 from __future__ import annotations
 
-import asyncio
 import itertools
-from collections.abc import Callable
 from contextlib import suppress
 
 import pytest
 from msgspec.structs import replace
 
-from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions import ReplaceMachine
-from pawl.core.model.errors import Fenced, Refused, StepFailed
-from pawl.core.model.events import Aborted, RunEnded, StepDone
-from pawl.core.model.facts.groups import GroupProblem, GroupRole
-from pawl.core.model.plan import Plan, Target
+from pawl.core.model.errors import Refused
+from pawl.core.model.events import StepDone
+from pawl.core.model.facts.groups import GroupRole
+from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.planning.rollback.paths import available_rollbacks
-from pawl.core.planning.rollback.steps import plan_rollback
-from pawl.simulator.cluster import SimCluster, SimLock
+from pawl.simulator.cluster import SimCluster
 from pawl.simulator.dry_run import simulate_run
 from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.virtual import run_virtual
-from pawl.simulator.world import World
-from support.sim.groups import ALL_ROLES, POLICY, assert_settled, grouped
-from support.sim.group_runs import PATCH, At, abort, changes, complete, kill, roll_back, target_for
-from support.sim.harness import (FULL_UPGRADE, RUN, Crash, CrashAtEachEffect, EffectRecorder, approve, build_plan, plan_with_drain_forecast, resume, run_plan, versions, virtual)
+from support.sim.group_runs import At, abort, changes, complete, kill, roll_back, target_for
+from support.sim.groups import POLICY, assert_settled, grouped
+from support.sim.harness import (
+    FULL_UPGRADE,
+    RUN,
+    Crash,
+    CrashAtEachEffect,
+    EffectRecorder,
+    approve,
+    build_plan,
+    plan_with_drain_forecast,
+    resume,
+    run_plan,
+    versions,
+    virtual,
+)
 
 SHAPES = [("etcd", False), *itertools.product(("control-plane", "worker"), (True, False))]
 
@@ -38,7 +46,9 @@ SHAPES = [("etcd", False), *itertools.product(("control-plane", "worker"), (True
 @virtual
 async def test_every_machine_is_replaced_once(surge: bool, kubelets: bool) -> None:
     cluster = grouped(surge=surge, kubelets=kubelets, kubernetes="1.30.14", etcd_version="3.4.37")
-    await complete(cluster, plan_with_drain_forecast(cluster, Target(kubernetes="1.31.14", etcd="3.5.33")))
+    await complete(
+        cluster, plan_with_drain_forecast(cluster, Target(kubernetes="1.31.14", etcd="3.5.33"))
+    )
     running = versions(cluster)
     assert running["etcd"] == {"3.5.33"}
     assert running["kubelet"] == running["kube-apiserver"] == running["controllers"] == {"1.31.14"}
@@ -53,7 +63,8 @@ async def test_groups_mix_with_hosts_that_are_upgraded_in_place() -> None:
     cluster.add_group("worker", "web", ("worker-1", "worker-2"))
     cluster.add_group("worker", "db", ("worker-3", "worker-4"), surge=False)
     await complete(cluster, plan_with_drain_forecast(cluster, FULL_UPGRADE))
-    assert versions(cluster)["kubelet"] == {"1.37.0"} and versions(cluster)["etcd"] == {"3.6.14"}
+    assert versions(cluster)["kubelet"] == {"1.37.0"}
+    assert versions(cluster)["etcd"] == {"3.6.14"}
     assert len(changes(cluster, "remove-machine")) == 6
     assert_settled(cluster, 2)
 
@@ -64,7 +75,8 @@ async def test_control_plane_of_single_machine_groups_is_replaced_in_turn() -> N
     for host in ("cp-1", "cp-2", "cp-3"):
         cluster.add_group("control-plane", f"zone-{host}", (host,)).can_surge = False
     await complete(cluster, build_plan(cluster, Target(kubernetes="1.37.0")))
-    assert versions(cluster)["kubelet"] == {"1.37.0"} and len(cluster.world.balancer) == 3
+    assert versions(cluster)["kubelet"] == {"1.37.0"}
+    assert len(cluster.world.balancer) == 3
     assert cluster.world.violations == []
 
 
@@ -111,7 +123,8 @@ async def test_templates_wait_for_the_approval_and_for_the_last_api_server() -> 
     cluster = grouped(policy=replace(POLICY, approvals=("control-plane-finalize",)))
     plan = build_plan(cluster, Target(kubernetes="1.37.0"))
     assert (await run_plan(cluster, plan, wait=False)).outcome == "paused"
-    assert changes(cluster, "snapshot") and not changes(cluster, "publish")
+    assert changes(cluster, "snapshot")
+    assert not changes(cluster, "publish")
     approve(cluster, plan, "control-plane-finalize")
     seen: list[set[str]] = []
     hook = At("before", "publish", lambda: seen.append(versions(cluster)["kube-apiserver"]), nth=2)
@@ -122,10 +135,13 @@ async def test_templates_wait_for_the_approval_and_for_the_last_api_server() -> 
 @virtual
 async def test_run_pauses_until_the_operator_updates_the_template() -> None:
     cluster = grouped("worker")
-    cluster.config = replace(cluster.config, groups=(replace(cluster.config.groups[0], publish=()),))
+    cluster.config = replace(
+        cluster.config, groups=(replace(cluster.config.groups[0], publish=()),)
+    )
     plan = build_plan(cluster, target_for("worker"))
     ended = await run_plan(cluster, plan)
-    assert ended.outcome == "paused" and "Update it to 1.36.1" in ended.why
+    assert ended.outcome == "paused"
+    assert "Update it to 1.36.1" in ended.why
     assert changes(cluster, "add-machine") == []
     cluster.world.groups["default"].publish(cluster.world, "1.36.1")
     resume(cluster)
@@ -173,7 +189,9 @@ async def test_concurrent_surges_survive_a_crash_at_every_effect() -> None:
         with suppress(Crash):
             ended = await run_plan(cluster, plan, hook=hook)
     assert ended.outcome == "done", ended.why
-    steps = ((c.verb == "add-machine") - (c.verb == "remove-machine") for c in cluster.world.changes)
+    steps = (
+        (c.verb == "add-machine") - (c.verb == "remove-machine") for c in cluster.world.changes
+    )
     assert 1 < max(itertools.accumulate(steps)) <= 3
     assert len(changes(cluster, "add-machine")) == 8
     assert_settled(cluster, 8)
@@ -182,7 +200,9 @@ async def test_concurrent_surges_survive_a_crash_at_every_effect() -> None:
 @pytest.mark.parametrize("recovery", ["lost journal", "new plan", "abort", "rollback"])
 @pytest.mark.parametrize(("role", "surge"), SHAPES)
 @virtual
-async def test_other_run_settles_a_canary_that_was_killed_at_any_effect(role: GroupRole, surge: bool, recovery: str) -> None:
+async def test_other_run_settles_a_canary_that_was_killed_at_any_effect(
+    role: GroupRole, surge: bool, recovery: str
+) -> None:
     target, recorder = target_for(role), EffectRecorder()
     model = grouped(role, surge=surge, elections=None)
     before, plan = versions(model), build_plan(model, target)

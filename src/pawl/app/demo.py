@@ -109,7 +109,7 @@ def _build(spec: DemoCluster) -> SimCluster:
         created_at=time.time(),
     )
     world = cluster.world
-    world.cluster, world.machines_provider = CLUSTER, False
+    world.cluster = CLUSTER
     world.kubeadm_flags = GRACEFUL_SHUTDOWN
     for host in world.hosts.values():
         if unit := host.units.get("kube-apiserver"):

@@ -9,7 +9,7 @@ from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.planning.render import PHASES
-from pawl.core.report.tracks import GONE, versions_after
+from pawl.core.report.tracks import versions_after
 
 NodeState = Literal["failed", "stopped", "running", "partial", "pending", "done"]
 API_SERVER = "kube-apiserver"

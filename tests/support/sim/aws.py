@@ -14,6 +14,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import msgspec
+from pawl.core.ports.machines import MachineImage
+from pawl.infra.aws.machines import AwsMachines
 
 from pawl.core.adapters.hosts.inventory import Inventory
 from pawl.core.model.errors import PawlError
@@ -21,12 +23,10 @@ from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Machine,
 from pawl.core.model.settings.aws import AwsConfig, AwsGroupConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.machines import HostConfig
-from pawl.core.ports.machines import MachineImage
 from pawl.core.ports.observer import ALL_PARTS, StatePart
 from pawl.infra.aws import groups
 from pawl.infra.aws.api import classify_error
 from pawl.infra.aws.balancer import AwsBalancer
-from pawl.infra.aws.machines import AwsMachines
 from pawl.infra.aws.targets import TargetGroup
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.hosts import BALANCER

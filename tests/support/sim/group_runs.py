@@ -2,32 +2,22 @@
 
 from __future__ import annotations
 
-import asyncio
-import itertools
 from collections.abc import Callable
-from contextlib import suppress
 
-import pytest
 from msgspec.structs import replace
 
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
-from pawl.core.model.actions import ReplaceMachine
-from pawl.core.model.errors import Fenced, Refused, StepFailed
-from pawl.core.model.events import Aborted, RunEnded, StepDone
-from pawl.core.model.facts.groups import GroupProblem, GroupRole
+from pawl.core.model.events import Aborted
+from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.plan import Plan, Target
-from pawl.core.model.settings.policy import LimitConfig
-from pawl.core.planning.rollback.paths import available_rollbacks
 from pawl.core.planning.rollback.steps import plan_rollback
-from pawl.simulator.cluster import SimCluster, SimLock
-from pawl.simulator.dry_run import simulate_run
-from pawl.simulator.journal import MemoryJournal
-from pawl.simulator.kubernetes.rollout import SimAddOn
-from pawl.simulator.virtual import run_virtual
-from pawl.simulator.world import World
-from support.sim.groups import ALL_ROLES, POLICY, assert_settled, grouped
-from support.sim.harness import (FULL_UPGRADE, RUN, Crash, CrashAtEachEffect, EffectRecorder, approve, build_plan, plan_with_drain_forecast, resume, run_plan, versions, virtual)
+from pawl.simulator.cluster import SimCluster
+from support.sim.harness import (
+    RUN,
+    Crash,
+    run_plan,
+)
 
 PATCH = Target(kubernetes="1.36.1")
 

@@ -13,7 +13,9 @@ from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import SimNode
 
 ALL_ROLES: tuple[GroupRole, ...] = ("etcd", "control-plane", "worker")
-SKEW_WAIVER = Waiver(code="PAWL-G008", subject="control plane", owner="ana", expires="2099-01-01", reason="tested")
+SKEW_WAIVER = Waiver(
+    code="PAWL-G008", subject="control plane", owner="ana", expires="2099-01-01", reason="tested"
+)
 POLICY = PolicyConfig(
     approvals=(),
     soak=SoakConfig(etcd=10.0, control_plane=10.0, node=10.0),
@@ -43,7 +45,9 @@ def apply_groups(cluster: SimCluster, target: Target) -> Target:
     return target.plain
 
 
-def grouped(*roles: GroupRole, surge: bool = True, kubelets: bool = False, **options: Any) -> SimCluster:
+def grouped(
+    *roles: GroupRole, surge: bool = True, kubelets: bool = False, **options: Any
+) -> SimCluster:
     """Return a cluster with a group for each role. `kubelets` adds control plane nodes."""
     cluster = SimCluster(**{"policy": POLICY, **options})
     for host in cluster.world.hosts.values():
@@ -67,5 +71,7 @@ def assert_settled(cluster: SimCluster, size: int = 3) -> None:
     assert {b.host for b in state.balancer} == {a.host for a in state.api_servers}
     assert all(state.is_serving(a.host) for a in state.api_servers)
     for node in state.nodes:
-        assert node.ready and state.host(node.host)
-        assert not markers.is_tainted_or_cordoned(node) and not node.scale_down_disabled_by_pawl
+        assert node.ready
+        assert state.host(node.host)
+        assert not markers.is_tainted_or_cordoned(node)
+        assert not node.scale_down_disabled_by_pawl

@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 import pawl.core.steps
-from support.sim.groups import SKEW_WAIVER, apply_groups
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.engine.effects import Effect, EffectHook
 from pawl.core.engine.run_journal import RunListener
@@ -18,6 +17,7 @@ from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.workloads import workload_facts
 from pawl.simulator.virtual import run_virtual
+from support.sim.groups import SKEW_WAIVER, apply_groups
 from support.step_order import out_of_order
 
 T = TypeVar("T")
@@ -98,8 +98,7 @@ def plan_with_drain_forecast(cluster: SimCluster, target: Target, **more: Any) -
     moves = forecast_drains(
         workload_facts(world), state, target, pace=policy.pace, eviction_timeout=eviction_timeout
     )
-    return build_plan(cluster, target, evidence=PlanEvidence(moves=moves), **more
-    )
+    return build_plan(cluster, target, evidence=PlanEvidence(moves=moves), **more)
 
 
 async def run_plan(

@@ -14,7 +14,6 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
-from support.sim.groups import grouped
 from pawl.core.drain.inventory import facts as inventory
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.engine.effects import Effect
@@ -36,6 +35,7 @@ from pawl.simulator.virtual import run_virtual
 from support.cluster_states import cluster as facts
 from support.cluster_states import config as config_for
 from support.paths import GOLDEN
+from support.sim.groups import grouped
 from support.sim.harness import (
     FULL_UPGRADE,
     RUN,
@@ -106,8 +106,6 @@ async def successful_upgrade(cluster: SimCluster, target: Target) -> Files:
     return {**plan_files(plan), "run.txt": output, "report.md": report(cluster, plan)}
 
 
-
-
 # -- successful upgrades --------------------------------------------------------------------------
 
 
@@ -118,9 +116,7 @@ async def in_place() -> Files:
 
 @scenario
 async def machine_replacement() -> Files:
-    return await successful_upgrade(
-        grouped(elections=None, policy=FAST_POLICY), FULL_UPGRADE
-    )
+    return await successful_upgrade(grouped(elections=None, policy=FAST_POLICY), FULL_UPGRADE)
 
 
 @scenario

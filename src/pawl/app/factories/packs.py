@@ -9,7 +9,6 @@ from pawl.core.adapters.packs import commands
 from pawl.core.adapters.packs.load import load_pack
 from pawl.core.adapters.user_classes import load_class
 from pawl.core.model.settings.config import Config
-from pawl.core.model.settings.machines import PROVIDERS
 from pawl.core.verify.analysis.pack import Check, CommandResult
 from pawl.core.verify.checks.pack_runner import PackRunner
 
@@ -17,8 +16,6 @@ from pawl.core.verify.checks.pack_runner import PackRunner
 def pack_runner(path: Path, config: Config) -> PackRunner:
     """Load a verification pack (a file that lists user-defined checks), and return the object that
     runs its checks.
-
-    Chaos experiments need a machine provider that has an `inject_fault` method.
     """
     path = path.resolve()
     pack = load_pack(path)
@@ -27,8 +24,6 @@ def pack_runner(path: Path, config: Config) -> PackRunner:
         return await commands.run(check.command(), path.parent, check.env, check.timeout)
 
     experiments = None
-    if config.machines.provider not in PROVIDERS:
-        provider = load_class("machines.provider", config.machines.provider)
-        if hasattr(provider, "inject_fault"):
-            experiments = provider(config).inject_fault
+    if config.chaos is not None:
+        experiments = load_class("chaos.provider", config.chaos.provider)(config).inject_fault
     return PackRunner(pack=pack, commands=command, experiments=experiments)

@@ -31,7 +31,7 @@ def workloads(
 
     This command is read-only. For each workload, pawl shows the method, cost and order of the move.
     pawl also lists anything that would block a drain indefinitely, and the pods that do not fit on
-    the new nodes. If pawl.yaml has no machine provider, pawl simulates an in-place upgrade of all
+    the new nodes. If pawl.yaml has no group of workers, pawl simulates an in-place upgrade of all
     nodes instead, unless you pass `--surge`.
 
     Exit codes: 0 no problems, 1 warnings, 2 blockers that need manual action, 3 some data could not

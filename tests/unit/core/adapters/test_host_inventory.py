@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import cast
 
 import anyio
+from pawl.core.ports.machines import Machines
 
 from pawl.core.adapters.hosts import Inventory
 from pawl.core.model.facts.cluster import Machine
 from pawl.core.model.settings.machines import HostConfig
-from pawl.core.ports.machines import Machines
 
 
 class Provider:

@@ -84,7 +84,7 @@ def require_published(ctx: Context, action: GroupAction, group: Group) -> None:
     view = ctx.view()
     recorded = (view.step(s.id).milestones.get(REVISION) for s in rollout_steps(ctx, action))
     expected = [revision for revision in recorded if revision]
-    if expected and group.revision != expected[-1]:
+    if expected and group.revision not in ("", expected[-1]):
         raise StepFailed(
             f"the template of group {group.name} changed from revision {expected[-1]} to "
             f"{group.revision} during the run. Check the template, then run `pawl abort` and "

@@ -24,8 +24,8 @@ entry, yields a description of the fault, and reverts it on exit."""
 
 
 class PackRunner(msgspec.Struct, frozen=True, kw_only=True):
-    """Runs a file of user-defined verification checks (a pack). `experiments` is None if the
-    machine provider cannot inject faults for chaos experiments."""
+    """Runs a file of user-defined verification checks (a pack). `experiments` is None if
+    pawl.yaml has no `chaos` section."""
 
     pack: Pack
     commands: Commands
@@ -64,7 +64,7 @@ class PackRunner(msgspec.Struct, frozen=True, kw_only=True):
                 check=check.name,
                 phase=phase,
                 verdict="error",
-                why=f"{check.name}: could not run: chaos experiments need a machines.provider "
+                why=f"{check.name}: could not run: chaos experiments need a chaos.provider "
                 "that can inject faults, such as the provider of a test cluster.",
             )
         started = anyio.current_time()
