@@ -15,8 +15,6 @@ from pawl.core.model.actions import (
     AnyAction,
     BackupEtcd,
     PointOfNoReturn,
-    RetireControlPlane,
-    RetireNode,
 )
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import (
@@ -39,6 +37,7 @@ from pawl.core.model.version import Version
 from pawl.core.planning.planner import plan
 from pawl.core.preflight import invariants
 from support.cluster_states import cluster, config
+from support.groups import ALL_ROLES, SKEW_WAIVER, in_groups
 
 EXAMPLES = int(os.environ.get("PAWL_EXAMPLES", "15"))
 """Kept low so that the fast suite stays fast. Set PAWL_EXAMPLES=500 for a thorough search."""
@@ -63,8 +62,6 @@ def cases(draw: st.DrawFn) -> tuple[ClusterState, Target, Config]:
     two_step = draw(st.booleans())
     only = draw(st.sampled_from([(), (), (), ("etcd",), ("control-plane",), ("nodes",)]))
     behind = draw(st.integers(min_value=0, max_value=2))
-    if cp_strategy == "replace":  # otherwise, a new machine would violate the version skew
-        first, two_step = max(first, 31), True
     if only == ("nodes",):
         minors = 0
     elif only == ("control-plane",):
@@ -84,7 +81,7 @@ def cases(draw: st.DrawFn) -> tuple[ClusterState, Target, Config]:
         kubelet=f"1.{first - behind}.1",
         etcd=draw(st.sampled_from(["3.4.45", "3.5.30", "3.5.33", "3.6.14"])),
         stacked=stacked,
-        control_plane_nodes=cp_strategy == "in-place" and draw(st.booleans()),
+        control_plane_nodes=draw(st.booleans()),
     )
     running = state.members[0].version or ""
     etcd_targets = [v for v in ("3.5.33", "3.6.14", "3.7.1") if v > running]
@@ -93,18 +90,17 @@ def cases(draw: st.DrawFn) -> tuple[ClusterState, Target, Config]:
     target = Target(
         kubernetes=f"1.{first + minors}.2",
         etcd=draw(st.sampled_from(["", *etcd_targets])),
-        etcd_strategy=etcd_strategy,
-        control_plane_strategy=cp_strategy,
-        node_strategy=draw(STRATEGIES),
         two_step=two_step,
         only=only,
     )
+    methods = zip(ALL_ROLES, (etcd_strategy, cp_strategy, draw(STRATEGIES)), strict=True)
+    state = in_groups(state, *(role for role, method in methods if method == "replace"))
     return state, target, config(state, policy=POLICY)
 
 
 def plan_or_discard(state: ClusterState, target: Target, conf: Config) -> Plan:
     try:
-        return plan(state, target, conf, releases=RELEASES)
+        return plan(state, target, conf, releases=RELEASES, waivers=(SKEW_WAIVER,))
     except Refused:
         assume(False)
         raise
@@ -120,7 +116,7 @@ def summarize(state: ClusterState) -> object:
         sorted((c.component, c.host, c.version, c.healthy) for c in state.controllers),
         sorted((n.name, n.kubelet, n.kube_proxy, n.ready, n.unschedulable) for n in state.nodes),
         sorted((b.host, b.admin) for b in state.balancer),
-        sorted(m.name for m in state.machines),
+        sorted(m.name for g in state.groups for m in g.machines),
     )
 
 
@@ -137,8 +133,6 @@ def test_snapshot_immediately_precedes_every_point_of_no_return(
             assert step.after == (the_plan.steps[i - 1].id,)
         if step.rollback.name == "snapshot":
             assert BackupEtcd in kinds[:i], step.id
-        if isinstance(step.action, RetireControlPlane | RetireNode):
-            assert step.action.successor not in ("", step.id.rsplit("/", 1)[-1])
 
 
 @st.composite
@@ -169,7 +163,8 @@ def test_partially_upgraded_cluster_is_fully_upgraded_or_rejected(
     state: ClusterState, strategy: Literal["in-place", "replace"]
 ) -> None:
     """No component stays below the target, and no point of no return skips its approval."""
-    target = Target(kubernetes="1.37.2", etcd="3.6.14", node_strategy=strategy)
+    target = Target(kubernetes="1.37.2", etcd="3.6.14")
+    state = in_groups(state, "worker") if strategy == "replace" else state
     the_plan = plan_or_discard(state, target, config(state, policy=POLICY))
     end = apply_steps(state, the_plan)
     assert all(Version.parse(m.version or "") >= Version(3, 6, 14) for m in end.members)
@@ -212,19 +207,22 @@ def test_replanning_after_a_crash_at_any_step_reaches_the_same_state(
     crashed = apply_steps(state, full, crash_index)
     if data.draw(st.booleans()):
         crashed = full.steps[crash_index].action.during(crashed)
-    remaining = plan(crashed, target, conf, releases=RELEASES)
+    remaining = plan(crashed, target, conf, releases=RELEASES, waivers=(SKEW_WAIVER,))
     ids = [s.id for s in full.steps]
     assert {s.id for s in remaining.steps} <= set(ids)
     hit = ids[crash_index].rsplit("/", 1)[-1]  # an earlier step may restart the stopped component
     finished = {
         i
         for i in ids[:crash_index]
-        if ("/upgrade/" in i or "/retire/" in i or "/finalize/" in i) and not i.endswith(f"/{hit}")
+        if ("/upgrade/" in i or "/replace/" in i or "/finalize/" in i) and not i.endswith(f"/{hit}")
     }
     assert not finished & {s.id for s in remaining.steps}
     assert summarize(apply_steps(crashed, remaining)) == end
     assert [
-        s.id for s in plan(apply_steps(crashed, remaining), target, conf, releases=RELEASES).steps
+        s.id
+        for s in plan(
+            apply_steps(crashed, remaining), target, conf, releases=RELEASES, waivers=(SKEW_WAIVER,)
+        ).steps
     ] == ["verify"]
 
 
@@ -243,7 +241,10 @@ def test_plan_is_deterministic_and_survives_encoding(
         nodes=state.nodes[::-1],
         controllers=state.controllers[::-1],
     )
-    assert plan(shuffled, target, conf, releases=RELEASES).digest == original.digest
+    assert (
+        plan(shuffled, target, conf, releases=RELEASES, waivers=(SKEW_WAIVER,)).digest
+        == original.digest
+    )
     assert decode(encode(original)) == original
 
 

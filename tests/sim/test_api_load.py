@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 from _simapi import session_over_api
-from msgspec.structs import replace
 
 from pawl.core.drain.inventory.kinds import PATHS
-from pawl.core.model.actions import RetireNode, UpgradeNode
+from pawl.core.model.actions import ReplaceMachine, UpgradeNode
 from pawl.simulator.cluster import SimCluster
+from support.groups import replacing
 from support.sim.clusters import FAST_POLICY, prepare_node_upgrade
 from support.sim.harness import plan_with_drain_forecast, run_plan, virtual
 
@@ -29,12 +29,12 @@ async def count_list_requests(
     """Run a node upgrade and return the request count per list and the number of drained nodes."""
     directory.mkdir()
     cluster = SimCluster(workers=workers, etcd=1, control_planes=1, policy=FAST_POLICY)
-    target = replace(prepare_node_upgrade(cluster), node_strategy=strategy)
+    target = replacing(prepare_node_upgrade(cluster), method=strategy)
     plan = plan_with_drain_forecast(cluster, target)
     session, api = session_over_api(cluster, directory)
     result = await run_plan(cluster, plan, session=session)
     assert result.outcome == "done", result.why
-    moved = [s for s in plan.steps if isinstance(s.action, UpgradeNode | RetireNode)]
+    moved = [s for s in plan.steps if isinstance(s.action, UpgradeNode | ReplaceMachine)]
     return Counter({p: n for p, n in api.lists.items() if p not in PER_NODE_LISTS}), len(moved)
 
 

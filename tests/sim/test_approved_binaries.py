@@ -217,15 +217,15 @@ def test_hosts_get_binaries_for_their_cpu_architecture() -> None:
 
 
 @virtual
-async def test_new_machine_keeps_the_architecture_of_the_one_it_replaces() -> None:
+async def test_each_host_gets_the_binary_of_its_architecture() -> None:
     cluster = with_arm("worker-2")
     world = cluster.world
     world.releases["kubelet", "1.37.0", "arm64"] = {"kubelet": "a" * 64}
-    target = Target(kubernetes="1.37.0", node_strategy="replace")
+    target = Target(kubernetes="1.37.0")
     plan = await plan_from_live_checksums(cluster, target)
     result = await run_plan(cluster, plan)
     assert (result.outcome, world.violations) == ("done", []), result.why
-    assert world.hosts["worker-2-v1370"].units["kubelet"].checksum == "a" * 64
+    assert world.hosts["worker-2"].units["kubelet"].checksum == "a" * 64
     world.hosts["cp-1"].architecture = ""
     with pytest.raises(
         ArtifactError, match=r"\(amd64, arm64\), and the architecture of cp-1 is unknown"

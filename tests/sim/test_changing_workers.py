@@ -15,9 +15,7 @@ from pawl.app.rollback import find_rollback, run_rollback
 from pawl.app.run import run
 from pawl.core.decision import dead_workers
 from pawl.core.engine.run_journal import read_run_state
-from pawl.core.model.actions import AddNode
 from pawl.core.model.errors import Refused
-from pawl.core.model.facts import edits
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target
@@ -210,12 +208,17 @@ async def test_worker_that_fails_after_its_upgrade_fails_the_verification(
 async def test_unavailable_replacement_nodes_count_as_changed() -> None:
     cluster = new_cluster(workers=20, skips=0)
     upgrade = build_plan(cluster, prepare_node_replacement(cluster))
-    added = {s.id: s.action for s in upgrade.steps if isinstance(s.action, AddNode)}
     state, steps = cluster.state(), {}
-    for step, action in list(added.items())[:2]:
-        state = edits.remove_machine(action.with_machine(state, ready=False), action.replaces)
-        state = replace(state, nodes=tuple(n for n in state.nodes if n.name != action.replaces))
-        steps[step] = StepState(id=step, attempts=1, done=True)
+    for step in [s for s in upgrade.steps if s.action.node][:2]:
+        new = f"{step.action.node}-successor"
+        nodes = (
+            replace(n, name=new, ready=False) if n.name == step.action.node else n
+            for n in state.nodes
+        )
+        state = replace(state, nodes=tuple(nodes))
+        steps[step.id] = StepState(
+            id=step.id, attempts=1, done=True, milestones={"successors": new}
+        )
     excluded = dead_workers.exclusion(upgrade, RunState(steps=steps), state, cluster.config.policy)
     assert "became unavailable after this run changed them" in excluded.refusal
 

@@ -8,6 +8,7 @@ from pawl.core.model.events import StepDone
 from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.leader_leases import LEASE_SECONDS
+from support.groups import replacing
 from support.sim.harness import RUN, build_plan, run_plan, virtual
 
 NAMES = ("kube-controller-manager", "kube-scheduler")
@@ -63,10 +64,8 @@ def test_final_lease_holder_is_running(way: str) -> None:
     @virtual
     async def scenario() -> None:
         cluster = SimCluster()
-        target = Target(
-            kubernetes="1.37.0",
-            only=("control-plane",),
-            control_plane_strategy="replace" if way == "replace" else "in-place",
+        target = replacing(
+            Target(kubernetes="1.37.0", only=("control-plane",)), "control-plane", method=way
         )
         assert (await run_plan(cluster, build_plan(cluster, target))).outcome == "done"
         assert [c for c in cluster.world.changes if c.verb == "free-lease"]

@@ -19,6 +19,7 @@ from pawl.core.model.events import RunStarted, StepStarted
 from pawl.core.report.temporary_changes import list_temporary_changes
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.journal import MemoryJournal
+from support.groups import ALL_ROLES, replacing
 from support.sim.harness import (
     FULL_UPGRADE,
     Crash,
@@ -49,12 +50,7 @@ def test_run_survives_a_crash_around_every_effect(
 ) -> None:
     @virtual
     async def scenario() -> None:
-        target = replace(
-            FULL_UPGRADE,
-            etcd_strategy=strategy,
-            control_plane_strategy=strategy,
-            node_strategy=strategy,
-        )
+        target = replacing(FULL_UPGRADE, *ALL_ROLES, method=strategy)
         target = replace(target, two_step=two_step)
         baseline, crashing = [
             SimCluster(kubeadm=kubeadm, etcd_version=etcd, elections=None if kubeadm else 1)
@@ -137,7 +133,6 @@ async def test_run_completes_safely_after_the_journal_is_lost() -> None:
 
 @virtual
 async def test_machine_is_removed_after_a_crash_when_its_node_has_another_name() -> None:
-    """Only the Node object records the machine's name, and it was deleted before the crash."""
     cluster = SimCluster(workloads=False)
     world = cluster.world
     world.nodes["node-1"] = dataclasses.replace(world.nodes.pop("worker-1"), name="node-1")
@@ -146,7 +141,7 @@ async def test_machine_is_removed_after_a_crash_when_its_node_has_another_name()
         done = False
 
         async def before(self, effect: Effect) -> None:
-            if effect.name == "remove-machine" and not self.done:
+            if effect.name == "retire-machine" and not self.done:
                 self.done = True
                 raise Crash
 
@@ -154,7 +149,7 @@ async def test_machine_is_removed_after_a_crash_when_its_node_has_another_name()
             pass
 
     plan, hook = (
-        build_plan(cluster, replace(FULL_UPGRADE, node_strategy="replace")),
+        build_plan(cluster, replacing(FULL_UPGRADE)),
         CrashBeforeRemoval(),
     )
     with pytest.raises(Crash):

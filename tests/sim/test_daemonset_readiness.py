@@ -13,6 +13,7 @@ from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.plan import Plan
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import DaemonSet
+from support.groups import replacing
 from support.sim.clusters import FAST_POLICY, fast_cluster, prepare_node_upgrade
 from support.sim.harness import RUN, plan_with_drain_forecast, resume, run_plan, virtual
 
@@ -29,7 +30,7 @@ def with_daemons(*daemons: DaemonSet, deadline: float = DEADLINE) -> tuple[SimCl
     for pod in pods.pods.values():
         if pod.ready_at < float("inf"):
             pod.ready_at = 0.0
-    target = replace(prepare_node_upgrade(cluster), node_strategy="replace")
+    target = replacing(prepare_node_upgrade(cluster))
     return cluster, plan_with_drain_forecast(cluster, target)
 
 

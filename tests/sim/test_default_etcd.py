@@ -106,14 +106,13 @@ async def test_plan_warns_of_an_image_tag_that_it_makes_stale() -> None:
 @virtual
 async def test_only_refusals_caused_by_the_default_name_the_opt_out() -> None:
     sim = cluster()
+    sim.world.hosts["cp-1"].flags["etcd"] = ("--enable-v2=true",)
     state = sim.state()
     state = replace(state, members=tuple(replace(m, alarms=("NOSPACE",)) for m in state.members))
     with pytest.raises(Refused) as refused:
-        await compute_plan(
-            replace(GOAL, strategies={"etcd": "replace"}), sim.config, state, newest_releases=KNOWN
-        )
+        await compute_plan(GOAL, sim.config, state, newest_releases=KNOWN)
     hinted = {reason.split()[0]: HINT in reason for reason in refused.value.reasons}
-    assert (hinted["PAWL-E021"], hinted["PAWL-E003"]) == (True, False)
+    assert (hinted["PAWL-E012"], hinted["PAWL-E003"]) == (True, False)
 
 
 @virtual

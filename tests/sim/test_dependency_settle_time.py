@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from msgspec.structs import replace
-
 from pawl.core.model.settings.pace import Pace
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import POD_START, Deployment
+from support.groups import replacing
 from support.sim.clusters import prepare_node_upgrade, with_deployments
 from support.sim.harness import plan_with_drain_forecast, run_plan, virtual
 
 
 async def upgrade_nodes(cluster: SimCluster, strategy: str) -> None:
-    target = replace(prepare_node_upgrade(cluster), node_strategy=strategy)
+    target = replacing(prepare_node_upgrade(cluster), method=strategy)
     plan = plan_with_drain_forecast(cluster, target)
     result = await run_plan(cluster, plan)
     assert result.outcome == "done", result.why

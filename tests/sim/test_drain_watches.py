@@ -21,6 +21,7 @@ from pawl.core.model.settings.policy import LimitConfig, TimeoutConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment, SimPod
 from pawl.simulator.world import World
+from support.groups import replacing
 from support.sim.clusters import (
     FAST_POLICY,
     fast_cluster,
@@ -121,7 +122,7 @@ def test_pod_that_tolerates_the_cordon_may_return_to_its_node(strategy: str) -> 
         operator.tolerant = True
         for pod in pods.pods_of(operator):
             pod.tolerant = True
-        target = replace(prepare_node_upgrade(cluster), node_strategy=strategy)
+        target = replacing(prepare_node_upgrade(cluster), method=strategy)
         result = await run_plan(cluster, build_plan(cluster, target))
         assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         moved = [c.target for c in cluster.world.changes if c.verb == "evict"]
@@ -467,7 +468,7 @@ def with_quarantine_limit(nodes: int) -> SimCluster:
 async def test_undrainable_node_is_quarantined_and_the_run_continues(way: str) -> None:
     cluster = with_quarantine_limit(1)
     block_drain(cluster, "worker-2")
-    target = replace(prepare_node_upgrade(cluster), node_strategy=way)
+    target = replacing(prepare_node_upgrade(cluster), method=way)
     result = await run_plan(cluster, plan_with_drain_forecast(cluster, target))
     assert result.outcome == "done", result.why
     assert "1 node remains cordoned at the old version." in result.why
@@ -516,7 +517,7 @@ async def test_exceeding_the_quarantine_limit_pauses_the_run() -> None:
 @virtual
 async def test_machine_is_removed_only_after_its_volumes_detach() -> None:
     cluster = fast_cluster()
-    target = replace(prepare_node_upgrade(cluster), node_strategy="replace")
+    target = replacing(prepare_node_upgrade(cluster))
     cluster.world.nodes["worker-1"].volumes = 2
     detached_at: list[float] = []
 
@@ -542,7 +543,7 @@ async def test_machine_is_kept_if_its_volumes_do_not_detach(seconds: float) -> N
     cluster = fast_cluster()
     policy = replace(FAST_POLICY, timeouts=replace(FAST_POLICY.timeouts, volume_detach=seconds))
     cluster.config = replace(cluster.config, policy=policy)
-    target = replace(prepare_node_upgrade(cluster), node_strategy="replace")
+    target = replacing(prepare_node_upgrade(cluster))
     cluster.world.nodes["worker-1"].volumes = 2
     result = await run_plan(cluster, plan_with_drain_forecast(cluster, target))
     assert result.outcome == "failed"

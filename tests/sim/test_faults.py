@@ -8,22 +8,19 @@ from pathlib import Path
 
 import anyio
 import pytest
-from msgspec.structs import replace
-from pawl.core.ports.machines import MachineImage
 
 from pawl.core.adapters.store import SqliteJournal
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.runner import StopRequest
-from pawl.core.model import errors
 from pawl.core.model.errors import Fenced, PawlError, Refused
 from pawl.core.model.events import Aborted, Approved, StepDone, StepFailed
-from pawl.core.model.facts.cluster import Machine
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.report import report
 from pawl.simulator.cluster import SimCluster, SimLock
 from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.world import World
+from support.groups import replacing
 from support.sim.clusters import (
     CONTROL_PLANE,
     ETCD,
@@ -31,7 +28,7 @@ from support.sim.clusters import (
     fast_cluster,
     prepare_node_upgrade,
 )
-from support.sim.faults import SuspendBefore, resume_and_complete
+from support.sim.faults import resume_and_complete
 from support.sim.harness import (
     RUN,
     Crash,
@@ -44,9 +41,6 @@ from support.sim.harness import (
     virtual,
 )
 from support.sim.outcomes import UPGRADED_VERSIONS
-
-ETCD_REPLACE = Target(etcd="3.6.14", only=("etcd",), etcd_strategy="replace")
-
 
 # -- etcd ------------------------------------------------------------------------------------------
 
@@ -165,137 +159,6 @@ def test_effect_is_not_repeated_when_ssh_drops_after_the_command(verb: str) -> N
         assert len(done) == 1, "the completed effect was repeated"
 
     scenario()
-
-
-@virtual
-async def test_replacement_machine_with_an_empty_disk_keeps_etcd_stopped() -> None:
-    cluster = fast_cluster()
-    cluster.world.blank_disks.add("etcd-2")
-    result = await run_plan(cluster, build_plan(cluster, ETCD_REPLACE))
-    assert result.outcome == "failed"
-    assert "etcd-2 came back with an empty data disk" in result.why
-    assert "member remove" in result.why
-    unit = cluster.world.hosts["etcd-2"].units["etcd"]
-    assert unit.state == "down", "a member with an empty log must not vote"
-    original = [c for c in cluster.world.changes if c.verb == "replace-machine"]
-    assert len(original) == 1, "retrying with the old image would find the same disk"
-    assert sorted(cluster.world.etcd.up()) == ["etcd-1", "etcd-3"]
-    assert cluster.world.violations == []
-    cluster.world.hosts["etcd-2"].disk_has_data = True
-    cluster.world.start(cluster.world.hosts["etcd-2"], "etcd")
-    await resume_and_complete(cluster)
-
-
-@virtual
-async def test_unreachable_new_machine_is_not_reported_as_a_damaged_disk() -> None:
-    cluster = fast_cluster()
-    session = cluster.session()
-    original = session.machines.replace  # type: ignore[union-attr]
-
-    async def fail_host(name: str, image: MachineImage) -> Machine:
-        machine = await original(name, image)
-        cluster.world.excused.add(name)
-        cluster.world.power_off(name)
-        return machine
-
-    session.machines.replace = fail_host  # type: ignore[method-assign, union-attr]
-    result = await run_plan(cluster, build_plan(cluster, ETCD_REPLACE), session=session)
-    assert result.outcome == "failed"
-    assert "etcd-2 is unreachable over SSH" in result.why
-    assert "pawl did not try the old image" in result.why
-    assert "damaged" not in result.why
-    assert cluster.world.violations == []
-    cluster.world.boot("etcd-2")
-    await resume_and_complete(cluster)
-
-
-@virtual
-async def test_member_is_restarted_when_the_provider_rejects_the_replacement() -> None:
-    cluster = fast_cluster()
-    session = cluster.session()
-
-    async def reject(name: str, image: MachineImage) -> Machine:
-        raise errors.StepFailed("Terraform would do something else, so nothing was applied.")
-
-    session.machines.replace = reject  # type: ignore[method-assign, union-attr]
-    result = await run_plan(cluster, build_plan(cluster, ETCD_REPLACE), session=session)
-    assert result.outcome == "failed"
-    assert "nothing was applied. etcd runs on etcd-2 again." in result.why
-    assert sorted(cluster.world.etcd.up()) == ["etcd-1", "etcd-2", "etcd-3"]
-    assert cluster.world.violations == []
-    await resume_and_complete(cluster)
-
-
-@virtual
-async def test_member_stays_stopped_when_the_provider_fails_after_detaching_its_disk() -> None:
-    """A member that votes without its log could lose writes that the cluster has acknowledged."""
-    cluster = fast_cluster()
-    session = cluster.session()
-    assert session.machines is not None
-
-    async def reject(name: str, image: MachineImage) -> Machine:
-        cluster.world.hosts[name].disk_has_data = False
-        raise errors.StepFailed(
-            "The old disk was detached, and there is no room for a new machine."
-        )
-
-    session.machines.replace = reject  # type: ignore[method-assign]
-    result = await run_plan(cluster, build_plan(cluster, ETCD_REPLACE), session=session)
-    assert result.outcome == "failed"
-    assert "cannot be started: the host has an empty data disk" in result.why
-    assert sorted(cluster.world.etcd.up()) == ["etcd-1", "etcd-3"]
-
-
-@virtual
-async def test_member_is_restarted_when_the_provider_rejects_the_rollback() -> None:
-    """By the time of the rollback, the fault that kept the new member unhealthy has cleared."""
-    cluster = fast_cluster()
-    cluster.world.never_ready.add(("etcd@etcd-2", "3.6.14"))
-    session = cluster.session()
-    assert session.machines is not None
-    original_replace = session.machines.replace
-
-    async def reject_old_image(name: str, image: MachineImage) -> Machine:
-        if image.versions["etcd"] == "3.6.14":
-            return await original_replace(name, image)
-        cluster.world.never_ready.clear()
-        raise errors.StepFailed("The state is locked.")
-
-    session.machines.replace = reject_old_image  # type: ignore[method-assign]
-    result = await run_plan(cluster, build_plan(cluster, ETCD_REPLACE), session=session)
-    assert result.outcome == "failed"
-    assert "on the new machine etcd-2 did not become healthy" in result.why
-    assert "The state is locked. etcd runs on etcd-2 again." in result.why
-    assert sorted(cluster.world.etcd.up()) == ["etcd-1", "etcd-2", "etcd-3"]
-    await resume_and_complete(cluster)
-
-
-@virtual
-async def test_no_member_is_stopped_if_the_provider_cannot_replace_its_machine() -> None:
-    cluster = fast_cluster()
-    session = cluster.session()
-    assert session.machines is not None
-
-    async def reject(name: str, image: MachineImage) -> None:
-        raise errors.StepFailed("The state is locked.")
-
-    session.machines.check_replaceable = reject  # type: ignore[method-assign]
-    result = await run_plan(cluster, build_plan(cluster, ETCD_REPLACE), session=session)
-    assert result.outcome == "failed"
-    assert "The state is locked." in result.why
-    assert not [c for c in cluster.world.changes if c.verb in ("stop", "replace-machine")]
-    await resume_and_complete(cluster)
-
-
-@virtual
-async def test_data_recreated_after_planning_is_not_reported_as_a_wrong_disk() -> None:
-    cluster = fast_cluster()
-    plan = build_plan(cluster, ETCD_REPLACE)
-    source = replace(plan.source, disks={**plan.source.disks, "etcd-2": "data-before"})
-    result = await run_plan(cluster, replace(plan, source=source).with_digest())
-    assert result.outcome == "failed"
-    assert "the data of etcd member etcd-2 was recreated after planning" in result.why
-    assert not [c for c in cluster.world.changes if c.verb in ("stop", "replace-machine")]
 
 
 @virtual
@@ -636,48 +499,6 @@ async def test_suspended_runner_is_fenced_when_it_resumes() -> None:
 
 
 @virtual
-async def test_recreated_machine_fences_the_previous_runner_from_boot() -> None:
-    """The first runner is suspended just before it stops etcd-2. The second runner recreates that
-    machine and crashes before it can claim it. Then the first runner resumes."""
-    cluster = fast_cluster()
-    plan = build_plan(cluster, ETCD_REPLACE)
-    first = cluster.session("first")
-    fenced: list[BaseException] = []
-
-    async def run_suspended() -> None:
-        try:
-            hook = SuspendBefore(first, "stop", "etcd-2/etcd")
-            await run_plan(cluster, plan, session=first, holder="first", hook=hook)
-        except Fenced as error:
-            fenced.append(error)
-
-    task = asyncio.create_task(run_suspended())
-    await asyncio.sleep(60.0)
-
-    class CrashAfterReplacement(EffectRecorder):
-        async def after(self, effect: Effect) -> None:
-            if effect.name == "replace-machine":
-                raise Crash
-
-    with pytest.raises(Crash):
-        await run_plan(
-            cluster,
-            plan,
-            hook=CrashAfterReplacement(),
-            holder="second",
-            lock=SimLock(),
-            run="run-2",
-        )
-    stops = [c for c in cluster.world.changes if c.verb == "stop"]
-    first.process.thaw()
-    await task
-    assert fenced, "the new machine did not fence the first runner"
-    assert [c for c in cluster.world.changes if c.verb == "stop"] == stops
-    await asyncio.sleep(5.0)
-    assert sorted(cluster.world.etcd.up()) == ["etcd-1", "etcd-2", "etcd-3"]
-
-
-@virtual
 async def test_only_one_of_several_concurrent_runners_proceeds() -> None:
     cluster = fast_cluster()
     plan = build_plan(cluster)
@@ -841,7 +662,7 @@ async def test_signal_interrupts_a_soak_immediately() -> None:
 @virtual
 async def test_abort_reverts_cordons_and_taints() -> None:
     cluster = fast_cluster()
-    target = Target(kubernetes="1.37.0", only=("nodes",), node_strategy="replace")
+    target = replacing(Target(kubernetes="1.37.0", only=("nodes",)))
     prepare_node_upgrade(cluster)
     plan = build_plan(cluster, target)
 

@@ -11,6 +11,7 @@ from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.pods import SimPod
 from pawl.simulator.kubernetes.temporary_changes import SimTemporaryChanges
 from pawl.simulator.world import World
+from support.groups import replacing
 from support.sim.clusters import fast_cluster, prepare_node_upgrade
 from support.sim.harness import RUN, build_plan, run_plan, virtual
 
@@ -116,7 +117,7 @@ async def test_unready_node_with_a_bare_pod_is_not_removed() -> None:
         cluster.world.host("worker-3").units["kubelet"].state = "down"
 
     cluster.world.later(2.0, fail_node)
-    plan = build_plan(cluster, replace(prepare_node_upgrade(cluster), node_strategy="replace"))
+    plan = build_plan(cluster, replacing(prepare_node_upgrade(cluster)))
     result = await run_plan(cluster, plan)
     assert "node worker-3 is not Ready and still has 1 pod" in result.why
     assert BARE in pods

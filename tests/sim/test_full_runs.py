@@ -13,6 +13,7 @@ from pawl.core.model.plan import Target
 from pawl.core.model.waivers import Waiver
 from pawl.output.live import JsonLines, PlainLines
 from pawl.simulator.cluster import SimCluster
+from support.groups import ALL_ROLES, replacing
 from support.sim.harness import FULL_UPGRADE, build_plan, run_plan, versions, virtual
 from support.sim.outcomes import UPGRADED_VERSIONS
 
@@ -58,17 +59,12 @@ def test_run_continues_when_its_output_pipe_is_closed(screen: str) -> None:
         out.write("and nothing fails for it at the end\n")
 
 
-@pytest.mark.parametrize("part", ["etcd", "control-plane", "nodes", "all"])
+@pytest.mark.parametrize("part", ["etcd", "control-plane", "worker", "all"])
 def test_upgrade_by_machine_replacement_completes(part: str) -> None:
     @virtual
     async def scenario() -> None:
         cluster = SimCluster()
-        target = replace(
-            FULL_UPGRADE,
-            etcd_strategy="replace" if part in ("etcd", "all") else "in-place",
-            control_plane_strategy="replace" if part in ("control-plane", "all") else "in-place",
-            node_strategy="replace" if part in ("nodes", "all") else "in-place",
-        )
+        target = replacing(FULL_UPGRADE, *(r for r in ALL_ROLES if part in (r, "all")))
         result = await run_plan(cluster, build_plan(cluster, target))
         assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         assert versions(cluster) == UPGRADED_VERSIONS

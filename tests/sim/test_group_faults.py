@@ -11,8 +11,9 @@ from pawl.core.model.errors import Fenced, Refused, StepFailed
 from pawl.core.model.facts.groups import GroupRole
 from pawl.simulator.cluster import SimCluster, SimLock
 from pawl.simulator.journal import MemoryJournal
+from support.groups import ALL_ROLES
 from support.sim.group_runs import At, abort, changes, complete, kill, roll_back, target_for
-from support.sim.groups import ALL_ROLES, POLICY, assert_settled, grouped
+from support.sim.groups import POLICY, assert_settled, grouped
 from support.sim.harness import (
     Crash,
     build_plan,

@@ -18,6 +18,7 @@ from pawl.core.report.incidents import incidents
 from pawl.core.report.measured import measure
 from pawl.core.report.report import Report, build, measurement_window
 from pawl.simulator.cluster import SimCluster
+from support.groups import ALL_ROLES, replacing
 from support.sim.harness import (
     FULL_UPGRADE,
     RUN,
@@ -54,10 +55,7 @@ async def resume_after(cluster: SimCluster, plan: Plan, seconds: float) -> None:
 @virtual
 async def test_replacing_machines_as_planned_is_not_an_incident() -> None:
     cluster = simulated()
-    strategies = ("etcd_strategy", "control_plane_strategy", "node_strategy")
-    plan = plan_with_drain_forecast(
-        cluster, replace(FULL_UPGRADE, **dict.fromkeys(strategies, "replace"))
-    )
+    plan = plan_with_drain_forecast(cluster, replacing(FULL_UPGRADE, *ALL_ROLES))
     await run_plan(cluster, plan)
     report = report_of(cluster, plan)
     assert report.incidents == ()

@@ -17,6 +17,7 @@ from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
+from support.groups import replacing
 from support.sim.faults import CrashAfterEffect, run_from_second_machine
 from support.sim.harness import (
     FULL_UPGRADE,
@@ -62,7 +63,7 @@ async def test_old_workers_stay_schedulable_until_their_pool_has_a_replacement()
     """Pods from the control plane nodes and from earlier pools need somewhere to run."""
     cluster, recorder = SimCluster(kubeadm=True, elections=None), EffectRecorder()
     cluster.world.hosts["worker-3"].pool = "second"
-    plan = build_plan(cluster, Target(kubernetes="1.37.0", node_strategy="replace"))
+    plan = build_plan(cluster, replacing(Target(kubernetes="1.37.0")))
     result = await run_plan(cluster, plan, hook=recorder)
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert {e.target: e.step for e in recorder.effects if e.name == "taint"} == {

@@ -40,6 +40,7 @@ from pawl.core.verify.checks.collector import MetricsCollector
 from pawl.core.verify.checks.monitor import MetricCheckSetup
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.journal import MemoryJournal
+from support.groups import replacing
 from support.sim.clusters import prepare_node_upgrade
 from support.sim.harness import RUN, Crash, build_plan, resume, run_plan, virtual
 from support.sim.metrics_server import SimMetrics
@@ -69,7 +70,7 @@ class MonitoredUpgrade:
         self.cluster = SimCluster(workers=workers, policy=policy)
         metrics = MetricsConfig(url="http://sim")
         self.cluster.config = replace(self.cluster.config, metrics=metrics)
-        target = replace(prepare_node_upgrade(self.cluster), node_strategy=strategy)
+        target = replacing(prepare_node_upgrade(self.cluster), method=strategy)
         self.plan = build_plan(self.cluster, target)
         self.metrics = SimMetrics(self.cluster.world, "1.36.0")
         self.held = held

@@ -9,14 +9,14 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from pawl.core.model.actions import AddNode, RetireNode, TaintNodes
 from pawl.core.model.events import StepDone, Waiting
-from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.plan import digest_of
 from pawl.core.model.settings.pace import Pace
 from pawl.core.report.drain_times import drain_times
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import PROXY_HEALTH, World
+from support.groups import replacing
 from support.sim.clusters import FAST_POLICY, prepare_node_upgrade, with_dependency_chain
 from support.sim.harness import RUN, build_plan, plan_with_drain_forecast, run_plan, virtual
 
@@ -125,19 +125,6 @@ async def test_pace_is_part_of_the_plan_digest() -> None:
     assert digest_of(other) != plan.digest == digest_of(plan)
 
 
-def test_unreadable_nodes_count_as_neither_tainted_nor_removed() -> None:
-    """Regression test: while the only API server restarted, the empty node list made the taint step
-    look complete, so no node was tainted."""
-    unread = (Unread(source="nodes", why="no answer"),)
-    state = ClusterState(cluster="c", taken_at=0.0, unread=unread)
-    for action in (
-        TaintNodes(nodes=("w1", "w2")),
-        RetireNode(node="w1", machine="w1"),
-        AddNode(machine="w1", pool="p", target="1.37.0"),
-    ):
-        assert action.is_complete(state) is None
-
-
 @pytest.mark.parametrize(
     ("late", "most", "port"),
     [
@@ -163,7 +150,7 @@ def test_no_pod_moves_to_a_new_node_before_its_kube_proxy_responds(
             policy=FAST_POLICY,
             layout=replace(cluster.config.layout, kube_proxy_health_port=port),
         )
-        target = replace(prepare_node_upgrade(cluster), node_strategy="replace")
+        target = replacing(prepare_node_upgrade(cluster))
         result = await run_plan(cluster, build_plan(cluster, target))
         assert result.outcome == "done", result.why
         added = {

@@ -162,7 +162,7 @@ async def test_replaced_node_runs_only_its_drain_hooks() -> None:
     result = await run_plan(cluster, build_plan(cluster, target))
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert history(cluster, "worker-1") == DRAIN
-    assert history(cluster, "worker-1-v1370") == []
+    assert history(cluster, "default-new-1") == []
     variables = cluster.world.hook_variables["after_drain worker-1"]
     assert (variables["PAWL_OPERATION"], variables["PAWL_NODE_RETURNS"]) == ("replace", "false")
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
+from support.groups import replacing
 from support.sim.harness import FULL_UPGRADE, build_plan, run_plan, virtual
 
 
@@ -37,6 +37,6 @@ async def test_cluster_is_upgraded_when_node_and_host_names_differ(
 ) -> None:
     cluster = named_by_cloud(kubeadm=kubeadm)
     cluster.world.on("after", "stop", "cp-1/kubelet", expire_heartbeat)
-    plan = build_plan(cluster, replace(FULL_UPGRADE, node_strategy=strategy))
+    plan = build_plan(cluster, replacing(FULL_UPGRADE, method=strategy))
     result = await run_plan(cluster, plan)
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why

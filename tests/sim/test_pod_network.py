@@ -15,14 +15,15 @@ from pawl.core.model.pod_network import PATH_NAMES, NetworkPath
 from pawl.core.planning import render
 from pawl.core.report.pod_network import pod_network_notes
 from pawl.simulator.cluster import SimCluster
+from support.groups import replacing
 from support.sim.add_ons import CILIUM, with_add_ons
 from support.sim.harness import RUN, build_plan, resume, run_plan, virtual
 from support.sim.maintenance import cluster_with, cordoned
 
 ADD_ON_ONLY, IN_PLACE = Target(kubernetes="1.36.0"), Target(kubernetes="1.36.1")
-REPLACE = Target(kubernetes="1.36.1", node_strategy="replace")
+REPLACE = replacing(Target(kubernetes="1.36.1"))
 NODE_UPGRADES = pytest.mark.parametrize(
-    ("target", "node"), [(IN_PLACE, "worker-1"), (REPLACE, "worker-1-v1361")]
+    ("target", "node"), [(IN_PLACE, "worker-1"), (REPLACE, "default-new-1")]
 )
 
 

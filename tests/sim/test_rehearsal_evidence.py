@@ -41,6 +41,7 @@ from pawl.infra.git import Git
 from pawl.rehearsal.inputs import Inputs
 from pawl.rehearsal.messages import StageProgress
 from pawl.simulator.cluster import SimCluster, SimSession
+from support.groups import replacing
 from support.rehearsals import FAILED_ROLLBACK, INCONCLUSIVE, PASSED, store
 from support.sim import clusters
 from support.sim.gitops import Repo
@@ -180,7 +181,7 @@ async def test_binary_that_differs_from_the_planned_one_is_listed_as_not_rehears
     [
         (Target(kubernetes="1.37.0"), {"1.36.0": "1.35", "1.37.0": "1.36"}),
         (Target(kubernetes="1.36.0", two_step=False), {"1.36.0": ""}),
-        (Target(kubernetes="1.36.0", control_plane_strategy="replace"), {"1.36.0": "1.35"}),
+        (replacing(Target(kubernetes="1.36.0"), "control-plane"), {"1.36.0": ""}),
         (Target(kubernetes="1.35.3"), {"1.35.3": ""}),
         (Target(kubernetes="1.35.0"), {}),
         (clusters.ETCD, {}),

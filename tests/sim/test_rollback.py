@@ -12,11 +12,13 @@ from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import Aborted
-from pawl.core.model.facts import edits, markers
+from pawl.core.model.facts import edits
 from pawl.core.model.plan import Target
 from pawl.core.planning.rollback.paths import available_rollbacks
 from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster
+from support.groups import replacing
+from support.sim.groups import assert_settled
 from support.sim.harness import FULL_UPGRADE, RUN, build_plan, run_plan, versions, virtual
 from support.sim.rollback import FAST_POLICY, crash_upgrade, roll_back, rollback_plan_for
 
@@ -153,67 +155,20 @@ async def test_rollback_is_rejected_if_nothing_changed() -> None:
         rollback_plan_for(cluster, plan)
 
 
-@pytest.mark.parametrize(
-    "effect", ["add-machine", "stop", "remove-from-balancer", "remove-machine"]
-)
-def test_partially_replaced_control_plane_machine_is_rolled_back(effect: str) -> None:
-    @virtual
-    async def scenario() -> None:
-        cluster = SimCluster(policy=FAST_POLICY)
-        strategies = {"control_plane_strategy": "replace"}
-        target = Target(kubernetes="1.37.0", only=("control-plane",), **strategies)  # type: ignore[arg-type]
-        step = "add/cp-2" if effect == "add-machine" else "retire/cp-2"
-        plan = await crash_upgrade(cluster, target, f"control-plane/1.37.0/{step}", effect)
-        await roll_back(cluster, plan)
-        assert versions(cluster) == OLD
-        assert len(cluster.state().api_servers) == 3
-
-    scenario()
-
-
-@pytest.mark.parametrize("effect", ["add-machine", "cordon", "delete-node", "remove-machine"])
+@pytest.mark.parametrize("effect", ["surge", "cordon", "retire-machine", "delete-node"])
 def test_partially_replaced_node_is_rolled_back(effect: str) -> None:
     @virtual
     async def scenario() -> None:
         cluster = SimCluster(policy=FAST_POLICY)
         api = build_plan(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
         assert (await run_plan(cluster, api, run="run-0")).outcome == "done"
-        target = Target(kubernetes="1.37.0", only=("nodes",), node_strategy="replace")
-        step = "add/worker-2" if effect == "add-machine" else "retire/worker-2"
-        plan = await crash_upgrade(cluster, target, f"nodes/1.37.0/{step}", effect)
+        target = replacing(Target(kubernetes="1.37.0", only=("nodes",)))
+        plan = await crash_upgrade(cluster, target, "nodes/1.37.0/default/replace/worker-2", effect)
         await roll_back(cluster, plan)
         assert versions(cluster)["kubelet"] == {"1.36.0"}
-        nodes = cluster.state().nodes
-        assert sorted(markers.base_name(n.name) for n in nodes) == [
-            "worker-1",
-            "worker-2",
-            "worker-3",
-        ]
-        assert not [n for n in nodes if n.unschedulable or n.taints]
-        assert {m.name for m in cluster.state().machines if "worker" in m.name} == {
-            n.name for n in nodes
-        }
+        assert_settled(cluster)
 
     scenario()
-
-
-@virtual
-async def test_rolled_back_machines_are_upgraded_again_without_replacement() -> None:
-    """The machines already have their replacements' names, so none is created or removed."""
-    cluster = SimCluster(policy=FAST_POLICY)
-    target = Target(kubernetes="1.37.0", only=("control-plane",), control_plane_strategy="replace")
-    plan = await crash_upgrade(
-        cluster, target, "control-plane/1.37.0/finalize/cp-3", "drain-balancer"
-    )
-    await roll_back(cluster, plan)
-    machines = {m.name for m in cluster.state().machines}
-    assert "cp-1-v1370" in machines
-    again = build_plan(cluster, target)
-    assert not [s.id for s in again.steps if "/retire/" in s.id]
-    result = await run_plan(cluster, again, run="run-again")
-    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
-    assert versions(cluster)["kube-apiserver"] == versions(cluster)["controllers"] == {"1.37.0"}
-    assert {m.name for m in cluster.state().machines} == machines
 
 
 @virtual

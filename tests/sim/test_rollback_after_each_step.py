@@ -22,20 +22,16 @@ from pawl.simulator.dry_run import simulate_cluster
 from pawl.simulator.machine import SimHost
 from support.cluster_states import cluster as facts
 from support.cluster_states import config
+from support.groups import ALL_ROLES, SKEW_WAIVER, replacing
 from support.sim.add_ons import CILIUM, INGRESS, with_add_ons
+from support.sim.groups import apply_groups
 from support.sim.harness import RUN, run_plan, virtual
 from support.sim.rollback import Components, follow_rollback_path, running_components
 
 FAST_POLICY = PolicyConfig(approvals=(), soak=SoakConfig(etcd=20.0, control_plane=20.0, node=10.0))
 RELEASES = {f"1.{m}": f"1.{m}.0" for m in range(24, 38)} | {"3.5": "3.5.33", "3.6": "3.6.14"}
 FULL_UPGRADE = Target(kubernetes="1.37.0", etcd="3.6.14")
-REPLACE = Target(
-    kubernetes="1.37.0",
-    etcd="3.6.14",
-    etcd_strategy="replace",
-    control_plane_strategy="replace",
-    node_strategy="replace",
-)
+REPLACE = replacing(FULL_UPGRADE, *ALL_ROLES)
 
 
 def stacked() -> SimCluster:
@@ -67,7 +63,7 @@ SCENARIOS: dict[str, tuple[Callable[[], SimCluster], Target]] = {
     ),
     "kubeadm, new workers": (
         cluster_factory(kubeadm=True, etcd=1, control_planes=1, workers=2),
-        Target(kubernetes="1.37.0", node_strategy="replace"),
+        replacing(Target(kubernetes="1.37.0")),
     ),
     "add-ons of pawl.yaml": (with_own_add_ons, FULL_UPGRADE),
     "kubernetes alone": (cluster_factory(), Target(kubernetes="1.37.0")),
@@ -98,10 +94,11 @@ SCENARIOS: dict[str, tuple[Callable[[], SimCluster], Target]] = {
 
 async def plan_from_live_checksums(cluster: SimCluster, target: Target) -> Plan:
     """Return a plan with exactly the checksums that `pawl plan` would collect."""
+    target = apply_groups(cluster, target)
     session, state, conf = cluster.session(), cluster.state(), cluster.config
-    plan = make_plan(state, target, conf, releases=RELEASES)
+    plan = make_plan(state, target, conf, releases=RELEASES, waivers=(SKEW_WAIVER,))
     state, rows = await collect_checksums(plan, state, session.artifacts, session.runtime)
-    return make_plan(state, target, conf, releases=RELEASES, binaries=rows)
+    return make_plan(state, target, conf, releases=RELEASES, waivers=(SKEW_WAIVER,), binaries=rows)
 
 
 class StopAfterStep(RunListener):

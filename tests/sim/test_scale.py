@@ -26,6 +26,7 @@ from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.planning import planner
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.ports import SimWorkloads
+from support.groups import replacing
 from support.sim.clusters import FAST_POLICY, prepare_node_upgrade
 from support.sim.harness import build_plan, run_plan, virtual
 
@@ -92,7 +93,7 @@ def with_external_change(state: ClusterState, plan: Plan, rng: random.Random) ->
             edits.api_server_down(state, server),
             replace(state, nodes=tuple(n for n in state.nodes if n is not node)),
             replace(state, nodes=(), unread=(Unread(source="nodes", why="timed out"),)),
-            replace(state, machines=(), unread=(Unread(source="machines", why="timed out"),)),
+            replace(state, groups=(), unread=(Unread(source="machines", why="timed out"),)),
             replace(state, taken_at=state.taken_at + 3600),
             rng.choice(plan.steps).action.after(state),
         )
@@ -107,7 +108,7 @@ async def test_a_shared_completion_gives_the_same_decisions_as_a_new_one(
     strategy: Any, kubeadm: bool, seed: int
 ) -> None:
     cluster = SimCluster(workers=6, kubeadm=kubeadm, policy=POLICY)
-    plan = build_plan(cluster, Target(kubernetes="1.37.0", node_strategy=strategy))
+    plan = build_plan(cluster, replacing(Target(kubernetes="1.37.0"), method=strategy))
     rng, shared = random.Random(seed), Completion(plan)
     state, view, now, starts = cluster.state(), run_state.RunState(), cluster.world.now, 0
     for step in plan.steps:

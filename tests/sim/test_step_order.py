@@ -28,6 +28,7 @@ from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.machine import SimHost
 from pawl.simulator.world import World
+from support.groups import ALL_ROLES, Replacing
 from support.sim.clusters import ETCD, FAST_POLICY
 from support.sim.faults import OnStepStart, resume_and_complete
 from support.sim.harness import RUN, Crash, build_plan, resume, run_plan, virtual
@@ -91,13 +92,10 @@ def order_violations(plan: Plan, cluster: SimCluster) -> list[str]:
 
 @st.composite
 def targets(draw: st.DrawFn) -> Target:
-    strategies = st.sampled_from(["in-place", "in-place", "replace"])
-    return Target(
+    return Replacing(
         kubernetes=draw(st.sampled_from(["", "1.37.2", "1.38.0"])),
         etcd=draw(st.sampled_from(["3.6.14", "3.6.14", "3.7.1"])),
-        etcd_strategy=draw(strategies),
-        control_plane_strategy=draw(strategies),
-        node_strategy=draw(strategies),
+        roles=tuple(r for r in ALL_ROLES if draw(st.sampled_from([False, False, True]))),
     )
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from msgspec.structs import replace
 
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.engine.effects import Effect
@@ -23,6 +22,7 @@ from pawl.core.ports.kube import Pod
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.kubernetes.workloads import workload_facts
+from support.groups import replacing
 from support.sim.clusters import fast_cluster, prepare_node_upgrade
 from support.sim.harness import (
     RUN,
@@ -247,7 +247,7 @@ def test_crash_around_every_effect_leaves_no_pdb_relaxed(how: str) -> None:
     @virtual
     async def scenario() -> None:
         cluster = with_unhealthy_pods()
-        target = replace(prepare_node_upgrade(cluster), node_strategy=how)
+        target = replacing(prepare_node_upgrade(cluster), method=how)
         plan = plan_with_drain_forecast(cluster, target)
         assert plan.temporary_changes == (PlannedChange(kind="always-allow", workload=WEB),)
         before = set(cluster.world.pods.names)

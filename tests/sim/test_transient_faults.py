@@ -7,7 +7,10 @@ from collections.abc import Callable
 import pytest
 
 from pawl.core.engine.run_journal import RunListener
-from pawl.core.model.actions import CancelEtcdDowngrade, RetireControlPlane, RetireNode
+from pawl.core.model.actions import (
+    CancelEtcdDowngrade,
+    ReplaceMachine,
+)
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
@@ -59,7 +62,7 @@ async def test_machine_is_not_removed_early_when_its_node_is_unreadable() -> Non
     world.changed = changed  # type: ignore[method-assign]
     target = prepare_node_replacement(cluster)
     await assert_completes_despite(
-        cluster, target, "/retire/worker-1", lambda w: w.briefly(FAULT_SECONDS, w.silent, "nodes")
+        cluster, target, "/replace/worker-1", lambda w: w.briefly(FAULT_SECONDS, w.silent, "nodes")
     )
     assert pods_on_node == [[], []], "the node must be drained before deletion and removal"
 
@@ -78,14 +81,24 @@ def test_action_completion_is_unknown_when_its_source_is_unreadable() -> None:
     async def scenario() -> None:
         cluster = fast_cluster()
         world = cluster.world
-        retired = RetireControlPlane(host="cp-9"), RetireNode(node="worker-9", machine="worker-9")
+        cluster.add_group("worker")
+        retired = (
+            ReplaceMachine(
+                group="default",
+                role="worker",
+                source="",
+                target="1.36.0",
+                machine="w9",
+                host="w9",
+                node="w9",
+            ),
+        )
         state = cluster.state()
         for action in (*retired, CancelEtcdDowngrade()):
             assert action.is_complete(state) is True
         for source, actions in (
             ("machines", retired),
-            ("load balancer", retired[:1]),
-            ("nodes", retired[1:]),
+            ("nodes", retired),
             ("etcd member list", (CancelEtcdDowngrade(),)),
         ):
             world.silent = {source}

@@ -14,13 +14,13 @@ from pawl.core.model.facts.cluster import (
     EtcdMember,
     Host,
     Installed,
-    Machine,
     Node,
 )
 from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
 from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
-from pawl.core.model.settings.machines import HostConfig, MachinesConfig, Role
+from pawl.core.model.settings.machines import HostConfig, Role
 from pawl.core.model.settings.policy import BackupConfig, PolicyConfig
 from pawl.core.model.version import Minor
 from pawl.simulator.machine import release_checksums
@@ -150,24 +150,11 @@ def cluster(
         balancer=tuple(
             BalancerMember(name=name, address=address[name], host=name, check="up") for name in cps
         ),
-        machines=tuple(
-            Machine(
-                name=h.name,
-                address=h.address,
-                roles=h.roles,
-                pool=h.pool,
-                versions={i.component: i.selected_version for i in h.installed},
-            )
-            for h in hosts
-        ),
     )
 
 
-def config(
-    state: ClusterState, *, policy: PolicyConfig | None = None, provider: bool = True
-) -> Config:
-    """Return a configuration that matches `state`, with a backup directory and a machine
-    provider."""
+def config(state: ClusterState, *, policy: PolicyConfig | None = None) -> Config:
+    """Return a configuration that matches `state`, with a backup directory."""
     roles: dict[str, Role] = {"etcd": "etcd", "control-plane": "control-plane", "worker": "worker"}
     return Config(
         cluster=state.cluster,
@@ -176,14 +163,16 @@ def config(
                 name=h.name, address=h.address, roles=tuple(roles[r] for r in h.roles), pool=h.pool
             )
             for h in state.hosts
+            if not h.group
         ),
         ssh=SshConfig(key="id", known_hosts="known_hosts"),
         etcd=EtcdConfig(ca="ca.crt", cert="etcd.crt", key="etcd.key"),
         api=ApiConfig(endpoint="https://198.18.0.100:6443", kubeconfig="kubeconfig"),
         load_balancer=LoadBalancerConfig(host="lb") if state.balancer else None,
-        machines=MachinesConfig(provider="pawl.simulator.ports:SimMachines")
-        if provider
-        else MachinesConfig(),
+        groups=tuple(
+            GroupConfig(name=g.name, role=g.role, asg=g.name, publish=("publish",))
+            for g in state.groups
+        ),
         backup=BackupConfig(directory="backups"),
         policy=policy or PolicyConfig(),
     )

@@ -17,6 +17,7 @@ from pawl.web.pages import MAX_NODE_TILES
 from pawl.web.progress import Node, kubernetes_versions, node_groups
 from support.cluster_states import cluster, config
 from support.fleet import RecordingLauncher, Site, client_with_decisions, healthy_cluster_plan
+from support.groups import replacing
 from support.paths import TESTS
 
 
@@ -91,7 +92,7 @@ def test_unfinished_node_is_running_only_while_a_process_upgrades_it(
 
 
 def test_replaced_node_is_shown_as_removed() -> None:
-    target = Target(kubernetes="1.37.0", etcd="3.6.14", node_strategy="replace")
+    target = replacing(Target(kubernetes="1.37.0", etcd="3.6.14"))
     nodes = nodes_at(make_plan(cluster(), target, config(cluster())), "verify", RUNNING)
     assert nodes["worker-1"] == Node("worker-1", "done", "removed")
 

@@ -9,6 +9,7 @@ from pawl.core.model.settings.pace import Pace
 from pawl.core.model.settings.policy import LimitConfig, PolicyConfig, SoakConfig, TimeoutConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
+from support.groups import replacing
 
 ETCD = Target(etcd="3.6.14", only=("etcd",))
 CONTROL_PLANE = Target(kubernetes="1.37.0", only=("control-plane",))
@@ -53,7 +54,7 @@ def with_dependency_chain() -> SimCluster:
 
 def prepare_node_replacement(cluster: SimCluster) -> Target:
     """Set the control plane to 1.37.0 and return a target that replaces the nodes."""
-    return replace(prepare_node_upgrade(cluster), node_strategy="replace")
+    return replacing(prepare_node_upgrade(cluster))
 
 
 def with_deployments(

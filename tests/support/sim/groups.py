@@ -8,29 +8,15 @@ from pawl.core.model.facts import markers
 from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig, TimeoutConfig
-from pawl.core.model.waivers import Waiver
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import SimNode
+from support.groups import ALL_ROLES, Replacing
 
-ALL_ROLES: tuple[GroupRole, ...] = ("etcd", "control-plane", "worker")
-SKEW_WAIVER = Waiver(
-    code="PAWL-G008", subject="control plane", owner="ana", expires="2099-01-01", reason="tested"
-)
 POLICY = PolicyConfig(
     approvals=(),
     soak=SoakConfig(etcd=10.0, control_plane=10.0, node=10.0),
     timeouts=TimeoutConfig(machine_ready=60.0),
 )
-
-
-class Replacing(Target, frozen=True, kw_only=True):
-    """A target for which the test helpers first move the hosts of these roles into groups."""
-
-    roles: tuple[GroupRole, ...] = ("worker",)
-
-    @property
-    def plain(self) -> Target:
-        return Target(**{name: getattr(self, name) for name in Target.__struct_fields__})
 
 
 def apply_groups(cluster: SimCluster, target: Target) -> Target:

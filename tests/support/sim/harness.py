@@ -17,7 +17,8 @@ from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.workloads import workload_facts
 from pawl.simulator.virtual import run_virtual
-from support.sim.groups import SKEW_WAIVER, apply_groups
+from support.groups import SKEW_WAIVER
+from support.sim.groups import apply_groups
 from support.step_order import out_of_order
 
 T = TypeVar("T")

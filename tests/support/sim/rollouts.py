@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from pawl.core.model.actions import AddNode
 from pawl.core.model.events import AnyEvent, StepDone, StepStarted
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.policy import PolicyConfig
@@ -40,7 +39,7 @@ def nodes_in_progress(plan: Plan, events: Iterable[AnyEvent]) -> list[tuple[str,
         if not isinstance(event, StepStarted | StepDone):
             continue
         action = actions[event.step]
-        node = action.replaces if isinstance(action, AddNode) else action.node
+        node = action.node
         if isinstance(event, StepDone):
             active.discard(action.node)
         elif node and node not in active:

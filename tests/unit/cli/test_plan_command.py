@@ -74,10 +74,6 @@ def test_all_option_errors_are_reported_together() -> None:
     [
         ({"to": "1.37", "only": ["etcd"]}, "--to 1.37: --only excludes control-plane and nodes"),
         ({"to": "1.37", "etcd": "3.6", "pool": "gpu"}, "--etcd 3.6: --pool excludes etcd"),
-        (
-            {"to": "1.37", "strategy": ["nodes=replace"], "only": ["control-plane"]},
-            "--strategy nodes=replace: --only excludes nodes",
-        ),
         ({"to": "1.37", "release": ["1.37=1.36.3"]}, "1.36.3 is not a release of 1.37"),
     ],
 )
@@ -99,9 +95,8 @@ def test_minor_never_resolves_below_the_running_patch() -> None:
 
 
 def test_option_values_may_be_repeated_or_comma_separated() -> None:
-    goal = parse_goal(to="1.37", strategy=["etcd=replace,nodes=replace"], only=["etcd", "nodes"])
-    assert goal.strategies == {"etcd": "replace", "nodes": "replace"}
-    assert goal.only == ("etcd", "nodes")
+    goal = parse_goal(to="1.37", only=["etcd,nodes", "control-plane"])
+    assert goal.only == ("etcd", "nodes", "control-plane")
     assert parse_goal(to="1.37", pool="gpu").only == ("nodes",)
 
 
@@ -109,9 +104,9 @@ def test_option_values_may_be_repeated_or_comma_separated() -> None:
     "words",
     [
         "--to 1.37.0 --etcd 3.6.14",
-        "--etcd 3.6.14 --only etcd --strategy etcd=replace",
-        "--to 1.37.0 --pool gpu --only nodes --strategy nodes=replace",
-        "--to 1.37.0 --strategy control-plane=replace --single-step",
+        "--etcd 3.6.14 --only etcd",
+        "--to 1.37.0 --pool gpu --only nodes",
+        "--to 1.37.0 --single-step",
         "--to 1.44.0 --allow-untested",
         "--to 1.37.0 --etcd keep --only nodes",
     ],

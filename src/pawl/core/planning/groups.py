@@ -20,9 +20,9 @@ from pawl.core.model.actions import (
 )
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
 from pawl.core.model.facts import machines
-from pawl.core.model.facts.groups import Group
+from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.settings.add_ons import with_version
-from pawl.core.model.version import Version
+from pawl.core.model.version import Version, keeps_newer_patch
 from pawl.core.planning import maintenance
 from pawl.core.planning.backups import add_point_of_no_return, back_up
 from pawl.core.planning.draft import DRAIN_IMPACT, FINALIZE_APPROVAL, Draft
@@ -203,15 +203,18 @@ def _verify(draft: Draft, group: Group, target: Version) -> None:
 def _old_hosts(draft: Draft, group: Group, target: Version) -> list[str]:
     """Return the hosts to replace. A rollback keeps the outdated machines that run `target`."""
     state = draft.state
-    failed = {r.successor for p in state.progress for r in p.replacements if r.failed}
-    return [
-        m.name
-        for m in group.active
-        for version in [machines.running_version(state, group.role, m.name)]
-        if (m.id and m.id in failed)
-        or (version and not machines.is_release(version, str(target)))
-        or (version and m.outdated and not draft.is_rollback)
-    ]
+    failed = {r.successor for p in state.progress for r in p.replacements if r.failed} - {""}
+    running = set(_versions(draft, group))
+
+    def is_old(machine: Machine) -> bool:
+        version = machines.running_version(state, group.role, machine.name)
+        if not version or machine.id in failed:
+            return machine.id in failed
+        if machines.is_release(version, str(target)):
+            return machine.outdated and not draft.is_rollback
+        return draft.is_rollback or not keeps_newer_patch(Version.parse(version), target, running)
+
+    return sorted(m.name for m in group.active if is_old(m))
 
 
 def _versions(draft: Draft, group: Group) -> list[Version]:

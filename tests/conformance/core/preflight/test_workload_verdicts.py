@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from msgspec.structs import replace
 
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.manifest_checker import ManifestChecker
@@ -28,6 +27,7 @@ from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.store import default_release_data
 from support.cluster_states import cluster, config
 from support.fake_api_server import fake_api
+from support.groups import replacing, resolved
 
 pytestmark = pytest.mark.anyio
 NODES = ("worker-1", "worker-2", "worker-3")
@@ -114,6 +114,7 @@ async def verdicts(
         await client.aclose()
     assert workloads.complete, workloads.unread
     state = cluster(workers=3, kubernetes="1.37.0", kubelet="1.36.0")
+    state, target = resolved(state, target)
     moves = forecast_drains(workloads, state, target, eviction_timeout=900.0)
     planned = checks.run(checks.Facts(state, target, config(state), evidence=evidence, moves=moves))
     scanned = plan_checks.findings(
@@ -225,7 +226,7 @@ async def test_local_volume_is_downtime_in_place_and_data_loss_on_replacement(
     ]
     in_place = await verdicts(tmp_path, objects)
     assert [(f.code, f.severity) for f in in_place.plan] == [("PAWL-W121", "warning")]
-    replaced = await verdicts(tmp_path, objects, replace(IN_PLACE, node_strategy="replace"))
+    replaced = await verdicts(tmp_path, objects, replacing(IN_PLACE))
     assert "blocker" in severities(replaced.plan, "PAWL-W106")
 
 

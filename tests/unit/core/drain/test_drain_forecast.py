@@ -34,7 +34,7 @@ from pawl.core.drain.planning.forecast import (
     unplanned_changes,
 )
 from pawl.core.drain.planning.scenario import Scenario
-from pawl.core.model.actions import RetireNode
+from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
@@ -47,11 +47,11 @@ from pawl.core.planning.planner import plan
 from pawl.core.preflight import checks
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from support.cluster_states import cluster, config
+from support.groups import in_groups
 
 KEY = "shop/Deployment/web"
 NODES = ("worker-1", "worker-2", "worker-3")
 IN_PLACE = Target(kubernetes="1.37.0", only=("nodes",))
-REPLACED = replace(IN_PLACE, node_strategy="replace")
 
 
 def facts(
@@ -181,7 +181,9 @@ def test_unschedulable_pod_blocks_replacement_and_warns_for_in_place_upgrade() -
     s = replace(state(), budgets=())
     pinned = PodShape(has_readiness_probe=True, node_selector=((HOSTNAME, "worker-1"),))
     given = facts(nodes=("worker-1",), pod={"shape": pinned}, shape=pinned)
-    replaced = found(forecast_drains(given, s, REPLACED, eviction_timeout=900.0), s, REPLACED)
+    replaced = found(
+        forecast_drains(given, in_groups(s, "worker"), IN_PLACE, eviction_timeout=900.0), s
+    )
     assert replaced["PAWL-W104"].startswith("blocker")
     in_place = found(forecast_drains(given, s, IN_PLACE, eviction_timeout=900.0), s)
     assert "PAWL-W104" not in in_place
@@ -205,8 +207,10 @@ def test_zonal_volumes_require_one_pool_per_zone(zones: str) -> None:
         claims=(Claim(namespace="shop", name="data", volume="pv-1"),),
         volumes=(Volume(name="pv-1", node_terms=(NodeTerm(expressions=(zone_requirement,)),)),),
     )
-    findings = found(forecast_drains(given, s, REPLACED, eviction_timeout=900.0), s, REPLACED)
-    assert ("one pool per zone" in findings.get("PAWL-W104", "")) is (zones == "abc")
+    findings = found(
+        forecast_drains(given, in_groups(s, "worker"), IN_PLACE, eviction_timeout=900.0), s
+    )
+    assert ("one machine group per zone" in findings.get("PAWL-W104", "")) is (zones == "abc")
     assert "PAWL-W104" not in found(forecast_drains(given, s, IN_PLACE, eviction_timeout=900.0), s)
 
 
@@ -290,23 +294,26 @@ def test_control_plane_pool_drains_are_forecast_too() -> None:
 
 def test_drain_time_is_estimated_from_pods_unless_policy_overrides_it() -> None:
     crowded = facts(nodes=("worker-1",) * 6 + ("worker-2",))
-    found = forecast_drains(crowded, state(), REPLACED, eviction_timeout=300.0)
+    found = forecast_drains(crowded, in_groups(state(), "worker"), IN_PLACE, eviction_timeout=300.0)
     assert found.drain_seconds["worker-3"] == 0.0
     assert found.drain_seconds["worker-1"] > found.drain_seconds["worker-2"] > 0.0
 
     def retire_seconds(**durations: float) -> dict[str, float]:
         policy = replace(config(state()).policy, durations=durations)
         made = plan(
-            state(), REPLACED, config(state(), policy=policy), evidence=PlanEvidence(moves=found)
+            in_groups(state(), "worker"),
+            IN_PLACE,
+            config(state(), policy=policy),
+            evidence=PlanEvidence(moves=found),
         )
-        retired = {s.id.rpartition("/")[2]: s.seconds for s in made.steps if "/retire/" in s.id}
+        retired = {s.id.rpartition("/")[2]: s.seconds for s in made.steps if "/replace/" in s.id}
         assert set(retired) == set(NODES)
         return retired
 
     assert retire_seconds() == {
-        n: s + RetireNode.SECONDS_WITHOUT_DRAIN for n, s in found.drain_seconds.items()
+        n: s + ReplaceMachine.SECONDS_WITHOUT_DRAIN for n, s in found.drain_seconds.items()
     }
-    assert set(retire_seconds(**{"retire-node": 7.0}).values()) == {7.0}
+    assert set(retire_seconds(**{"replace-machine": 7.0}).values()) == {7.0}
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from pawl.core.model.actions import (
     BackupEtcd,
     MoveEtcdLeader,
     PointOfNoReturn,
-    ReplaceEtcdMachine,
+    ReplaceMachine,
     Soak,
     UpgradeApiServer,
     UpgradeController,
@@ -23,6 +23,7 @@ from pawl.core.model.settings.policy import BackupConfig, LimitConfig, PolicyCon
 from pawl.core.planning import api_server_stops
 from pawl.core.planning.planner import plan
 from support.cluster_states import cluster, config
+from support.groups import replacing, resolved
 
 FULL_UPGRADE = Target(kubernetes="1.37.0", etcd="3.6.14")
 INTERMEDIATE_RELEASES = {"1.37": "1.37.0", "3.5": "3.5.33", "3.6": "3.6.14"}
@@ -30,6 +31,7 @@ INTERMEDIATE_RELEASES = {"1.37": "1.37.0", "3.5": "3.5.33", "3.6": "3.6.14"}
 
 
 def make_plan(state: ClusterState, target: Target, **more: object) -> Plan:
+    state, target = resolved(state, target)
     return plan(state, target, config(state), **more)  # type: ignore[arg-type]
 
 
@@ -155,7 +157,7 @@ def test_unsupported_etcd_downgrade_is_rejected(state: ClusterState, target: str
 
 
 def test_downgrade_by_machine_replacement_is_rejected() -> None:
-    target = Target(etcd="3.5.33", etcd_strategy="replace")
+    target = replacing(Target(etcd="3.5.33"), "etcd")
     assert "must not send each other snapshots" in rejection_message(cluster(etcd="3.6.14"), target)
 
 
@@ -182,9 +184,9 @@ def test_etcd_rollback_can_be_planned_during_the_soak() -> None:
 
 
 def test_replaced_etcd_machine_stages_nothing() -> None:
-    upgrade_plan = make_plan(cluster(), Target(etcd="3.6.14", etcd_strategy="replace"))
+    upgrade_plan = make_plan(cluster(), replacing(Target(etcd="3.6.14"), "etcd"))
     assert not ids(upgrade_plan, "/stage/")
-    assert sum(isinstance(s.action, ReplaceEtcdMachine) for s in upgrade_plan.steps) == 3
+    assert sum(isinstance(s.action, ReplaceMachine) for s in upgrade_plan.steps) == 3
 
 
 # -- control plane ---------------------------------------------------------------------------------
@@ -295,23 +297,9 @@ def test_api_server_rollback_can_be_planned_until_finalization() -> None:
     assert "already serves the APIs of a minor version newer than 1.36" in text
 
 
-def test_control_plane_replacement_adds_before_it_retires() -> None:
-    upgrade_plan = make_plan(
-        cluster(), Target(kubernetes="1.37.0", control_plane_strategy="replace")
-    )
-    order = [i.split("/", 2)[2] for i in ids(upgrade_plan, "control-plane/")]
-    assert order[:4] == [
-        "add/cp-1-v1370",
-        "retire/cp-1",
-        "add/cp-2-v1370",
-        "retire/cp-2",
-    ]
-    assert "kube-controller-manager/cp-1-v1370" in order  # its emulation ends after finalization
-
-
-def test_replacing_without_emulation_is_refused() -> None:
-    target = Target(kubernetes="1.37.0", control_plane_strategy="replace", two_step=False)
-    assert "against 1.36 API servers" in rejection_message(cluster(), target)
+def test_replacing_the_control_plane_needs_a_skew_waiver() -> None:
+    target = replacing(Target(kubernetes="1.37.0"), "control-plane")
+    assert "pawl waive PAWL-G008" in rejection_message(cluster(), target)
 
 
 def test_multi_hop_plan_upgrades_workers_only_when_skew_requires_it() -> None:
@@ -354,7 +342,7 @@ def test_nodes_newer_than_the_target_are_left_unchanged(strategy: str) -> None:
     """Regression test: the newer node was downgraded and the others were not upgraded."""
     state = cluster(kubernetes="1.37.0", kubelet="1.36.0")
     state = edits.node(state, "worker-2", kubelet="1.37.1", kube_proxy="1.37.1")
-    target = Target(kubernetes="1.37.0", node_strategy=strategy)  # type: ignore[arg-type]
+    target = replacing(Target(kubernetes="1.37.0"), method=strategy)
     changed = {s.action.source for s in make_plan(state, target).steps if s.action.node}
     assert changed == {"1.36.0"}
     assert not ids(make_plan(state, target), "worker-2")
@@ -370,8 +358,11 @@ def test_nodes_that_would_violate_skew_are_upgraded_first_without_downgrades() -
 def test_manually_cordoned_node_is_not_the_canary() -> None:
     """No pods return to it, so its soak would prove nothing."""
     cordoned = edits.node(cluster(), "worker-1", unschedulable=True, cordoned_by="kubectl")
-    for strategy, step in (("in-place", "upgrade/worker-2"), ("replace", "retire/worker-2")):
-        target = Target(kubernetes="1.36.1", node_strategy=strategy)  # type: ignore[arg-type]
+    for strategy, step in (
+        ("in-place", "upgrade/worker-2"),
+        ("replace", "default/replace/worker-2"),
+    ):
+        target = replacing(Target(kubernetes="1.36.1"), method=strategy)
         soak = make_plan(cordoned, target).step("nodes/1.36.1/default/soak")
         assert soak.after == (f"nodes/1.36.1/{step}",)
 
@@ -388,17 +379,14 @@ def test_canary_soaks_before_the_other_nodes() -> None:
     assert {upgrade_plan.step(later).after for later in upgrades[2:]} == {(upgrades[1],)}
 
 
-def test_old_nodes_are_cordoned_before_the_first_is_drained() -> None:
-    upgrade_plan = make_plan(
-        cluster(workers=2), Target(kubernetes="1.36.1", node_strategy="replace")
-    )
+def test_group_is_published_before_its_canary_and_verified_last() -> None:
+    upgrade_plan = make_plan(cluster(workers=2), replacing(Target(kubernetes="1.36.1")))
     assert [i.split("/", 2)[2] for i in ids(upgrade_plan, "nodes/")] == [
-        "add/worker-1-v1361",
-        "default/cordon",
-        "retire/worker-1",
+        "default/publish",
+        "default/replace/worker-1",
         "default/soak",
-        "add/worker-2-v1361",
-        "retire/worker-2",
+        "default/replace/worker-2",
+        "default/verify",
     ]
 
 
@@ -420,9 +408,9 @@ def test_plan_can_be_limited_to_one_pool() -> None:
 
 def test_control_plane_kubelets_come_first_and_in_place() -> None:
     state = cluster(control_plane_nodes=True)
-    upgrade_plan = make_plan(state, Target(kubernetes="1.36.1", node_strategy="replace"))
+    upgrade_plan = make_plan(state, replacing(Target(kubernetes="1.36.1")))
     order = ids(upgrade_plan, "nodes/")
-    assert order.index("nodes/1.36.1/upgrade/cp-3") < order.index("nodes/1.36.1/default/cordon")
+    assert order.index("nodes/1.36.1/upgrade/cp-3") < order.index("nodes/1.36.1/default/publish")
 
 
 # -- the whole plan --
@@ -476,20 +464,3 @@ def test_downgrade_can_be_canceled_until_its_last_member() -> None:
     ]
     assert rollback_paths == ["downgrade-cancel", "downgrade-cancel", "upgrade", "upgrade"]
     assert "upgraded to 3.6.14 again" in upgrade_plan.steps[-1].rollback.description
-
-
-def test_replaced_control_plane_can_roll_back_its_binary_while_emulating() -> None:
-    state = cluster()
-    conf = config(state)
-    target = Target(kubernetes="1.37.0", only=("control-plane",), control_plane_strategy="replace")
-    upgrade_plan = plan(state, target, conf)
-    retired = upgrade_plan.step("control-plane/1.37.0/retire/cp-3")
-    assert (retired.rollback.name, "back to 1.36.0" in retired.rollback.description) == (
-        "old-binary",
-        True,
-    )
-    soaking = state_before(state, upgrade_plan, "control-plane/1.37.0/soak")
-    rollback = plan(soaking, Target(kubernetes="1.36.0", only=("control-plane",)), conf)
-    assert ids(rollback, "/upgrade/") == [
-        f"control-plane/1.36.0/upgrade/cp-{n}-v1370" for n in (1, 2, 3)
-    ]

@@ -21,9 +21,10 @@ from pawl.core.planning.planner import plan
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.scheduling.predict import schedule, wall_seconds
 from support.cluster_states import cluster, config
+from support.groups import replacing, resolved
 
 IN_PLACE = Target(kubernetes="1.37.0", only=("nodes",))
-REPLACE = replace(IN_PLACE, node_strategy="replace")
+REPLACE = replacing(IN_PLACE)
 POLICY = PolicyConfig(approvals=())
 
 
@@ -44,6 +45,7 @@ def make_plan(
     target: Target = IN_PLACE,
     groups: tuple[NodeGroup, ...] = (),
 ) -> Plan:
+    state, target = resolved(state, target)
     policy = replace(POLICY, limits=limits or LimitConfig())
     evidence = PlanEvidence(moves=DrainForecast(node_groups=groups))
     return plan(state, target, config(state, policy=policy), evidence=evidence)

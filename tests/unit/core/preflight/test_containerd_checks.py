@@ -16,6 +16,7 @@ from pawl.core.model.version import printed_version
 from pawl.core.preflight import checks
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from support.cluster_states import cluster, config
+from support.groups import in_groups
 
 UPGRADE = Target(kubernetes="1.37.0")
 WITH_RUNTIME = replace(UPGRADE, containerd="2.2.0")
@@ -66,9 +67,7 @@ def test_other_runtimes_and_replaced_machines_are_left_unchanged() -> None:
     assert [(f.code, f.subject) for f in findings(state, WITH_RUNTIME)] == [
         ("PAWL-H040", "node worker-1")
     ]
-    assert ("PAWL-H040", False) in codes(
-        running("1.7.28"), replace(WITH_RUNTIME, node_strategy="replace")
-    )
+    assert ("PAWL-H040", False) in codes(in_groups(running("1.7.28"), "worker"), WITH_RUNTIME)
 
 
 @pytest.mark.parametrize(

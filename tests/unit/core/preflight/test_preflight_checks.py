@@ -23,7 +23,6 @@ from pawl.core.model.facts.cluster import (
     Certificate,
     ClusterState,
     Installed,
-    Machine,
     Node,
     Taint,
     Unread,
@@ -41,7 +40,6 @@ from pawl.core.model.plan import Target
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
-from pawl.core.model.settings.machines import MachinesConfig
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.model.settings.policy import BackupConfig, LimitConfig, PoolLimits, SoakConfig
 from pawl.core.planning import api_server_stops
@@ -53,10 +51,11 @@ from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.rehearsal.comparison import CODES as REHEARSAL_CODES
 from pawl.simulator.machine import release_checksums
 from support.cluster_states import TAKEN_AT, cluster, config
+from support.groups import in_groups, replacing, resolved
 from support.paths import ROOT
 
 TARGET = Target(kubernetes="1.37.0", etcd="3.6.14")
-REPLACED = Machine(name="worker-1", address="", roles=("worker",), replaced_by="a refresh")
+
 CNI = "kube-system/DaemonSet/cni"
 
 
@@ -193,9 +192,9 @@ def with_stray_manifest() -> ClusterState:
     return edits.host(s, "cp-1", manifests={"kube-apiserver": files, "kube-vip": ("/m/vip.yaml",)})
 
 
-ETCD_REPLACE = replace(TARGET, etcd_strategy="replace")
-CP_REPLACE = replace(TARGET, control_plane_strategy="replace")
-NODE_REPLACE = replace(TARGET, node_strategy="replace")
+ETCD_REPLACE = replacing(TARGET, "etcd")
+CP_REPLACE = replacing(TARGET, "control-plane")
+
 
 B, W = Severity.BLOCKER, Severity.WARNING
 NAME = Setting(name="--name", value="a")
@@ -270,7 +269,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("E019", W, lambda: stopped_mid_upgrade("etcd", "etcd-2", ("3.5.33", "3.6.14")), TARGET),
     ("E020", B, member(version="3.3.27"), TARGET),
     ("E023", W, member(version="3.6.14"), Target(kubernetes="1.37.0")),
-    ("E021", B, sized(stacked=True), ETCD_REPLACE),
+    ("G007", B, sized(members=1), ETCD_REPLACE),
     ("C001", B, server(ready=False), TARGET),
     ("C002", B, drained, TARGET),
     ("C002", W, sized(control_planes=2), TARGET),
@@ -302,16 +301,15 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
         TARGET,
     ),
     ("C012", W, with_component("cp-1", "kube-apiserver", flags=("--v=2",)), TARGET),
-    ("C013", B, sized(stacked=True), CP_REPLACE),
+    ("G007", B, sized(stacked=True), CP_REPLACE),
     (
-        "C013",
+        "G007",
         B,
         cluster_with(
             balancer=(BalancerMember(name="cp-1", address="198.18.0.4:6443", fixed=True),)
         ),
         CP_REPLACE,
     ),
-    ("C013", B, sized(control_plane_nodes=True), CP_REPLACE),
     (
         "C027",
         B,
@@ -341,7 +339,6 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("C019", B, pods_in("docker://28.5.1"), TARGET),
     ("C020", B, with_stray_manifest, TARGET),
     ("C021", B, with_component("cp-1", "kube-apiserver", flags=("--a=b c",)), TARGET),
-    ("C021", B, with_component("cp-1", "kube-scheduler", flags=("--a=$B",)), CP_REPLACE),
     (
         "H001",
         B,
@@ -396,7 +393,6 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H030", W, host("worker-1", missing_tools=("crictl",)), TARGET),
     ("C022", W, cluster_with(add_ons=(NEWER_COREDNS,)), TARGET),
     ("H015", W, host("worker-1", awaits_reboot=True), TARGET),
-    ("H016", B, cluster_with(machines=(REPLACED,)), TARGET),
     ("H009", B, with_component("etcd-1", "etcd", state="failed"), TARGET),
     ("H011", B, with_component("etcd-1", "etcd", binary_sha256="f" * 64), TARGET),
     ("H012", W, with_component("etcd-1", "etcd", binary_sha256="f" * 64), TARGET),
@@ -421,7 +417,6 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("N003", W, node(unschedulable=True, cordoned_by="pawl:r1", ready=False), TARGET),
     ("N004", W, node(conditions=("DiskPressure",)), TARGET),
     ("N005", B, node(kubelet=None), TARGET),
-    ("N006", B, sized(), NODE_REPLACE),
     ("N007", W, sized(workers=1), TARGET),
     ("N007", W, only_one_untainted, TARGET),
     ("N008", W, cluster, TARGET),
@@ -466,6 +461,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
 
 
 def found(code: str, state: ClusterState, target: Target) -> dict[str, Severity]:
+    state, target = resolved(state, target)
     conf = config(state)
     if code == "E014":
         conf = replace(conf, backup=BackupConfig())
@@ -475,8 +471,6 @@ def found(code: str, state: ClusterState, target: Target) -> dict[str, Severity]
         conf = replace(conf, api=replace(conf.api, endpoint="https://198.18.0.4:6443"))
     if code == "C028":
         conf = replace(conf, load_balancer=LoadBalancerConfig(kind="health", health_check="tcp"))
-    if code == "N006":
-        conf = replace(conf, machines=MachinesConfig())
     if code in ("N011", "N012"):
         own = AddOnConfig(workload=CNI, version="2.0.0", install=("x",), dry_run=("-n",))
         conf = replace(conf, add_ons=(own,))
@@ -546,7 +540,7 @@ def test_flag_rename_is_advised_once_the_new_name_is_supported(version: str, fir
     state = with_component(
         "etcd-1", "etcd", flags=flags, selected_version=version, running_version=version
     )()
-    target = Target(etcd="3.7.1", etcd_strategy="replace")
+    state, target = in_groups(state, "etcd"), Target(etcd="3.7.1")
     facts = Facts(state=state, target=target, config=config(state))
     (findings,) = [f for f in checks.run(facts) if f.code == "PAWL-E012"]
     new = "se --feature-gates=InitialCorruptCheck=true, in "
@@ -691,7 +685,9 @@ def test_plan_does_not_rely_on_a_delay_that_the_load_balancer_cannot_detect() ->
 
 def test_every_code_has_a_test_case() -> None:
     """Codes based on plan evidence are tested with the in-use checks and the waivers."""
-    assert {f"PAWL-{c}" for c, *_ in CASES} == {c for c in CODES if c[5] in "ECHNW"} - {
+    assert {f"PAWL-{c}" for c, *_ in CASES if c[0] != "G"} == {
+        c for c in CODES if c[5] in "ECHNW"
+    } - {
         "PAWL-C029",  # only in rollback plans: tests/sim/test_canary.py
         "PAWL-N017",  # tests/security/test_api_workers.py
         "PAWL-N016",  # tests/sim/test_changing_workers.py

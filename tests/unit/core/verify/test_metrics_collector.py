@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from pawl.core.model.actions import RetireNode
+from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.plan import Plan, Source, Step, Target
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.verify.analysis.catalog import CATALOG
@@ -195,7 +195,21 @@ def test_retired_node_still_counts_as_old() -> None:
             if n.name != "worker-1"
         ),
     )
-    steps = (Step(id="r", phase="nodes", action=RetireNode(node="worker-1", machine="worker-1")),)
+    steps = (
+        Step(
+            id="r",
+            phase="nodes",
+            action=ReplaceMachine(
+                group="web",
+                role="worker",
+                source="",
+                target="1.37.0",
+                machine="i-1",
+                host="worker-1",
+                node="worker-1",
+            ),
+        ),
+    )
     source = Source(taken_at=0.0, fingerprint="", versions={})
     plan = Plan(cluster="c", target=Target(kubernetes="1.37.0"), source=source, steps=steps)
     new, old = split_by_plan(plan, left)

@@ -8,6 +8,7 @@ from pawl.core.drain.execution.drain import is_deletion_waived
 from pawl.core.drain.execution.node_markers import observe_nodes
 from pawl.core.engine.context import Context
 from pawl.core.model.actions import ReplaceMachine
+from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Replacement
@@ -15,6 +16,7 @@ from pawl.core.model.plural import counted
 from pawl.core.ports.watch import WatchedVolume, WatchEvent
 from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 from pawl.core.steps import api_server, etcd_health, nodes
+from pawl.core.steps.controllers import release_lease
 from pawl.core.steps.cordons import uncordon
 from pawl.core.steps.groups.control import GroupControl
 from pawl.core.steps.groups.successor import POLL_SECONDS, unhealthy_reason
@@ -108,6 +110,9 @@ async def delete(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
         every=POLL_SECONDS,
         interruptible=True,
     )
+    if action.role == "control-plane" and not control.record.machine.keeps_name:
+        for name in CONTROLLERS:  # The other instances need not wait for the Lease to expire.
+            await release_lease(ctx, name, control.record.node or action.host)
     await remove_leftovers(ctx, control, control.record.node, control.record.backend)
 
 

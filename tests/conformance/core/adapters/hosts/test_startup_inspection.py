@@ -397,7 +397,6 @@ def test_dependence_on_the_bootstrap_token_is_a_warning(machine: Machine) -> Non
     "target",
     [
         replace(UPGRADE, only=("control-plane",)),
-        replace(UPGRADE, node_strategy="replace"),
         replace(UPGRADE, pool="other"),
     ],
 )
