@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from pawl.app.session.apis import MISSING_ETCD
 from pawl.core.adapters.etcd.snapshot import verified_checksum
 from pawl.core.engine.fence import Fence
 from pawl.core.engine.identity import holder_identity, known_dead
@@ -19,6 +20,7 @@ from pawl.core.model.errors import ConfigError, Refused, StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.layout import WORKER
 from pawl.core.model.version import Version, minor_of
+from pawl.core.planning.rollback import manual_restore
 from pawl.core.planning.rollback import restore as restore_procedure
 from pawl.core.planning.rollback.restore import Command, Restore, RestoreStep
 from pawl.core.ports.etcd import MemberRevision, Snapshot
@@ -63,6 +65,14 @@ class RestoreResult(msgspec.Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...]
 
 
+class ManualRestore(Refused):
+    """An operator has to restore the snapshot. `procedure` has the instructions."""
+
+    def __init__(self, procedure: str) -> None:
+        super().__init__([manual_restore.REASON])
+        self.procedure = procedure
+
+
 class _SnapshotStatus(msgspec.Struct):
     """The output of `etcdutl snapshot status`. `version` is reported from etcd 3.6 on."""
 
@@ -72,7 +82,7 @@ class _SnapshotStatus(msgspec.Struct):
 
 async def save(session: Session, directory: Path | None, report: Report) -> Snapshot:
     """Save a snapshot from a healthy member, preferably a follower, and verify its checksum."""
-    config = session.config
+    config, etcd = session.config, session.etcd
     if directory is None and not config.backup.directory:
         raise ConfigError(str(session.path), ["backup.directory: is missing; or pass --directory"])
     directory = directory or session.path.parent / config.backup.directory
@@ -83,7 +93,7 @@ async def save(session: Session, directory: Path | None, report: Report) -> Snap
         raise Unreachable("No etcd member is healthy. Run `pawl status` for details.")
     async with _progress(f"Saving a snapshot from {healthy[0].host}", report):
         name = f"{config.cluster}-manual"
-        return await session.etcd.snapshot(healthy[0].host, directory.resolve(), name)
+        return await etcd.snapshot(healthy[0].host, directory.resolve(), name)
 
 
 async def prepare(session: Session, file: Path, report: Report) -> PreparedRestore:
@@ -92,10 +102,13 @@ async def prepare(session: Session, file: Path, report: Report) -> PreparedResto
 
     Raises:
         Refused: The snapshot is damaged or too new, or a required host is unreachable.
+        ManualRestore: pawl has no SSH access to a required host.
     """
     async with _progress("Reading the snapshot and the cluster", report):
         sha256 = await asyncio.to_thread(verified_checksum, file)
         state = await session.observe()
+        if manual_restore.is_required(state):
+            raise ManualRestore(_manual_procedure(session, state, file, sha256))
         required = [h for h in state.hosts if {"etcd", "control-plane"} & set(h.roles)]
         if unreachable := [h.name for h in required if not h.reachable]:
             raise Refused(
@@ -118,6 +131,19 @@ async def prepare(session: Session, file: Path, report: Report) -> PreparedResto
     bump = restore_procedure.bump_for(str(oldest), current)
     restore = Restore(sha256=sha256, at=now, bump=bump, members=members)
     return PreparedRestore(file=file, restore=restore, state=state, resumed=False)
+
+
+def _manual_procedure(session: Session, state: ClusterState, file: Path, sha256: str) -> str:
+    if not state.etcd_access:
+        raise ConfigError(str(session.path), [MISSING_ETCD])
+    recorded = backup.recorded_backups(session.journal.evidence(backup.EVIDENCE))
+    running = min(filter(None, (m.version for m in state.members)), key=Version.parse, default="")
+    unknown = backup.Backup(
+        step="", path="", sha256=sha256, size=0, revision=1, etcd=running, verification=""
+    )
+    found = next((r.backup for r in recorded if r.backup.sha256 == sha256), unknown)
+    found = msgspec.structs.replace(found, path=str(file))
+    return "\n".join(manual_restore.procedure(state, found, session.clock.now()))
 
 
 async def run(session: Session, prepared: PreparedRestore, report: Report) -> RestoreResult:
@@ -159,8 +185,9 @@ async def run(session: Session, prepared: PreparedRestore, report: Report) -> Re
     warnings += [
         f"{h.name} is unreachable; restart its kubelet when it is back."
         for h in state.hosts
-        if "worker" in h.roles and not h.reachable and state.node(h.name) is None
+        if "worker" in h.roles and h.ssh_failed and state.node(h.name) is None
     ]
+    warnings += restore_procedure.group_reminders(state)
     if session.config.workers.from_api and not state.nodes:
         warnings.append("The worker list was unavailable. Restart the kubelet on every worker.")
     return RestoreResult(
@@ -185,7 +212,9 @@ async def verify(session: Session, revision: int, token: str, report: Report) ->
         StepFailed: A member did not pass within `policy.timeouts.member_healthy`.
     """
     deadline = session.clock.now() + session.config.policy.timeouts.member_healthy
-    await session.inventory.refresh()
+    _, unread = await session.inventory.refresh()
+    if not session.inventory.with_role("etcd"):
+        raise StepFailed(f"No etcd member is known: {unread[0].why if unread else MISSING_ETCD}.")
     async with _progress(f"Verifying revision {revision} on every member", report):
         while True:
             answers = await _revisions(session)

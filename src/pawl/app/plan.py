@@ -31,6 +31,7 @@ from pawl.app.observe import observe_with_retry
 from pawl.app.releases import NewestReleases, known_releases, releases_by_minor, resolve_release
 from pawl.core.engine.checksums import collect_checksums
 from pawl.core.model import pod_network
+from pawl.core.model.actions import BackupEtcd
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import ArtifactError, PawlError, Refused, StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
@@ -38,7 +39,7 @@ from pawl.core.model.plan import KEEP, Plan, SkippedCheck, Target
 from pawl.core.model.replay import fold
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.hooks import RebootPolicy
-from pawl.core.model.version import Minor, minor_of
+from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.model.waivers import Waiver
 from pawl.core.planning import planner
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
@@ -52,6 +53,7 @@ from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.release_data.store import ReleaseData, default_release_data
 from pawl.core.scheduling.step_durations import DurationHistory, history_of_runs
+from pawl.core.steps.backup import local_snapshot_tool
 
 Part = Literal["etcd", "control-plane", "nodes"]
 Strategy = Literal["in-place", "replace"]
@@ -145,7 +147,7 @@ async def plan_with_state(
     with cluster.cached_lists():
         state = await observe_with_retry(cluster.observer, cluster.clock)
         kubeadm = None
-        if config.layout.kind == "kubeadm" and goal.kubernetes and not goal.etcd:
+        if config.layout.supports.kubeadm_phases and goal.kubernetes and not goal.etcd:
             try:
                 kubeadm = kubeadm_config.parse_config(await cluster.kube.kubeadm_config())
             except (StepFailed, Unreachable):  # the checks report why the API is unavailable
@@ -171,7 +173,23 @@ async def plan_with_state(
             as_of=as_of,
             kubeadm=kubeadm,
         )
+    new_plan = await _with_test_restore_gap(new_plan, cluster, state)
     return await _with_network_check_gap(new_plan, cluster, state), state
+
+
+async def _with_test_restore_gap(plan: Plan, cluster: Cluster, state: ClusterState) -> Plan:
+    """Fetch the binaries that verify snapshots of members without SSH. Return the plan with the
+    reason why they are unavailable, if there is one."""
+    members = [m for m in state.members if (host := state.host(m.host)) and not host.ssh]
+    if not members or not any(isinstance(step.action, BackupEtcd) for step in plan.steps):
+        return plan
+    try:
+        for version in sorted({plan.target.etcd, *(m.version or "" for m in members)} - {""}):
+            await local_snapshot_tool(cluster.artifacts, Version.parse(version))
+    except ArtifactError as error:
+        gap = SkippedCheck(name="test restore of etcd snapshots", why=" ".join(str(error).split()))
+        return replace(plan, skipped_checks=(*plan.skipped_checks, gap)).with_digest()
+    return plan
 
 
 async def _with_network_check_gap(plan: Plan, cluster: Cluster, state: ClusterState) -> Plan:

@@ -58,6 +58,8 @@ LOCAL_SANDBOX = Sandbox(blocker=launcher.sandbox_blocker, rehearse=launcher.rehe
 
 def unavailable_reason(config: Config, sandbox: Sandbox = LOCAL_SANDBOX) -> str | None:
     """Return why this machine cannot rehearse any plan of the cluster, or None if it can."""
+    if config.etcd is None:
+        return "pawl.yaml has no `etcd` section, so pawl cannot copy the cluster's data"
     return SIMULATED if config.simulator else sandbox.blocker()
 
 

@@ -19,7 +19,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.run_state import RunState
 from pawl.core.model.similar_findings import merge_unread
-from pawl.core.planning.rollback import restore
+from pawl.core.planning.rollback import manual_restore, restore
 from pawl.core.planning.rollback.paths import RollbackOption, available_rollbacks
 from pawl.core.planning.rollback.steps import plan_before_restore, plan_rollback
 from pawl.core.preflight import interrupted
@@ -143,6 +143,9 @@ async def prepare_rollback(
             preparation, state, session.artifacts, session.runtime
         )
         return RollbackProcedure(option=selected, plan=preparation, restore_follows=True)
+    if manual_restore.is_required(state):
+        commands = manual_restore.script(state, snapshot.backup, snapshot.at)
+        return RollbackProcedure(option=selected, commands=commands)
     verifier = (
         sys.executable,
         "-m",

@@ -156,7 +156,7 @@ def _components_by_host(cluster: Cluster, state: ClusterState | None) -> dict[st
         return {host.name: list(COMPONENTS) for host in cluster.config.hosts}
     not_ready = {node.host for node in state.nodes if not node.ready}
     hosts = sorted(
-        state.hosts,
+        (host for host in state.hosts if host.ssh),
         key=lambda host: (
             not host.reachable,
             host.name not in not_ready and all(it.state in ("up", "") for it in host.installed),

@@ -108,7 +108,7 @@ def load_matching_state(config: Config, path: Path) -> ClusterState:
                 "Pass the matching pawl.yaml with --config"
             ],
         )
-    saved_hosts = {h.name: h.address for h in state.hosts}
+    saved_hosts = {h.name: h.address for h in state.hosts if h.ssh}
     configured_hosts = {h.name: h.address for h in config.hosts}
     errors = [
         f"{name} has the address {saved_hosts[name]} in this file, but {address} in pawl.yaml"

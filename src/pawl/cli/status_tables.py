@@ -15,13 +15,15 @@ from pawl.core.drain.inventory.quantity import format_bytes
 from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.plural import counted
+from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.model.similar_findings import merge_unread
+from pawl.core.preflight.access_gaps import access_gaps
 
 DAY = 86400.0
 
 
-def render(state: ClusterState, limits: LimitConfig, seconds: float) -> list[RenderableType]:
+def render(state: ClusterState, config: Config, seconds: float) -> list[RenderableType]:
     """Render the cluster status as a title, a table of problems, and one table for each part of the
     cluster, such as etcd or the nodes, that has data."""
     title = Text.assemble(
@@ -30,12 +32,14 @@ def render(state: ClusterState, limits: LimitConfig, seconds: float) -> list[Ren
         "complete" if state.complete else ("incomplete", "bold red"),
     )
     parts: list[RenderableType] = [title]
-    if found := [*problems(state, limits)]:
+    if found := [*problems(state, config.policy.limits)]:
         table = _table("Problems", "object", "problem")
         for subject, problem_text in found:
             table.add_row(Text(subject, "red"), problem_text)
         parts += ["", table]
     parts += [part for t in _layers(state) if t.row_count for part in ("", t)]
+    if gaps := [Text(str(gap), "dim") for gap in access_gaps(state, config)]:
+        parts += ["", *gaps]
     return parts
 
 
@@ -60,7 +64,9 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
             yield f"load balancer member {b.name}", f"admin state {b.admin}, check {b.check}"
     for c in state.controllers:
         if not c.healthy:
-            yield f"{c.component} {c.host}", "its systemd unit is not active"
+            is_pod = state.installed(c.host, c.component).pod
+            why = "its pod is not ready" if is_pod else "its systemd unit is not active"
+            yield f"{c.component} {c.host}", why
     for component in sorted({c.component for c in state.controllers}):
         if not any(c.leader for c in state.controllers if c.component == component):
             yield component, "no instance holds its lease"
@@ -92,6 +98,8 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
                     f"certificate {certificate.where} ({certificate.subject}) "
                     + (f"expires in {counted(round(days), 'day')}" if days > 0 else "has expired"),
                 )
+    for group in state.groups:
+        yield from ((f"group {group.name}", problem.message) for problem in group.problems)
     for api in state.unavailable_apis:
         yield f"APIService {api.name}", f"unavailable: {api.problem}"
     for w in state.workloads:
@@ -168,7 +176,7 @@ def _layers(state: ClusterState) -> Iterator[Table]:
         )
     yield nodes
     hosts = _table("Hosts", "host", "roles", "runs", "cgroup", "clock", "free disk", "certs expire")
-    for h in state.hosts:
+    for h in (h for h in state.hosts if h.ssh):
         expiry = min((c.not_after for c in h.certificates if c.expiry != "harmless"), default=None)
         offset = h.clock_offset
         hosts.add_row(
@@ -181,6 +189,19 @@ def _layers(state: ClusterState) -> Iterator[Table]:
             "-" if expiry is None else f"{(expiry - state.taken_at) / DAY:.0f} d",
         )
     yield hosts
+    machines = _table("Machine groups", "group", "role", "machine", "address", "node", "template")
+    for group in state.groups:
+        for machine in group.machines:
+            node = state.node_on(machine.name)
+            machines.add_row(
+                group.name,
+                group.role,
+                machine.name + (" (terminating)" if machine.terminating else ""),
+                machine.address or "-",
+                node.name if node else "-",
+                "outdated" if machine.outdated else "current",
+            )
+    yield machines
 
 
 def _daemon_set_proxy(state: ClusterState) -> str:

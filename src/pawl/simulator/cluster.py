@@ -87,7 +87,7 @@ class SimSession(CompatibleCluster):
         self.clock = ports.SimClock(self.process)
         self.observer = ports.SimObserver(self.process)
         self.hosts = hosts.SimHosts(self.process)
-        kubeadm = config.layout.kind == "kubeadm"
+        kubeadm = config.layout.supports.kubeadm_phases
         self.runtime = hosts.SimRuntime(self.process, self.hosts, packages=kubeadm)
         self.kubeadm = hosts.SimKubeadm(self.process, self.hosts) if kubeadm else None
         self.etcd = ports.SimEtcdPort(self.process)

@@ -147,6 +147,10 @@ class SimEtcdPort(SimPort):
         world.etcd.snapshots[str(path)] = (digest, world.etcd.cluster)
         return Snapshot(path=path, sha256=digest, size=SNAPSHOT_BYTES, revision=revision)
 
+    async def test_restore(self, snapshot: Snapshot, tool: Path, timeout: float) -> str:
+        await self._process.spend(0.9)
+        return f"Test restore on the runner: revision {snapshot.revision}"
+
     async def copy_snapshot(self, host: str, file: IO[bytes]) -> None:
         await self._process.spend(0.9)
         file.write(host.encode() + hashlib.sha256(host.encode()).digest())

@@ -21,7 +21,7 @@ from pawl.core.adapters.kube.workloads import ApiWorkloads
 from pawl.core.adapters.observer.by_api import state_of
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
+from pawl.core.model.settings.access import ApiConfig
 from pawl.core.model.settings.config import Config
 from pawl.core.ports.clock import Clock
 from pawl.core.preflight.host_config.facts import HostUse
@@ -102,9 +102,6 @@ async def open_kubeconfig(kubeconfig: Path, name: str = "") -> AsyncIterator[Kub
     client = KubeClient(kubeconfig, "", LIST_TIMEOUT_SECONDS)
     config = Config(
         cluster=name or str(kubeconfig),
-        hosts=(),
-        ssh=SshConfig(key="", known_hosts=""),
-        etcd=EtcdConfig(ca="", cert="", key=""),
         api=ApiConfig(endpoint="", kubeconfig=str(kubeconfig)),
     )
     try:

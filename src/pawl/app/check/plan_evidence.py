@@ -204,7 +204,7 @@ class PreflightCollector:
         findings: tuple[LintFinding, ...] = ()
         unread: tuple[Unread, ...] = ()
         parsed_config: KubeadmConfig | None = None
-        uses_kubeadm = self.session.config.layout.kind == "kubeadm"
+        uses_kubeadm = self.session.config.layout.supports.kubeadm_phases
         try:
             if uses_kubeadm and "kubelet" in components_to_upgrade(target):
                 text = await self.session.kube.kubeadm_config()
@@ -274,7 +274,7 @@ class PreflightCollector:
             (component, version)
             for version in versions
             for component in components_to_upgrade(target)
-            if any(component in r.use.components for r in readings)
+            if any(r.use.of(component) for r in readings)
         ]
         return await validate_flags_locally(
             self.session.flag_validator, readings, binaries, target.kubernetes

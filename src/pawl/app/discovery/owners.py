@@ -17,7 +17,7 @@ OWNERS: tuple[tuple[str, str, str], ...] = (
     ("kubernetes.azure.com/cluster", "Azure AKS", "`az aks upgrade`"),
     ("node.openshift.io/os_id", "OpenShift", "`oc adm upgrade`"),
     ("Talos", "Talos", "`talosctl upgrade-k8s`"),
-    ("kops.k8s.io/", "kOps", "`kops upgrade cluster`, `kops update cluster`, its rolling update"),
+    ("kops.k8s.io/", "kOps", "`kops reconcile cluster`, or with pawl's machine groups"),
     ("cluster.x-k8s.io/", "Cluster API", "`spec.topology.version` of its Cluster, or `version` of "
      "its control plane and MachineDeployments"),
     ("worker.gardener.cloud/", "Gardener", "`spec.kubernetes.version` of its Shoot"),
@@ -29,7 +29,9 @@ OWNERS: tuple[tuple[str, str, str], ...] = (
 )  # fmt: skip
 
 READ_ONLY_COMMAND_HINTS = (
-    "pawl can still help. `pawl scan --to MINOR --kubeconfig FILE` lists objects and clients that "
+    "pawl can still help. After `pawl init --no-ssh`, `pawl status` and `pawl plan` check the "
+    "cluster, and pawl can replace its machines (docs/how-to/without-ssh.md)",
+    "`pawl scan --to MINOR --kubeconfig FILE` lists objects and clients that "
     "the new minor version breaks",
     "`pawl watch-upgrade --kubeconfig FILE -- COMMAND` runs the other tool's upgrade and reports "
     "the user impact",

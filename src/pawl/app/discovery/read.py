@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-import socket
 from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
@@ -17,6 +16,7 @@ from pawl.app.discovery.hosts import non_node_addresses
 from pawl.app.discovery.owners import READ_ONLY_COMMAND_HINTS, detect_managing_tool
 from pawl.app.session.hosts import raise_open_file_limit
 from pawl.core.adapters.deadlines import CONNECT_SECONDS
+from pawl.core.adapters.etcd.endpoints import resolve_name
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.forwarded import SshTunnelTransport
 from pawl.core.adapters.hosts.inventory import Inventory
@@ -100,7 +100,7 @@ async def _discover(
         )
     endpoint = endpoint_of(context.cluster.server, api)
     endpoint_host = host_and_port(endpoint)[0]
-    if not (resolved := await _resolve(endpoint_host)):
+    if not (resolved := await resolve_name(endpoint_host)):
         problem = f"the API endpoint {endpoint_host} (kubeadm-config) does not resolve here"
         fix = f"add `ADDRESS {endpoint_host}` to /etc/hosts, as on the control plane nodes"
         raise ConfigError("pawl init", [f"{problem}: {fix}"])
@@ -224,14 +224,6 @@ def _untrusted_key_errors(
         "first boot (`ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub`). Then log in once "
         f"and answer yes: `for host in {shlex.join(addresses)}; do {login}; done`",
     ]
-
-
-async def _resolve(name: str) -> tuple[str, ...]:
-    try:
-        found = await asyncio.get_running_loop().getaddrinfo(name, None, type=socket.SOCK_STREAM)
-    except OSError:
-        return ()
-    return tuple(dict.fromkeys(str(address[0]) for *_, address in found))
 
 
 async def _read_pem(connections: Connections, host: str, path: str) -> str:

@@ -27,9 +27,9 @@ def scan_source(
 ) -> ScanSource:
     """Return the data source for `pawl scan`, using `state` to locate the audit logs."""
     config, inventory = session.config, session.inventory
-    flags = _api_flags(session, state)
-    store = storage_versions.layout_from_flags(next(filter(None, flags.values()), ()))
-    members = [client_url(h, config.etcd.client_port) for h in inventory.with_role("etcd")]
+    flags = (h.component("kube-apiserver").flags for h in state.hosts if "control-plane" in h.roles)
+    store = storage_versions.layout_from_flags(next(filter(None, flags), ()))
+    members = [client_url(h, config.etcd_port) for h in inventory.with_role("etcd")]
 
     async def in_etcd(suspects: Sequence[AtRiskResource]) -> tuple[ScanFact, ...]:
         return await storage_versions.read(session.gateway, members, store, suspects)
@@ -39,7 +39,7 @@ def scan_source(
         verdicts,
         servers=[ApiServerAddress(host=name, url=url) for name, url in _servers(session)],
         logs=_logs(session, state, logs),
-        stored=in_etcd,
+        stored=in_etcd if config.etcd else None,
     )
 
 
@@ -69,6 +69,8 @@ def inventory_source(
 
 def _servers(session: Session) -> list[tuple[str, str]]:
     """Return the host name and direct URL of each API server."""
+    if not session.config.api.direct:
+        return [("the endpoint", session.config.api.endpoint.rstrip("/"))]
     port = session.config.api.port
     return [(h.name, api_server_url(h, port)) for h in session.inventory.with_role("control-plane")]
 

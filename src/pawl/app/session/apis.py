@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from pawl.app.session.hosts import HostSession
+from pawl.core.model.errors import ConfigError
 
 if TYPE_CHECKING:
     from pawl.check.changelog.facts import ApiFacts
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from pawl.core.ports.temporary_changes import TemporaryChanges
     from pawl.core.ports.workloads import WorkloadReader
 
+MISSING_ETCD = "etcd: is missing; add `endpoints`, `ca`, `cert` and `key`"
 LIST_TIMEOUT_SECONDS = 30.0
 """Timeout for one list request in a scan. A page of a long list is slow on a busy API server."""
 
@@ -38,7 +40,7 @@ class ApiSession(HostSession):
         SSH."""
         from pawl.core.adapters.transports import default_transport
 
-        if not self.config.ssh.forward:
+        if not self.config.uses_ssh_tunnel:
             return default_transport
         from pawl.core.adapters.hosts.forwarded import SshTunnelTransport
 
@@ -48,6 +50,8 @@ class ApiSession(HostSession):
     def gateway(self) -> Gateway:
         from pawl.core.adapters.etcd import Gateway
 
+        if self.config.etcd is None:
+            raise ConfigError(str(self.path), [MISSING_ETCD])
         gateway = Gateway(self.config.etcd, self.config.policy.timeouts.read, self._transport)
         self._stack.push_async_callback(gateway.aclose)
         return gateway
@@ -56,7 +60,7 @@ class ApiSession(HostSession):
     def etcd(self) -> Etcd:
         from pawl.core.adapters.etcd import GatewayEtcd
 
-        port = self.config.etcd.client_port
+        port = self.config.etcd_port
         return GatewayEtcd(self.gateway, lambda: self.inventory.with_role("etcd"), port)
 
     @cached_property
@@ -91,6 +95,7 @@ class ApiSession(HostSession):
             lambda: api_urls(self.config, self.inventory),
             self._list_cache,
             self._transport,
+            api.tls_server_name,
         )
         self._stack.push_async_callback(client.aclose)
         return client

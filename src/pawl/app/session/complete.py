@@ -14,7 +14,9 @@ if TYPE_CHECKING:
     from pawl.check.scan.api_verdicts import ApiVerdicts
     from pawl.core.model.facts.cluster import ClusterState
     from pawl.core.ports.balancer import Balancer
+    from pawl.core.ports.inuse import HostConfigSnapshot
     from pawl.core.ports.observer import Observer
+    from pawl.core.preflight.host_config.facts import HostUse
     from pawl.core.verify.checks.monitor import MetricCheckSetup
     from pawl.core.verify.checks.silencing import SilenceSetup
 
@@ -51,12 +53,12 @@ class Session(ApiSession):
         from pawl.core.adapters.observer import LiveObserver
 
         config, seconds = self.config, self.config.policy.timeouts.read
-        data, now = config.etcd.data_dir, self.clock.now
+        data, now = config.etcd_data_dir, self.clock.now
         return LiveObserver(
             config,
             inventory=self.inventory,
             hosts=HostReader(self.connections, config.layout, data, seconds, clock=now),
-            etcd=EtcdReader(self.gateway, config.etcd.client_port),
+            etcd=EtcdReader(self.gateway, config.etcd_port) if config.etcd else None,
             kube=self.kube_client,
             balancer=self.balancer,
             clock=self.clock,
@@ -64,6 +66,22 @@ class Session(ApiSession):
 
     async def observe(self) -> ClusterState:
         return await self.observer.observe()
+
+    async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
+        """Return the flags and features in use on each host, together with the configuration files
+        that are needed to test new binaries against them."""
+        from pawl.core.adapters.hosts.inuse import UseReader
+        from pawl.core.adapters.observer.host_usage import read_host_usage
+
+        # Reading systemd units, files and processes takes longer than reading basic host facts.
+        seconds = 3 * self.config.policy.timeouts.read
+        reader = UseReader(self.connections, self.config.layout, seconds)
+        over_ssh = reader.read if self.config.ssh else None
+        return await read_host_usage(self.inventory.all(), self.kube_client, over_ssh)
+
+    async def uses(self) -> tuple[HostUse, ...]:
+        """Return the flags and features that are in use on each host."""
+        return tuple(r.use for r in await self.read_host_usage())
 
     def scan_source(
         self, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs

@@ -13,9 +13,8 @@ from pawl.core.model.errors import ConfigError
 if TYPE_CHECKING:
     from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
     from pawl.core.ports.hosts import Runtime
-    from pawl.core.ports.inuse import FlagValidator, HostConfigSnapshot
+    from pawl.core.ports.inuse import FlagValidator
     from pawl.core.ports.machines import Machines
-    from pawl.core.preflight.host_config.facts import HostUse
     from pawl.infra.aws.api import Aws
     from pawl.infra.terraform_cli.command import Terraform
 
@@ -63,9 +62,13 @@ class HostSession(LocalSession):
 
     @cached_property
     def inventory(self) -> Inventory:
+        from pawl.core.adapters.etcd.endpoints import EtcdEndpoints
         from pawl.core.adapters.hosts import Inventory
 
-        return Inventory(self.config.hosts, self.machines)
+        config = self.config
+        grouped = any(group.role == "etcd" for group in config.groups)
+        endpoints = EtcdEndpoints(config.etcd.endpoints if config.etcd else (), grouped=grouped)
+        return Inventory(config.hosts, self.groups, endpoints)
 
     @cached_property
     def connections(self) -> Connections:
@@ -101,20 +104,6 @@ class HostSession(LocalSession):
             self.config.policy.timeouts,
             containerd_packages=packages,
         )
-
-    async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
-        """Return the flags and features in use on each host, together with the configuration files
-        that are needed to test new binaries against them."""
-        from pawl.core.adapters.hosts.inuse import UseReader
-
-        # Reading systemd units, files and processes takes longer than reading basic host facts.
-        seconds = 3 * self.config.policy.timeouts.read
-        reader = UseReader(self.connections, self.config.layout, seconds)
-        return await reader.read(self.inventory.all())
-
-    async def uses(self) -> tuple[HostUse, ...]:
-        """Return the flags and features that are in use on each host."""
-        return tuple(r.use for r in await self.read_host_usage())
 
     @cached_property
     def flag_validator(self) -> FlagValidator:

@@ -128,7 +128,7 @@ class Facts:
         """
         if self.in_use is None or self.state is None or any(u.unread for u in self.in_use):
             return False
-        read = {u.host: u.components for u in self.in_use}
+        read = {u.host: u.components for u in self.in_use if not u.from_api}
         hosts = all(
             component in read.get(host.name, ())
             for host in self.state.hosts

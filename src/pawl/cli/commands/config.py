@@ -37,6 +37,11 @@ async def check(*, hosts: Annotated[bool, SWITCH] = False, config: ConfigFile = 
     """
     path = find_config(config)
     loaded = load_config(path)
+    groups = counted(len(loaded.groups), "machine group")
+    if not loaded.hosts:
+        print(f"{path}: valid; cluster {loaded.cluster}, no hosts, {groups}")
+        print("`pawl status` tests the access to the cluster")
+        return 0
     roles = sorted({role for host in loaded.hosts for role in host.roles})
     parts = ", ".join(f"{len(loaded.with_role(role))} {role}" for role in roles)
     if hosts:
@@ -44,7 +49,10 @@ async def check(*, hosts: Annotated[bool, SWITCH] = False, config: ConfigFile = 
             if errors := await session.host_access_errors():
                 raise ConfigError(str(path), errors)
     count = counted(len(loaded.hosts), "host")
-    print(f"{path}: valid; cluster {loaded.cluster}, {count} ({parts})")
+    print(
+        f"{path}: valid; cluster {loaded.cluster}, {count} ({parts})"
+        + f", {groups}" * bool(loaded.groups)
+    )
     print("pawl has root access to every host" if hosts else "pass --hosts to also test SSH access")
     if loaded.workers.from_api:
         print("the workers from the API are not included; `pawl status` connects to them")

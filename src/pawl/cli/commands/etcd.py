@@ -65,6 +65,8 @@ def restore(
 
     A restore does not change the version of any component. To undo an upgrade, use `pawl rollback`.
 
+    Without SSH access, the command changes nothing and prints the manual procedure.
+
     Exit codes: 0 restored, 1 restored with warnings, 2 refused, 4 failed.
 
     For example:
@@ -91,9 +93,13 @@ def restore(
                 _summarize(prepared)
             return await etcd_restore.run(session, prepared, _report)
 
-    if not yes:  # the prompt runs outside the event loop, which would swallow Ctrl-C
-        _confirm(asyncio.run(preview()))
-    result = asyncio.run(execute())
+    try:
+        if not yes:  # the prompt runs outside the event loop, which would swallow Ctrl-C
+            _confirm(asyncio.run(preview()))
+        result = asyncio.run(execute())
+    except etcd_restore.ManualRestore as manual:
+        _report(f"Restore the snapshot manually. {manual.procedure}")
+        raise
     if output != "table":
         print(tabular.document(result, output), end="")
     else:

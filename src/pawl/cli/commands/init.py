@@ -14,16 +14,17 @@ from cyclopts import Parameter
 from pawl.cli.dash import MAY_BE_DASH
 from pawl.cli.identity import current_user
 from pawl.cli.options import SWITCH
-from pawl.core.adapters.config import draft, load_config, local_checks, login
+from pawl.core.adapters.config import access, draft, load_config, local_checks, login
 from pawl.core.adapters.config.kube_context import default_kubeconfig, extract_context
 from pawl.core.adapters.config.semantics import resolve_path
 from pawl.core.adapters.files import write_atomic
 from pawl.core.model.errors import ConfigError, Unreachable
-from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.access import EtcdConfig, SshConfig
 from pawl.core.model.settings.openssh import KEYS
 from pawl.core.verify.prober.kubeconfig import current_context
 from pawl.output import suggested
 
+NEXT_COMMANDS = "next: `pawl status`, then `pawl plan --to MINOR`; both are read-only"
 FOREIGN_FILE = (
     "already exists and may belong to another cluster; write to a separate directory, or pass "
     "--force"
@@ -45,6 +46,11 @@ def init(
     known_hosts: Path = Path("~/.ssh/known_hosts"),
     jump: str = "",
     load_balancer: str = "",
+    no_ssh: Annotated[bool, SWITCH] = False,
+    etcd_endpoints: str = "",
+    etcd_ca: Path | None = None,
+    etcd_cert: Path | None = None,
+    etcd_key: Path | None = None,
     output: Annotated[Path, MAY_BE_DASH, Parameter(name=["--output", "-o"])] = Path("pawl.yaml"),
     cluster: str = "",
     force: Annotated[bool, SWITCH] = False,
@@ -54,6 +60,8 @@ def init(
     The cluster is not changed. The etcd client certificate is copied from a control plane node to
     pki/ next to pawl.yaml, readable only by you. If another tool manages the cluster, the command
     names that tool and exits with code 2.
+
+    With --no-ssh, pawl needs only a kubeconfig, and accepts any cluster.
 
     If you pass a list of hosts, the cluster is not contacted and the result is a draft with TODOs.
     The list has one host per line: name,address,role+role[,pool]. The roles are etcd,
@@ -66,6 +74,8 @@ def init(
         pawl init -k admin.conf --ssh-user ubuntu --ssh-agent --jump 203.0.113.7
         pawl init -k admin.conf --load-balancer lb=198.18.0.10
         pawl init -k admin.conf --inventory inventory/mycluster/inventory.ini
+        pawl init --no-ssh --context prod
+        pawl init --no-ssh --etcd-ca ca.crt --etcd-cert client.crt --etcd-key client.key
         pawl init hosts.csv -k admin.conf -o - | less
 
     Parameters
@@ -98,6 +108,18 @@ def init(
     load_balancer
         NAME=ADDRESS of the HAProxy host in front of the API servers, if its SSH address differs
         from the API endpoint.
+    no_ssh
+        Do not log in to any host. pawl can then check the cluster and replace its machines, but
+        cannot upgrade them in place.
+    etcd_endpoints
+        With --no-ssh, the etcd client URLs, separated by commas. Defaults to those that the API
+        servers use.
+    etcd_ca
+        With --no-ssh, the CA certificate of etcd. Without it, pawl does not access etcd.
+    etcd_cert
+        With --no-ssh, a client certificate for etcd.
+    etcd_key
+        With --no-ssh, the private key of that certificate.
     output
         The file to write, or "-" for standard output, in which case no certificate is saved.
     cluster
@@ -113,11 +135,29 @@ def init(
         raise ConfigError(str(output), ["already exists; pass --force to overwrite it"])
     if not output.parent.is_dir():
         raise ConfigError(str(output), [f"there is no directory {output.parent}; create it first"])
+    etcd_files = {"ca": etcd_ca, "cert": etcd_cert, "key": etcd_key}
+    _check_access_options(
+        no_ssh=no_ssh,
+        for_ssh=(
+            hosts,
+            inventory,
+            ssh_user,
+            ssh_key,
+            ssh_port,
+            ssh_agent,
+            ssh_config,
+            jump,
+            load_balancer,
+        ),
+        for_etcd=(etcd_endpoints, *etcd_files.values()),
+    )
     if context:
         source = _save_context(source, context, output, force=force)
     if hosts is not None:
         return _write_draft(output, _draft_from_host_list(hosts, source, cluster))
     base = Path.cwd() if to_stdout else output.parent.resolve()
+    if no_ssh:
+        return _write_without_ssh(source, base, output, cluster, etcd_files, etcd_endpoints)
     jump_candidate = ""
     if inventory is not None:
         given = login.Login(user=ssh_user, port=ssh_port or 0, jump=jump, key=str(ssh_key or ""))
@@ -155,6 +195,72 @@ def init(
             f"{error}. The inventory uses different addresses than the cluster; try "
             f"--jump {jump_candidate} to reach the cluster's addresses"
         ) from error
+
+
+def _check_access_options(
+    *, no_ssh: bool, for_ssh: Sequence[object], for_etcd: Sequence[object]
+) -> None:
+    """Raise `ConfigError` if an option would be ignored."""
+    if no_ssh and any(for_ssh):
+        why = "cannot be combined with SSH options, --inventory, --load-balancer or a host list"
+        raise ConfigError("--no-ssh", [why])
+    if any(for_etcd) and not no_ssh:
+        why = "the --etcd options require --no-ssh; over SSH, pawl finds etcd's settings itself"
+        raise ConfigError("pawl init", [why])
+
+
+def _write_without_ssh(
+    kubeconfig: Path,
+    base: Path,
+    output: Path,
+    cluster: str,
+    etcd_files: Mapping[str, Path | None],
+    etcd_endpoints: str,
+) -> int:
+    """Inspect the cluster through its API, then write pawl.yaml."""
+    import anyio
+
+    from pawl.app.discovery.without_ssh import discover_without_ssh
+
+    files = {name: _config_path(path, base) for name, path in etcd_files.items() if path}
+    paths = {"api": {"kubeconfig": _config_path(kubeconfig, base)}, "etcd": files}
+    urls = [url.strip().rstrip("/") for url in etcd_endpoints.split(",") if url.strip()]
+    problems = [
+        *(
+            f"--etcd-{name}: is missing"
+            for name in etcd_files
+            if (files or urls) and name not in files
+        ),
+        *(
+            f"--etcd-endpoints: `{u}` is not https://HOST:PORT"
+            for u in urls
+            if not access.is_etcd_url(u)
+        ),
+    ]
+    if problems := problems or local_checks.problems_of(paths, base):
+        raise ConfigError("pawl init", problems)
+    absolute = {name: str(resolve_path(base, path)) for name, path in files.items()}
+    etcd = msgspec.convert({**absolute, "endpoints": urls}, EtcdConfig) if files else None
+    found = anyio.run(discover_without_ssh, kubeconfig, cluster, etcd)
+    data = {
+        name: value | paths[name] if name in paths else value
+        for name, value in found.config.items()
+    }
+    data |= {"backup": {"directory": "backups"}} if etcd else {}
+    written = draft.render_config(data, found.notes)
+    if str(output) == "-":
+        print(written, end="")
+        return 0
+    write_atomic(output, written.encode(), 0o644)
+    _remember_config_path(output)
+    roles = Counter(host.roles[0] for host in found.hosts)
+    counted = ", ".join(f"{number} {role}" for role, number in sorted(roles.items()))
+    print(f"wrote {output}: cluster {data['cluster']} with {counted or 'no nodes'}")
+    for note in found.notes:
+        print(f"- {note}")
+    load_config(output)
+    print(NEXT_COMMANDS)
+    return 0
 
 
 def _discover_and_write(
@@ -199,7 +305,7 @@ def _discover_and_write(
     _remember_config_path(output)
     _print_summary(output, config, notes)
     load_config(output)
-    print("next: `pawl status`, then `pawl plan --to MINOR`; both are read-only")
+    print(NEXT_COMMANDS)
     return 0
 
 
@@ -287,7 +393,7 @@ def _ssh_key_setting(given: Path | None, base: Path, optional: bool) -> str:
     candidates = (Path("~/.ssh", name) for name in KEYS)
     key = given or next((key for key in candidates if key.expanduser().is_file()), None)
     if key is None:
-        why = f"~/.ssh has none of {', '.join(KEYS)}; pass --ssh-key FILE or --ssh-agent"
+        why = f"~/.ssh has none of {', '.join(KEYS)}; pass --ssh-key FILE, --ssh-agent or --no-ssh"
         raise ConfigError("pawl init", [why])
     return _config_path(key, base)
 

@@ -60,8 +60,7 @@ async def show(cluster: ClusterPorts, output: Format) -> int:
     state = await read_status(cluster)
     seconds = time.monotonic() - started
     if output == "table":
-        limits = cluster.config.policy.limits
-        _print_tables(_console(), Group(*status_tables.render(state, limits, seconds)))
+        _print_tables(_console(), Group(*status_tables.render(state, cluster.config, seconds)))
     else:
         sys.stdout.write(document(state, output))
     return 0 if state.complete else exit_codes.INCOMPLETE
@@ -94,7 +93,6 @@ async def show_continuously(
     state: ClusterState | None = None
     console = _console()
     redraws = output == "table" and console.is_terminal and not console.is_dumb_terminal
-    limits = cluster.config.policy.limits
     live = Live(console=console, auto_refresh=False, screen=True) if redraws else None
     try:
         with live or nullcontext():
@@ -103,7 +101,7 @@ async def show_continuously(
                 state = await read_status(cluster)
                 seconds = time.monotonic() - started
                 if output == "table":
-                    tables = Group(*status_tables.render(state, limits, seconds))
+                    tables = Group(*status_tables.render(state, cluster.config, seconds))
                     if live is not None:
                         live.update(tables, refresh=True)
                     else:

@@ -262,7 +262,7 @@ def _running_releases(
     """Yield, for each (host, component) pair, the version that is running and the version that is
     configured to run."""
     for host in state.hosts:
-        for installed in host.installed:
+        for installed in host.installed if host.ssh else ():
             if (host.name, installed.component) in components:
                 for version in {installed.selected_version, installed.running_version} - {""}:
                     yield HostComponent(

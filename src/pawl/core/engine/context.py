@@ -154,7 +154,9 @@ class Context:
     ) -> AbstractAsyncContextManager[int]:
         """Return a context manager for making one change to the cluster. It checks that this
         process still controls the cluster, and records the change in the journal. See
-        `Effects.effect`."""
+        `Effects.effect`. A change to a host without SSH always requires the Lease."""
+        if (host := self.state.host(target)) and not host.ssh:
+            on_host = False
         return self._effects.effect(self.step.id, name, target, on_host=on_host)
 
     async def check_then_act(self, operation: Callable[[], Awaitable[None]]) -> None:

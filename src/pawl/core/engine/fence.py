@@ -8,7 +8,8 @@ Three mechanisms cover each other's failures:
 - A lock file admits one process per workstation. If the lock is free, its last holder is dead.
 
 The Lease can be unreadable, for example while the only API server restarts or etcd has no quorum.
-Work on hosts then continues, because the hosts check the epoch. All other changes wait.
+Work on hosts then continues, because the hosts check the epoch. All other changes wait. Machines
+without SSH store no epoch, so every change to them requires the Lease.
 """
 
 from __future__ import annotations
@@ -77,6 +78,7 @@ class Fence:
         self._random_below = random_below
         self._epochs: set[int] = set()
         self._claimed: set[str] = set()
+        self._lease_only = False
         self._renewing = anyio.Lock()
         self._renewed = (float("-inf"), float("-inf"))
 
@@ -96,6 +98,8 @@ class Fence:
         journal_epoch: int,
         previous: LockRecord,
         on_wait: Callable[[str], None] = lambda cause: None,
+        *,
+        lease_only: bool = False,
     ) -> list[PawlError]:
         """Take exclusive control of the cluster: acquire the Lease, and store this process's
         fencing token (epoch) on the hosts.
@@ -105,13 +109,16 @@ class Fence:
             journal_epoch: The last epoch in the journal.
             previous: The previous holder of the local lock.
             on_wait: Receives the reason for each wait.
+            lease_only: Whether the cluster has no host with SSH access.
 
         Returns:
             An error for each host that could not be claimed.
 
         Raises:
-            Refused: A live process holds the Lease, or no host could be claimed.
+            Refused: A live process holds the Lease, or no host could be claimed. With
+                `lease_only`, the Lease is unreadable.
         """
+        self._lease_only = lease_only
         dead_holder = previous.holder if self._known_dead(previous.holder) else ""
         journal_epoch = max(journal_epoch, previous.epoch)
 
@@ -120,7 +127,7 @@ class Fence:
 
         self.epoch = await self._acquire_lease(epoch_floor, dead_holder, on_wait)
         errors = await self.claim(hosts)
-        if not self._claimed:
+        if not self._claimed and not lease_only:
             cause = f" ({errors[0]})" if errors else ""
             raise Refused(
                 [
@@ -162,11 +169,18 @@ class Fence:
                     requested_at[0] if unreachable_since is None else unreachable_since
                 )
                 remaining = unreachable_since + LEASE_SECONDS - anyio.current_time()
-                if dead_holder or remaining <= 0:
+                if self._lease_only and remaining <= 0:
+                    reason = (
+                        f"pawl cannot read the Lease {LEASE} ({error}). Without SSH, only the "
+                        "Lease locks out a second pawl process. Restore the API, then retry."
+                    )
+                    raise Refused([reason]) from error
+                if (dead_holder and not self._lease_only) or remaining <= 0:
                     return epoch_floor(0) + 1 + self._random_below(epochs.RANDOM_RANGE)
+                outcome = "stops" if self._lease_only else "continues without the Lease"
                 reason = (
                     f"Cannot read the Lease {LEASE} to check for another pawl process. pawl "
-                    f"continues without the Lease after {LEASE_SECONDS:.0f} s. {error}"
+                    f"{outcome} after {LEASE_SECONDS:.0f} s. {error}"
                 )
             if reason != last_reason:
                 on_wait(reason)
@@ -246,6 +260,7 @@ class Fence:
             on_host: Whether the change is made on a host, which checks the epoch itself. Changes to
                 Kubernetes objects and machines require a freshly renewed Lease instead.
         """
+        on_host = on_host and not self._lease_only
         max_age = RENEW_INTERVAL_SECONDS + 1.0 if on_host else MAX_RENEWAL_AGE_SECONDS
         try:
             with anyio.fail_after(HOST_RENEWAL_TIMEOUT_SECONDS if on_host else None):
@@ -256,7 +271,7 @@ class Fence:
             if not on_host:
                 raise Temporary(
                     f"cannot renew the Lease ({error}). Without it, pawl can only make changes "
-                    "on hosts.",
+                    "on hosts with SSH.",
                     RENEW_INTERVAL_SECONDS,
                 ) from error
 

@@ -25,6 +25,8 @@ class HostOutages:
         """Record in the journal which of the `hosts` that were just polled have become unreachable,
         returned or rebooted. None means every host."""
         for host in state.hosts if hosts is None else filter(None, map(state.host, sorted(hosts))):
+            if not host.ssh:
+                continue
             previous_boot = self._boot_ids.get(host.name, host.boot_id)
             rebooted = host.reachable and bool(host.boot_id) and host.boot_id != previous_boot
             if rebooted or host.reachable != self._reachable.get(host.name, True):

@@ -63,9 +63,7 @@ async def read(tools: ClusterPorts, plan: Plan) -> set[PlanStatus]:
     Raises:
         Unreachable: None of these hosts responds.
     """
-    machines = await tools.machines.list() if tools.machines is not None else ()
     names = {h.name for h in tools.config.hosts if TRUSTED_ROLES.intersection(h.roles)}
-    names |= {m.name for m in machines if TRUSTED_ROLES.intersection(m.roles)}
     digest = digest_of(plan)
     errors: list[PawlError] = []
 

@@ -131,8 +131,7 @@ class Runner:
         previous = self._lock.acquire()
         try:
             state = await self._cluster.observe_all()
-            epochs = {h.name: h.epoch for h in state.hosts if h.reachable}
-            await self._fence.acquire(epochs, 0, previous, self._report_wait)
+            await self._acquire(state, 0, previous)
             outcome, why = await self._with_steps(
                 lambda steps, _: preparation.prepare(self._run, steps, stage)
             )
@@ -143,6 +142,15 @@ class Runner:
         finally:
             self._lock.release()
 
+    async def _acquire(
+        self, state: ClusterState, journal_epoch: int, previous: LockRecord
+    ) -> list[PawlError]:
+        epochs = {h.name: h.epoch for h in state.hosts if h.reachable}
+        lease_only = not any(h.ssh for h in state.hosts)
+        return await self._fence.acquire(
+            epochs, journal_epoch, previous, self._report_wait, lease_only=lease_only
+        )
+
     async def _with_lock(self, previous: LockRecord) -> RunEnded:
         state = await self._cluster.observe_all()
         initial_view = self._journal.view()
@@ -150,10 +158,7 @@ class Runner:
             self._plan, initial_view, state, self._tools.config
         ):
             raise Refused(clock_errors)
-        host_epochs = {h.name: h.epoch for h in state.hosts if h.reachable}
-        for error in await self._fence.acquire(
-            host_epochs, initial_view.epoch, previous, self._report_wait
-        ):
+        for error in await self._acquire(state, initial_view.epoch, previous):
             self._report_wait(str(error))
         self._lock.note(
             LockRecord(holder=self._fence.holder, epoch=self._fence.epoch, run=self._journal.run)

@@ -197,6 +197,9 @@ class SkippedCheck(msgspec.Struct, frozen=True, kw_only=True, order=True):
     name: str
     why: str
 
+    def __str__(self) -> str:
+        return f"Not checked: {self.name} ({self.why})"
+
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """An upgrade plan: an ordered list of steps whose dependencies contain no cycles.

@@ -15,6 +15,8 @@ from pawl.core.planning.draft import Draft
 
 def back_up(draft: Draft, step: str, why: str, prefer: str = "") -> None:
     """Add a step that takes an etcd snapshot, from the member on host `prefer` if it is healthy."""
+    if not draft.state.etcd_access:  # PAWL-H052 reports this.
+        return
     host = _snapshot_host(draft.state, prefer)
     if not host:
         draft.refuse(

@@ -76,7 +76,7 @@ def _validate(draft: Draft) -> None:
             f"Pool {target.pool} does not exist. Pass an existing pool to --pool: "
             f"{', '.join(pools)}."
         )
-    if target.renew_certificates and draft.config.layout.kind != "kubeadm":
+    if target.renew_certificates and not draft.config.layout.supports.certificate_renewal:
         draft.refuse(
             "pawl renews only certificates that kubeadm manages. Renew them with the tool that "
             "issued them, for example in a hook."

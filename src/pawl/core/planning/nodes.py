@@ -282,7 +282,7 @@ def kubeadm_subcommand(draft: Draft, node: Node, target: Version) -> Literal["",
     "apply" also writes the cluster's configuration. Return "" if kubeadm does not manage the
     cluster.
     """
-    if draft.config.layout.kind != "kubeadm":
+    if not draft.config.layout.supports.kubeadm_phases:
         return ""
     first = draft.state.pool_of(node) == CONTROL_PLANE_POOL
     return "apply" if first and not _at_target(draft, CONTROL_PLANE_POOL, target) else "node"
@@ -301,7 +301,7 @@ def _add_ons(draft: Draft, target: Version) -> tuple[str, ...]:
         _nodes_to_upgrade(draft, p, target)
         for p in {draft.state.pool_of(n) for n in draft.state.nodes}
     )
-    if draft.config.layout.kind == "kubeadm":
+    if draft.config.layout.supports.bundled_add_ons:
         add_ons.plan_kubeadm_add_ons(draft, target, nodes_change=upgraded or pending)
     return before
 

@@ -29,7 +29,7 @@ from pawl.core.model.facts.effective_version import (
     effective_api_server_minor,
     effective_controller_minor,
 )
-from pawl.core.model.findings import Finding, Subject
+from pawl.core.model.findings import Finding, Severity, Subject
 from pawl.core.model.plan import Plan, Source, Step, Target, decode
 from pawl.core.model.release_notes import URGENT
 from pawl.core.model.settings.config import Config
@@ -44,6 +44,8 @@ from pawl.core.planning.maintenance_steps import plan_maintenance
 from pawl.core.planning.nodes import plan_nodes
 from pawl.core.planning.rollback.paths import with_rollback_paths
 from pawl.core.preflight import checks, interrupted, skew
+from pawl.core.preflight.access_gaps import access_gaps
+from pawl.core.preflight.checks.access import NO_UPGRADE_METHOD
 from pawl.core.preflight.excluded_workers import exclude, workers_of
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.preflight.pool_sizes import pool_sizes
@@ -112,6 +114,16 @@ def plan(
         if unsupported := [f for f in blockers if f.code == code]:
             # Other findings are incomplete for such a version.
             raise Refused([f.sentence() for f in unsupported], unsupported)
+    known = evidence or PlanEvidence()
+    skipped = (*known.skipped_checks, *access_gaps(state, config, known.uses))
+    if any(f.code == NO_UPGRADE_METHOD for f in blockers):
+        # There are no steps to plan, but the findings also apply to an upgrade with another tool.
+        warnings = [f for f in findings if f.severity is Severity.WARNING]
+        reasons = [
+            waiver_model.format_blocker(f) for f in root_causes(blockers, state, known.notes)
+        ]
+        reasons += [f"Warning: {f.sentence()}" for f in root_causes(warnings, state)]
+        raise Refused([*reasons, *map(str, skipped)], blockers)
     if as_of is not None:  # only after the checks, which need the live facts
         state = as_planned(with_lost_workers(state, as_of), as_of.source)
     draft = Draft(
@@ -156,7 +168,7 @@ def plan(
         waivers=used,
         notes=tuple(j for j in evidence.notes if j.item.category in URGENT) if evidence else (),
         validated_by=evidence.validated_by if evidence else (),
-        skipped_checks=evidence.skipped_checks if evidence else (),
+        skipped_checks=skipped,
         temporary_changes=evidence.moves.temporary_changes if evidence and evidence.moves else (),
         hooks=maintenance.used_hooks(steps, config),
         pace=config.policy.pace,

@@ -358,7 +358,7 @@ def review_sections(plan: Plan) -> list[str]:
 
 
 def skipped_checks(plan: Plan) -> list[str]:
-    return [line for s in plan.skipped_checks for line in ("", f"Not checked: {s.name} ({s.why})")]
+    return [line for s in plan.skipped_checks for line in ("", str(s))]
 
 
 def text(plan: Plan) -> str:

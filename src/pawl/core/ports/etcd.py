@@ -66,6 +66,18 @@ class Etcd(Protocol):
         """
         ...
 
+    async def test_restore(self, snapshot: Snapshot, tool: Path, timeout: float) -> str:
+        """Restore a snapshot into a temporary local directory, and describe the restored data.
+
+        Args:
+            tool: The etcdutl or etcdctl binary.
+            timeout: The timeout in seconds.
+
+        Raises:
+            StepFailed: The restore failed, or its data is empty or older than the snapshot.
+        """
+        ...
+
     async def copy_snapshot(self, host: str, file: IO[bytes]) -> None:
         """Write a snapshot of a host's etcd member to an open file, without verifying it."""
         ...

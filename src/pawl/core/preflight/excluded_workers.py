@@ -81,7 +81,7 @@ def workers_of(state: ClusterState) -> list[Worker]:
         name, problem = node.host or node.name, ""
         if (host := hosts.get(name)) and host.roles != ("worker",):
             continue
-        if host and not host.reachable:
+        if host and host.ssh_failed:
             problem = "is unreachable over SSH"
         elif not node.ready and not interrupted.is_node_interrupted(node, state):
             problem = "is not Ready"
@@ -126,7 +126,7 @@ def exclude(
     others += [
         Worker(node=h.name, host=h.name, problem="is unreachable over SSH and has no Node object")
         for h in state.hosts
-        if h.roles == ("worker",) and not h.reachable and h.name not in with_node
+        if h.roles == ("worker",) and h.ssh_failed and h.name not in with_node
         if h.name not in busy and state.node(h.name) is None
         # A machine without a node may be one that pawl is creating or removing.
         if state.machine(h.name) is None or (planned is not None and h.name not in planned)

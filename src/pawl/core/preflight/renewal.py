@@ -25,10 +25,14 @@ def due(host: Host, state: ClusterState, target: Target, config: Config) -> tupl
     requested a renewal, all other certificates are due.
     """
     server = state.api_server(host.name)
-    if target.renew_certificates and server is not None and config.layout.kind == "kubeadm":
+    if (
+        target.renew_certificates
+        and server is not None
+        and config.layout.supports.certificate_renewal
+    ):
         return tuple(c for c in certificates.renewable(host) if state.taken_at < c.not_after)
     in_scope = target.kubernetes and (not target.only or "control-plane" in target.only)
-    if config.layout.kind != "kubeadm" or server is None or not in_scope:
+    if not config.layout.supports.certificate_renewal or server is None or not in_scope:
         return ()
     current = version_of("kube-apiserver", server, state)
     if current is None or current >= Version.parse(target.kubernetes):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import platform
 from pathlib import Path
 
 from pawl.core.engine.context import Context
@@ -9,9 +10,12 @@ from pawl.core.model import backup, replay, run_state
 from pawl.core.model.actions import BackupEtcd
 from pawl.core.model.backup import Backup, BackupRecord
 from pawl.core.model.binaries import HostComponent
-from pawl.core.model.errors import StepFailed
+from pawl.core.model.errors import ArtifactError, StepFailed, Temporary
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.text import single_line
 from pawl.core.model.version import Version
+from pawl.core.ports.artifacts import Artifacts
+from pawl.core.ports.etcd import Snapshot
 from pawl.core.preflight.etcd import snapshot_tools
 from pawl.core.preflight.versions import version_of
 from pawl.core.steps import etcd_health, staging
@@ -44,15 +48,10 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
     async with ctx.effect("snapshot", host, on_host=False):
         snapshot = await ctx.tools.etcd.snapshot(host, directory, cluster)
     version = version_of("etcd", member, state) if (member := state.member(host)) else None
-    if version and ctx.tools.runtime.delivery("etcd") in ("image", "file"):
-        for each in state.voters:  # any member may need etcdutl, which is staged separately
-            await staging.stage(
-                ctx, HostComponent(host=each.host, component="etcd", version=str(version))
-            )
-    async with ctx.effect("test-restore", host) as epoch:
-        proof = await ctx.tools.hosts.restore_snapshot(
-            host, snapshot.path, snapshot.revision, epoch, _tool_checksums(ctx)
-        )
+    if (source := state.host(host)) and not source.ssh:
+        proof = await _restore_locally(ctx, snapshot, version)
+    else:
+        proof = await _restore_on_host(ctx, host, snapshot, version)
     record = Backup(
         step=step,
         path=str(snapshot.path),
@@ -65,6 +64,46 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
     ctx.evidence(backup.EVIDENCE, record)
     await _prune(ctx, directory)
     return f"{snapshot.path.name}: revision {snapshot.revision}, {snapshot.size} bytes. {proof}"
+
+
+async def _restore_on_host(
+    ctx: Context, host: str, snapshot: Snapshot, version: Version | None
+) -> str:
+    if version and ctx.tools.runtime.delivery("etcd") in ("image", "file"):
+        without_ssh = {h.name for h in ctx.state.hosts if not h.ssh}
+        for each in ctx.state.voters:  # any member may need etcdutl, which is staged separately
+            if each.host not in without_ssh:
+                await staging.stage(
+                    ctx, HostComponent(host=each.host, component="etcd", version=str(version))
+                )
+    async with ctx.effect("test-restore", host) as epoch:
+        return await ctx.tools.hosts.restore_snapshot(
+            host, snapshot.path, snapshot.revision, epoch, _tool_checksums(ctx)
+        )
+
+
+async def _restore_locally(ctx: Context, snapshot: Snapshot, version: Version | None) -> str:
+    """Restore a snapshot on the runner, and describe the result. If the runner cannot get etcd's
+    binaries, the snapshot's checksum is the only verification."""
+    if version is None:
+        raise Temporary("the etcd member that served the snapshot reports no version.", 1.0)
+    try:
+        tool = await local_snapshot_tool(ctx.tools.artifacts, version)
+    except ArtifactError as error:
+        return single_line(f"The checksum is valid, but there was no test restore: {error}")
+    return await ctx.tools.etcd.test_restore(snapshot, tool, ctx.timeouts.stage)
+
+
+async def local_snapshot_tool(artifacts: Artifacts, version: Version) -> Path:
+    """Return the path of a verified etcdutl or etcdctl binary that can restore the snapshots of an
+    etcd version on the runner. Raises `ArtifactError`."""
+    if platform.system() != "Linux":
+        raise ArtifactError("pawl runs etcd's binaries only on Linux")
+    files = {f.name: f.path for f in (await artifacts.fetch("etcd", version)).files}
+    for name in snapshot_tools(version):
+        if name in files:
+            return files[name]
+    raise ArtifactError(f"the etcd {version} release has no {snapshot_tools(version)[0]}")
 
 
 def _tool_checksums(ctx: Context) -> frozenset[str]:

@@ -307,7 +307,9 @@ def _regressions(state: ClusterState, baseline: ClusterState) -> list[str]:
             problems.append(f"host {host.name} is unreachable over SSH.")
         for installed in host.installed:
             old = before.component(installed.component) if before else installed
-            crashed = old.state and host.reachable and installed.restarts > old.restarts
+            # A mirror pod can report the restarts during a machine's boot late.
+            is_comparable = old.state and host.reachable if host.ssh else old.state == "up"
+            crashed = is_comparable and installed.restarts > old.restarts
             if crashed and not _restarted_by_api_outage(host.name, installed, state):
                 problems.append(f"{installed.component} on {host.name} has crashed and restarted.")
     known = {u.source for u in baseline.unread}
@@ -324,7 +326,12 @@ def _without_rebooted(state: ClusterState, baseline: ClusterState) -> ClusterSta
     Their components are omitted too, because a rebooted host recovers automatically.
     """
     boot_ids = {h.name: h.boot_id for h in baseline.hosts}
-    rebooted = [h.name for h in state.hosts if not h.reachable or h.boot_id != boot_ids.get(h.name)]
+    lost = {n.host for n in state.nodes if n.is_lost}
+    rebooted = [
+        h.name
+        for h in state.hosts
+        if (h.ssh_failed if h.ssh else h.name in lost) or h.boot_id != boot_ids.get(h.name)
+    ]
     return msgspec.structs.replace(
         state,
         members=tuple(m for m in state.members if m.host not in rebooted),
@@ -342,7 +349,8 @@ def _restarted_by_api_outage(host: str, installed: Installed, state: ClusterStat
     A controller that uses the local or only API server loses its Lease during that server's
     restart, and keeps exiting until the server is back.
     """
-    if installed.component not in CONTROLLERS:
+    facts = state.host(host)
+    if installed.component not in CONTROLLERS or (facts and not facts.ssh):
         return False
     if len(state.voters) == 2:  # With two members, all API servers are down while either restarts.
         members = (state.installed(m.host, "etcd").since for m in state.voters)

@@ -212,6 +212,8 @@ async def compare_hashes(
     A difference is checked again, because a concurrent compaction changes the hashes. With
     `only_ready`, only cached hashes are compared (see `Etcd.hashes`).
     """
+    if not ctx.state.etcd_access:
+        return
     for attempt in (1, 2, 3):
         hashes = await ctx.tools.etcd.hashes(hosts, only_ready=only_ready)
         if not hashes and only_ready:

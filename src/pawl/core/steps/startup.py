@@ -21,7 +21,7 @@ async def require_restartable(ctx: Context, *names: str) -> None:
     state = await ctx.observe(*names, parts=frozenset({"startup"}))
     plan, config = ctx.plan, ctx.tools.config
     found: list[Finding] = []
-    for host in (h for h in state.hosts if h.name in names):
+    for host in (h for h in state.hosts if h.ssh and h.name in names):
         current = host if host.reachable else await wait_for_host(ctx, host.name)
         found += disk_blockers(current, ctx.state, plan.target, config)
         if not plan.is_rollback:

@@ -70,11 +70,12 @@ def render_config(data: Mapping[str, Any], notes: Sequence[str]) -> str:
         textwrap.fill(note, 98, initial_indent="# - ", subsequent_indent="#   ") + "\n"
         for note in notes
     )
-    hosts = "".join(f"- {_line(host)}\n" for host in data["hosts"])
+    hosts = "".join(f"- {_line(host)}\n" for host in data.get("hosts", ()))
+    hosts = hosts and f"hosts:\n{hosts}"
     head = yaml.safe_dump({"cluster": data["cluster"]})
     rest = {key: value for key, value in data.items() if key not in ("cluster", "hosts")}
     sections = yaml.safe_dump(rest, sort_keys=False, width=1 << 20)
-    return f"# Written by `pawl init`.\n{comments}{head}hosts:\n{hosts}{sections}"
+    return f"# Written by `pawl init`.\n{comments}{head}{hosts}{sections}"
 
 
 def _line(host: Mapping[str, Any]) -> str:

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from pawl.core.adapters.config import local_checks, semantics, structure
+from pawl.core.adapters.config import access, local_checks, semantics, structure
 from pawl.core.adapters.config.renamed import check_name
 from pawl.core.adapters.yaml_file import invalid_values_as_errors, read
 from pawl.core.model.errors import ConfigError
@@ -39,6 +39,7 @@ def parse_config(data: Any, path: Path, *, offline: bool = False) -> Config:
     problems = structure.problems_of(data, Config)
     if isinstance(data, dict):
         problems += semantics.problems_of(data, base)
+        problems += access.problems_of(data)
         if not offline and data.get("simulator") is None:
             problems += local_checks.problems_of(data, base)
     if problems:

@@ -106,9 +106,6 @@ def _cluster_problems(name: object) -> Iterator[str]:
 
 
 def _host_problems(hosts: list[Mapping[str, Any]]) -> Iterator[str]:
-    if not hosts:
-        yield "hosts: contains no hosts; list at least one, with `name`, `address` and `roles`"
-        return
     for key, fix in (
         ("name", "give each host its own name"),
         ("address", "two hosts cannot share an address; correct one"),
@@ -123,10 +120,6 @@ def _host_problems(hosts: list[Mapping[str, Any]]) -> Iterator[str]:
     for value, count in nodes.items():
         if count > 1 and any(h.get("node") == value for h in hosts):
             yield f"hosts: {count} hosts have the node name `{value}`; each needs its own `node`"
-    roles = {role for h in hosts for role in as_list(h.get("roles")) if isinstance(role, str)}
-    for role in ("etcd", "control-plane"):
-        if role not in roles:
-            yield f"hosts: no host has the role `{role}`; add it to the `roles` of its hosts"
     for index, host in enumerate(hosts):
         if host.get("roles") == []:
             yield f"hosts[{index}].roles: is empty; pawl never changes a host that has no role"

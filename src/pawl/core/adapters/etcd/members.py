@@ -6,11 +6,15 @@ from collections.abc import Sequence
 
 from pawl.core.adapters.etcd.gateway import MemberEntry
 from pawl.core.model.endpoints import host_and_port, with_port
-from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.machines import HostConfig, UnlistedHost
 
 
 def client_url(host: HostConfig, port: int) -> str:
-    return f"https://{with_port(host.address, port)}"
+    return _configured_url(host) or f"https://{with_port(host.address, port)}"
+
+
+def _configured_url(host: HostConfig) -> str:
+    return host.etcd_url if isinstance(host, UnlistedHost) else ""
 
 
 def hosts_of(members: Sequence[MemberEntry], hosts: Sequence[HostConfig]) -> dict[int, HostConfig]:
@@ -22,8 +26,9 @@ def hosts_of(members: Sequence[MemberEntry], hosts: Sequence[HostConfig]) -> dic
     found: dict[int, HostConfig] = {}
     for member in members:
         addresses = {host_and_port(u)[0] for u in (*member.client_urls, *member.peer_urls)}
-        for host in hosts:
-            if member.id not in found and addresses & {host.address, host.name}:
+        for host in sorted(hosts, key=lambda h: _configured_url(h) not in member.client_urls):
+            names = {host.address, host.name, host_and_port(_configured_url(host))[0]} - {""}
+            if member.id not in found and addresses & names:
                 found[member.id] = host
     taken = {h.name for h in found.values()}
     free = {h.name: h for h in hosts if h.name not in taken}

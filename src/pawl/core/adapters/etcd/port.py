@@ -13,6 +13,7 @@ from typing import IO
 import anyio.to_thread
 
 from pawl.core.adapters.etcd.gateway import DowngradeResponse, EtcdBusy, EtcdRefused, Gateway, Range
+from pawl.core.adapters.etcd.local_restore import restore_locally
 from pawl.core.adapters.etcd.members import client_url, hosts_of
 from pawl.core.adapters.etcd.snapshot import SnapshotWriter, discard, exists_with_size
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
@@ -104,6 +105,9 @@ class GatewayEtcd:
             return writer.finish(host, before.header.revision)
         finally:
             writer.close()
+
+    async def test_restore(self, snapshot: Snapshot, tool: Path, timeout: float) -> str:
+        return await restore_locally(snapshot, tool, timeout)
 
     async def copy_snapshot(self, host: str, file: IO[bytes]) -> None:
         stream = self._gateway.snapshot(self._url(host), SNAPSHOT_CHUNK_SECONDS)

@@ -142,7 +142,10 @@ def _unmatched_member_reason(entry: MemberEntry, running: Collection[str]) -> st
             f"({urls}); if the member is stale, remove it: etcdctl member remove "
             f"{hex_id(entry.id)}"
         )
-    return f"its URLs ({urls}) do not match any host with the role etcd; add the host to pawl.yaml"
+    return (
+        f"its URLs ({urls}) do not match any host with the role etcd; add the host to pawl.yaml, "
+        "or its client URL to etcd.endpoints"
+    )
 
 
 def _member(

@@ -40,7 +40,7 @@ from pawl.core.adapters.hosts.remote_output import (
 )
 from pawl.core.model.errors import InspectionFailed, Unreachable
 from pawl.core.model.settings.access import SshConfig
-from pawl.core.model.settings.machines import ApiWorker
+from pawl.core.model.settings.machines import ApiWorker, UnlistedHost
 from pawl.core.model.text import single_line
 
 SESSION_RETRY_SECONDS = 0.05
@@ -74,12 +74,12 @@ class Connections:
 
     def __init__(
         self,
-        ssh: SshConfig,
+        ssh: SshConfig | None,
         inventory: Inventory,
         max_bytes: int = MAX_OUTPUT_BYTES,
         login_timeout: float = LOGIN_SECONDS,
     ) -> None:
-        self._ssh = ssh
+        self._settings = ssh
         self._max_bytes = max_bytes
         self._login_timeout = login_timeout
         self.inventory = inventory
@@ -92,6 +92,12 @@ class Connections:
         self._users: Counter[asyncssh.SSHClientConnection] = Counter()
         self._locks: dict[str, asyncio.Lock] = {}
         self._ports: WeakKeyDictionary[asyncssh.SSHClientConnection, Forwards] = WeakKeyDictionary()
+
+    @property
+    def _ssh(self) -> SshConfig:
+        if self._settings is None:
+            raise Unreachable("this operation requires SSH, but pawl.yaml has no `ssh` section")
+        return self._settings
 
     def _as_root(self, argv: Sequence[str]) -> str:
         """Return the command line for the login shell, with sudo if needed.
@@ -196,7 +202,8 @@ class Connections:
         The tunnel goes through the host that has the address, or else through the jump host.
         Returns 0 if there is neither.
         """
-        name = next((h.name for h in self.inventory.listed() if h.address == address), "")
+        hosts = (h for h in self.inventory.listed() if not isinstance(h, UnlistedHost))
+        name = next((h.name for h in hosts if h.address == address), "")
         if name:
             async with self._use(name, timeout) as connection:
                 return await self._forwarded(connection, address, port)

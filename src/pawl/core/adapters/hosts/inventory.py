@@ -1,88 +1,132 @@
-"""The inventory of hosts: those in pawl.yaml, a provider's machines, and workers from the API.
-
-A run that adds a machine must connect to it before pawl.yaml lists it. Host names are therefore
-looked up in pawl.yaml first, then in the provider's machine list, and then among the workers.
-"""
+"""The inventory of hosts, from pawl.yaml, the machine groups, `etcd.endpoints` and the API."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import cast
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from types import MappingProxyType
 
-from pawl.core.model.errors import Unreachable
-from pawl.core.model.facts.cluster import Machine
-from pawl.core.model.settings.machines import ApiWorker, HostConfig, Role
-from pawl.core.ports.machines import Machines
+from pawl.core.adapters.etcd.endpoints import EtcdEndpoints
+from pawl.core.model.endpoints import is_host
+from pawl.core.model.errors import PawlError, Unreachable
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.facts.groups import Group
+from pawl.core.model.settings.machines import ApiWorker, GroupHost, HostConfig, Role
+from pawl.core.ports.groups import GroupDriver
 
 
 class Inventory:
     """Maps host names to addresses and roles. All of pawl's clients for one cluster share one
-    instance."""
+    instance.
 
-    def __init__(self, hosts: Sequence[HostConfig], machines: Machines | None = None) -> None:
-        self._configured = {h.name: h for h in hosts}
-        self._machines = machines
-        self._provisioned: dict[str, HostConfig] = {}
-        self._deleted: frozenset[str] = frozenset()
-        self._workers: dict[str, ApiWorker] = {}
+    Attributes:
+        machine_ids: The ID of every machine that a group has reported, including deleted ones.
+    """
 
-    async def refresh(self) -> tuple[Machine, ...]:
-        """Query the machine provider, such as a cloud API, to add new machines to the host
-        inventory and remove deleted ones.
+    def __init__(
+        self,
+        hosts: Sequence[HostConfig],
+        groups: Mapping[str, GroupDriver] = MappingProxyType({}),
+        etcd: EtcdEndpoints | None = None,
+    ) -> None:
+        self._configured = tuple(hosts)
+        self._drivers = groups
+        self._etcd = etcd or EtcdEndpoints(())
+        self._grouped: dict[str, list[GroupHost]] = {name: [] for name in groups}
+        self._from_api: Sequence[HostConfig] = ()
+        self._hosts = {h.name: h for h in hosts}
+        self.machine_ids: set[str] = set()
 
-        A host in pawl.yaml is considered deleted only if it is missing from the provider's list and
-        the list has other machines with the same roles and pool. A provider may manage only some
-        pools.
+    async def refresh(self) -> tuple[tuple[Group, ...], tuple[Unread, ...]]:
+        """Query the machine groups and resolve the etcd endpoints.
+
+        Returns:
+            The groups that could be read, and the errors. A group that could not be read keeps its
+                previous hosts.
         """
-        if self._machines is None:
-            return ()
-        listed = await self._machines.list()
-        names = {m.name for m in listed}
-        self._provisioned = {m.name: _host(m) for m in listed if m.name not in self._configured}
-        managed = {(tuple(m.roles), m.pool) for m in listed}
-        self._deleted = frozenset(
-            n
-            for n, h in self._configured.items()
-            if n not in names and (h.roles, h.pool) in managed
-        )
-        return listed
+        errors: list[str] = []
 
-    def set_workers(self, workers: Sequence[ApiWorker]) -> None:
-        """Replace the workers that were read from the Kubernetes API."""
-        self._workers = {w.name: w for w in workers}
+        async def describe(name: str) -> Group | None:
+            try:
+                group = await self._drivers[name].describe()
+            except PawlError as error:
+                errors.append(f"group {name}: {error}")
+                return None
+            self._grouped[name] = _hosts_of(group, self._grouped[name])
+            self.machine_ids.update(m.id for m in group.machines)
+            return group
+
+        await self._etcd.resolve()
+        groups = tuple(filter(None, await asyncio.gather(*map(describe, self._drivers))))
+        self._merge()
+        errors += self._conflicts()
+        return groups, tuple(Unread(source="machines", why=why) for why in errors)
+
+    def set_api_hosts(self, hosts: Sequence[HostConfig]) -> None:
+        """Replace the hosts that were read from the Kubernetes API."""
+        self._from_api = hosts
+        self._merge()
+
+    def _merge(self) -> None:
+        hosts: dict[str, HostConfig] = {}
+        for host in self._etcd.assign((*self.listed(), *self._from_api)):
+            hosts.setdefault(host.name, host)
+        self._hosts = hosts
+
+    def _conflicts(self) -> Iterator[str]:
+        taken = {text for h in self._configured for text in (h.name, h.address)}
+        for host in (h for hosts in self._grouped.values() for h in hosts):
+            if taken & {host.name, host.address}:
+                yield (
+                    f"{host.name} ({host.address}) is in the group {host.group} and in `hosts`; "
+                    "remove it from `hosts` in pawl.yaml"
+                )
 
     def all(self) -> tuple[HostConfig, ...]:
-        workers = (w for name, w in self._workers.items() if name not in self._provisioned)
-        return (*self.listed(), *workers)
+        return tuple(self._hosts.values())
 
     def listed(self) -> tuple[HostConfig, ...]:
-        """Return the hosts from pawl.yaml and the machine provider, whose addresses are trusted."""
-        kept = [h for n, h in self._configured.items() if n not in self._deleted]
-        return (*kept, *self._provisioned.values())
+        """Return the hosts from pawl.yaml and the machine groups, whose addresses are trusted."""
+        return (*self._configured, *(h for hosts in self._grouped.values() for h in hosts))
 
     def with_role(self, role: Role) -> tuple[HostConfig, ...]:
-        return tuple(
-            h for h in (self.all() if role == "worker" else self.listed()) if role in h.roles
-        )
+        return tuple(h for h in self._hosts.values() if role in h.roles)
 
     async def find(self, name: str) -> HostConfig:
-        """Return the named host, or raise Unreachable if it is unknown."""
-        known = self._configured.get(name) or self._provisioned.get(name) or self._workers.get(name)
-        if known is None:
+        """Return the named host for an SSH login, or raise Unreachable if it is unknown."""
+        if name not in self._hosts:
             await self.refresh()
-            known = self._provisioned.get(name)
-        if known is None:
-            raise Unreachable(
-                f"host {name} is neither in pawl.yaml nor among the provider's machines; "
-                "add it under `hosts`, or set workers.from_api"
-            )
-        return known
+        host = self._hosts.get(name)
+        if isinstance(host, ApiWorker | GroupHost) or (host and host in self._configured):
+            return host
+        raise Unreachable(
+            f"host {name} is neither in pawl.yaml nor in a machine group; "
+            "add it under `hosts`, or set workers.from_api"
+        )
 
 
-def _host(machine: Machine) -> HostConfig:
-    return HostConfig(
-        name=machine.name,
-        address=machine.address,
-        roles=cast(tuple[Role, ...], machine.roles),
-        pool=machine.pool,
-    )
+def _hosts_of(group: Group, previous: Sequence[GroupHost]) -> list[GroupHost]:
+    """Return a host for each machine that has an address and is not being deleted.
+
+    An etcd member outlives its machine, so its host remains until the replacement has its address.
+    """
+    machines = [m for m in group.machines if group.role == "etcd" or not m.terminating]
+    hosts = [
+        GroupHost(
+            name=m.name,
+            address=m.address,
+            roles=(group.role,),
+            pool=group.name,
+            group=group.name,
+            machine=m.id,
+        )
+        for m in sorted(machines, key=lambda m: m.terminating)
+        if is_host(m.address)
+    ]
+    if group.role != "etcd":
+        return hosts
+    unique: list[GroupHost] = []
+    for host in (*hosts, *(previous if len(hosts) < group.size else ())):
+        if all(host.name != h.name and host.address != h.address for h in unique):
+            unique.append(host)
+    return unique

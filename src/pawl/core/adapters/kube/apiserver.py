@@ -61,22 +61,22 @@ async def unlisted_api_servers(client: KubeClient, known: int) -> tuple[Unread, 
         return ()
     addresses = ", ".join(with_port(*server) for server in advertised)
     why = (
-        f"API servers are running at {addresses}, but `hosts` in pawl.yaml has "
-        f"{counted(known, 'control plane')}: add the missing hosts"
+        f"API servers are running at {addresses}, but pawl.yaml has "
+        f"{counted(known, 'control plane')}: add the missing hosts or groups"
     )
     return (Unread(source="kube-apiserver of every control plane", why=why),)
 
 
 async def read_api_server(
-    client: KubeClient, host: HostConfig, port: int, *, load: bool
+    client: KubeClient, host: HostConfig, port: int, *, load: bool, url: str = ""
 ) -> tuple[ApiServer, tuple[Unread, ...]]:
     """Return an API server's version and readiness, and the sources that could not be read.
 
     If `load` is set, also read the number of in-flight requests. Use it only for the first
     observation: the server has to render all its metrics, and a starting server returns none for
-    several seconds.
+    several seconds. `url` overrides the server's own URL.
     """
-    url = api_server_url(host, port)
+    url = url or api_server_url(host, port)
     source = f"kube-apiserver on {host.name}"
     version, readiness, inflight = await asyncio.gather(
         client.get("/version", VersionInfo, base=url),

@@ -90,7 +90,8 @@ class KubeClient:
         servers: Returns the URLs of the API servers, which are tried in order if the endpoint does
             not respond.
         gathered: The cache for list responses.
-        way: Creates the HTTP transport.
+        transport_factory: Creates the HTTP transport.
+        direct_server_name: The TLS server name for requests that bypass the endpoint.
     """
 
     def __init__(
@@ -101,6 +102,7 @@ class KubeClient:
         servers: Callable[[], Sequence[str]] = tuple,
         gathered: ListCache | None = None,
         transport_factory: TransportFactory = default_transport,
+        direct_server_name: str = "",
     ) -> None:
         context = current_context(kubeconfig)
         self.timeout = timeout
@@ -110,9 +112,8 @@ class KubeClient:
         self._servers = servers
         self.gathered = gathered or ListCache()
         self.followed = WatchCache()
-        name = context.cluster.tls_server_name
-        self._tls_extensions = {"sni_hostname": name} if name else {}
-        """Request extensions that set the TLS server name, if the kubeconfig overrides it."""
+        self._server_name = context.cluster.tls_server_name
+        self._direct_server_name = direct_server_name or self._server_name
         tls = context.tls()
         headers = [("User-Agent", AGENT), ("Accept", JSON), *impersonation_headers(context)]
         try:
@@ -128,6 +129,12 @@ class KubeClient:
             raise kubeconfig_error(
                 kubeconfig, f"its `server` or `proxy-url` is not a valid URL: {error}"
             ) from error
+
+    def _tls_extensions(self, url: str) -> dict[str, str]:
+        """Return the request extensions that override the TLS server name for a URL."""
+        is_direct = not url.startswith(f"{self._endpoint}/")
+        name = self._direct_server_name if is_direct else self._server_name
+        return {"sni_hostname": name} if name else {}
 
     async def get(
         self, path: str, kind: type[T], params: Mapping[str, str] | None = None, base: str = ""
@@ -190,7 +197,7 @@ class KubeClient:
         options: dict[str, Any] = {
             "params": params,
             "timeout": timeout,
-            "extensions": self._tls_extensions,
+            "extensions": self._tls_extensions(url),
         }
         try:
             async with stream_request(self._client, "GET", url, seconds, **options) as response:
@@ -348,7 +355,7 @@ class KubeClient:
                     params=params,
                     content=body,
                     headers=headers,
-                    extensions=self._tls_extensions,
+                    extensions=self._tls_extensions(url),
                 )
             except (httpx2.RemoteProtocolError, httpx2.ReadError, httpx2.WriteError) as error:
                 # A stopping API server closed a pooled connection. Every write is safe to retry,

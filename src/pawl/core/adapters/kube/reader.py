@@ -24,7 +24,7 @@ from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ClusterState, Node, Unread
 from pawl.core.model.facts.markers import SCALE_DOWN_PREVIOUS
 from pawl.core.model.facts.workloads import AddOn, DisruptionBudget, Workload
-from pawl.core.model.settings.machines import ApiWorker, HostConfig
+from pawl.core.model.settings.machines import ApiWorker, GroupHost, HostConfig
 from pawl.core.model.version import parse_reported_version
 from pawl.core.ports.lease import LEASES
 from pawl.core.ports.shared_call import SharedCall
@@ -192,6 +192,8 @@ def hosts_of(nodes: Sequence[NodePart], hosts: Sequence[HostConfig]) -> dict[str
     therefore matches only if no other node claims that host, and either the host has only the
     worker role, or the host and the node both belong to the control plane.
     """
+    machines = [h for h in hosts if isinstance(h, GroupHost)]
+    hosts = [h for h in hosts if not isinstance(h, GroupHost)]
     by_name = {h.node_name: h.name for h in hosts}
     by_address = {h.address: h for h in hosts if not isinstance(h, ApiWorker)}
 
@@ -206,9 +208,40 @@ def hosts_of(nodes: Sequence[NodePart], hosts: Sequence[HostConfig]) -> dict[str
 
     claims = {n.metadata.name: claimed(n) for n in nodes}
     claim_counts = Counter(claims.values())
-    return {
-        n: host if n in by_name or claim_counts[host] == 1 else "" for n, host in claims.items()
-    }
+    found = {n: h if n in by_name or claim_counts[h] == 1 else "" for n, h in claims.items()}
+    return found | _machines_of([n for n in nodes if not claims[n.metadata.name]], machines)
+
+
+def _machines_of(nodes: Sequence[NodePart], machines: Sequence[GroupHost]) -> dict[str, str]:
+    """Map nodes to the machines of groups, by provider ID or else by name or address.
+
+    A new machine can reuse the address of a deleted one whose Node still exists. If a group's nodes
+    have matching provider IDs, a node with another ID therefore never matches. Among several
+    candidates, a node matches only if it is the only one that is Ready.
+    """
+    by_id: dict[str, list[NodePart]] = defaultdict(list)
+    by_address: dict[str, list[NodePart]] = defaultdict(list)
+    ids = {m.machine for m in machines}
+    for node in nodes:
+        if node.instance_id in ids:
+            by_id[node.instance_id].append(node)
+            continue
+        for address in {node.metadata.name, *(a.address for a in node.status.addresses or ())}:
+            by_address[address].append(node)
+    with_ids = {m.group for m in machines if m.machine in by_id}
+    found: dict[str, str] = {}
+    for machine in machines:
+        candidates = by_id[machine.machine] or [
+            node
+            for node in by_address[machine.name] or by_address[machine.address]
+            if machine.roles != ("etcd",) and not (node.instance_id and machine.group in with_ids)
+        ]
+        if len(candidates) > 1:
+            candidates = [node for node in candidates if node.status.ready]
+        if len(candidates) == 1:
+            name = candidates[0].metadata.name
+            found[name] = "" if name in found else machine.name
+    return found
 
 
 def _nodes(
@@ -227,6 +260,9 @@ def _nodes(
             machine_id=n.status.node_info.machine_id,
             boot_id=n.status.node_info.boot_id,
             ready=n.status.ready,
+            is_lost=any(
+                (c.type, c.status) == ("Ready", "Unknown") for c in n.status.conditions or ()
+            ),
             conditions=tuple(
                 c.type
                 for c in n.status.conditions or ()

@@ -20,7 +20,7 @@ async def survey(client: KubeClient) -> ApiSurvey:
     nodes = await client.list_all("/api/v1/nodes", NodePart)
     servers = await advertised_api_servers(client)
     return ApiSurvey(
-        nodes=tuple(_node(n) for n in nodes if not n.special_type),
+        nodes=tuple(surveyed_node(n) for n in nodes if not n.special_type),
         servers=tuple(with_port(*server) for server in servers),
         control_plane_endpoint=control_plane_endpoint(await ApiKube(client).kubeadm_config()),
     )
@@ -35,7 +35,7 @@ def control_plane_endpoint(kubeadm: str) -> str:
     return str(document.get("controlPlaneEndpoint") or "") if isinstance(document, dict) else ""
 
 
-def _node(node: NodePart) -> SurveyedNode:
+def surveyed_node(node: NodePart) -> SurveyedNode:
     labels, annotations = node.metadata.labels or {}, node.metadata.annotations or {}
     return SurveyedNode(
         name=node.metadata.name,

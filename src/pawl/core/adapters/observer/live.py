@@ -19,10 +19,16 @@ from pawl.core.adapters.etcd.reader import EtcdReader
 from pawl.core.adapters.hosts.api_workers import api_workers
 from pawl.core.adapters.hosts.inventory import Inventory
 from pawl.core.adapters.hosts.reader import HostReader
-from pawl.core.adapters.kube.apiserver import api_server_url, read_api_server, unlisted_api_servers
+from pawl.core.adapters.kube.apiserver import (
+    advertised_api_servers,
+    api_server_url,
+    read_api_server,
+    unlisted_api_servers,
+)
 from pawl.core.adapters.kube.applications import read_unavailable_apis
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.reader import KubeFacts, KubeReader
+from pawl.core.adapters.observer import without_ssh
 from pawl.core.adapters.observer.controllers import controllers_of, leaders_in
 from pawl.core.drain.inventory.api_objects import NodePart
 from pawl.core.drain.inventory.kinds import PATHS
@@ -32,13 +38,14 @@ from pawl.core.model.facts.cluster import (
     ApiServer,
     BalancerMember,
     ClusterState,
+    EtcdMember,
     Host,
-    Machine,
     Node,
     Unread,
 )
+from pawl.core.model.facts.groups import Group
 from pawl.core.model.settings.config import Config
-from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.machines import HostConfig, UnlistedHost
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.observer import ALL_PARTS, StatePart
@@ -68,7 +75,7 @@ class LiveObserver:
         *,
         inventory: Inventory,
         hosts: HostReader,
-        etcd: EtcdReader,
+        etcd: EtcdReader | None,
         kube: KubeClient,
         balancer: Balancer | None,
         clock: Clock,
@@ -90,18 +97,19 @@ class LiveObserver:
     async def observe(self, known: ClusterState | None = None) -> ClusterState:
         taken_at = self._clock.now()
         failures: list[Unread] = []
-        machines = await self._machines(failures)
-        if self._config.workers.from_api:
-            await self._read_source("nodes", self._read_workers(), None, failures)
+        groups = await self._read_groups(failures)
+        await self._read_source("nodes", self._read_api_hosts(), None, failures)
         inventory = self._inventory.all()
         before = {h.name: h for h in known.hosts} if known is not None else {}
-        control_plane_count = len(self._inventory.with_role("control-plane"))
+        control_plane_count = len(self._inventory.with_role("control-plane")) + sum(
+            m.terminating for g in groups if g.role == "control-plane" for m in g.machines
+        )
         # Skip the check for unlisted API servers during a run: a server that was just replaced is
         # still advertised for a few seconds.
         first = known is None or not known.complete
         hosts, etcd, apis, kube, balancer, unlisted = await asyncio.gather(
             self._read_hosts(inventory, failures, before),
-            self._etcd.read(self._inventory.with_role("etcd")),
+            self._read_etcd(),
             self._api_servers(failures, load=known is None),
             self._kube.read(inventory),
             self._read_balancer(failures),
@@ -112,6 +120,9 @@ class LiveObserver:
             else _unchanged(()),
         )
         members, etcd_unread = etcd
+        hosts = await self._with_node_facts(hosts, kube, failures)
+        if not self._config.api.direct:
+            apis = await self._indirect_api_servers(hosts, failures)
         unavailable_apis = await self._read_source(
             "APIServices",
             _unchanged(()) if kube.unread else read_unavailable_apis(self._client),
@@ -122,13 +133,14 @@ class LiveObserver:
             cluster=self._config.cluster,
             taken_at=taken_at,
             hosts=hosts,
+            etcd_access=self._etcd is not None,
             members=members,
             api_servers=apis,
             controllers=controllers_of(hosts, kube.leases, kube.nodes),
             nodes=_with_hosts(kube.nodes, hosts),
             unmanaged_nodes=tuple(n for n in kube.nodes if n.unmanaged_kind),
             balancer=balancer,
-            machines=machines,
+            groups=groups,
             unavailable_apis=unavailable_apis,
             budgets=kube.budgets,
             workloads=kube.workloads,
@@ -143,23 +155,34 @@ class LiveObserver:
         again. Earlier read errors are kept for everything that was not read again."""
         taken_at = self._clock.now()
         failures: list[Unread] = []
-        machines = await self._machines(failures) if "machines" in parts else state.machines
+        is_indirect = "api" in parts and not self._config.api.direct
+        if is_indirect:
+            parts |= {"nodes"}
+        groups = await self._read_groups(failures) if "machines" in parts else state.groups
         known = self._inventory.all()
         names = {h.name for h in known}
         requested = {*hosts, *(n.host for n in state.nodes if n.name in hosts)}
         previous = {h.name: h for h in state.hosts}
-        to_read = [h for h in known if h.name in requested or h.name not in previous]
+        to_read = [
+            h
+            for h in known
+            if h.name in requested
+            or h.name not in previous
+            or previous[h.name].address != h.address
+        ]
         read, etcd, apis, kube, balancer = await asyncio.gather(
             self._read_hosts(to_read, failures, previous, full="startup" in parts),
-            self._etcd.read(self._inventory.with_role("etcd"))
-            if "etcd" in parts
-            else _unchanged((state.members, ())),
+            self._read_etcd() if "etcd" in parts else _unchanged((state.members, ())),
             self._api_servers(failures) if "api" in parts else _unchanged(state.api_servers),
             self._kube.refresh(known, state) if "nodes" in parts else _unchanged(None),
             self._read_balancer(failures) if "balancer" in parts else _unchanged(state.balancer),
         )
         fresh = {h.name: h for h in read}
         merged = tuple((fresh.get(h.name) or previous[h.name]) for h in known)
+        if kube is not None:
+            merged = await self._with_node_facts(merged, kube, failures)
+        if is_indirect:
+            apis = await self._indirect_api_servers(merged, failures)
         members, etcd_unread = etcd
         nodes, leases, kube_unread = (
             (kube.nodes, kube.leases, kube.unread)
@@ -175,7 +198,7 @@ class LiveObserver:
             controllers=controllers_of(merged, leases, nodes),
             nodes=_with_hosts(nodes, merged),
             balancer=balancer,
-            machines=machines,
+            groups=groups,
             unread=(
                 *(u for u in state.unread if _still_unread(u, parts, names - fresh.keys())),
                 *failures,
@@ -184,17 +207,46 @@ class LiveObserver:
             ),
         )
 
-    async def _machines(self, failures: list[Unread]) -> tuple[Machine, ...]:
-        return await self._read_source("machines", self._inventory.refresh(), (), failures)
+    async def _read_groups(self, failures: list[Unread]) -> tuple[Group, ...]:
+        groups, unread = await self._inventory.refresh()  # Each driver has its own timeouts.
+        failures.extend(unread)
+        return groups
 
-    async def _read_workers(self) -> None:
-        """Update the inventory from the Node objects. If they cannot be read, it keeps the workers
-        of the previous observation."""
-        nodes, config = await self._client.list_all(PATHS["Node"], NodePart), self._config
-        listed = self._inventory.listed()
-        self._inventory.set_workers(
-            api_workers(nodes, listed, config.workers.pool_label, config.layout)
-        )
+    async def _read_api_hosts(self) -> None:
+        """Add the hosts that only the Kubernetes API knows to the inventory. If they cannot be
+        read, it keeps those of the previous observation."""
+        config, inventory = self._config, self._inventory
+        has_servers = config.hosts or any(g.role == "control-plane" for g in config.groups)
+        if has_servers and not config.workers.from_api:
+            return
+        nodes = await self._client.list_all(PATHS["Node"], NodePart)
+        nodes = [n for n in nodes if n.instance_id not in inventory.machine_ids]
+        found: list[HostConfig] = []
+        if not has_servers:
+            servers = dict(await advertised_api_servers(self._client))
+            found += without_ssh.hosts_from_nodes(nodes, servers)
+        if config.groups or config.workers.from_api:
+            found = [h for h in found if "control-plane" in h.roles]
+        if config.workers.from_api:
+            listed = (*inventory.listed(), *found)
+            found += api_workers(nodes, listed, config.workers.pool_label, config.layout)
+        inventory.set_api_hosts(found)
+
+    async def _read_etcd(self) -> tuple[tuple[EtcdMember, ...], tuple[Unread, ...]]:
+        if self._etcd is None:
+            return (), ()
+        hosts = self._inventory.with_role("etcd")
+        if not hosts and any(g.role == "etcd" for g in self._config.groups):
+            why = "the etcd group has no machine with an address"
+            return (), (Unread(source="etcd member list", why=why),)
+        return await self._etcd.read(hosts)
+
+    async def _with_node_facts(
+        self, hosts: tuple[Host, ...], kube: KubeFacts, failures: list[Unread]
+    ) -> tuple[Host, ...]:
+        if all(h.ssh for h in hosts) or any(u.source == "nodes" for u in kube.unread):
+            return hosts
+        return await without_ssh.with_node_facts(self._client, hosts, kube.nodes, failures)
 
     async def _read_balancer(self, failures: list[Unread]) -> tuple[BalancerMember, ...]:
         if self._balancer is None:
@@ -223,6 +275,10 @@ class LiveObserver:
             return found, errors
 
         async def read_host(host: HostConfig) -> Host:
+            if isinstance(host, UnlistedHost):
+                last = known.get(host.name)
+                is_same = last and (last.address, last.roles) == (host.address, host.roles)
+                return last if last and is_same else without_ssh.unobserved(host)
             before = None if full else known.get(host.name)
             shared = self._host_reads[host.name, before is None]
             found, errors = await shared.call(lambda _: read_once(host, before))
@@ -236,6 +292,8 @@ class LiveObserver:
     ) -> tuple[ApiServer, ...]:
         """Read the status of all API servers. If `load` is true, also read their number of
         in-flight requests, which a running upgrade does not need."""
+        if not self._config.api.direct:
+            return ()
         port = self._config.api.port
 
         async def read_server(host: HostConfig) -> ApiServer:
@@ -245,6 +303,19 @@ class LiveObserver:
 
         control_planes = self._inventory.with_role("control-plane")
         return tuple(await asyncio.gather(*(read_server(h) for h in control_planes)))
+
+    async def _indirect_api_servers(
+        self, hosts: Sequence[Host], failures: list[Unread]
+    ) -> tuple[ApiServer, ...]:
+        """Read the API servers from their mirror pods. If there are none, and pawl does not replace
+        the servers, the response of the cluster endpoint represents all of them."""
+        api, servers = self._config.api, [h for h in hosts if "control-plane" in h.roles]
+        if not servers or any(h.group or h.component("kube-apiserver").pod for h in servers):
+            return tuple(map(without_ssh.mirrored_api_server, servers))
+        first, url = self._inventory.with_role("control-plane")[0], api.endpoint.rstrip("/")
+        server, unread = await read_api_server(self._client, first, api.port, load=False, url=url)
+        failures.extend(unread)
+        return tuple(msgspec.structs.replace(server, host=h.name) for h in servers)
 
     async def _read_source(
         self, source: str, work: Awaitable[T], empty: T, failures: list[Unread], reads: int = 2
@@ -271,6 +342,7 @@ _SOURCES: dict[str, StatePart] = {
     "kube-apiserver": "api",
     "load balancer": "balancer",
     "nodes": "nodes",
+    without_ssh.MIRROR_PODS: "nodes",
     "leases in kube-system": "nodes",
 }
 """Maps the name prefix of each data source that can fail to the part of the cluster state that it
@@ -295,7 +367,8 @@ def _still_unread(
 
 def api_urls(config: Config, inventory: Inventory) -> list[str]:
     """Return the URL of each API server, as fallbacks for when the load balancer is down."""
-    return [api_server_url(h, config.api.port) for h in inventory.with_role("control-plane")]
+    hosts = inventory.with_role("control-plane") if config.api.direct else ()
+    return [api_server_url(h, config.api.port) for h in hosts]
 
 
 def _with_hosts(nodes: Sequence[Node], hosts: Sequence[Host]) -> tuple[Node, ...]:

@@ -361,6 +361,7 @@ class QuotaPart(ApiStruct, frozen=True, kw_only=True):
 class NodeSpecPart(ApiStruct, frozen=True, kw_only=True):
     unschedulable: bool = False
     taints: tuple[Taint, ...] | None = None
+    provider_id: str = field(name="providerID", default="")
 
 
 class NodeInfoPart(ApiStruct, frozen=True, kw_only=True):
@@ -399,6 +400,11 @@ class NodePart(ApiStruct, frozen=True, kw_only=True):
     def control_plane(self) -> bool:
         """Whether the node has a control plane label, which a kubelet is not allowed to set."""
         return any(label in (self.metadata.labels or {}) for label in CONTROL_PLANE)
+
+    @property
+    def instance_id(self) -> str:
+        """The last segment of the node's provider ID, such as an EC2 instance ID, or ""."""
+        return self.spec.provider_id.rpartition("/")[2]
 
     @property
     def address(self) -> str:

@@ -32,7 +32,7 @@ addon`."""
 
 def add_on_workloads(config: Config) -> tuple[str, ...]:
     """Return the workloads that pawl observes as add-ons in this cluster."""
-    kubeadm = KUBEADM_ADD_ONS if config.layout.kind == "kubeadm" else ()
+    kubeadm = KUBEADM_ADD_ONS if config.layout.supports.bundled_add_ons else ()
     return (*kubeadm, *(own.workload for own in config.add_ons))
 
 

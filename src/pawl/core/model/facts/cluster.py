@@ -133,6 +133,8 @@ class Node(Fact, frozen=True, kw_only=True):
     machine_id: str = ""
     boot_id: str = ""
     ready: bool = False
+    is_lost: bool = False
+    """Whether the kubelet has stopped posting its status."""
     conditions: tuple[str, ...] = ()
     taints: tuple[Taint, ...] = ()
     unschedulable: bool = False

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from pawl.core.model.settings.section import AccessFile, Port, SecretFile, Section
 
+ETCD_PORT = 2379
+ETCD_DATA_DIR = "/var/lib/etcd"
+
 
 class SshConfig(Section, frozen=True, kw_only=True):
-    """How pawl logs in to the hosts. Host keys are always verified against `known_hosts`."""
+    """How pawl logs in to the hosts. Host keys are always verified against `known_hosts`. Only
+    `hosts` and `workers.from_api` require this section. See docs/how-to/without-ssh.md."""
 
     user: str = "root"
     """SSH user name. Any user other than root needs passwordless `sudo`."""
@@ -36,7 +40,8 @@ class SshConfig(Section, frozen=True, kw_only=True):
 
 
 class EtcdConfig(Section, frozen=True, kw_only=True):
-    """Client access to etcd. pawl connects to each member directly, over HTTPS only."""
+    """Client access to etcd. pawl connects to each member directly, over HTTPS only. Without this
+    section, pawl does not check, back up or upgrade etcd."""
 
     ca: AccessFile
     """Path to the CA certificate that signed the etcd members' certificates."""
@@ -44,9 +49,12 @@ class EtcdConfig(Section, frozen=True, kw_only=True):
     """Path to a client certificate signed by the etcd CA."""
     key: SecretFile
     """Path to the private key of the etcd client certificate."""
-    client_port: Port = 2379
-    """Client port of each etcd member."""
-    data_dir: str = "/var/lib/etcd"
+    endpoints: tuple[str, ...] = ()
+    """Client URL of each member, such as `https://etcd-0.example:2379`. Required unless the members
+    are listed in `hosts`. In a machine group, each name must resolve to a machine's address."""
+    client_port: Port = ETCD_PORT
+    """Client port of each etcd member in `hosts`."""
+    data_dir: str = ETCD_DATA_DIR
     """etcd data directory on the hosts. Used only if pawl cannot read a member's own
     configuration."""
 
@@ -63,3 +71,9 @@ class ApiConfig(Section, frozen=True, kw_only=True):
     rejected."""
     port: Port = 6443
     """Port on which each API server listens at its own address."""
+    tls_server_name: str = ""
+    """Name to verify in an API server's certificate when pawl connects to its own address. Set it
+    to `kubernetes` if the certificates omit the machines' addresses."""
+    direct: bool = True
+    """Whether pawl can connect to each API server's own address. If false, pawl reads their
+    versions and readiness from their mirror pods, which can be out of date."""

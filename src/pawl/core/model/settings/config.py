@@ -12,7 +12,13 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, field
 
-from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
+from pawl.core.model.settings.access import (
+    ETCD_DATA_DIR,
+    ETCD_PORT,
+    ApiConfig,
+    EtcdConfig,
+    SshConfig,
+)
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.model.settings.aws import AwsConfig
@@ -77,10 +83,10 @@ class Config(Section, frozen=True, kw_only=True):
     """Cluster name, made of letters, digits, `.`, `_` and `-`. A plan is valid only for the cluster
     with this name. If several clusters share a host, the name distinguishes their files on that
     host."""
-    hosts: tuple[HostConfig, ...]
-    """The hosts of the cluster. With `workers.from_api`, workers can be omitted."""
-    ssh: SshConfig
-    etcd: EtcdConfig
+    hosts: tuple[HostConfig, ...] = ()
+    """The hosts that pawl upgrades in place. With `workers.from_api`, workers can be omitted."""
+    ssh: SshConfig | None = None
+    etcd: EtcdConfig | None = None
     api: ApiConfig
     load_balancer: LoadBalancerConfig | None = None
     groups: tuple[GroupConfig, ...] = ()
@@ -111,6 +117,18 @@ class Config(Section, frozen=True, kw_only=True):
     runners can share them: `postgresql://pawl@db.example/pawl`. The server's TLS certificate is
     verified (`sslmode=verify-full`) unless the URL specifies another mode. By default the journal
     is a file in `state`."""
+
+    @property
+    def etcd_port(self) -> int:
+        return self.etcd.client_port if self.etcd else ETCD_PORT
+
+    @property
+    def etcd_data_dir(self) -> str:
+        return self.etcd.data_dir if self.etcd else ETCD_DATA_DIR
+
+    @property
+    def uses_ssh_tunnel(self) -> bool:
+        return self.ssh is not None and self.ssh.forward
 
     def with_role(self, role: Role) -> tuple[HostConfig, ...]:
         return tuple(h for h in self.hosts if role in h.roles)

@@ -36,6 +36,43 @@ KUBEADM_FLAGS = (kubeadm_flags.FILE, "KUBELET_KUBEADM_ARGS")
 """The file and the variable in which kubeadm stores the kubelet's flags."""
 
 
+class Capabilities(msgspec.Struct, frozen=True, kw_only=True):
+    """The operations that a kind of installation supports. Only the configuration and the wiring
+    read `layout.kind`, so that a new kind has to declare each capability.
+
+    Attributes:
+        static_pods: The control plane runs in static pods, which pawl inspects through the CRI.
+        kubelet_packages: The kubelet is installed from OS packages by default.
+        kubeadm_phases: pawl reads kubeadm-config, and runs kubeadm's upgrade phases on each node.
+        bundled_add_ons: The installer upgrades kube-proxy and CoreDNS.
+        certificate_renewal: The installer can renew the control plane's certificates.
+    """
+
+    static_pods: bool
+    kubelet_packages: bool
+    kubeadm_phases: bool
+    bundled_add_ons: bool
+    certificate_renewal: bool
+
+
+_CAPABILITIES = {
+    "units": Capabilities(
+        static_pods=False,
+        kubelet_packages=False,
+        kubeadm_phases=False,
+        bundled_add_ons=False,
+        certificate_renewal=False,
+    ),
+    "kubeadm": Capabilities(
+        static_pods=True,
+        kubelet_packages=True,
+        kubeadm_phases=True,
+        bundled_add_ons=True,
+        certificate_renewal=True,
+    ),
+}
+
+
 class BinaryConfig(Section, frozen=True, kw_only=True):
     """A component whose systemd unit runs a binary at a fixed path, such as /usr/local/bin/etcd
     with kubespray. pawl replaces the binary with an atomic rename and keeps the old one under
@@ -84,15 +121,19 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
     kube_proxy_health_port: Annotated[int, Meta(ge=1, le=65535)] = 10256
     """Port at which kube-proxy answers health checks (its --healthz-bind-address)."""
 
+    @property
+    def supports(self) -> Capabilities:
+        return _CAPABILITIES[self.kind]
+
     def is_pod(self, component: str) -> bool:
         """Return whether the component runs as a static pod."""
-        pods = self.kind == "kubeadm" and component in STATIC_PODS
+        pods = self.supports.static_pods and component in STATIC_PODS
         return pods and component not in self.binaries
 
     @property
     def kubelet(self) -> KubeletInstallMethod:
         """Return how the kubelet is installed."""
-        if self.kind != "kubeadm":
+        if not self.supports.kubelet_packages:
             return "binary"
         return "binaries" if "kubelet" in self.binaries else "packages"
 

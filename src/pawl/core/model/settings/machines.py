@@ -74,7 +74,14 @@ class HostConfig(Section, frozen=True, kw_only=True):
         return self.node or self.name
 
 
-class GroupHost(HostConfig, frozen=True, kw_only=True):
+class UnlistedHost(HostConfig, frozen=True, kw_only=True):
+    """A host that is not in pawl.yaml, and that pawl observes without SSH. `etcd_url` is its entry
+    in `etcd.endpoints`, if any."""
+
+    etcd_url: str = ""
+
+
+class GroupHost(UnlistedHost, frozen=True, kw_only=True):
     """A host that is known from the driver of its machine group. `machine` is its `Machine.id`."""
 
     group: str

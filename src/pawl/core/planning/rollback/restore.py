@@ -187,7 +187,7 @@ def _member(host: str, state: ClusterState, config: Config) -> Member:
     settings = installed.etcd_settings
     member_dir, wal_dir = settings.member_dir, settings.wal_dir
     if not member_dir and not settings.error and not (installed.pod and installed.settings):
-        member_dir = f"{settings.value('--data-dir') or config.etcd.data_dir}/member"
+        member_dir = f"{settings.value('--data-dir') or config.etcd_data_dir}/member"
         wal_dir = wal_dir or settings.value("--wal-dir") or f"{member_dir}/wal"
     name = listed.name if listed else settings.value("--name") or "default"
     advertised = settings.value("--initial-advertise-peer-urls").split(",")
@@ -303,11 +303,11 @@ def commands(
             upload = f"{member.member_dir.rpartition('/')[0]}/pawl-{restore.stamp}.db"
             yield Command(argv=["sh", "-c", UPLOAD, "sh", upload], stdin="snapshot")
             source = [tools or f"{root}/{order.version}", restore.sha256]
-            argv = ["sh", "-s", "--", "restore", *place, *source, *_identity(member, restore)]
+            argv = ["sh", "-s", "--", "restore", *place, *source, *identity_flags(member, restore)]
             yield Command(argv=argv, stdin="script")
 
 
-def _identity(member: Member, restore: Restore) -> list[str]:
+def identity_flags(member: Member, restore: Restore) -> list[str]:
     """Return the flags of `etcdutl snapshot restore` for one member of the restored cluster."""
     cluster = ",".join(f"{m.name}={url}" for m in restore.members for url in m.peer_urls)
     return [
@@ -316,6 +316,14 @@ def _identity(member: Member, restore: Restore) -> list[str]:
         f"--initial-cluster-token={restore.token}",
         f"--initial-advertise-peer-urls={','.join(member.peer_urls)}",
         *([f"--bump-revision={restore.bump}", "--mark-compacted"] if restore.bump else []),
+    ]
+
+
+def group_reminders(state: ClusterState) -> list[str]:
+    """Return an instruction for each worker group, whose kubelets a restore cannot restart."""
+    groups = sorted({h.group for h in state.hosts if h.group})
+    return [
+        f"Reboot or replace the machines of {g}, to clear their kubelets' caches." for g in groups
     ]
 
 
@@ -331,6 +339,7 @@ def script(
 
     `verifier` is the command line of `pawl etcd verify` for this cluster.
     """
+    assert config.ssh is not None  # Otherwise, `manual_restore` applies.
     backup = snapshot.backup
     restore = Restore(
         sha256=backup.sha256,
@@ -369,4 +378,4 @@ def script(
                     f"{line} <{shlex.quote(backup.path if command.stdin else '/dev/null')}"
                 )
     done = "The snapshot is restored and verified. Check `pawl status`, then make a new plan."
-    return "\n".join([*lines, "", shlex.join(["echo", done]), ""])
+    return "\n".join([*lines, "", shlex.join(["echo", done, *group_reminders(state)]), ""])

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from pawl.core.model.findings import Finding
 from pawl.core.preflight.checks import (
+    access,
     add_ons,
     api_server_stops,
     container_runtime,
@@ -30,6 +31,7 @@ from pawl.core.preflight.checks.facts import REGISTRY, Facts, FlagRejection
 __all__ = ["CODES", "Facts", "FlagRejection", "run"]
 
 SUBJECTS = (
+    access,
     hosts,
     startup,
     prerequisites,

@@ -20,7 +20,7 @@ def shutdown_delay(facts: Facts) -> Iterator[Finding]:
         return
     for a in facts.state.api_servers:
         server = facts.state.installed(a.host, "kube-apiserver")
-        if problem := _shutdown_problem(server, facts.config.load_balancer):
+        if problem := _shutdown_problem(server, facts.config.load_balancer, facts.has_ssh(a.host)):
             yield finding(
                 "C012",
                 f"API server {a.host}",
@@ -52,11 +52,11 @@ def readiness_check(facts: Facts) -> Iterator[Finding]:
 
 
 def _shutdown_problem(
-    server: Installed, balancer: LoadBalancerConfig | None
+    server: Installed, balancer: LoadBalancerConfig | None, editable: bool
 ) -> tuple[str, str] | None:
     """Return (message, remedy) for a problem with an API server's shutdown settings, or None.
 
-    For a static pod, the plan itself adds settings that are unset (`planning.api_server_stops`).
+    The plan adds unset settings to an `editable` static pod (`planning.api_server_stops`).
     """
     configured = flags.value_of(server.flags, graceful_stop.DELAY)
     delay, grace_period = (
@@ -76,7 +76,7 @@ def _shutdown_problem(
             "SIGTERM.",
             f"{BY_PLAN}. To make that restart graceful too, take the server out of the load "
             f"balancer and set these beforehand: {recommended}."
-            if server.pod and fits
+            if editable and server.pod and fits
             else f"Set {recommended}.",
         )
     if balancer and balancer.detects_shutdown and delay < needed:
@@ -91,7 +91,7 @@ def _shutdown_problem(
             f"is killed {grace_period:g} s after SIGTERM, but its shutdown delay alone is "
             f"{configured}, so in-flight requests are interrupted.",
             f"{BY_PLAN} (terminationGracePeriodSeconds: {grace})."
-            if server.grace is None
+            if editable and server.grace is None
             else f"Set terminationGracePeriodSeconds: {grace} in its manifest.",
         )
     return None

@@ -205,7 +205,7 @@ def alpha(facts: Facts) -> Iterator[Finding]:
     span = skew.api_range(facts.state)
     if span is None or not skew.can_emulate(target, span[0]):
         return
-    for a in facts.state.api_servers:
+    for a in (a for a in facts.state.api_servers if facts.has_ssh(a.host)):
         in_use = facts.state.installed(a.host, "kube-apiserver").flags
         served = (flags.value_of(in_use, "--runtime-config") or "").split(",")
         gates = (flags.value_of(in_use, "--feature-gates") or "").split(",")
@@ -386,7 +386,11 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
         return
     for node in facts.state.nodes:
         known = not node.runtime or node.runtime.startswith(("containerd:", "cri-o:"))
-        if not known and stacked.static_pods_of(node.host, facts.state):
+        if (
+            not known
+            and facts.has_ssh(node.host)
+            and stacked.static_pods_of(node.host, facts.state)
+        ):
             yield finding(
                 "C019",
                 f"node {node.name}",

@@ -142,6 +142,7 @@ def quota(facts: Facts) -> Iterator[Finding]:
     for m in facts.state.members:
         settings = facts.state.installed(m.host, "etcd").etcd_settings
         limit = parse_int(settings.value("--quota-backend-bytes")) or DEFAULT_QUOTA
+        is_assumed = not facts.has_ssh(m.host) and not settings.given
         expected = m.db_in_use if facts.target.defragment_etcd else m.db_size
         if settings.error is None and expected > ratio * limit > 0:
             yield finding(
@@ -150,7 +151,9 @@ def quota(facts: Facts) -> Iterator[Finding]:
                 f"uses {m.db_size / 1e6:.0f} MB of {limit / 1e6:.0f} MB "
                 f"(limit {ratio:.0%}); {m.db_in_use / 1e6:.0f} MB are in use.",
                 "Compact etcd and run `pawl maintain --defragment-etcd`, or raise "
-                "--quota-backend-bytes.",
+                "--quota-backend-bytes."
+                + (" pawl assumes the default quota, because it has no SSH access." * is_assumed),
+                warn=is_assumed,
             )
 
 
@@ -453,7 +456,7 @@ def downgrade(facts: Facts) -> Iterator[Finding]:
 
 @check(E014="no directory is configured for etcd backups")
 def backup(facts: Facts) -> Iterator[Finding]:
-    if facts.makes_backup and not facts.config.backup.directory:
+    if facts.makes_backup and facts.state.etcd_access and not facts.config.backup.directory:
         yield finding(
             "E014",
             "pawl.yaml",

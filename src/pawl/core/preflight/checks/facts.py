@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model.binaries import Binaries
-from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
@@ -61,9 +61,20 @@ class Facts:
     def flags_at(self, host: str, component: str) -> str:
         """Return the "host:file" location of a component's flags, for `Finding.where`.
 
-        For a static pod, the file is its manifest.
+        For a static pod, the file is its manifest. Without SSH, the file is unknown.
         """
+        if (found := self.state.host(host)) and not found.ssh:
+            return host
         return f"{host}:{self.config.layout.flags_file(component)}"
+
+    @property
+    def ssh_hosts(self) -> tuple[Host, ...]:
+        """Return the hosts that pawl can change in place."""
+        return tuple(h for h in self.state.hosts if h.ssh)
+
+    def has_ssh(self, host: str) -> bool:
+        found = self.state.host(host)
+        return found is None or found.ssh
 
     @property
     def touches_etcd(self) -> bool:
@@ -75,7 +86,7 @@ class Facts:
 
     @property
     def makes_backup(self) -> bool:
-        """Return whether the plan contains an etcd snapshot.
+        """Return whether the plan needs an etcd snapshot.
 
         It does if it touches etcd, or if API servers will serve a newer minor version.
         """

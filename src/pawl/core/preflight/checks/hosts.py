@@ -42,7 +42,7 @@ def replaced(facts: Facts) -> Iterator[Finding]:
 @check(H002="a host cannot be reached")
 def reachable(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
-        if host.reachable:
+        if not host.ssh_failed:
             continue
         m = facts.state.member(host.name)
         if m is not None and interrupted.is_member_interrupted(m, facts.state, facts.target):
@@ -72,7 +72,7 @@ def _full_disks(facts: Facts, fraction: float) -> Iterator[Finding]:
     for host in facts.state.hosts:
         m = facts.state.member(host.name)
         settings = host.component("etcd").etcd_settings
-        database = f"{settings.snap_dir or facts.config.etcd.data_dir}/"
+        database = f"{settings.snap_dir or facts.config.etcd_data_dir}/"
         parents = [path for path in host.disk_free if database.startswith(f"{path.rstrip('/')}/")]
         database_disk = max(parents, key=len, default=None)
         for path, free in sorted(host.disk_free.items()):

@@ -171,7 +171,10 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
                 f"node {name}",
                 "does not match any host in pawl.yaml, so its kubelet cannot be upgraded.",
                 "Set workers.from_api, or add its host under `hosts` and set `node` if the names "
-                "differ. If the host no longer exists, delete the node.",
+                "differ. If the host no longer exists, delete the node."
+                if facts.config.ssh
+                else "Add its machine group under `groups`, or select another pool with --pool. If "
+                "the machine no longer exists, delete the node.",
             )
 
 

@@ -33,7 +33,7 @@ def supported_version(facts: Facts) -> Iterator[Finding]:
 @check(H033="images come from the frozen registry k8s.gcr.io")
 def frozen_registry(facts: Facts) -> Iterator[Finding]:
     """Warn if the upgrade moves the cluster's images from k8s.gcr.io to the current registry."""
-    if facts.config.layout.kind != "kubeadm" or not facts.target.kubernetes:
+    if not facts.config.layout.supports.bundled_add_ons or not facts.target.kubernetes:
         return
     add_ons = (a for a in facts.state.add_ons if a.workload in KUBEADM_ADD_ONS)
     if any(registry_of(image) == FROZEN_REGISTRY for a in add_ons for _, image in a.images):
@@ -50,7 +50,7 @@ def frozen_registry(facts: Facts) -> Iterator[Finding]:
 @check(H030="the container runtime cannot be queried without crictl")
 def runtime_client(facts: Facts) -> Iterator[Finding]:
     """Find kubeadm nodes that have neither crictl nor a containerd that `ctr` can reach."""
-    if facts.config.layout.kind != "kubeadm":
+    if not facts.config.layout.supports.static_pods:
         return
     for node in facts.state.nodes:
         host = facts.state.host(node.host)

@@ -23,7 +23,7 @@ def unknown_to_kubeadm(facts: Facts) -> Iterator[Finding]:
     if config is None:
         return
     found: dict[tuple[str, tuple[str, ...]], list[str]] = {}
-    for host in facts.state.hosts:
+    for host in facts.ssh_hosts:
         for installed in host.installed:
             managed = managed_flags(installed, facts.config.load_balancer)
             others = [flag for flag in installed.flags if flag not in managed]
@@ -53,7 +53,7 @@ def _old_flags(facts: Facts, extra: tuple[str, ...]) -> Iterator[Finding]:
     pawl migrates such flags in existing manifests, but not in the ConfigMap.
     """
     versions = [
-        installed.version for host in facts.state.hosts if (installed := host.component("etcd")).pod
+        installed.version for host in facts.ssh_hosts if (installed := host.component("etcd")).pod
     ]
     versions += [facts.target.etcd] if facts.touches_etcd else []
     newest = max((Version.parse(text) for text in versions if minor_of(text)), default=None)
@@ -75,7 +75,7 @@ def _old_flags(facts: Facts, extra: tuple[str, ...]) -> Iterator[Finding]:
 @check(H018="a static pod's image has no version tag")
 def released(facts: Facts) -> Iterator[Finding]:
     """Report static pods whose target image cannot be derived from the current image."""
-    for host in facts.state.hosts:
+    for host in facts.ssh_hosts:
         for installed in host.installed:
             touched = (
                 facts.touches_etcd if installed.component == "etcd" else facts.touches_control_plane
@@ -99,7 +99,7 @@ def pulled_again(facts: Facts) -> Iterator[Finding]:
     A digest prevents this only while the version is unchanged, because pawl refers to the new
     version by tag alone.
     """
-    for host in facts.state.hosts:
+    for host in facts.ssh_hosts:
         for installed in host.installed:
             is_etcd = installed.component == "etcd"
             touched = facts.touches_etcd if is_etcd else facts.touches_control_plane

@@ -98,6 +98,8 @@ class HostUse(Fact, frozen=True, kw_only=True):
     """
 
     host: str
+    from_api: bool = False
+    """Whether only the static pods' flags and the kubelet's configuration were available."""
     flags: tuple[FlagUse, ...] = ()
     documents: tuple[Document, ...] = ()
     variables: tuple[Variable, ...] = ()

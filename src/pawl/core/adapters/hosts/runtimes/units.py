@@ -79,7 +79,7 @@ class Units:
             return "packages" if self._containerd_packages else "file"
         if self._layout.binary_path(component):
             return "file"
-        return "packages" if self._layout.kind == "kubeadm" else "files"
+        return "packages" if self._layout.supports.kubelet_packages else "files"
 
     async def _binary_path(self, host: str, component: str) -> str:
         """Return the regular file that pawl replaces to upgrade a component, or "" if there is

@@ -1,0 +1,148 @@
+"""Draft a pawl.yaml from the Kubernetes API alone. All operations are read-only."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from contextlib import aclosing, suppress
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from pawl.app.discovery.owners import detect_managing_tool
+from pawl.app.discovery.read import API_TIMEOUT_SECONDS
+from pawl.core.adapters.config.access import is_etcd_url
+from pawl.core.adapters.etcd import Gateway
+from pawl.core.adapters.kube.apiserver import advertised_api_servers, api_server_url
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.mirror_pods import static_pods_on
+from pawl.core.adapters.kube.survey import surveyed_node
+from pawl.core.adapters.observer.without_ssh import hosts_from_nodes
+from pawl.core.drain.inventory.api_objects import NodePart
+from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.model.endpoints import LOOPBACK, host_and_port, with_port
+from pawl.core.model.errors import ConfigError, PawlError, Unreachable
+from pawl.core.model.facts.flags import value_of
+from pawl.core.model.settings.access import EtcdConfig
+from pawl.core.model.settings.config import sanitize_cluster_name
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.verify.prober.kubeconfig import current_context
+
+SERVICE_NAMES = ("kubernetes", "kubernetes.default.svc")
+"""Names of the `kubernetes` Service, which API server certificates contain for pods."""
+
+
+class ApiDraft(msgspec.Struct, frozen=True, kw_only=True):
+    """The sections of a pawl.yaml without any paths, the hosts, and notes for the operator."""
+
+    config: dict[str, Any]
+    hosts: Sequence[HostConfig]
+    notes: Sequence[str]
+
+
+async def discover_without_ssh(kubeconfig: Path, cluster: str, etcd: EtcdConfig | None) -> ApiDraft:
+    """Inspect a cluster through its API, and return a draft pawl.yaml for it.
+
+    Args:
+        cluster: The name for the cluster, or "" to use its name in the kubeconfig.
+        etcd: The etcd credentials, if any. Empty `endpoints` are read from the API servers' flags.
+
+    Raises:
+        Unreachable: The API or etcd does not respond.
+        ConfigError: The etcd endpoints are unknown.
+    """
+    context = current_context(kubeconfig)
+    async with aclosing(KubeClient(kubeconfig, "", API_TIMEOUT_SECONDS)) as client:
+        nodes = await client.list_all(PATHS["Node"], NodePart)
+        ports = dict(await advertised_api_servers(client))
+        hosts = hosts_from_nodes(nodes, ports)
+        servers = [h for h in hosts if "control-plane" in h.roles]
+        endpoints = etcd and (etcd.endpoints or await _etcd_servers(client, servers))
+    api = {"endpoint": context.cluster.server, **await _direct_access(kubeconfig, servers, ports)}
+    config: dict[str, Any] = {
+        "cluster": sanitize_cluster_name(cluster or context.cluster_name),
+        "api": api,
+    }
+    notes = ["pawl has no SSH access; `pawl status` and each plan list the checks that cannot run"]
+    if "direct" in api:
+        notes.append(
+            "the API servers are not reachable at their own addresses, so pawl relies on their "
+            "mirror pods; remove api.direct if you run pawl inside the cluster's network"
+        )
+    if etcd is None:
+        notes.append(
+            "pawl will not check, back up or upgrade etcd; for that, pass --etcd-ca, --etcd-cert "
+            "and --etcd-key"
+        )
+    else:
+        config["etcd"] = {"endpoints": await _all_members(etcd, endpoints or ())}
+    if manager := detect_managing_tool([surveyed_node(node) for node in nodes]):
+        notes.append(f"this cluster is managed by {manager[0]}; upgrade it with {manager[1]}")
+    if "groups" not in config:
+        notes.append(
+            "to upgrade by replacing machines, add `groups` (docs/how-to/machine-groups.md)"
+        )
+    return ApiDraft(config=config, hosts=hosts, notes=notes)
+
+
+async def _direct_access(
+    kubeconfig: Path, servers: Sequence[HostConfig], ports: Mapping[str, int]
+) -> dict[str, Any]:
+    """Return the `api` settings with which the most API servers respond at their own addresses."""
+    port = next(iter(ports.values()), 6443)
+
+    async def responds(name: str, host: HostConfig) -> bool:
+        client = KubeClient(kubeconfig, "", API_TIMEOUT_SECONDS, direct_server_name=name)
+        async with aclosing(client):
+            with suppress(PawlError):
+                return bool(await client.raw("/version", base=api_server_url(host, port)))
+        return False
+
+    async def count(name: str) -> int:
+        return sum(await asyncio.gather(*(responds(name, host) for host in servers)))
+
+    names = ("", *SERVICE_NAMES)
+    counts = await asyncio.gather(*map(count, names))
+    settings: dict[str, Any] = {"port": port} if port != 6443 else {}
+    if not any(counts):
+        settings["direct"] = False
+    elif name := names[counts.index(max(counts))]:
+        settings["tls_server_name"] = name
+    return settings
+
+
+async def _etcd_servers(client: KubeClient, servers: Sequence[HostConfig]) -> tuple[str, ...]:
+    """Return the URLs in the API servers' --etcd-servers flags, with the server's own address in
+    place of a loopback address."""
+    urls = set()
+    for host in servers:
+        for pod in await static_pods_on(client, host.name):
+            for url in filter(
+                is_etcd_url, (value_of(pod.flags, "--etcd-servers") or "").split(",")
+            ):
+                name, port = host_and_port(url)
+                urls.add(f"https://{with_port(host.address, port)}" if name in LOOPBACK else url)
+    if not urls:
+        problem = "no API server has a mirror pod that lists HTTPS URLs in --etcd-servers"
+        raise ConfigError("pawl init", [f"{problem}; pass --etcd-endpoints"])
+    return tuple(sorted(urls))
+
+
+async def _all_members(etcd: EtcdConfig, urls: Sequence[str]) -> list[str]:
+    """Return one client URL per member: the given ones if their number matches, and otherwise those
+    that the members advertise. The API servers may use a load balancer or only some members."""
+    errors = []
+    async with aclosing(Gateway(etcd, API_TIMEOUT_SECONDS)) as gateway:
+        for url in urls:
+            try:
+                members = (await gateway.members(url)).members
+            except PawlError as error:
+                errors.append(str(error))
+                continue
+            advertised = (next(filter(is_etcd_url, m.client_urls), "") for m in members)
+            return list(urls) if len(members) == len(urls) else sorted(filter(None, advertised))
+    raise Unreachable(
+        f"no etcd member responds: {errors[0]}. Allow this machine in etcd's firewall rules, pass "
+        "other --etcd-endpoints, or omit the --etcd options"
+    )

@@ -1,0 +1,81 @@
+"""Checks that pawl has a way to change every component that the plan upgrades."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pawl.core.drain.planning.forecast import nodes_to_drain
+from pawl.core.model.facts.cluster import Host
+from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.plural import abbreviate, counted
+from pawl.core.preflight.checks.facts import Facts, check
+
+NO_UPGRADE_METHOD = "PAWL-H050"
+
+
+def _changed_in_place(facts: Facts) -> Iterator[tuple[Host, str, bool]]:
+    """Yield the host, name and health of each component to change outside machine groups."""
+    state, target = facts.state, facts.target
+    drained = set(nodes_to_drain(state, target))
+    found = [(n.host, "kubelet", n.ready) for n in state.nodes if n.name in drained]
+    if facts.touches_etcd:
+        found += [(m.host, "etcd", m.healthy) for m in state.members if m.version != target.etcd]
+    if facts.touches_control_plane:
+        servers = (a for a in state.api_servers if a.version != target.kubernetes)
+        found += [(a.host, "kube-apiserver", a.ready) for a in servers]
+    for name, component, healthy in found:
+        if (host := state.host(name)) and not host.group:
+            yield host, component, healthy
+
+
+@check(H050="pawl has no way to change a machine")
+def upgrade_method(facts: Facts) -> Iterator[Finding]:
+    if names := sorted({host.name for host, _, _ in _changed_in_place(facts) if not host.ssh}):
+        yield finding(
+            "H050",
+            "pawl.yaml",
+            f"has neither SSH access nor a machine group for {counted(len(names), 'machine')}: "
+            f"{abbreviate(names)}.",
+            "To replace them, add `groups` (docs/how-to/machine-groups.md). To upgrade them in "
+            "place, run `pawl init --force --ssh-user USER`.",
+        )
+    if not facts.state.etcd_access and (facts.touches_etcd or facts.target.defragment_etcd):
+        yield finding(
+            "H050",
+            "etcd",
+            "cannot be changed, because pawl.yaml has no `etcd` section.",
+            "Add the section, or leave etcd out of the plan.",
+        )
+
+
+@check(H051="a component is installed in a way that pawl cannot upgrade")
+def managed(facts: Facts) -> Iterator[Finding]:
+    """Report healthy components that do not run from the binary or manifest that `layout`
+    describes. If that binary exists but another one runs, PAWL-H011 reports it."""
+    for host, component, healthy in _changed_in_place(facts):
+        installed = host.component(component)
+        # An interrupted package installation has no version, but its files are staged.
+        is_found = installed.version or installed.pod or installed.staged
+        if healthy and host.reachable and not is_found:
+            yield finding(
+                "H051",
+                Subject(component, host=host.name),
+                "is running, but not from the binary or static pod that `layout` describes. pawl "
+                "cannot upgrade a component in place if it runs under `docker run` or a wrapper.",
+                "Correct `layout` in pawl.yaml, or replace the machines instead "
+                "(docs/how-to/machine-groups.md).",
+            )
+
+
+@check(H052="pawl cannot take an etcd snapshot")
+def etcd_access(facts: Facts) -> Iterator[Finding]:
+    if facts.makes_backup and not facts.state.etcd_access:
+        yield finding(
+            "H052",
+            "etcd",
+            "is not accessible to pawl, so the plan takes no snapshot. Only a backup can undo a "
+            "minor version upgrade of the control plane.",
+            "Back up etcd with its own tooling before you approve the point of no return, or add "
+            "the `etcd` section to pawl.yaml.",
+            warn=True,
+        )
