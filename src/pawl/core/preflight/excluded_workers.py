@@ -80,7 +80,7 @@ def workers_of(state: ClusterState) -> list[Worker]:
         name, problem = node.host or node.name, ""
         if (host := hosts.get(name)) and host.roles != ("worker",):
             continue
-        if host and not host.reachable:
+        if host and host.ssh_failed:
             problem = "is unreachable over SSH"
         elif not node.ready and not interrupted.is_node_interrupted(node, state):
             problem = "is not Ready"
@@ -125,7 +125,7 @@ def exclude(
     others += [
         Worker(node=h.name, host=h.name, problem="is unreachable over SSH and has no Node object")
         for h in state.hosts
-        if h.roles == ("worker",) and not h.reachable and h.name not in with_node
+        if h.roles == ("worker",) and h.ssh_failed and h.name not in with_node
         if h.name not in busy and state.node(h.name) is None
     ]
     limit = max(limits.max_quarantined, min(len(workers) // WORKERS_PER_SKIP, MAX_SKIPPED))
