@@ -70,7 +70,7 @@ class ApiLease:
 
 
 def _record(lease: LeaseObject) -> LeaseRecord:
-    spec, text = lease.spec, lease.metadata.annotations.get(PROGRESS, "[]")
+    spec, text = lease.spec, (lease.metadata.annotations or {}).get(PROGRESS, "[]")
     try:
         progress = msgspec.json.decode(text, type=tuple[GroupProgress, ...])
     except msgspec.DecodeError as error:
