@@ -97,9 +97,11 @@ class ManualUpgrade:
         self.kubernetes = kubernetes
         self.kubeconfig = self.config.api.kubeconfig
         self.cache = cache
+        assert config.ssh is not None
+        self.login = config.ssh
 
     def _options(self) -> list[str]:
-        ssh = self.config.ssh
+        ssh = self.login
         return [
             *("-i", ssh.key, "-o", "BatchMode=yes", "-o", "LogLevel=ERROR"),
             *("-o", f"UserKnownHostsFile={ssh.known_hosts}", "-o", "StrictHostKeyChecking=yes"),
@@ -107,7 +109,7 @@ class ManualUpgrade:
 
     def ssh(self, host: HostConfig, *argv: str) -> str:
         target = f"root@{host.address}"
-        port = ("-p", str(self.config.ssh.port))
+        port = ("-p", str(self.login.port))
         return call("ssh", *self._options(), *port, target, shlex.join(argv))
 
     def copy(self, host: HostConfig, component: str) -> None:
@@ -117,7 +119,7 @@ class ManualUpgrade:
         self.ssh(host, "mkdir", "-p", directory)
         target = f"root@{host.address}:{directory}/"
         files = [str(self.cache / name) for name in names]
-        call("scp", "-q", *self._options(), "-P", str(self.config.ssh.port), *files, target)
+        call("scp", "-q", *self._options(), "-P", str(self.login.port), *files, target)
 
     def restart(self, host: HostConfig, component: str) -> None:
         layout = self.config.layout
@@ -247,6 +249,7 @@ def ssh_of(config: Config) -> Callable[[HostConfig, str], list[str]]:
 
     def command(host: HostConfig, line: str) -> list[str]:
         ssh = config.ssh
+        assert ssh is not None
         return [
             *("ssh", "-i", ssh.key, "-p", str(ssh.port), "-o", "BatchMode=yes"),
             *("-o", f"UserKnownHostsFile={ssh.known_hosts}", "-o", "StrictHostKeyChecking=yes"),

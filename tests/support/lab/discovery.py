@@ -31,6 +31,7 @@ def run_init(lab: Lab, at: Path) -> tuple[Config, dict[str, Any]]:
     wait_until_healthy(lab)
     known = load_config(lab.dir.config)
     ssh = known.ssh
+    assert ssh is not None
     login = ("--ssh-user", ssh.user, "--ssh-key", ssh.key, "--known-hosts", ssh.known_hosts)
     pawl(at, "init", "--kubeconfig", known.api.kubeconfig, *login)
     return known, yaml.safe_load((at / "pawl.yaml").read_text())

@@ -214,7 +214,7 @@ class Cluster:
 
         async def read() -> Any:
             async with open_session(self.lab.dir.config) as session:
-                reader = EtcdReader(session.gateway, session.config.etcd.client_port)
+                reader = EtcdReader(session.gateway, session.config.etcd_port)
                 members, _ = await reader.read(session.inventory.with_role("etcd"))
                 return msgspec.to_builtins(members)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from support.cluster_states import config
 import io
 
 import msgspec
@@ -82,7 +83,7 @@ def test_unread_sources_are_listed_first() -> None:
 def test_tables_show_whether_the_observation_is_complete() -> None:
     def text(state: ClusterState) -> str:
         console = PlainConsole(file=io.StringIO(), width=160)
-        console.print(Group(*status_tables.render(state, LimitConfig(), 0.5)))
+        console.print(Group(*status_tables.render(state, config(state), 0.5)))
         return console.file.getvalue()  # type: ignore[attr-defined,no-any-return]
 
     assert "status collected in 0.5 s, complete" in text(GOOD)
@@ -101,7 +102,7 @@ def test_status_shows_the_version_of_the_kube_proxy_daemon_set() -> None:
     nodes = (Node(name="linux"), Node(name="windows", unmanaged_kind="Windows"))
     state = msgspec.structs.replace(GOOD, nodes=nodes, add_ons=(add_on,))
     console = PlainConsole(file=(out := io.StringIO()), width=200)
-    console.print(Group(*status_tables.render(state, LimitConfig(), 0.0)))
+    console.print(Group(*status_tables.render(state, config(state), 0.0)))
     assert [line.split()[0] for line in out.getvalue().splitlines() if "1.35.7" in line] == [
         "linux"
     ]

@@ -91,7 +91,8 @@ def discover_hosts(survey: Survey) -> list[DiscoveredHost]:
             raise Unreachable(
                 f"{machine.name} ({' and '.join(machine.roles)}) could not be inspected: "
                 f"{survey.silent.get(machine.address, 'no connection was attempted')}"
-                f"{external_etcd_hint if machine.roles == ('etcd',) else ''}"
+                f"{external_etcd_hint if machine.roles == ('etcd',) else ''}. To check the "
+                "cluster or replace its machines without SSH, pass --no-ssh"
             )
     return sorted(found, key=lambda m: ROLE_ORDER.index(m.roles[0]))
 

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from pawl.core.model.facts.groups import GroupRole
+from pawl.infra.aws.api import BotoClient
+from pawl.infra.aws.discovery import discover as discover_aws
+from pawl.core.model.text import single_line
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import aclosing, suppress
@@ -79,11 +83,20 @@ async def discover_without_ssh(kubeconfig: Path, cluster: str, etcd: EtcdConfig 
         config["etcd"] = {"endpoints": await _all_members(etcd, endpoints or ())}
     if manager := detect_managing_tool([surveyed_node(node) for node in nodes]):
         notes.append(f"this cluster is managed by {manager[0]}; upgrade it with {manager[1]}")
+    roles: dict[str, GroupRole] = {h.name: "control-plane" for h in servers}
+    aws = await discover_aws(
+        BotoClient,
+        {n.spec.provider_id: roles.get(n.metadata.name, "worker") for n in nodes if not n.special_type},
+        host_and_port(context.cluster.server)[0],
+        next(iter(ports.values()), 6443),
+    )
+    config |= aws.sections
+    notes += aws.notes
     if "groups" not in config:
         notes.append(
             "to upgrade by replacing machines, add `groups` (docs/how-to/machine-groups.md)"
         )
-    return ApiDraft(config=config, hosts=hosts, notes=notes)
+    return ApiDraft(config=config, hosts=hosts, notes=[single_line(note) for note in notes])
 
 
 async def _direct_access(

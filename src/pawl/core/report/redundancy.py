@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from msgspec.structs import replace
 from collections.abc import Iterator, Sequence
 
 import msgspec
@@ -92,6 +94,28 @@ def redundancy(
     return Redundancy(
         seconds=_union_seconds(outages), outages=tuple(sorted(outages, key=lambda o: o.at))
     )
+
+
+def with_member_hosts(measured: ProbeResults | None, ids: Mapping[str, str]) -> ProbeResults | None:
+    """Return the prober's results with each etcd member named after its host, as in the journal.
+
+    The prober knows members in `etcd.endpoints` only by their URLs. `ids` maps hosts to member IDs.
+    """
+    if measured is None or (etcd := measured.etcd) is None:
+        return measured
+    hosts = {member_id: host for host, member_id in ids.items()}
+
+    def host_of(name: str) -> str:
+        return name if name in ids else hosts.get(etcd.ids_before.get(name, ""), name)
+
+    renamed = replace(
+        etcd,
+        leaders=tuple(replace(leader, host=host_of(leader.host)) for leader in etcd.leaders),
+        down=tuple(replace(outage, host=host_of(outage.host)) for outage in etcd.down),
+        ids_before={host_of(name): member for name, member in etcd.ids_before.items()},
+        ids_after={host_of(name): member for name, member in etcd.ids_after.items()},
+    )
+    return replace(measured, etcd=renamed)
 
 
 def unplanned_etcd_outages(

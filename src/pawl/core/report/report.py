@@ -7,6 +7,7 @@ can never make a report look better.
 
 from __future__ import annotations
 
+from pawl.core.report.redundancy import with_member_hosts
 from collections.abc import Sequence
 from itertools import chain
 from typing import Literal
@@ -203,6 +204,7 @@ def build(
     """
     started = next(e for e in events if isinstance(e, RunStarted))
     start, end = measurement_window(events, started.at)
+    measured = with_member_hosts(measured, plan.source.members)
     steps = _steps(plan, events, end)
     ends = [e for e in reversed(events) if isinstance(e, RunEnded)]
     ended = max(ends, key=lambda e: e.epoch, default=None)  # Ignore a stale, fenced process.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
 from pawl.core.model.settings.section import AccessFile, Port, SecretFile, Section
 
 ETCD_PORT = 2379
@@ -57,6 +58,14 @@ class EtcdConfig(Section, frozen=True, kw_only=True):
     data_dir: str = ETCD_DATA_DIR
     """etcd data directory on the hosts. Used only if pawl cannot read a member's own
     configuration."""
+
+
+class EtcdAddress(NamedTuple):
+    """The client address of an etcd member, and a name for it."""
+
+    name: str
+    address: str
+    port: int
 
 
 class ApiConfig(Section, frozen=True, kw_only=True):

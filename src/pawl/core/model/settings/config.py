@@ -7,6 +7,8 @@ secrets, only the paths of files that do.
 
 from __future__ import annotations
 
+from pawl.core.model.endpoints import host_and_port
+from pawl.core.model.settings.access import EtcdAddress
 import re
 from typing import Annotated, Literal
 
@@ -125,6 +127,13 @@ class Config(Section, frozen=True, kw_only=True):
     @property
     def etcd_data_dir(self) -> str:
         return self.etcd.data_dir if self.etcd else ETCD_DATA_DIR
+
+    @property
+    def etcd_addresses(self) -> list[EtcdAddress]:
+        """Return the client address of each etcd member, from `etcd.endpoints` or `hosts`."""
+        if urls := self.etcd.endpoints if self.etcd else ():
+            return [EtcdAddress(url.removeprefix("https://"), *host_and_port(url)) for url in urls]
+        return [EtcdAddress(h.name, h.address, self.etcd_port) for h in self.with_role("etcd")]
 
     @property
     def uses_ssh_tunnel(self) -> bool:

@@ -42,6 +42,7 @@ def procedure(state: ClusterState, backup: Backup, at: float) -> list[str]:
     version = backup.etcd or _PLACEHOLDER_VERSION
     restore = Restore(sha256=backup.sha256, at=at, bump=bump_for(version), members=tuple(members))
     tool = [snapshot_tools(Version.parse(version))[0], "snapshot", "restore", "snapshot.db"]
+    revision = backup.revision + restore.bump
     release = f"etcd {backup.etcd}" if backup.etcd else "the etcd version of the snapshot"
     lines = [
         "All writes since the snapshot are lost, and the API is down during these steps.",
@@ -58,7 +59,7 @@ def procedure(state: ClusterState, backup: Backup, at: float) -> list[str]:
         "5. In each data directory, rename `member`, and move restored/member into its place with "
         "the same owner. If etcd has a --wal-dir, replace that with restored/member/wal.",
         f"6. Start every member with {release}, and verify the result:",
-        f"     pawl etcd verify --revision={backup.revision + restore.bump} --token={restore.token}",
+        f"     pawl etcd verify --revision={revision} --token={restore.token}",
         "7. Start the control plane with the Kubernetes version that ran when the snapshot was "
         "taken. In a machine group, publish that version first.",
         "8. Restart or replace every worker, so that it discards its caches. No kubelet may be "

@@ -250,6 +250,8 @@ def restore_steps(
         h.name: h.component("kube-proxy").up for h in state.hosts if h.component("kubelet").up
     }
     for host, has_proxy in nodes.items():
+        if (found := state.host(host)) and not found.ssh:
+            continue  # See `group_reminders`.
         parts = ("kubelet", "kube-proxy") if has_proxy else ("kubelet",)
         steps += [RestoreStep(host=host, operation="start", component=c) for c in parts]
     return tuple(steps)

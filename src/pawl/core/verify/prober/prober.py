@@ -72,8 +72,8 @@ class Prober:
         self._deadline = config.probes.timeout
         access = kubeconfig.load(Path(config.api.kubeconfig), config.api.endpoint)
         self._pools = [Pool(access), Pool(access), Pool(access)]
-        members = () if config.ssh.forward else config.with_role("etcd")
-        self._etcd_hosts = [(h.name, h.address) for h in members]
+        members = () if config.uses_ssh_tunnel else config.etcd_addresses
+        self._etcd_hosts = members
         self._stop = asyncio.Event()
         self._stop_reason = "the maximum run time was reached"
         self._running_here, self._taken_over = asyncio.Event(), False
@@ -83,14 +83,14 @@ class Prober:
         """Build the etcd TLS context lazily, because API-only clusters have no etcd
         certificates."""
         etcd = self._config.etcd
+        assert etcd is not None  # Otherwise, there are no members.
         return kubeconfig.etcd_context(Path(etcd.ca), Path(etcd.cert), Path(etcd.key))
 
     def _gateways(self) -> list[Gateway]:
-        port = self._config.etcd.client_port
-        return [Gateway(address, port, self._etcd_context) for _, address in self._etcd_hosts]
+        return [Gateway(m.address, m.port, self._etcd_context) for m in self._etcd_hosts]
 
     def _named_gateways(self) -> list[tuple[str, Gateway]]:
-        names = [name for name, _ in self._etcd_hosts]
+        names = [member.name for member in self._etcd_hosts]
         return list(zip(names, self._gateways(), strict=True))
 
     def stop(self, why: str) -> None:
