@@ -85,6 +85,7 @@ class StepBaseline:
     def restart_etcd(self, host: HostConfig) -> None:
         shell(self.command, host, "systemctl stop etcd; systemctl start etcd")
         e = self.config.etcd
+        assert e is not None
         context = kubeconfig.etcd_context(Path(e.ca), Path(e.cert), Path(e.key))
         self.wait_for_200(host, e.client_port, "/health", context)
 

@@ -437,3 +437,25 @@ async def test_exhausted_epochs_report_how_to_reset() -> None:
     api.put(record("", epochs.MAX_EPOCH))
     with pytest.raises(Refused, match="kubectl -n kube-system delete lease pawl"):
         await acquire_fence(make_fence(api, hosts), hosts)
+
+
+@virtual
+async def test_without_ssh_every_change_requires_the_lease() -> None:
+    api = FakeLeaseApi()
+    fence = make_fence(api, FakeHosts())
+    await fence.acquire({}, 0, LockRecord(holder=""), lease_only=True)
+    await fence.check(on_host=True)
+    api.down = True
+    await anyio.sleep(MAX_RENEWAL_AGE_SECONDS * 2)
+    with pytest.raises(Temporary):
+        await fence.check(on_host=True)
+
+
+@pytest.mark.parametrize("previous", ["", "a dead one"])
+@virtual
+async def test_without_ssh_a_run_does_not_start_while_the_lease_is_unreadable(previous: str) -> None:
+    api = FakeLeaseApi()
+    api.down = True
+    fence = make_fence(api, FakeHosts())
+    with pytest.raises(Refused, match="cannot read the Lease"):
+        await fence.acquire({}, 0, LockRecord(holder=previous), lease_only=True)

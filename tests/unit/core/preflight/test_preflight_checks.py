@@ -202,6 +202,11 @@ NAME = Setting(name="--name", value="a")
 MOVED_ETCD = Installed(component="etcd", settings=EtcdSettings(member_dir="/new/member"))
 NAME_VARIABLE = replace(NAME, source="environment")
 CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
+    ("H050", B, host("cp-1", ssh=False, reachable=False), TARGET),
+    ("H050", B, cluster_with(etcd_access=False, members=()), TARGET),
+    ("H051", B, host("etcd-1", installed=()), TARGET),
+    ("H051", B, with_component("worker-1", "kubelet", running_version="", selected_version="", staged={}), TARGET),
+    ("H052", W, cluster_with(etcd_access=False, members=()), replace(TARGET, etcd="")),
     ("E001", B, member(healthy=False), TARGET),
     ("E002", B, member(version=None), TARGET),
     ("E003", B, member(alarms=("NOSPACE",)), TARGET),

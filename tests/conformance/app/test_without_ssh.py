@@ -1,0 +1,173 @@
+"""pawl's commands against a real API server and etcd, without any access to hosts.
+
+No kubelet runs, so the tests create the Nodes and mirror pods in each installer's format.
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import aclosing
+from pathlib import Path
+from typing import Any
+
+import anyio
+import pytest
+import yaml
+from msgspec.structs import replace
+
+from pawl.app.discovery.without_ssh import discover_without_ssh
+from pawl.app.wiring import open_session
+from pawl.core.adapters.kube.apiserver import DEFAULT_ENDPOINT_SLICES
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.mirror_pods import MIRROR, PODS
+from pawl.core.adapters.kube.objects import IgnoredResponse
+from pawl.core.model.errors import StepFailed, Unreachable
+from support.binaries import binaries
+from support.fake_api_server import fake_api
+from support.kube_apiserver import Api, api_server
+from support.versions import NEW, OLD
+
+pytestmark = pytest.mark.anyio
+REMOVED_GATE = "--feature-gates=TTLAfterFinished=true"
+CONTAINERS: dict[str, list[dict[str, Any]]] = {
+    "kube-apiserver": [  # kOps has a log wrapper and a sidecar.
+        {"name": "healthcheck", "args": ["/ko-app/kube-apiserver-healthcheck", "--ca-cert=/ca"]},
+        {
+            "name": "kube-apiserver",
+            "command": ["/go-runner"],
+            "args": ["--also-stdout", "/usr/local/bin/kube-apiserver", "--v=2", REMOVED_GATE],
+        },
+    ],
+    "kube-scheduler": [
+        {
+            "name": "scheduler",
+            "command": ["kube-scheduler", "--bind-address=$(IP)", "--master=$(OTHER)"],
+            "env": [{"name": "IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}],
+        }
+    ],
+    "etcd-manager-main": [
+        {"name": "etcd-manager", "command": ["/etcd-manager", "--cluster-name=etcd"]}
+    ],
+}
+
+
+async def populate(api: Api) -> None:
+    ready = [{"type": "Ready", "status": "True"}]
+    async with aclosing(KubeClient(api.kubeconfig, "", 30.0)) as client:
+        for name, address, role in (("cp", "127.0.0.1", "control-plane"), ("web", "127.0.0.9", "node")):
+            node = {
+                "metadata": {"name": name, "labels": {f"node-role.kubernetes.io/{role}": ""}},
+                "status": {
+                    "addresses": [{"type": "InternalIP", "address": address}],
+                    "conditions": ready,
+                    "nodeInfo": {"kubeletVersion": f"v{OLD}"},
+                },
+            }
+            await client.send("POST", "/api/v1/nodes", node, IgnoredResponse)
+            for component, containers in CONTAINERS.items():  # A worker's pods must be ignored.
+                image, pod_name = f"example.test/{component}:v{OLD}", f"{component}-{name}"
+                statuses = [{"name": c["name"], "ready": True} for c in containers]
+                pod = {
+                    "metadata": {"name": pod_name, "annotations": {MIRROR: "1"}},
+                    "spec": {"nodeName": name, "containers": [c | {"image": image} for c in containers]},
+                    "status": {"hostIP": address, "containerStatuses": statuses},
+                }
+                await client.send("POST", PODS, pod, IgnoredResponse)
+                await client.send("PUT", f"{PODS}/{pod_name}/status", pod, IgnoredResponse)
+
+
+@pytest.fixture(scope="module")
+def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
+    with api_server(tmp_path_factory.mktemp("kube")) as created:
+        anyio.run(populate, created)
+        yield created
+
+
+def pawl(directory: Path, *arguments: object, code: int = 0) -> str:
+    argv = [sys.executable, "-m", "pawl", *map(str, arguments)]
+    result = subprocess.run(argv, cwd=directory, capture_output=True, text=True, check=False)
+    assert result.returncode == code, result.stdout + result.stderr
+    return result.stderr if code else result.stdout
+
+
+def test_init_status_and_plan_need_only_a_kubeconfig(api: Api, tmp_path: Path) -> None:
+    assert "1 control-plane, 1 worker" in pawl(tmp_path, "init", "--no-ssh", "-k", api.kubeconfig)
+    assert yaml.safe_load((tmp_path / "pawl.yaml").read_text()).keys() == {"cluster", "api"}
+    state = json.loads(pawl(tmp_path, "status", "-o", "json"))
+    assert [(a["host"], a["version"], a["ready"]) for a in state["api_servers"]] == [("cp", OLD, True)]
+    assert [(c["host"], c["healthy"]) for c in state["controllers"]] == [("cp", True)]
+    assert [i["flags"] for host in state["hosts"] for i in host["installed"]] == [
+        ["--v=2", REMOVED_GATE],
+        ["--bind-address=127.0.0.1"],
+    ]
+    assert "Not checked: etcd" in pawl(tmp_path, "status")
+    refusal = pawl(tmp_path, "plan", "--to", NEW, code=2)
+    print(refusal)
+    for expected in ("PAWL-H050", "PAWL-U001", "PAWL-H052", "Not checked: kubelet configuration"):
+        assert expected in refusal
+    for unexpected in ("PAWL-H001", "PAWL-H002", "PAWL-N016", "PAWL-U012", "PAWL-S000"):
+        assert unexpected not in refusal
+    assert "etcd: is missing" in pawl(tmp_path, "etcd", "snapshot", code=2)
+
+
+async def test_api_server_is_read_from_its_mirror_pod_without_direct_access(api: Api, tmp_path: Path) -> None:
+    access = {"endpoint": api.url, "kubeconfig": str(api.kubeconfig), "port": 1, "direct": False}
+    (tmp_path / "pawl.yaml").write_text(json.dumps({"cluster": "t", "api": access}))
+    async with open_session(tmp_path / "pawl.yaml") as session:
+        first = await session.observe()
+        for state in (first, await session.observer.refresh(first, parts=frozenset({"api"}))):
+            assert not state.unread
+            assert [(a.host, a.version, a.ready) for a in state.api_servers] == [("cp", OLD, True)]
+
+
+async def test_snapshot_is_verified_locally_and_restore_prints_the_procedure(api: Api, tmp_path: Path) -> None:
+    pki = api.crt.parent
+    (pki / "admin.key").chmod(0o600)
+    etcd = (
+        *("--etcd-endpoints", f"https://localhost:{api.etcd_port}", "--etcd-ca", pki / "ca.crt"),
+        *("--etcd-cert", pki / "admin.crt", "--etcd-key", pki / "admin.key"),
+    )
+    pawl(tmp_path, "init", "--no-ssh", "-k", api.kubeconfig, *etcd)
+    tool = binaries("etcd", "3.5.33", tmp_path / "bin") / "etcdutl"
+    async with open_session(tmp_path / "pawl.yaml") as session:
+        state = await session.observe()
+        assert not state.unread
+        assert [(m.host, m.healthy) for m in state.members] == [("cp", True)]
+        saved = await session.etcd.snapshot("cp", tmp_path / "backups", "t")
+        assert "keys at revision" in await session.etcd.test_restore(saved, tool, 120.0)
+        procedure = pawl(tmp_path, "etcd", "restore", saved.path, "--yes", code=2)
+        command = next(line for line in procedure.splitlines() if "etcdutl snapshot" in line)
+        (tmp_path / "snapshot.db").hardlink_to(saved.path)
+        await anyio.run_process([tool, *command.split()[1:]], cwd=tmp_path)
+        assert (tmp_path / "restored/member/snap/db").exists()
+        with pytest.raises(StepFailed, match="was expected"):
+            await session.etcd.test_restore(replace(saved, revision=10**9), tool, 120.0)
+        saved.path.write_bytes(saved.path.read_bytes()[:-32] + bytes(32))
+        with pytest.raises(StepFailed, match="sha256"):
+            await session.etcd.test_restore(saved, tool, 120.0)
+    assert list(saved.path.parent.iterdir()) == [saved.path]
+
+
+@pytest.mark.parametrize(("address", "direct"), [("127.0.0.2", True), ("127.0.0.3", False)])
+async def test_init_finds_unlabeled_api_servers_and_tests_direct_access(tmp_path: Path, address: str, direct: bool) -> None:
+    node = {"metadata": {"name": "a"}, "status": {"addresses": [{"address": address}]}}
+    routes: Any = {"/api/v1/nodes": (200, {"items": [node]}), "/version": (200, {})}
+    async with fake_api(tmp_path, routes) as (fake, kubeconfig):
+        servers = {"endpoints": [{"addresses": [address]}], "ports": [{"port": fake.port}]}
+        routes[DEFAULT_ENDPOINT_SLICES] = (200, {"items": [servers]})
+        found = await discover_without_ssh(kubeconfig, "", None)
+    assert [(h.name, h.roles) for h in found.hosts] == [("a", ("control-plane",))]
+    assert found.config["api"].get("direct", True) is direct
+
+
+async def test_tls_server_name_applies_only_to_direct_requests(tmp_path: Path) -> None:
+    async with (
+        fake_api(tmp_path, {"/version": (200, b"ok")}, only_for="kubernetes") as (fake, kubeconfig),
+        aclosing(KubeClient(kubeconfig, "", 30.0, direct_server_name="kubernetes")) as client,
+    ):
+        assert await client.raw("/version", base=f"https://127.0.0.2:{fake.port}") == b"ok"
+        with pytest.raises(Unreachable, match="certificate"):
+            await client.raw("/version")
