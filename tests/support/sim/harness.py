@@ -17,6 +17,8 @@ from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.workloads import workload_facts
 from pawl.simulator.virtual import run_virtual
+from support.groups import SKEW_WAIVER
+from support.sim.groups import apply_groups
 from support.step_order import out_of_order
 
 T = TypeVar("T")
@@ -82,20 +84,22 @@ def virtual(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
 
 
 def build_plan(cluster: SimCluster, target: Target = FULL_UPGRADE, **more: Any) -> Plan:
+    target = apply_groups(cluster, target)
+    if any(g.role == "control-plane" for g in cluster.config.groups):
+        more.setdefault("waivers", (SKEW_WAIVER,))
     return plan_with_checksums(cluster.state(), target, cluster.config, **more)
 
 
 def plan_with_drain_forecast(cluster: SimCluster, target: Target, **more: Any) -> Plan:
     """Build a plan that includes the drain forecast for the workloads, as `pawl plan` does."""
+    target = apply_groups(cluster, target)
     state, world = cluster.state(), cluster.world
     policy = cluster.config.policy
     eviction_timeout = policy.timeouts.eviction
     moves = forecast_drains(
         workload_facts(world), state, target, pace=policy.pace, eviction_timeout=eviction_timeout
     )
-    return plan_with_checksums(
-        state, target, cluster.config, evidence=PlanEvidence(moves=moves), **more
-    )
+    return build_plan(cluster, target, evidence=PlanEvidence(moves=moves), **more)
 
 
 async def run_plan(

@@ -35,6 +35,7 @@ from pawl.simulator.virtual import run_virtual
 from support.cluster_states import cluster as facts
 from support.cluster_states import config as config_for
 from support.paths import GOLDEN
+from support.sim.groups import grouped
 from support.sim.harness import (
     FULL_UPGRADE,
     RUN,
@@ -105,15 +106,6 @@ async def successful_upgrade(cluster: SimCluster, target: Target) -> Files:
     return {**plan_files(plan), "run.txt": output, "report.md": report(cluster, plan)}
 
 
-def target_with_strategy(strategy: str) -> Target:
-    return replace(
-        FULL_UPGRADE,
-        etcd_strategy=strategy,
-        control_plane_strategy=strategy,
-        node_strategy=strategy,
-    )
-
-
 # -- successful upgrades --------------------------------------------------------------------------
 
 
@@ -124,9 +116,7 @@ async def in_place() -> Files:
 
 @scenario
 async def machine_replacement() -> Files:
-    return await successful_upgrade(
-        SimCluster(elections=None, policy=FAST_POLICY), target_with_strategy("replace")
-    )
+    return await successful_upgrade(grouped(elections=None, policy=FAST_POLICY), FULL_UPGRADE)
 
 
 @scenario

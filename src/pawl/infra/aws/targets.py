@@ -42,6 +42,9 @@ HEALTH: dict[str, TargetStatus] = {
 class Targets(Protocol):
     """The registered targets of one AWS load balancer."""
 
+    lags: bool
+    """Whether a target can receive new connections after AWS reports it as deregistered."""
+
     async def named(self, hosts: Sequence[HostConfig]) -> dict[str, str]:
         """Map host names to AWS target IDs, omitting hosts that AWS cannot find."""
         ...
@@ -68,6 +71,8 @@ class Targets(Protocol):
 
 class TargetGroup:
     """Implements `Targets` for the Network Load Balancer target group with the given ARN."""
+
+    lags = True
 
     def __init__(self, aws: Aws, arn: str) -> None:
         self._aws = aws
@@ -139,6 +144,8 @@ class TargetGroup:
 class ClassicBalancer:
     """Implements `Targets` for the Classic Load Balancer with the given name."""
 
+    lags = False
+
     def __init__(self, aws: Aws, name: str) -> None:
         self._aws = aws
         self._name = name
@@ -191,9 +198,8 @@ async def check_not_auto_terminated(aws: Aws, instance: str) -> None:
     response = await aws("autoscaling", "describe_auto_scaling_instances", InstanceIds=[instance])
     for membership in response.get("AutoScalingInstances", ()):
         group = await groups.describe(aws, str(membership["AutoScalingGroupName"]))
-        if "ELB" in group.health_check_type and not groups.HEALTH_REPLACEMENT_PROCESSES & set(
-            group.suspended
-        ):
+        replaces_unhealthy = group.suspended.isdisjoint(groups.HEALTH_REPLACEMENT_PROCESSES)
+        if "ELB" in group.health_check_type and replaces_unhealthy:
             raise StepFailed(
                 f"the group {group.name} would terminate {instance} once it is out of the load "
                 'balancer: set its health_check_type to "EC2", then run `pawl resume`.'

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from types import MappingProxyType
 from typing import TypeVar
 
@@ -27,6 +28,7 @@ from pawl.core.adapters.kube.apiserver import (
 )
 from pawl.core.adapters.kube.applications import read_unavailable_apis
 from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.lease import ApiLease
 from pawl.core.adapters.kube.reader import KubeFacts, KubeReader
 from pawl.core.adapters.observer import without_ssh
 from pawl.core.adapters.observer.controllers import controllers_of, leaders_in
@@ -43,7 +45,7 @@ from pawl.core.model.facts.cluster import (
     Node,
     Unread,
 )
-from pawl.core.model.facts.groups import Group
+from pawl.core.model.facts.groups import Group, GroupProgress
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.machines import HostConfig, UnlistedHost
 from pawl.core.ports.balancer import Balancer
@@ -141,6 +143,7 @@ class LiveObserver:
             unmanaged_nodes=tuple(n for n in kube.nodes if n.unmanaged_kind),
             balancer=balancer,
             groups=groups,
+            progress=await self._read_progress(known, apis),
             unavailable_apis=unavailable_apis,
             budgets=kube.budgets,
             workloads=kube.workloads,
@@ -199,6 +202,9 @@ class LiveObserver:
             nodes=_with_hosts(nodes, merged),
             balancer=balancer,
             groups=groups,
+            progress=await self._read_progress(state, apis)
+            if "machines" in parts
+            else state.progress,
             unread=(
                 *(u for u in state.unread if _still_unread(u, parts, names - fresh.keys())),
                 *failures,
@@ -211,6 +217,17 @@ class LiveObserver:
         groups, unread = await self._inventory.refresh()  # Each driver has its own timeouts.
         failures.extend(unread)
         return groups
+
+    async def _read_progress(
+        self, known: ClusterState | None, apis: Sequence[ApiServer]
+    ) -> tuple[GroupProgress, ...]:
+        """Read the unfinished replacements from pawl's Lease, or keep the known ones on an error.
+        They only explain outages, so missing ones cannot make a cluster look healthy."""
+        if self._config.groups and any(a.ready for a in apis):
+            with suppress(PawlError):
+                lease = await ApiLease(self._client, self._clock).read()
+                return lease.progress if lease else ()
+        return known.progress if known else ()
 
     async def _read_api_hosts(self) -> None:
         """Add the hosts that only the Kubernetes API knows to the inventory. If they cannot be

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal
 
 from pawl.core.model.facts.fact import Fact
+from pawl.core.model.facts.indexed import indexed
 
 GroupRole = Literal["etcd", "control-plane", "worker"]
 
@@ -59,6 +60,11 @@ class Machine(Fact, frozen=True, kw_only=True):
     terminating: bool = False
     disk: str = ""
 
+    @property
+    def keeps_name(self) -> bool:
+        """Return whether the machine's replacement will have the same name."""
+        return self.name != self.id
+
 
 class Group(Fact, frozen=True, kw_only=True):
     """A machine group, as its driver reports it.
@@ -87,5 +93,59 @@ class Group(Fact, frozen=True, kw_only=True):
         """Return the machines that are not being deleted."""
         return tuple(m for m in self.machines if not m.terminating)
 
+    @property
+    def surges(self) -> bool:
+        """Return whether pawl adds each new machine first. An etcd member needs the old disk."""
+        return self.can_surge and self.role != "etcd"
+
     def machine(self, machine_id: str) -> Machine | None:
-        return next((m for m in self.machines if m.id == machine_id), None)
+        return indexed(self, "machines").find("id", machine_id) if machine_id else None
+
+    def named(self, host: str) -> Machine | None:
+        return indexed(self, "machines").find("name", host)
+
+
+class Replacement(Fact, frozen=True, kw_only=True):
+    """The progress of one unfinished machine replacement.
+
+    Attributes:
+        step: The ID of the step that began it.
+        machine: The machine to delete.
+        node: The name of that machine's node, if it has one.
+        backend: The name of that machine in the API load balancer, if it has one.
+        surge: Whether pawl raised the group's size for the successor.
+        successor: The ID of the new machine, once it exists.
+        retiring: Whether pawl may have requested the deletion. A suspended pawl process could still
+            send that request, so the next process must complete the deletion.
+        discarding: Whether `machine` is the surplus machine of a surge that is being reverted.
+        failed: Whether the successor failed its checks after the old machine was deleted.
+    """
+
+    step: str
+    machine: Machine
+    node: str = ""
+    backend: str = ""
+    surge: bool = False
+    successor: str = ""
+    retiring: bool = False
+    discarding: bool = False
+    failed: bool = False
+
+
+class GroupProgress(Fact, frozen=True, kw_only=True):
+    """pawl's unfinished changes to one group. They are stored in pawl's Lease, because a journal
+    can be lost and a `publish` command can delete a group's tags.
+
+    Attributes:
+        settings: The `Group.settings` to restore.
+        size: The group's size without pawl's surges.
+        requested_size: A size that the driver may not have received yet, or 0.
+        known: The IDs of the machines that are not available as successors.
+    """
+
+    group: str
+    settings: dict[str, str] = {}
+    size: int = 0
+    requested_size: int = 0
+    known: tuple[str, ...] = ()
+    replacements: tuple[Replacement, ...] = ()

@@ -29,7 +29,7 @@ from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.settings.hooks import HookConfig
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
-from pawl.core.model.settings.machines import HostConfig, MachinesConfig, Role, WorkersConfig
+from pawl.core.model.settings.machines import HostConfig, Role, WorkersConfig
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.model.settings.policy import BackupConfig, PolicyConfig
 from pawl.core.model.settings.probes import ProbesConfig
@@ -78,6 +78,16 @@ class SimulatorConfig(Section, frozen=True, kw_only=True):
     """Simulated seconds per real second during a run."""
 
 
+class ChaosConfig(Section, frozen=True, kw_only=True):
+    """Your class that injects the faults of chaos experiments in verification packs."""
+
+    provider: str
+    """The class, as `module:Class`. Its constructor receives the configuration, and its
+    `inject_fault(check)` method returns an async context manager."""
+    options: dict[str, str] = field(default_factory=dict)
+    """Settings for the class. pawl does not interpret them."""
+
+
 class Config(Section, frozen=True, kw_only=True):
     """The top level of pawl.yaml."""
 
@@ -94,7 +104,6 @@ class Config(Section, frozen=True, kw_only=True):
     groups: tuple[GroupConfig, ...] = ()
     """The machine groups, whose machines pawl replaces. Do not list them in `hosts`."""
     workers: WorkersConfig = field(default_factory=WorkersConfig)
-    machines: MachinesConfig = field(default_factory=MachinesConfig)
     aws: AwsConfig = field(default_factory=AwsConfig)
     layout: LayoutConfig = field(default_factory=LayoutConfig)
     add_ons: tuple[AddOnConfig, ...] = ()
@@ -110,6 +119,7 @@ class Config(Section, frozen=True, kw_only=True):
     web_ui: WebUiConfig = field(default_factory=WebUiConfig)
     metrics: MetricsConfig | None = None
     gitops: GitopsConfig = field(default_factory=GitopsConfig)
+    chaos: ChaosConfig | None = None
     simulator: SimulatorConfig | None = None
     state: str = ".pawl/{cluster}"
     """Directory for the journal and evidence files (mode 0700). `{cluster}` expands to the cluster
