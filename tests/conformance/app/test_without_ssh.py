@@ -57,7 +57,10 @@ CONTAINERS: dict[str, list[dict[str, Any]]] = {
 async def populate(api: Api) -> None:
     ready = [{"type": "Ready", "status": "True"}]
     async with aclosing(KubeClient(api.kubeconfig, "", 30.0)) as client:
-        for name, address, role in (("cp", "127.0.0.1", "control-plane"), ("web", "127.0.0.9", "node")):
+        for name, address, role in (
+            ("cp", "127.0.0.1", "control-plane"),
+            ("web", "127.0.0.9", "node"),
+        ):
             node = {
                 "metadata": {"name": name, "labels": {f"node-role.kubernetes.io/{role}": ""}},
                 "status": {
@@ -72,7 +75,10 @@ async def populate(api: Api) -> None:
                 statuses = [{"name": c["name"], "ready": True} for c in containers]
                 pod = {
                     "metadata": {"name": pod_name, "annotations": {MIRROR: "1"}},
-                    "spec": {"nodeName": name, "containers": [c | {"image": image} for c in containers]},
+                    "spec": {
+                        "nodeName": name,
+                        "containers": [c | {"image": image} for c in containers],
+                    },
                     "status": {"hostIP": address, "containerStatuses": statuses},
                 }
                 await client.send("POST", PODS, pod, IgnoredResponse)
@@ -97,7 +103,9 @@ def test_init_status_and_plan_need_only_a_kubeconfig(api: Api, tmp_path: Path) -
     assert "1 control-plane, 1 worker" in pawl(tmp_path, "init", "--no-ssh", "-k", api.kubeconfig)
     assert yaml.safe_load((tmp_path / "pawl.yaml").read_text()).keys() == {"cluster", "api"}
     state = json.loads(pawl(tmp_path, "status", "-o", "json"))
-    assert [(a["host"], a["version"], a["ready"]) for a in state["api_servers"]] == [("cp", OLD, True)]
+    assert [(a["host"], a["version"], a["ready"]) for a in state["api_servers"]] == [
+        ("cp", OLD, True)
+    ]
     assert [(c["host"], c["healthy"]) for c in state["controllers"]] == [("cp", True)]
     assert [i["flags"] for host in state["hosts"] for i in host["installed"]] == [
         ["--v=2", REMOVED_GATE],
@@ -113,7 +121,9 @@ def test_init_status_and_plan_need_only_a_kubeconfig(api: Api, tmp_path: Path) -
     assert "etcd: is missing" in pawl(tmp_path, "etcd", "snapshot", code=2)
 
 
-async def test_api_server_is_read_from_its_mirror_pod_without_direct_access(api: Api, tmp_path: Path) -> None:
+async def test_api_server_is_read_from_its_mirror_pod_without_direct_access(
+    api: Api, tmp_path: Path
+) -> None:
     access = {"endpoint": api.url, "kubeconfig": str(api.kubeconfig), "port": 1, "direct": False}
     (tmp_path / "pawl.yaml").write_text(json.dumps({"cluster": "t", "api": access}))
     async with open_session(tmp_path / "pawl.yaml") as session:
@@ -123,7 +133,9 @@ async def test_api_server_is_read_from_its_mirror_pod_without_direct_access(api:
             assert [(a.host, a.version, a.ready) for a in state.api_servers] == [("cp", OLD, True)]
 
 
-async def test_snapshot_is_verified_locally_and_restore_prints_the_procedure(api: Api, tmp_path: Path) -> None:
+async def test_snapshot_is_verified_locally_and_restore_prints_the_procedure(
+    api: Api, tmp_path: Path
+) -> None:
     pki = api.crt.parent
     (pki / "admin.key").chmod(0o600)
     etcd = (
@@ -152,7 +164,9 @@ async def test_snapshot_is_verified_locally_and_restore_prints_the_procedure(api
 
 
 @pytest.mark.parametrize(("address", "direct"), [("127.0.0.2", True), ("127.0.0.3", False)])
-async def test_init_finds_unlabeled_api_servers_and_tests_direct_access(tmp_path: Path, address: str, direct: bool) -> None:
+async def test_init_finds_unlabeled_api_servers_and_tests_direct_access(
+    tmp_path: Path, address: str, direct: bool
+) -> None:
     node = {"metadata": {"name": "a"}, "status": {"addresses": [{"address": address}]}}
     routes: Any = {"/api/v1/nodes": (200, {"items": [node]}), "/version": (200, {})}
     async with fake_api(tmp_path, routes) as (fake, kubeconfig):

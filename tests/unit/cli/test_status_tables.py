@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from support.cluster_states import config
 import io
 
 import msgspec
@@ -21,6 +20,7 @@ from pawl.core.model.facts.cluster import (
 from pawl.core.model.facts.workloads import AddOn, ApiService
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.output.plain_console import PlainConsole
+from support.cluster_states import config
 
 GOOD = ClusterState(
     cluster="shop",

@@ -154,5 +154,7 @@ ENDPOINTS = {"endpoints": ["https://etcd-0.example:2379"]}
         ({"etcd": {"endpoints": ["https://a:2379/path"]}}, ["etcd.endpoints[0]"]),
     ],
 )
-def test_access_sections_are_required_only_where_used(data: dict[str, Any], settings: list[str]) -> None:
+def test_access_sections_are_required_only_where_used(
+    data: dict[str, Any], settings: list[str]
+) -> None:
     assert [problem.partition(":")[0] for problem in access.problems_of(data)] == settings

@@ -453,7 +453,9 @@ async def test_without_ssh_every_change_requires_the_lease() -> None:
 
 @pytest.mark.parametrize("previous", ["", "a dead one"])
 @virtual
-async def test_without_ssh_a_run_does_not_start_while_the_lease_is_unreadable(previous: str) -> None:
+async def test_without_ssh_a_run_does_not_start_while_the_lease_is_unreadable(
+    previous: str,
+) -> None:
     api = FakeLeaseApi()
     api.down = True
     fence = make_fence(api, FakeHosts())

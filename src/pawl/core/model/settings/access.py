@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import NamedTuple
+
 from pawl.core.model.settings.section import AccessFile, Port, SecretFile, Section
 
 ETCD_PORT = 2379

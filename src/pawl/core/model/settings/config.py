@@ -7,17 +7,17 @@ secrets, only the paths of files that do.
 
 from __future__ import annotations
 
-from pawl.core.model.endpoints import host_and_port
-from pawl.core.model.settings.access import EtcdAddress
 import re
 from typing import Annotated, Literal
 
 from msgspec import Meta, field
 
+from pawl.core.model.endpoints import host_and_port
 from pawl.core.model.settings.access import (
     ETCD_DATA_DIR,
     ETCD_PORT,
     ApiConfig,
+    EtcdAddress,
     EtcdConfig,
     SshConfig,
 )
