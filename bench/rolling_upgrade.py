@@ -37,6 +37,7 @@ from typing import Any
 import _step_baseline
 
 from lab.artifacts import FETCH
+from lab.config import use_high_probe_rates
 from lab.labs import LAB_COMMAND
 from lab.versions import intermediate_releases
 from pawl.core.adapters.config import load_config
@@ -97,9 +98,11 @@ class ManualUpgrade:
         self.kubernetes = kubernetes
         self.kubeconfig = self.config.api.kubeconfig
         self.cache = cache
+        assert config.ssh is not None
+        self.login = config.ssh
 
     def _options(self) -> list[str]:
-        ssh = self.config.ssh
+        ssh = self.login
         return [
             *("-i", ssh.key, "-o", "BatchMode=yes", "-o", "LogLevel=ERROR"),
             *("-o", f"UserKnownHostsFile={ssh.known_hosts}", "-o", "StrictHostKeyChecking=yes"),
@@ -107,7 +110,7 @@ class ManualUpgrade:
 
     def ssh(self, host: HostConfig, *argv: str) -> str:
         target = f"root@{host.address}"
-        port = ("-p", str(self.config.ssh.port))
+        port = ("-p", str(self.login.port))
         return call("ssh", *self._options(), *port, target, shlex.join(argv))
 
     def copy(self, host: HostConfig, component: str) -> None:
@@ -117,7 +120,7 @@ class ManualUpgrade:
         self.ssh(host, "mkdir", "-p", directory)
         target = f"root@{host.address}:{directory}/"
         files = [str(self.cache / name) for name in names]
-        call("scp", "-q", *self._options(), "-P", str(self.config.ssh.port), *files, target)
+        call("scp", "-q", *self._options(), "-P", str(self.login.port), *files, target)
 
     def restart(self, host: HostConfig, component: str) -> None:
         layout = self.config.layout
@@ -201,6 +204,7 @@ def run_benchmark(
     )
     try:
         path = Path(call(*LAB_COMMAND, "config", "--name", lab).strip())
+        use_high_probe_rates(path)
         config = load_config(path)
         handle = process.start(config, process.directory(Path(config.state)))
         try:
@@ -247,6 +251,7 @@ def ssh_of(config: Config) -> Callable[[HostConfig, str], list[str]]:
 
     def command(host: HostConfig, line: str) -> list[str]:
         ssh = config.ssh
+        assert ssh is not None
         return [
             *("ssh", "-i", ssh.key, "-p", str(ssh.port), "-o", "BatchMode=yes"),
             *("-o", f"UserKnownHostsFile={ssh.known_hosts}", "-o", "StrictHostKeyChecking=yes"),

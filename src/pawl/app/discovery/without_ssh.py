@@ -24,10 +24,14 @@ from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.endpoints import LOOPBACK, host_and_port, with_port
 from pawl.core.model.errors import ConfigError, PawlError, Unreachable
 from pawl.core.model.facts.flags import value_of
+from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.settings.access import EtcdConfig
 from pawl.core.model.settings.config import sanitize_cluster_name
 from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.text import single_line
 from pawl.core.verify.prober.kubeconfig import current_context
+from pawl.infra.aws.api import BotoClient
+from pawl.infra.aws.discovery import discover as discover_aws
 
 SERVICE_NAMES = ("kubernetes", "kubernetes.default.svc")
 """Names of the `kubernetes` Service, which API server certificates contain for pods."""
@@ -79,11 +83,24 @@ async def discover_without_ssh(kubeconfig: Path, cluster: str, etcd: EtcdConfig 
         config["etcd"] = {"endpoints": await _all_members(etcd, endpoints or ())}
     if manager := detect_managing_tool([surveyed_node(node) for node in nodes]):
         notes.append(f"this cluster is managed by {manager[0]}; upgrade it with {manager[1]}")
+    roles: dict[str, GroupRole] = {h.name: "control-plane" for h in servers}
+    aws = await discover_aws(
+        BotoClient,
+        {
+            n.spec.provider_id: roles.get(n.metadata.name, "worker")
+            for n in nodes
+            if not n.special_type
+        },
+        host_and_port(context.cluster.server)[0],
+        next(iter(ports.values()), 6443),
+    )
+    config |= aws.sections
+    notes += aws.notes
     if "groups" not in config:
         notes.append(
             "to upgrade by replacing machines, add `groups` (docs/how-to/machine-groups.md)"
         )
-    return ApiDraft(config=config, hosts=hosts, notes=notes)
+    return ApiDraft(config=config, hosts=hosts, notes=[single_line(note) for note in notes])
 
 
 async def _direct_access(

@@ -12,10 +12,12 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, field
 
+from pawl.core.model.endpoints import host_and_port
 from pawl.core.model.settings.access import (
     ETCD_DATA_DIR,
     ETCD_PORT,
     ApiConfig,
+    EtcdAddress,
     EtcdConfig,
     SshConfig,
 )
@@ -135,6 +137,13 @@ class Config(Section, frozen=True, kw_only=True):
     @property
     def etcd_data_dir(self) -> str:
         return self.etcd.data_dir if self.etcd else ETCD_DATA_DIR
+
+    @property
+    def etcd_addresses(self) -> list[EtcdAddress]:
+        """Return the client address of each etcd member, from `etcd.endpoints` or `hosts`."""
+        if urls := self.etcd.endpoints if self.etcd else ():
+            return [EtcdAddress(url.removeprefix("https://"), *host_and_port(url)) for url in urls]
+        return [EtcdAddress(h.name, h.address, self.etcd_port) for h in self.with_role("etcd")]
 
     @property
     def uses_ssh_tunnel(self) -> bool:
