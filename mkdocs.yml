@@ -65,6 +65,7 @@ nav:
           - how-to/rehearse.md
           - how-to/run.md
           - how-to/concurrency.md
+          - how-to/machine-groups.md
           - how-to/containerd.md
           - how-to/add-ons.md
           - how-to/node-maintenance.md
