@@ -68,7 +68,7 @@ async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOpti
     if not await plan_records.read(session, plan):  # a rollback copies values from this plan
         raise Refused(
             [
-                f"PAWL-P006 run {run}: no etcd or control plane host has a record that pawl "
+                f"PAWL-P006 run {run}: the cluster has no record that pawl "
                 f"started plan {plan.digest[:12]}, so pawl does not derive a rollback from it. "
                 "Plan a downgrade to the older version instead, with `pawl plan --to VERSION`."
             ]

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from pawl.app.discovery.without_ssh import discover_without_ssh
 from pawl.app.wiring import open_session
+from pawl.core.adapters.kube import ApiKube
 from pawl.core.adapters.kube.apiserver import DEFAULT_ENDPOINT_SLICES
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.mirror_pods import MIRROR, PODS
@@ -185,3 +186,12 @@ async def test_tls_server_name_applies_only_to_direct_requests(tmp_path: Path) -
         assert await client.raw("/version", base=f"https://127.0.0.2:{fake.port}") == b"ok"
         with pytest.raises(Unreachable, match="certificate"):
             await client.raw("/version")
+
+
+async def test_plan_records_are_stored_in_the_cluster(api: Api) -> None:
+    async with aclosing(KubeClient(api.kubeconfig, "", 30.0)) as client:
+        kube = ApiKube(client)
+        assert await kube.plan_status("a") is None
+        for digest, status in (("a", "running"), ("b", "running"), ("a", "ended")):
+            await kube.record_plan(digest, status)
+        assert [await kube.plan_status(digest) for digest in "abc"] == ["ended", "running", None]

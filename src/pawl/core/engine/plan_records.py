@@ -3,7 +3,7 @@
 A half-finished plan cannot be verified by planning again, and the journal may be a database that
 others can write to. Only root can write these records, so they let another machine resume or roll
 back a run. Workers' records are never read, because a worker is less trusted than the control
-plane.
+plane. If pawl has no SSH access to any such host, a ConfigMap in kube-system has the records.
 """
 
 from __future__ import annotations
@@ -17,9 +17,10 @@ from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import PawlError, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, digest_of
-from pawl.core.ports.hosts import Hosts, PlanStatus
+from pawl.core.ports.hosts import PlanStatus
 
 TRUSTED_ROLES = frozenset({"etcd", "control-plane"})
+API_ATTEMPTS = 3
 
 
 def trusted_hosts(state: ClusterState) -> list[str]:
@@ -29,7 +30,7 @@ def trusted_hosts(state: ClusterState) -> list[str]:
 
 
 async def write(
-    hosts: Hosts, names: Iterable[str], plan: Plan, status: PlanStatus, epoch: int
+    tools: ClusterPorts, names: Iterable[str], plan: Plan, status: PlanStatus, epoch: int
 ) -> None:
     """Record the plan's status on these hosts. A host on which the write fails is skipped, because
     a record on one host is enough.
@@ -40,9 +41,28 @@ async def write(
 
     async def record(name: str) -> None:
         with suppress(PawlError):
-            await hosts.record_plan(name, digest, status, epoch)
+            await tools.hosts.record_plan(name, digest, status, epoch)
 
-    await gather(record, names if plan.steps else ())
+    if plan.steps and _configured_hosts(tools):
+        await gather(record, names)
+    elif plan.steps:
+        await _write_to_api(tools, digest, status)
+
+
+def _configured_hosts(tools: ClusterPorts) -> set[str]:
+    return {h.name for h in tools.config.hosts if TRUSTED_ROLES.intersection(h.roles)}
+
+
+async def _write_to_api(tools: ClusterPorts, digest: str, status: PlanStatus) -> None:
+    """Write the only record of a plan. A run must not start without it, because it could not be
+    rolled back. A run that has ended keeps its result even if the write fails."""
+    for attempts_left in reversed(range(API_ATTEMPTS)):
+        try:
+            return await tools.kube.record_plan(digest, status)
+        except PawlError as error:
+            if not attempts_left and status == "running":
+                raise Unreachable(f"Cannot record the plan in the cluster: {error}") from error
+        await tools.clock.sleep(1.0)
 
 
 async def end_origin(tools: ClusterPorts, names: Iterable[str], plan: Plan, epoch: int) -> None:
@@ -54,17 +74,18 @@ async def end_origin(tools: ClusterPorts, names: Iterable[str], plan: Plan, epoc
     if plan.origin is not None:
         with suppress(PawlError, KeyError):  # a damaged journal must not prevent a rollback
             reverted = tools.journal.plan(read_run_state(tools.journal, plan.origin.run).plan)
-            await write(tools.hosts, names, reverted, "ended", epoch)
+            await write(tools, names, reverted, "ended", epoch)
 
 
 async def read(tools: ClusterPorts, plan: Plan) -> set[PlanStatus]:
     """Return the statuses that the etcd and control plane hosts have recorded for the plan.
 
     Raises:
-        Unreachable: None of these hosts responds.
+        Unreachable: None of these hosts responds or, without such hosts, the API does not.
     """
-    names = {h.name for h in tools.config.hosts if TRUSTED_ROLES.intersection(h.roles)}
-    digest = digest_of(plan)
+    names, digest = _configured_hosts(tools), digest_of(plan)
+    if not names:
+        return {found} if (found := await tools.kube.plan_status(digest)) else set()
     errors: list[PawlError] = []
 
     async def status(name: str) -> PlanStatus | None:

@@ -166,9 +166,7 @@ class Runner:
         )
         trusted = plan_records.trusted_hosts(state)
         await plan_records.end_origin(self._tools, trusted, self._plan, self._fence.epoch)
-        await plan_records.write(
-            self._tools.hosts, trusted, self._plan, "running", self._fence.epoch
-        )
+        await plan_records.write(self._tools, trusted, self._plan, "running", self._fence.epoch)
         self._journal.append(
             RunStarted(
                 plan=self._plan.digest,
@@ -195,9 +193,7 @@ class Runner:
             raise
         if ended.outcome in run_state.ENDED:
             trusted = plan_records.trusted_hosts(self._cluster.state)
-            await plan_records.write(
-                self._tools.hosts, trusted, self._plan, "ended", self._fence.epoch
-            )
+            await plan_records.write(self._tools, trusted, self._plan, "ended", self._fence.epoch)
         await self._fence.release()
         return ended
 

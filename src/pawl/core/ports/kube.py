@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Protocol
 import msgspec
 
 from pawl.core.model.facts.cluster import Taint
+from pawl.core.ports.hosts import PlanStatus
 
 if TYPE_CHECKING:
     from pawl.core.ports.watch import WatchEvent
@@ -130,6 +131,14 @@ class Kube(Protocol):
         ...
 
     async def pods_on(self, node: str) -> tuple[Pod, ...]: ...
+
+    async def record_plan(self, digest: str, status: PlanStatus) -> None:
+        """Record in the cluster that pawl has started or ended the plan with this digest."""
+        ...
+
+    async def plan_status(self, digest: str) -> PlanStatus | None:
+        """Return the status that `record_plan` last stored for a plan, or None."""
+        ...
 
     async def kubeadm_config(self) -> str:
         """Return kubeadm's ClusterConfiguration as YAML, or "" if the cluster has none."""

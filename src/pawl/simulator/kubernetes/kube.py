@@ -11,6 +11,7 @@ from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint
 from pawl.core.model.facts.flags import with_defaults
 from pawl.core.model.version import Version
+from pawl.core.ports.hosts import PlanStatus
 from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
 from pawl.core.ports.watch import (
     Deleted,
@@ -55,6 +56,12 @@ class SimKube(SimPort):
 
     async def replica_status(self, workload: str) -> ReplicaStatus:
         return (await self._call_api()).pods.replica_status(workload)
+
+    async def record_plan(self, digest: str, status: PlanStatus) -> None:
+        (await self._call_api()).plan_records[digest] = status
+
+    async def plan_status(self, digest: str) -> PlanStatus | None:
+        return (await self._call_api()).plan_records.get(digest)
 
     async def kubeadm_config(self) -> str:
         world = await self._call_api()

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any
+from typing import Any, get_args
 
 from pawl.core.adapters.kube.client import KubeClient, KubeDenied, KubeRefused
 from pawl.core.adapters.kube.kubeadm_config import for_version, with_api_server_flags
@@ -21,8 +21,11 @@ from pawl.core.drain.inventory.quantity import MILLI, parse
 from pawl.core.model.errors import Temporary, Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint
+from pawl.core.ports.hosts import PlanStatus
 from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
 
+PLAN_RECORDS = "pawl-plans"
+_PLANS = object_path("kube-system", "ConfigMap", PLAN_RECORDS)
 _CONFIG = object_path("kube-system", "ConfigMap", "kubeadm-config")
 CLUSTER_CONFIGURATION_KEY = "ClusterConfiguration"
 """The key in the kubeadm-config ConfigMap that holds the ClusterConfiguration as YAML."""
@@ -168,6 +171,15 @@ class ApiKube:
 
     async def replica_status(self, workload: str) -> ReplicaStatus:
         return await replica_status(self._client, workload)
+
+    async def record_plan(self, digest: str, status: PlanStatus) -> None:
+        body = {"metadata": {"name": PLAN_RECORDS}, "data": {digest: status}}
+        if not await self._client.done("PATCH", _PLANS, body, 404, patch=True):
+            await self._client.done("POST", _PLANS.rpartition("/")[0], body)
+
+    async def plan_status(self, digest: str) -> PlanStatus | None:
+        found = await self._client.find(_PLANS, ConfigMapPart) or ConfigMapPart()
+        return next((s for s in get_args(PlanStatus) if s == (found.data or {}).get(digest)), None)
 
     async def kubeadm_config(self) -> str:
         current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()

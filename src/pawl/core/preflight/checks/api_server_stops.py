@@ -67,7 +67,7 @@ def _shutdown_problem(
         graceful_stop.required_delay_seconds(balancer),
         graceful_stop.recommended_settings(server, balancer),
     )
-    if not server.flags:
+    if not server.flags or not (configured or editable):  # PAWL-G010 covers machine groups.
         return None
     if not configured:
         fits = server.grace is None or needed + graceful_stop.EXIT_SECONDS <= server.grace
@@ -76,7 +76,7 @@ def _shutdown_problem(
             "SIGTERM.",
             f"{BY_PLAN}. To make that restart graceful too, take the server out of the load "
             f"balancer and set these beforehand: {recommended}."
-            if editable and server.pod and fits
+            if server.pod and fits
             else f"Set {recommended}.",
         )
     if balancer and balancer.detects_shutdown and delay < needed:

@@ -1,0 +1,91 @@
+"""Planning, resuming and rolling back in a cluster where pawl cannot log in to any machine."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.app import own_plans
+from pawl.app.operator_commands import pause
+from pawl.app.plan import Goal, plan
+from pawl.app.rollback import find_rollback
+from pawl.app.run import resume, run
+from pawl.core.model import backup
+from pawl.core.model.errors import ArtifactError, Refused
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Target
+from pawl.core.planning import planner, render
+from pawl.core.ports.observer import Observer
+from support.groups import SKEW_WAIVER
+from support.sim.group_runs import At
+from support.sim.groups import assert_settled, grouped
+from support.sim.harness import versions, virtual
+
+
+class WithoutEtcd:
+    """Observes a cluster as the live observer does if pawl.yaml has no `etcd` section."""
+
+    def __init__(self, observer: Observer) -> None:
+        self._observer = observer
+
+    async def observe(self, known: ClusterState | None = None) -> ClusterState:
+        state = await self._observer.observe(known)
+        hosts = tuple(h for h in state.hosts if "etcd" not in h.roles)
+        return replace(state, hosts=hosts, members=(), etcd_access=False)
+
+    async def refresh(self, state: ClusterState, *hosts: str, **parts: Any) -> ClusterState:
+        return await self.observe(state)
+
+
+@virtual
+async def test_another_workstation_resumes_and_rolls_back_with_the_cluster_record() -> None:
+    cluster = grouped(kubelets=True)
+    first, second = cluster.session(), cluster.session("second")
+    upgrade = await plan(first, Goal(kubernetes="1.36.1"))
+    hook = At("after", "retire-machine", lambda: pause(first, why="lunch", by="ana"), nth=2)
+    assert not (await run(first, upgrade, hook=hook)).done
+    assert (await resume(second, by="bo")).done
+    assert cluster.world.plan_records == {upgrade.digest: "ended"}
+    assert (await find_rollback(second, "", "")).selected.plan
+    cluster.world.plan_records.clear()
+    with pytest.raises(Refused, match="PAWL-P006"):
+        await find_rollback(second, "", "")
+
+
+@pytest.mark.parametrize("has_binaries", [True, False])
+@virtual
+async def test_snapshot_is_restored_on_the_runner_or_the_plan_lists_the_gap(
+    has_binaries: bool,
+) -> None:
+    class Offline:
+        async def fetch(self, *release: object) -> None:
+            raise ArtifactError("no source has this release")
+
+    session = grouped().session()
+    session.artifacts = session.artifacts if has_binaries else Offline()
+    upgrade = await plan(session, Goal(etcd="3.6.14", only=("etcd",)))
+    assert any("test restore" in gap.name for gap in upgrade.skipped_checks) is not has_binaries
+    assert (await run(session, upgrade)).done
+    records = backup.recorded_backups(session.journal.evidence(backup.EVIDENCE))
+    assert {r.backup.verification.startswith("Test restore") for r in records} == {has_binaries}
+
+
+@virtual
+async def test_upgrade_without_etcd_access_takes_and_promises_no_snapshot() -> None:
+    cluster = grouped("control-plane", "worker", kubelets=True)
+    cluster.config = replace(cluster.config, hosts=(), ssh=None, etcd=None)
+    session = cluster.session()
+    session.observer, session.etcd = WithoutEtcd(session.observer), None
+    state = await session.observer.observe()
+    upgrade = planner.plan(
+        state, Target(kubernetes="1.37.0"), cluster.config, waivers=[SKEW_WAIVER]
+    )
+    own_plans.remember(session, upgrade)
+    assert "PAWL-H052" in {finding.code for finding in upgrade.findings}
+    print(render.table(upgrade), {(s.why, s.rollback) for s in upgrade.steps}, upgrade.findings)
+    assert (await run(session, upgrade)).done
+    assert versions(cluster)["kubelet"] == {"1.37.0"}
+    assert not cluster.world.etcd.snapshots
+    assert_settled(cluster)
