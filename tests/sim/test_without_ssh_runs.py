@@ -16,7 +16,7 @@ from pawl.core.model import backup
 from pawl.core.model.errors import ArtifactError, Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Target
-from pawl.core.planning import planner, render
+from pawl.core.planning import planner
 from pawl.core.ports.observer import Observer
 from support.groups import SKEW_WAIVER
 from support.sim.group_runs import At
@@ -84,7 +84,7 @@ async def test_upgrade_without_etcd_access_takes_and_promises_no_snapshot() -> N
     )
     own_plans.remember(session, upgrade)
     assert "PAWL-H052" in {finding.code for finding in upgrade.findings}
-    print(render.table(upgrade), {(s.why, s.rollback) for s in upgrade.steps}, upgrade.findings)
+    assert not any("snapshot" in step.rollback.description for step in upgrade.steps)
     assert (await run(session, upgrade)).done
     assert versions(cluster)["kubelet"] == {"1.37.0"}
     assert not cluster.world.etcd.snapshots

@@ -26,7 +26,6 @@ from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.mirror_pods import MIRROR, PODS
 from pawl.core.adapters.kube.objects import IgnoredResponse
 from pawl.core.model.errors import StepFailed, Unreachable
-from support.binaries import binaries
 from support.fake_api_server import fake_api
 from support.kube_apiserver import Api, api_server
 from support.versions import NEW, OLD
@@ -71,11 +70,22 @@ async def populate(api: Api) -> None:
                 },
             }
             await client.send("POST", "/api/v1/nodes", node, IgnoredResponse)
+            owner = {
+                "apiVersion": "v1",
+                "kind": "Node",
+                "name": name,
+                "uid": "1",
+                "controller": True,
+            }
             for component, containers in CONTAINERS.items():  # A worker's pods must be ignored.
                 image, pod_name = f"example.test/{component}:v{OLD}", f"{component}-{name}"
                 statuses = [{"name": c["name"], "ready": True} for c in containers]
                 pod = {
-                    "metadata": {"name": pod_name, "annotations": {MIRROR: "1"}},
+                    "metadata": {
+                        "name": pod_name,
+                        "annotations": {MIRROR: "1"},
+                        "ownerReferences": [owner],
+                    },
                     "spec": {
                         "nodeName": name,
                         "containers": [c | {"image": image} for c in containers],
@@ -114,12 +124,11 @@ def test_init_status_and_plan_need_only_a_kubeconfig(api: Api, tmp_path: Path) -
     ]
     assert "Not checked: etcd" in pawl(tmp_path, "status")
     refusal = pawl(tmp_path, "plan", "--to", NEW, code=2)
-    print(refusal)
     for expected in ("PAWL-H050", "PAWL-U001", "PAWL-H052", "Not checked: kubelet configuration"):
         assert expected in refusal
     for unexpected in ("PAWL-H001", "PAWL-H002", "PAWL-N016", "PAWL-U012", "PAWL-S000"):
         assert unexpected not in refusal
-    assert "etcd: is missing" in pawl(tmp_path, "etcd", "snapshot", code=2)
+    assert "etcd: is missing" in pawl(tmp_path, "etcd", "snapshot", code=4)
 
 
 async def test_api_server_is_read_from_its_mirror_pod_without_direct_access(
@@ -144,7 +153,7 @@ async def test_snapshot_is_verified_locally_and_restore_prints_the_procedure(
         *("--etcd-cert", pki / "admin.crt", "--etcd-key", pki / "admin.key"),
     )
     pawl(tmp_path, "init", "--no-ssh", "-k", api.kubeconfig, *etcd)
-    tool = binaries("etcd", "3.5.33", tmp_path / "bin") / "etcdutl"
+    tool = pki / "bin/etcdutl"
     async with open_session(tmp_path / "pawl.yaml") as session:
         state = await session.observe()
         assert not state.unread
