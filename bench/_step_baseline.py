@@ -133,7 +133,7 @@ class StepBaseline:
         seconds["upgrade-controller"] = self.median(
             [partial(self.restart_controller, h, c) for h in self.control for c in PORTS]
         )
-        seconds["add-node"], seconds["retire-node"] = self.time_node_replacement()
+        seconds["replace-machine"] = self.time_node_replacement()
         seconds["backup-etcd"] = self.time_backup()
         return seconds
 
@@ -149,7 +149,7 @@ class StepBaseline:
         )
         return timed(lambda: shell(self.command, host, line))
 
-    def time_node_replacement(self) -> tuple[float, float]:
+    def time_node_replacement(self) -> float:
         """Return the seconds to add a Ready node, and to drain and remove an old node."""
         with tempfile.TemporaryDirectory() as directory:
             pawl = (sys.executable, "-m", "pawl")
@@ -197,7 +197,7 @@ class StepBaseline:
                 run((*kubectl, "delete", "node", old), **quiet)
                 run((*LAB_COMMAND, "machine", "remove", old, *lab), check=True)
 
-            return timed(add), timed(retire)
+            return timed(add) + timed(retire)
 
     @staticmethod
     def median(actions: list[Callable[[], object]]) -> float:

@@ -101,7 +101,6 @@ def run_visibly(*argv: str) -> None:
 def create_approved_plan(path: Path, target: Sequence[str] = TARGET) -> list[str]:
     """Create a plan, grant all of its approvals, and return the command that runs it."""
     config, file = ("--config", str(path)), path.parent / "plan.json"
-    target = (*target, "--strategy", "nodes=in-place")
     for attempts_left in reversed(range(PLAN_ATTEMPTS)):
         try:
             run_visibly(*PAWL, "plan", *config, *target, "--out", str(file))

@@ -8,7 +8,7 @@
 Each upgrade uses a new lab with one API server, one etcd member and two old workers, and is
 observed externally (_measurement.py).
 
-`pawl` plans (`--only nodes --strategy nodes=replace`), approves and runs the upgrade.
+`pawl` plans (`--only nodes`, with the workers as a machine group), approves and runs the upgrade.
 
 `drain` handles one node at a time: add a machine, run `kubectl drain`, and remove the old node.
 
@@ -38,6 +38,7 @@ from _measurement import NAMESPACE, Api, Measurement, fixtures
 
 from lab.artifacts import FETCH
 from lab.cluster import Lab
+from lab.groups import use_groups
 from lab.labs import open_lab
 from lab.probe import NotReady, wait
 from lab.roles.load_balancer import NODE_PORTS
@@ -147,8 +148,8 @@ class NodeReplacement:
                 stdout=subprocess.PIPE,
             ).stdout
         )["max_concurrent_starts"]
-        only = ("--only", "nodes", "--strategy", "nodes=replace")
-        command = (*PAWL, "plan", "--to", NEW, *only, *config, "--out", str(plan))
+        use_groups(self.lab, self.lab.dir.config, "worker")
+        command = (*PAWL, "plan", "--to", NEW, "--only", "nodes", *config, "--out", str(plan))
         # A new lab may not be healthy yet on the first attempt.
         wait("a plan", lambda: subprocess.run(command, stdout=subprocess.PIPE).returncode == 0)
         digest = json.loads(plan.read_text())["digest"]

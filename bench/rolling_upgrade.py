@@ -38,7 +38,8 @@ import _step_baseline
 
 from lab.artifacts import FETCH
 from lab.config import use_high_probe_rates
-from lab.labs import LAB_COMMAND
+from lab.groups import use_groups
+from lab.labs import LAB_COMMAND, open_lab
 from lab.versions import intermediate_releases
 from pawl.core.adapters.config import load_config
 from pawl.core.model.settings.config import Config
@@ -173,9 +174,8 @@ class ManualUpgrade:
 def upgrade_with_pawl(path: Path, etcd: str, kubernetes: str) -> None:
     config = ("--config", str(path))
     plan = path.parent / "plan.json"
-    strategy = ("--strategy", "nodes=replace")
     call(
-        *(*PAWL, "plan", *config, "--to", kubernetes, "--etcd", etcd, *strategy),
+        *(*PAWL, "plan", *config, "--to", kubernetes, "--etcd", etcd),
         *intermediate_releases("3.5", etcd),
         *("--out", str(plan)),
     )
@@ -215,6 +215,7 @@ def run_benchmark(
             elif method == "manual":
                 ManualUpgrade(lab, path, args.etcd, args.kubernetes, cache).run()
             else:
+                use_groups(open_lab(lab), path, "worker")
                 upgrade_with_pawl(path, args.etcd, args.kubernetes)
             ended_at = time.time()
             time.sleep(5)

@@ -445,7 +445,6 @@ def replace(
     kubernetes: Kubernetes = None,
     etcd: Etcd = None,
     flag: Flag = None,
-    epoch: Annotated[int, Parameter(help="The fencing epoch of the calling pawl process.")] = 0,
     blank_disk: Annotated[
         bool, Parameter(help="Also erase the data disk, to test that failure.", negative=())
     ] = False,
@@ -459,9 +458,7 @@ def replace(
             --flag kube-apiserver:--emulated-version=1.36
     """
     versions, flags = _parse_image_options(kubernetes, etcd, flag)
-    open_lab(name).replace(
-        machine_name, versions=versions, flags=flags, epoch=epoch, blank_disk=blank_disk
-    )
+    open_lab(name).replace(machine_name, versions=versions, flags=flags, blank_disk=blank_disk)
 
 
 @machine.command

@@ -380,8 +380,6 @@ class Lab:
         pool: str = "default",
         versions: Mapping[str, str] | None = None,
         flags: Mapping[str, tuple[str, ...]] | None = None,
-        epoch: int = 0,
-        replaces: str = "",
     ) -> LabMachine:
         """Create a machine unless it exists, and return it once its SSH server responds."""
         check_name("machine", name)
@@ -407,9 +405,7 @@ class Lab:
                     spec = msgspec.structs.replace(
                         lab.machine(name, role, free[0], pool=pool, versions=versions),
                         flags=dict(flags or {}),
-                        epoch=epoch,
                         identity=new_identity(),
-                        replaces=replaces,
                     )
                     if spec.has_etcd:
                         LabMachine(lab, directory).attach_new_disk(spec.layout)
@@ -427,7 +423,6 @@ class Lab:
         *,
         versions: Mapping[str, str] | None = None,
         flags: Mapping[str, tuple[str, ...]] | None = None,
-        epoch: int = 0,
         blank_disk: bool = False,
     ) -> LabMachine:
         """Recreate a machine with the same name, address and data disks.
@@ -443,7 +438,6 @@ class Lab:
                     old,
                     versions={**old.versions, **(versions or {})},
                     flags=dict(old.flags if flags is None else flags),
-                    epoch=max(old.epoch, epoch),
                     identity=new_identity(),
                 )
                 # Build the image first, so that a missing artifact does not destroy the machine.

@@ -141,7 +141,8 @@ def save(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> None:
     except (OSError, yaml.YAMLError):
         existing = None
     if isinstance(existing, dict) and existing.get("cluster") == lab.name:
-        data = {**existing, "hosts": data["hosts"]}
+        grouped = {group["role"] for group in existing.get("groups", ())}
+        data = {**existing, "hosts": [h for h in data["hosts"] if h["roles"][0] not in grouped]}
     head = f"# Written by `tools/lab` for the lab {lab.name!r}.\n"
     write(directory.config, head + yaml.safe_dump(data, sort_keys=False), 0o600)
 

@@ -24,8 +24,9 @@ from cyclopts import Parameter
 
 from lab.artifacts import lab_store, prebuilt_releases
 from lab.demo_releases import Choice, choose
+from lab.groups import use_groups
 from lab.kubeadm.releases import CRICTL_OPTIONAL_SINCE, default_etcd
-from lab.labs import LAB_COMMAND
+from lab.labs import LAB_COMMAND, open_lab
 from lab.store import LabDir, default_root
 from lab.versions import ETCD, intermediate_releases, resolve
 from pawl.cli import exit_codes
@@ -248,6 +249,8 @@ def _upgrade(
         command_name="tools/lab",
     )
     config = str(LabDir(default_root(), name).config)
+    if node_strategy == "replace":
+        use_groups(open_lab(name), Path(config), "worker")
     narrator.title("Show the cluster's status")
     narrator.run("status", "--config", config, may_fail=True)  # the plan checks the health
     narrator.title(f"Plan the upgrade to Kubernetes {releases.target} and etcd {etcd[1]}")
@@ -258,7 +261,7 @@ def _upgrade(
         releases,
         *("--etcd", etcd[1], *intermediate_releases(*etcd)),
         *intermediate_releases(releases.source, releases.target),
-        *("--strategy", f"nodes={node_strategy}", "--out", str(plan)),
+        *("--out", str(plan)),
     )
     plan_data = json.loads(plan.read_text())
     digest, approvals = (

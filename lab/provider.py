@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager
 
 import anyio
 import anyio.from_thread
+from pawl.core.ports.machines import Checksums, MachineImage
 
 from lab.chaos import Chaos
 from lab.cluster import Lab
@@ -18,7 +19,6 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import Machine
 from pawl.core.model.settings.config import Config
 from pawl.core.ports.artifacts import Artifact
-from pawl.core.ports.machines import Checksums, MachineImage
 from pawl.core.verify.analysis.pack import Check
 
 

@@ -47,8 +47,7 @@ class MachineSpec(msgspec.Struct, frozen=True, kw_only=True):
     """A lab machine's role and slot, which survive replacement, and its image, which may change.
 
     `identity` is unique to each incarnation of the machine, like a cloud instance ID. `flags` are
-    extra component flags set at first boot. `epoch` is the fencing epoch of the pawl process that
-    created the machine.
+    extra component flags set at first boot.
     """
 
     name: str
@@ -57,9 +56,7 @@ class MachineSpec(msgspec.Struct, frozen=True, kw_only=True):
     pool: str = "default"
     versions: dict[str, str]
     flags: dict[str, tuple[str, ...]] = {}
-    epoch: int = 0
     identity: str = ""
-    replaces: str = ""
     etcd_state: Literal["new", "existing"] = "existing"
     stacked: bool = False
     layout: Layout = "pawl"

@@ -16,7 +16,6 @@ import msgspec
 from lab.machines.go_runtime import GOGC
 from lab.pki import Pki, ssh_key
 from lab.spec import LabSpec, MachineSpec
-from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.version import Minor
 
 USER = "ops"
@@ -111,8 +110,6 @@ def render_host(seed: Seed, files: Files) -> None:
     files.text("/etc/hostname", f"{name}\n")
     files.text("/etc/machine-id", f"{seed.machine.identity}\n", 0o444)
     files.text("/etc/resolv.conf", "")
-    if seed.machine.epoch:
-        files.text(LayoutConfig().for_cluster(seed.lab.name).epoch_file, f"{seed.machine.epoch}\n")
     files.text(
         "/etc/hosts",
         "127.0.0.1 localhost\n" + "".join(f"{seed.address(m)} {m.name}\n" for m in seed.machines),

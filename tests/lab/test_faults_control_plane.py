@@ -14,6 +14,7 @@ import pytest
 
 from lab import workloads
 from lab.cluster import Lab
+from lab.groups import use_groups
 from lab.probe import Prober, wait
 from support.lab.fault_injection import SHORT_RECOVERY_POLICY, Cluster, eventually
 from support.lab.journal_checks import may_fail
@@ -309,14 +310,10 @@ def test_control_plane_is_replaced_and_a_node_replacement_is_rolled_back(
 ) -> None:
     before = {m.name: m.identity for m in cluster.lab.dir.machines()}
     pawl = cluster.operator()
-    pawl.plan("--to", NEW, "--only", "control-plane", "--strategy", "control-plane=replace")
-    run = PawlRun(pawl, hold=["after add-machine"])
-    written_objects = run.until_held()["target"]
-    assert int(cluster.ssh(written_objects, "cat /var/lib/pawl/*.epoch")) > 0, (
-        "starts with the runner's epoch"
-    )
-    run.go()
-    assert run.finish() == 0, run.diagnostics()
+    use_groups(cluster.lab, pawl.config, "control-plane")
+    pawl.plan("--to", NEW, "--only", "control-plane")
+    with cluster.api_user():
+        pawl.run()
     assert versions(cluster) == {
         "api": {NEW},
         "acts as": {NEW_MINOR},
@@ -332,11 +329,12 @@ def test_control_plane_is_replaced_and_a_node_replacement_is_rolled_back(
 
 
 def assert_node_replacement_is_rolled_back_after_a_crash(cluster: Cluster) -> None:
-    """pawl is killed after it deletes an old Node object but before it removes the machine."""
+    """pawl is killed after it removes an old machine but before it deletes the Node object."""
     workers = sorted(n["name"] for n in cluster.complete_status()["nodes"])
     pawl = cluster.operator()
-    pawl.plan("--to", NEW, "--only", "nodes", "--strategy", "nodes=replace")
-    run = PawlRun(pawl, hold=["after delete-node"])
+    use_groups(cluster.lab, pawl.config, "worker")
+    pawl.plan("--to", NEW, "--only", "nodes")
+    run = PawlRun(pawl, hold=["before delete-node"])
     gone = run.until_held()["target"]
     run.kill()
     assert gone in workers

@@ -13,6 +13,7 @@ import pytest
 import yaml
 
 from lab.cluster import Lab
+from lab.groups import use_groups
 from lab.kubeadm.mirror import default_tags
 from support.binaries import binaries
 from support.lab.fault_injection import Cluster
@@ -131,7 +132,7 @@ def test_missing_coredns_image_stops_the_run_during_staging(
     may_fail("images/1.37.0/stage")
     set_kubeadm_config(cluster, config | {"dns": {"imageRepository": "registry.k8s.io/absent"}})
     try:
-        pawl.plan("--to", "1.37.0", "--etcd", "3.6.14", "--strategy", "nodes=in-place")
+        pawl.plan("--to", "1.37.0", "--etcd", "3.6.14")
         run = PawlRun(pawl, "--no-probe")
         assert run.finish() == 4, run.diagnostics()
         pawl("abort")
@@ -253,10 +254,12 @@ def test_full_upgrade_that_is_killed_midway_loses_nothing(kubeadm_lab: Lab, tmp_
     assert images(cluster, "kube-system", add_ons) == {"kube-proxy:v1.36.0", "coredns:v1.14.2"}
     assert workers(pawl) == {"worker-1": "1.36.0", "worker-2": "1.36.0"}
 
-    pawl.plan("--to", "1.37.0", "--etcd", "keep", "--strategy", "nodes=replace")
+    use_groups(kubeadm_lab, pawl.config, "worker")
+    pawl.plan("--to", "1.37.0", "--etcd", "keep")
     pawl.run()
     assert images(cluster, "kube-system", add_ons) == {"kube-proxy:v1.37.0", "coredns:v1.14.6"}
-    assert workers(pawl) == {"worker-1-v1370": "1.37.0", "worker-2-v1370": "1.37.0"}
+    assert [*workers(pawl).values()] == ["1.37.0", "1.37.0"]
+    assert not {"worker-1", "worker-2"} & workers(pawl).keys()
 
 
 def workers(pawl: Pawl) -> dict[str, str]:

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from lab.cluster import Lab
+from lab.groups import use_groups
 from support.lab.fault_injection import Cluster
 from support.lab.pawl_process import Event, PawlRun
 
@@ -26,7 +27,7 @@ KILLS: tuple[tuple[str, str, str], ...] = (
     ("effect-done", "drain-balancer", "cp-"),
     ("effect-intended", "start", "cp-"),
     ("effect-done", "set-flags", "cp-"),
-    ("effect-intended", "add-machine", "worker-"),
+    ("effect-intended", "surge", "worker"),
     ("effect-done", "cordon", "worker-"),
 )
 
@@ -53,8 +54,9 @@ def cluster(lab_maker: Callable[..., Lab]) -> Lab:
 
 def test_upgrade_completes_after_a_kill_in_every_phase(cluster: Lab, tmp_path: Path) -> None:
     pawl = Cluster(cluster, tmp_path).operator()
+    use_groups(cluster, pawl.config, "worker")
     before = pawl.complete_status()
-    pawl.plan("--to", KUBERNETES, "--etcd", ETCD, "--strategy", "nodes=replace")
+    pawl.plan("--to", KUBERNETES, "--etcd", ETCD)
     events: list[Event] = []
     for instant in KILLS:
         run = PawlRun(pawl, "--no-probe")

@@ -132,7 +132,7 @@ def test_upgrade_under_load_loses_no_write_and_fails_no_request(
     assert {server["version"] for server in before["api_servers"]} == {source}
     assert etcd_minors(before) == {upgrade.etcd[0]}
 
-    pawl.plan(*plan_options(lab.spec), "--strategy", "nodes=in-place")
+    pawl.plan(*plan_options(lab.spec))
     run = PawlRun(pawl)
     assert run.finish(timeout=3600) == 0, run.diagnostics()
 

@@ -57,7 +57,7 @@ def is_second_member_stop(event: Event) -> bool:
 def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str, etcd: str) -> None:
     """Upgrade to `target`, kill pawl while an etcd member is down, resume, and check the result."""
     before = pawl.complete_status()
-    pawl.plan("--to", target, "--etcd", etcd, "--strategy", "nodes=in-place")
+    pawl.plan("--to", target, "--etcd", etcd)
     with cluster.api_user():
         killed = PawlRun(pawl)
         assert killed.kill_at(is_second_member_stop), killed.diagnostics()
