@@ -91,6 +91,18 @@ SHARDS = {
     **_kubeadm_upgrade("1.30", "1.31"),
     **_kubeadm_upgrade("1.31", "1.34"),
     **_kubeadm_upgrade("1.36", "1.37", artifacts="lab"),
+    "immutable": Tier(
+        "A killed upgrade from 1.30 to 1.31 that replaces every machine, without SSH",
+        exclusive_labs=_labs("immutable"),
+        artifacts="cluster",
+        newest=False,
+    ),
+    "groups": Tier(
+        "Faults in machine groups, and the replacement of kubeadm workers",
+        exclusive_labs=_labs("faults_immutable", "kubeadm_workers"),
+        artifacts="cluster",
+        newest=False,
+    ),
     "kubeadm": Tier(
         "`pawl init`, and a killed kubeadm upgrade with containerd and CRI-O",
         exclusive_labs=_labs("init+kubeadm_cluster"),

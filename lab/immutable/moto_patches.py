@@ -42,7 +42,7 @@ def apply() -> None:
 def _user_data(version: Any) -> Any:
     """Return the user data with the type that moto needs to launch a later template version."""
     data = version.data.get("UserData")
-    return data and Base64EncodedString(data)
+    return Base64EncodedString(data) if isinstance(data, str) else data
 
 
 def _no_instance_refreshes(_: Any) -> Any:

@@ -311,6 +311,7 @@ def test_control_plane_is_replaced_and_a_node_replacement_is_rolled_back(
     before = {m.name: m.identity for m in cluster.lab.dir.machines()}
     pawl = cluster.operator()
     use_groups(cluster.lab, pawl.config, "control-plane")
+    pawl.waive_control_plane_skew()
     pawl.plan("--to", NEW, "--only", "control-plane")
     with cluster.api_user():
         pawl.run()

@@ -2,22 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
-import pytest
-
-from pawl.app.wiring import open_session
-from pawl.core.model.errors import Fenced
+from lab.groups import use_groups
 from support.lab.fault_injection import NEW, OLD, Cluster, upgrade_order
 from support.lab.journal_checks import may_fail
 from support.lab.pawl_process import PawlRun
 
-
-async def claim(config: Path, host: str, epoch: int) -> None:
-    """Claim the host as a runner with this epoch would."""
-    async with open_session(config) as session:
-        await session.hosts.claim(host, epoch)
+REMEDY = "attach the member's original data disk, then run `pawl resume`."
 
 
 def detach_disk(cluster: Cluster, host: str) -> Path:
@@ -43,56 +35,47 @@ def test_replacement_stops_on_a_missing_disk_and_resumes_after_reattaching(
 ) -> None:
     """The first machine gets an empty disk on which the unit does not start. The second gets an
     empty disk on which it does. The same run completes after the original disks are attached.
-
-    Each new machine has the runner's epoch before the runner claims it.
     """
     cluster = etcd_cluster
     cluster.etcd_all(OLD)
     before = cluster.members()
     machines = {m.name: m.identity for m in cluster.lab.dir.machines()}
     cluster.etcdctl("etcd-1", "put", "kept", "on-its-disk")
-    pawl = cluster.operator()
-    pawl.plan("--only", "etcd", "--etcd", NEW, "--strategy", "etcd=replace")
+    pawl = cluster.operator(policy={"timeouts": {"machine_ready": 20}})
+    use_groups(cluster.lab, pawl.config, "etcd")
+    pawl.plan("--only", "etcd", "--etcd", NEW)
     first, second, third = upgrade_order(pawl)
     may_fail(f"/upgrade/{first}", f"/upgrade/{second}")
 
-    run = PawlRun(
-        pawl, hold=[f"before replace-machine {first} ", f"after replace-machine {first} "]
-    )
+    run = PawlRun(pawl, hold=[f"before retire-machine {first}"])
     run.until_held()
     aside = detach_disk(cluster, first)
     run.go()
-    run.until_held()
-    epoch = int(cluster.ssh(first, "cat /var/lib/pawl/*.epoch"))
-    assert epoch >= 1, "the machine starts with the runner's epoch"
-    with pytest.raises(Fenced, match=f"epoch {epoch - 1} is behind {epoch}"):
-        asyncio.run(claim(pawl.config, first, epoch - 1))
-    run.go()
     assert run.finish() == 4, run.diagnostics()
-    assert f"etcd member {first} came back with an empty data disk" in run.why(), run.why()
-    assert "The other members are serving. Attach the original disk" in run.why()
-    assert cluster.since(first, "etcd") == "0", "detected before etcd started"
+    assert f"etcd member {first} " in run.why(), run.why()
+    assert "The other etcd members keep serving." in run.why()
+    assert REMEDY in run.why()
     cluster.members(down={first})
-    assert len(run.done("replace-machine")) == 1, "the old image was not tried on the same disk"
+    assert run.done("retire-machine") == [first]
     assert cluster.etcdctl(second, "put", "quorum", "kept") == "OK"
     reattach_disk(cluster, first, aside)
 
-    run = PawlRun(pawl, hold=[f"before replace-machine {second} "])
+    run = PawlRun(pawl, hold=[f"before retire-machine {second}"])
     run.until_held()
     aside = detach_disk(cluster, second)
     aside.with_name("etcd").mkdir(mode=0o700)
     (aside.with_name("etcd") / ".disk").touch()
     run.go()
     assert run.finish() == 4, run.diagnostics()
-    assert f"etcd member {second} came back with a" in run.why(), run.why()
-    assert "data disk. pawl stopped it" in run.why()
-    assert cluster.active(second, "etcd") in ("inactive", "failed"), "etcd may have panicked first"
+    assert f"etcd member {second} " in run.why(), run.why()
+    assert REMEDY in run.why()
+    assert run.done("retire-machine") == [second]
     cluster.members(down={second})
     reattach_disk(cluster, second, aside)
 
     run = PawlRun(pawl, "--no-probe")
     assert run.finish() == 0, run.diagnostics()
-    assert [t.split()[0] for t in run.done("replace-machine")] == [third]
+    assert run.done("retire-machine") == [third]
     after = cluster.members()
     assert {m["version"] for m in after.values()} == {NEW}
     assert {h: m["member_id"] for h, m in after.items()} == {

@@ -6,7 +6,8 @@ import json
 import ssl
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from http.client import HTTPException, HTTPResponse, HTTPSConnection
 from pathlib import Path
 
@@ -38,7 +39,8 @@ class ApiUser:
         self._version = json.load(self._request("GET", self._path))["metadata"]["resourceVersion"]
         self._created: set[str] = set()
         self._watched: set[str] = set()
-        self._failures: list[str] = []
+        self.failures: list[str] = []
+        self.requests = 0
         self._stop_writes, self._stop_reads = threading.Event(), threading.Event()
 
     def __enter__(self) -> None:
@@ -54,20 +56,31 @@ class ApiUser:
             time.sleep(0.1)
         self._stop_reads.set()
         if not error_type:
-            assert not self._failures, "\n".join(["API requests failed:", *self._failures])
+            assert not self.failures, "\n".join(["API requests failed:", *self.failures])
             assert self._created, "nothing was measured"
             stored = json.load(self._request("GET", self._path))["items"]
             assert {item["metadata"]["name"] for item in stored} == self._created == self._watched
+
+    @contextmanager
+    def measuring(self) -> Iterator[None]:
+        """Send the same requests, but only record them in `requests` and `failures`."""
+        self.__enter__()
+        try:
+            yield
+        finally:
+            self._stop_writes.set()
+            self._stop_reads.set()
 
     def _repeat(
         self, operation: Callable[[], None], seconds: float, stop: threading.Event
     ) -> threading.Thread:
         def loop() -> None:
             while not stop.is_set():
+                self.requests += 1
                 try:
                     operation()
                 except Exception as error:
-                    self._failures.append(f"{time.strftime('%X')} {operation.__name__}: {error!r}")
+                    self.failures.append(f"{time.strftime('%X')} {operation.__name__}: {error!r}")
                 stop.wait(seconds)
 
         thread = threading.Thread(target=loop, daemon=True)

@@ -43,7 +43,7 @@ COMMAND_TIMEOUT_SECONDS = 1800.0
 host."""
 RECOVERY_TIMEOUT_SECONDS = 180.0
 """Seconds allowed for a cluster to recover from an injected fault."""
-IN_PROCESS_COMMANDS = ("plan", "changelog", "approve")
+IN_PROCESS_COMMANDS = ("plan", "changelog", "approve", "waive")
 """Commands that run inside the test process, because process startup would dominate their time."""
 RUNNING: list[subprocess.Popen[str]] = []
 """The runs that this session started. `kill_all_runs` kills any that a failed test left running."""
@@ -169,6 +169,10 @@ class Pawl:
         plan = json.loads(out.read_text())
         self.digest, self.steps = str(plan["digest"]), plan["steps"]
         return self.digest
+
+    def waive_control_plane_skew(self) -> None:
+        """Add the waiver that every minor upgrade of a control plane group needs."""
+        self("waive", "PAWL-G008", "control plane", "--reason", "this is a test cluster")
 
     def measured(self, *run: str) -> ProbeResults:
         """Return the prober's measurements of the given run, or else of the newest one."""

@@ -36,7 +36,7 @@ def record(
 
     Args:
         name: The name of the result file, without a suffix.
-        layout: "kubeadm", "kubespray" or "systemd".
+        layout: "kubeadm", "kubespray", "immutable" or "systemd".
         before: The output of `pawl status -o json` before the upgrade.
         after: The same after the upgrade.
         measured: The prober's measurements of the run.

@@ -1,0 +1,104 @@
+"""Sets up pawl for a lab with the `immutable` layout, and inspects that lab without pawl."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import yaml
+
+from lab.artifacts import LAB_ARTIFACTS
+from lab.cluster import Lab
+from lab.immutable.account import Account
+from lab.probe import Prober
+from lab.versions import ETCD, KUBERNETES
+from support.lab import discovery
+from support.lab.fault_injection import eventually, merged
+from support.lab.health import wait_until_healthy
+from support.lab.pawl_process import Pawl
+
+OLD, NEW = KUBERNETES["1.30"], KUBERNETES["1.31"]
+OLD_ETCD, NEW_ETCD = ETCD["3.4"], ETCD["3.5"]
+_SOAKS = dict.fromkeys(("etcd", "control_plane", "node", "final"), 5)
+_GROUP_SETTINGS = ("MinSize", "MaxSize", "DesiredCapacity", "SuspendedProcesses", "Tags")
+
+
+class ImmutableCluster:
+    """A lab with the `immutable` layout. pawl needs `account.environment` in its environment."""
+
+    def __init__(self, lab: Lab) -> None:
+        self.lab, self.account = lab, Account(lab.dir)
+        self.ec2, self.scaling = map(self.account.client, ("ec2", "autoscaling"))
+
+    def initialized_pawl(self, directory: Path, **over: Any) -> Pawl:
+        """Run `pawl init` without SSH, and add the settings that it cannot discover.
+
+        These are the publish commands, the Terraform group, the artifact sources, short soaks and
+        the settings in `over`.
+        """
+        wait_until_healthy(self.lab)
+        directory.mkdir(exist_ok=True)
+        pki, module = self.lab.dir.pki, self.account.module
+        discovery.pawl(
+            directory,
+            *("init", "--no-ssh", f"--kubeconfig={self.lab.dir.kubeconfig}"),
+            f"--etcd-ca={pki}/etcd-ca.crt",
+            f"--etcd-cert={pki}/pawl-etcd-client.crt",
+            f"--etcd-key={pki}/pawl-etcd-client.key",
+        )
+        config = directory / "pawl.yaml"
+        settings = yaml.safe_load(config.read_text())
+        assert not {"ssh", "hosts"} & settings.keys()
+        assert settings["load_balancer"]["kind"] == "aws-elb"
+        for group in settings["groups"]:
+            group["publish"] = [f"{module}/publish", group["asg"].rpartition("-")[2], "{version}"]
+        terraform = {
+            "directory": str(module),
+            "resource": "aws_instance.etcd",
+            "command": ["tofu"],
+            "environment": ["TF_REATTACH_PROVIDERS"],
+            "stop": [f"{module}/stop", "{id}"],
+        }
+        settings["groups"].append({"name": "etcd", "role": "etcd", "terraform": terraform})
+        additions = {
+            "artifacts": msgspec.to_builtins(LAB_ARTIFACTS),
+            "policy": {"soak": _SOAKS},
+            "state": str(directory / "state"),
+        }
+        config.write_text(yaml.safe_dump(merged(settings, merged(additions, over))))
+        pawl = Pawl(self.lab, config)
+        pawl.minors = ("1.30", "1.31")
+        pawl.waive_control_plane_skew()
+        return pawl
+
+    def instances(self) -> dict[str, Any]:
+        """Return the EC2 instances that are not terminated, by ID."""
+        found = (i for r in self.ec2.describe_instances()["Reservations"] for i in r["Instances"])
+        return {i["InstanceId"]: i for i in found if i["State"]["Name"] != "terminated"}
+
+    def group_settings(self) -> dict[str, Any]:
+        groups = self.scaling.describe_auto_scaling_groups()["AutoScalingGroups"]
+        return {g["AutoScalingGroupName"]: {k: g.get(k) for k in _GROUP_SETTINGS} for g in groups}
+
+    def nodes(self) -> dict[str, Any]:
+        """Return the Node objects by instance ID."""
+        spec = self.lab.spec
+        with closing(Prober(spec, self.lab.pki)) as client:
+            nodes = client.request(str(spec.network.load_balancer), "GET", "/api/v1/nodes")
+        return {node["spec"]["providerID"].rpartition("/")[2]: node for node in nodes["items"]}
+
+    def assert_settled(self, kubernetes: str) -> None:
+        """Assert that the cluster is healthy, with no extra machine, Node, cordon or taint."""
+        spec = self.lab.spec
+        size = spec.control_planes + spec.workers
+        eventually("no extra instance", lambda: len(self.instances()) == size + spec.etcd_members)
+        nodes = self.nodes()
+        assert len(nodes) == size
+        assert nodes.keys() <= self.instances().keys()
+        wait_until_healthy(self.lab)
+        for node in self.nodes().values():
+            assert node["status"]["nodeInfo"]["kubeletVersion"] == f"v{kubernetes}"
+            taints = {taint["key"] for taint in node["spec"].get("taints", ())}
+            assert taints <= {"node-role.kubernetes.io/master"}
