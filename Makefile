@@ -52,7 +52,7 @@ pictures:
 	tools/setup test env PICTURES=docs/images python -m pytest -q tests/web/test_browser.py
 
 bench:
-	tools/setup run sh -ec 'for each in bench/[a-z]*.py; do echo "== $$each"; python "$$each"; done'
+	tools/setup run tools/setup test sh -ec 'for each in bench/[a-z]*.py; do echo "== $$each"; python "$$each"; done'
 
 clean:
 	rm -rf .pytest_cache .mypy_cache .ruff_cache .hypothesis .import_linter_cache dist site

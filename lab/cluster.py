@@ -142,7 +142,11 @@ class Lab:
             if lab.layout == "kubeadm" and not (self.dir.path / "raised").exists():
                 node.unpin_etcd(lab, self.pki)
             write(self.dir.path / "raised", "")
-            progress.note(f"lab {lab.name} is up; its configuration is {self.dir.config}")
+            if is_immutable:
+                module = account.Account(self.dir).module
+                progress.note(f"lab {lab.name} is up; its Terraform directory is {module}")
+            else:
+                progress.note(f"lab {lab.name} is up; its configuration is {self.dir.config}")
             if lab.layout == "kubeadm" and lab.targets:
                 options = " ".join(plan_options(lab))
                 progress.note(f"to upgrade it: pawl plan --config {self.dir.config} {options}")

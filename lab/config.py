@@ -17,10 +17,10 @@ from lab.spec import CLUSTER_ROLES, LabSpec, MachineSpec
 from lab.store import LabDir, write
 from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
 from pawl.core.model.settings.artifacts import ArtifactsConfig
-from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.config import ChaosConfig, Config
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
-from pawl.core.model.settings.machines import HostConfig, MachinesConfig, Role
+from pawl.core.model.settings.machines import HostConfig, Role
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.model.settings.policy import (
     BackupConfig,
@@ -108,7 +108,7 @@ def build(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> Confi
             kubeconfig=str(directory.kubeconfig),
         ),
         load_balancer=LoadBalancerConfig(host="lb", drain_timeout=4),
-        machines=MachinesConfig(provider="lab.provider:LabMachines", options={"lab": lab.name}),
+        chaos=ChaosConfig(provider="lab.chaos_provider:LabChaos", options={"lab": lab.name}),
         artifacts=_artifacts(lab),
         backup=BackupConfig(directory=str(directory.path / "backups")),
         # A dozen machines share a few cores, so a load spike must not look like a host failure.

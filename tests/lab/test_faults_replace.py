@@ -41,7 +41,7 @@ def test_replacement_stops_on_a_missing_disk_and_resumes_after_reattaching(
     before = cluster.members()
     machines = {m.name: m.identity for m in cluster.lab.dir.machines()}
     cluster.etcdctl("etcd-1", "put", "kept", "on-its-disk")
-    pawl = cluster.operator(policy={"timeouts": {"machine_ready": 20}})
+    pawl = cluster.operator(policy={"timeouts": {"machine_ready": 8}})
     use_groups(cluster.lab, pawl.config, "etcd")
     pawl.plan("--only", "etcd", "--etcd", NEW)
     first, second, third = upgrade_order(pawl)
@@ -73,6 +73,9 @@ def test_replacement_stops_on_a_missing_disk_and_resumes_after_reattaching(
     cluster.members(down={second})
     reattach_disk(cluster, second, aside)
 
+    pawl.config.write_text(
+        pawl.config.read_text().replace("machine_ready: 8", "machine_ready: 180")
+    )
     run = PawlRun(pawl, "--no-probe")
     assert run.finish() == 0, run.diagnostics()
     assert run.done("retire-machine") == [third]

@@ -1,0 +1,22 @@
+"""The class that `chaos.provider` names in the pawl.yaml of a lab."""
+
+from __future__ import annotations
+
+from contextlib import AbstractAsyncContextManager
+
+from lab.chaos import Chaos
+from lab.labs import open_lab
+from pawl.core.model.settings.config import Config
+from pawl.core.verify.analysis.pack import Check
+
+
+class LabChaos:
+    """Injects faults into the lab that `chaos.options.lab` names."""
+
+    def __init__(self, config: Config) -> None:
+        options = config.chaos.options if config.chaos else {}
+        self._lab = open_lab(options.get("lab", config.cluster))
+
+    def inject_fault(self, check: Check) -> AbstractAsyncContextManager[str]:
+        """Run the chaos experiment of a verification pack's check while the context is active."""
+        return Chaos(self._lab)(check)
