@@ -33,7 +33,6 @@ from typing import Any
 
 import anyio
 import yaml
-from msgspec.structs import replace
 from status import PAGE, certificate, kubeconfig_of, serve_bodies
 from workloads import GeneratedCluster
 
@@ -66,17 +65,14 @@ REPEATS = 3
 PODS_PER_NODE = 30
 SAMPLE_SECONDS = 0.002
 Result = dict[str, Any]
-
-
-def target_of(args: argparse.Namespace) -> Target:
-    strategy = "replace" if args.replace else "in-place"
-    return Target(kubernetes="1.37.0", etcd="3.6.14", node_strategy=strategy)  # type: ignore[arg-type]
+TARGET = Target(kubernetes="1.37.0", etcd="3.6.14")
 
 
 def simulated_cluster(workers: int, args: argparse.Namespace) -> SimCluster:
     """Return the simulator's default cluster, which has three pods per worker."""
     cluster = SimCluster(workers=workers, kubeadm=args.kubeadm)
-    cluster.world.machines_provider = args.replace
+    if args.replace:
+        cluster.add_group("worker")
     return cluster
 
 
@@ -91,12 +87,12 @@ async def observed_state(workers: int, args: argparse.Namespace) -> tuple[Cluste
 def measure_plan(workers: int, args: argparse.Namespace) -> Result:
     """Return the median CPU time of the planner, after it has loaded the release data."""
     small, small_config = run_virtual(observed_state(3, args))
-    planner.plan(small, target_of(args), small_config)
+    planner.plan(small, TARGET, small_config)
     state, config = run_virtual(observed_state(workers, args))
     times = []
     for _ in range(REPEATS):
         started = time.process_time()
-        steps = len(planner.plan(state, target_of(args), config).steps)
+        steps = len(planner.plan(state, TARGET, config).steps)
         times.append(time.process_time() - started)
     return {"cpu_seconds": statistics.median(times), "steps": steps}
 
@@ -153,7 +149,7 @@ def measure_run(workers: int, args: argparse.Namespace) -> Result:
 
     async def run() -> float:
         cluster = simulated_cluster(workers, args)
-        target = replace(prepare_node_upgrade(cluster), node_strategy=target_of(args).node_strategy)
+        target = prepare_node_upgrade(cluster)
         session, state = cluster.session(), cluster.state()
         draft = planner.plan(state, target, cluster.config)
         state, binaries = await collect_checksums(draft, state, session.artifacts, session.runtime)
@@ -244,8 +240,8 @@ def measure_memory(nodes: int, args: argparse.Namespace) -> Result:
         with client.gathered.gathering():
             observed = await reader.read(config.hosts)
             facts = await workloads.read()
-            forecast = forecast_drains(facts, state, target_of(args), eviction_timeout=900.0)
-        plan = plan_with_checksums(state, target_of(args), config)
+            forecast = forecast_drains(facts, state, TARGET, eviction_timeout=900.0)
+        plan = plan_with_checksums(state, TARGET, config)
         if observed.unread or not forecast.drain_seconds:
             raise SystemExit(f"cannot read the cluster: {observed.unread} {forecast.unread}")
         after_planning = _peak_mib()

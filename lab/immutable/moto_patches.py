@@ -55,7 +55,8 @@ def _update_attached_elbs(backend: Any, name: str) -> None:
     launched = [state for state in group.active_instances() if not state.was_registered]
     members = {state.instance_id for state in group.active_instances()}
     for balancer in group.load_balancer_names or ():
-        backend.elb_backend.register_instances(balancer, [s.instance_id for s in launched])
+        if "AddToLoadBalancer" not in str(group.suspended_processes):
+            backend.elb_backend.register_instances(balancer, [s.instance_id for s in launched])
         backend.elb_backend.deregister_instances(balancer, vars(group).get("ids", set()) - members)
         for state in launched:
             state.was_registered = True
