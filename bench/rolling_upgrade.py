@@ -99,8 +99,8 @@ class ManualUpgrade:
         self.kubernetes = kubernetes
         self.kubeconfig = self.config.api.kubeconfig
         self.cache = cache
-        assert config.ssh is not None
-        self.login = config.ssh
+        assert self.config.ssh is not None
+        self.login = self.config.ssh
 
     def _options(self) -> list[str]:
         ssh = self.login

@@ -64,7 +64,6 @@ def create_cluster(nodes: int, zones: int, limits: LimitConfig) -> SimCluster:
     ]
     policy = PolicyConfig(approvals=(), limits=limits)
     cluster = zoned_cluster(nodes, [f"zone-{i}" for i in range(zones)], policy, deployments)
-    cluster.world.machines_provider = False
     for host in cluster.world.hosts.values():
         for component in host.units.keys() & CONTROL_PLANE:
             host.install(component, TARGET.kubernetes)

@@ -14,7 +14,7 @@ import time
 from typing import Any
 
 import boto3
-from moto.core import DEFAULT_ACCOUNT_ID
+from moto.core.models import DEFAULT_ACCOUNT_ID
 from moto.ec2.models import ec2_backends
 from moto.elb.models import elb_backends
 from moto.moto_server.werkzeug_app import DomainDispatcherApplication, create_backend_app

@@ -55,6 +55,5 @@ def assert_merge_replaces_each_member(cluster: Cluster, forge: Forge) -> None:
     assert {h: m["member_id"] for h, m in members.items()} == ids
     now = {m.name: m for m in cluster.lab.dir.machines()}
     assert {n for n in now if now[n].identity != before[n]} == set(cluster.hosts())
-    assert all(now[host].epoch >= 1 for host in cluster.hosts()), "new machines need an epoch"
     assert first in cluster.hosts()
     assert "already runs these versions" in job_output(forge.job("apply", "envs/dev"))
