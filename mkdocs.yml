@@ -82,6 +82,8 @@ nav:
           - how-to/gitops.md
           - how-to/terraform.md
           - how-to/aws.md
+          - how-to/kops.md
+          - how-to/group-commands.md
           - how-to/fleet.md
   - Reference:
       - reference/support.md

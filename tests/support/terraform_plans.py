@@ -131,7 +131,8 @@ CASES = {
     "nothing": Case(f"{MEMBER} would not be replaced", words=()),
     "ignore_changes removed": Case(
         f"{OTHER} would be updated in place (tags). Apply that separately",
-        edits=((IGNORED, "ignore_changes = [ami, user_data]"),),
+        edits=((IGNORED, "ignore_changes = [ami, user_data]"),
+               ("etcd = var.etcd", '"k8s.io/etcd" = var.etcd')),
     ),
     "user data no longer ignored": Case(
         f"{OTHER} would be replaced because an attribute cannot be updated in place (user_data)",

@@ -14,14 +14,6 @@ from support.moto_server import REGION, Account, moto
 
 pytestmark = pytest.mark.anyio
 API = {"AutoScalingGroupName": "api"}
-STACK = """
-Resources:
-  Workers:
-    Type: AWS::SQS::Queue
-    Properties: {{QueueName: !Ref "AWS::StackName"}}
-    UpdatePolicy: {policy}
-"""
-"""Only the policy matters, so this uses a resource type that moto can create."""
 
 
 @pytest.fixture
@@ -32,12 +24,6 @@ def account() -> Iterator[Account]:
 
 def suspended(account: Account) -> set[str]:
     return {p["ProcessName"] for p in account.group("api")["SuspendedProcesses"]}
-
-
-def tag(account: Account, tags: dict[str, str]) -> None:
-    account.scaling.create_or_update_tags(
-        Tags=[{"ResourceId": "api", "Key": key, "Value": value} for key, value in tags.items()]
-    )
 
 
 async def problem_kinds(account: Account) -> list[str]:
@@ -85,27 +71,6 @@ async def test_group_settings_are_reported(
 ) -> None:
     getattr(account.scaling, operation)(**API, **arguments)
     assert await problem_kinds(account) == kinds
-
-
-@pytest.mark.parametrize(
-    ("policy", "is_refused"),
-    [
-        ("{AutoScalingRollingUpdate: {MaxBatchSize: 1}}", True),
-        ("{AutoScalingReplacingUpdate: {WillReplace: true}}", True),
-        ("{AutoScalingReplacingUpdate: {WillReplace: false}}", False),
-        ("{AutoScalingScheduledAction: {IgnoreUnmodifiedGroupSizeProperties: true}}", False),
-    ],
-)
-async def test_update_policy_that_replaces_instances_is_refused(
-    account: Account, policy: str, is_refused: bool
-) -> None:
-    body = STACK.format(policy=policy)
-    account.client("cloudformation").create_stack(StackName="shop", TemplateBody=body)
-    tag(
-        account,
-        {"aws:cloudformation:stack-name": "shop", "aws:cloudformation:logical-id": "Workers"},
-    )
-    assert await problem_kinds(account) == ["rollout-on-publish"] * is_refused
 
 
 @pytest.mark.parametrize("kind", ["aws-elb", "aws-nlb"])

@@ -76,9 +76,7 @@ pawl: pawl.yaml:
 - **etcd members** serve clients over TLS, and you have a client certificate.
 - **Multiple API servers** are behind a load balancer. HAProxy needs a runtime socket with
   `level admin`, and `socat` on its host. [Other load balancers](#load_balancer) are also supported.
-- **Replacing machines** requires a machine provider: Terraform, OpenTofu, or
-  [AWS Auto Scaling groups](../how-to/aws.md). You can also
-  [add a provider](../project/extending.md).
+- **Replacing machines** requires [machine groups](../how-to/machine-groups.md) instead of SSH.
 
 ```text
 # /etc/sudoers.d/pawl. sudo logs each change as a separate command. Frequent reads go through
