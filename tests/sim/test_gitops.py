@@ -281,13 +281,13 @@ async def test_merge_is_rejected_if_terraform_would_replace_machines_directly(re
 
 @virtual
 async def test_terraform_state_of_another_cluster_is_rejected(repo: Repo) -> None:
-    """The other cluster's members have the same names, so pawl would otherwise replace them."""
+    """pawl would otherwise apply this environment's configuration to that cluster."""
     session, git = repo.session("dev", SimCluster()), Git(repo.at)
     terraform = FakeTerraform("nothing", repo.at / "dev")
     assert (await propose(session, "dev", terraform)).policy_violations == ()
     terraform.plans(plan_file("nothing").read_text())
-    assert len((await propose(session, "dev", terraform)).policy_violations) == 3
-    with pytest.raises(Refused, match=r"another cluster: the state has etcd-1 at 10\.0\.1\.10"):
+    assert len((await propose(session, "dev", terraform)).policy_violations) == 1
+    with pytest.raises(Refused, match="another cluster: the Terraform state contains none"):
         await apply_merged(session, git, repo.at / "dev", terraform)
 
 

@@ -45,9 +45,6 @@ class FakeTerraform:
             plan["resource_changes"] = [
                 r for r in plan["resource_changes"] if r["change"]["actions"] == ["create"]
             ]
-            plan["output_changes"] = json.loads(simulated_terraform_plan("nothing"))[
-                "output_changes"
-            ]
         self._plan = parse_plan(json.dumps(plan))
 
     def _record_call(self, verb: str) -> None:
@@ -77,6 +74,7 @@ class Jobs:
 
     def __init__(self, at: Path) -> None:
         self.repo, self.cluster = Repo(at), SimCluster()
+        self.cluster.add_group("etcd")
         self.repo.commit("dev: etcd 3.6.14", dev=NEW)
 
     def session(self) -> SimSession:
@@ -121,7 +119,7 @@ async def test_killed_job_can_be_restarted_without_repeating_a_step(
             await jobs.run_job(FakeTerraform(at=verb))
     for member in ("etcd-2", "etcd-3"):
         for when in ("before", "after"):
-            jobs.crash_at(when, "replace", member)
+            jobs.crash_at(when, "retire", member)
             with jobs.killed():
                 await jobs.run_job(FakeTerraform())
     assert await jobs.run_job(FakeTerraform()) == "done"
@@ -136,13 +134,12 @@ async def test_killed_job_can_be_restarted_without_repeating_a_step(
 async def test_unrelated_terraform_change_does_not_block_a_resumed_run(
     tmp_path: Path,
 ) -> None:
-    """If left unapplied, the change would appear in each machine's plan and be rejected."""
     jobs = Jobs(tmp_path)
-    jobs.crash_at("after", "replace", "etcd-2")
+    jobs.crash_at("after", "retire", "etcd-2")
     with jobs.killed():
         await jobs.run_job()
     machine_changes, other_changes = FakeTerraform("two members"), FakeTerraform()
-    jobs.crash_at("after", "replace", "etcd-3")
+    jobs.crash_at("after", "retire", "etcd-3")
     with jobs.killed():
         await jobs.run_job(machine_changes)
     assert machine_changes.calls == ["prepare", "plan", "discard"], (
@@ -168,7 +165,7 @@ async def test_revert_during_an_unfinished_run_refers_to_rollback(
     tmp_path: Path,
 ) -> None:
     jobs = Jobs(tmp_path)
-    jobs.crash_at("after", "replace", "etcd-2")
+    jobs.crash_at("after", "retire", "etcd-2")
     with jobs.killed():
         await jobs.run_job()
     (run,) = jobs.cluster.journal.runs()
@@ -185,7 +182,7 @@ async def test_revert_during_an_unfinished_run_refers_to_rollback(
 
 
 async def crash_and_abort(jobs: Jobs) -> None:
-    jobs.crash_at("after", "replace", "etcd-2")
+    jobs.crash_at("after", "retire", "etcd-2")
     with jobs.killed():
         await jobs.run_job()
     assert (await abort(jobs.session(), why="Wrong week", by="ana")).aborted
@@ -279,13 +276,13 @@ async def test_new_merge_restarts_an_aborted_upgrade(tmp_path: Path) -> None:
 @virtual
 async def test_interrupted_rollback_is_completed_by_the_next_job(tmp_path: Path) -> None:
     jobs = Jobs(tmp_path)
-    jobs.crash_at("after", "replace", "etcd-2")
+    jobs.crash_at("after", "retire", "etcd-2")
     with jobs.killed():
         await jobs.run_job()
     session = jobs.session()
     found = await find_rollback(session)
     assert found.selected.plan
-    jobs.crash_at("before", "replace", "etcd-2")
+    jobs.crash_at("before", "retire", "etcd-2")
     with jobs.killed():
         await run_rollback(session, found.run, found.selected.plan, by="ana")
     with pytest.raises(Refused, match="rolled back this upgrade"):

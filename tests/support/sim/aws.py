@@ -2,36 +2,33 @@
 
 The simulator handles the calls of pawl's real AWS adapters, so that a complete run exercises them.
 A target keeps receiving new connections for minutes after deregistration, and receives none for
-minutes after registration. Changes are not visible immediately. An instance is pending before it
-runs, and a lifecycle hook can delay it further.
+minutes after registration. Changes are not visible immediately. A lifecycle hook can delay the
+termination of an instance. An instance's ID is its host name.
 """
 
 from __future__ import annotations
 
-import copy
 import random
 from dataclasses import dataclass, field
 from typing import Any
 
 import msgspec
-from pawl.core.ports.machines import MachineImage
-from pawl.infra.aws.machines import AwsMachines
 
 from pawl.core.adapters.hosts.inventory import Inventory
 from pawl.core.model.errors import PawlError
-from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Machine, Unread
-from pawl.core.model.settings.aws import AwsConfig, AwsGroupConfig
+from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Unread
+from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.ports.observer import ALL_PARTS, StatePart
-from pawl.infra.aws import groups
 from pawl.infra.aws.api import classify_error
 from pawl.infra.aws.balancer import AwsBalancer
+from pawl.infra.aws.driver import AsgDriver
 from pawl.infra.aws.targets import TargetGroup
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.hosts import BALANCER
-from pawl.simulator.ports import SimObserver, create_machine
-from pawl.simulator.process import SSH, PawlProcess
+from pawl.simulator.ports import SimObserver
+from pawl.simulator.process import PawlProcess
 from pawl.simulator.world import BalancerEntry, World
 
 CALL = 0.1
@@ -44,7 +41,7 @@ REGISTRATION_LAG_SECONDS = 200.0
 """Seconds until a registered target receives its first connection; 180 to 300 in practice."""
 DELAY = 300.0
 """Seconds for which a target stays in `draining` (deregistration_delay.timeout_seconds)."""
-LAUNCH, BOOT, ENDS = 10.0, 30.0, 20.0
+LAUNCH, ENDS = 10.0, 20.0
 ARN = "arn:aws:elasticloadbalancing:eu-central-1:1:targetgroup/api/1"
 Answer = dict[str, Any]
 
@@ -58,25 +55,20 @@ class Target:
 
 
 @dataclass
-class SimGroup:
-    role: str
-    desired: int
-    least: int
-    most: int
-    lifecycles: dict[str, str]
-    """The lifecycle state of each instance, by host name."""
-    tags: dict[str, str] = field(default_factory=dict)
-    born: set[str] = field(default_factory=set)
-    """Keys of the tags that are propagated to new instances."""
+class SimAsg:
+    """The settings that an Auto Scaling group adds to the simulator's group of the same name."""
+
+    max_size: int
+    terminating: set[str] = field(default_factory=set)
     suspended: set[str] = field(default_factory=set)
     targets: tuple[str, ...] = ()
     """The target groups with which the group registers new instances."""
     health_check_type: str = "EC2"
     """The health check type. With "ELB", the group terminates instances that receive no traffic."""
     hook: float = 0.0
-    """Seconds for which a lifecycle hook delays each new instance."""
-    refresh: str = "Successful"
-    """The status of the group's most recent instance refresh."""
+    """Seconds for which a lifecycle hook delays each termination."""
+    refresh: str = ""
+    """The status of the group's most recent instance refresh, if any."""
 
 
 class SimAws:
@@ -91,19 +83,11 @@ class SimAws:
         self.calls: list[tuple[str, str]] = []
         self.keeps_clients = False
         """Whether the load balancer preserves client IP addresses."""
-        self.tags: dict[str, dict[str, str]] = {}
-        """Instance tags, by host name."""
         self.targets = {name: Target() for name in world.balancer}
-        self.groups: dict[str, SimGroup] = {}
-        for role, name in (("control-plane", "api"), ("worker", "web")):
-            lifecycles = {n: "InService" for n, h in world.hosts.items() if role in h.roles}
-            for host in lifecycles:
-                running_versions = world.hosts[host].current
-                version = running_versions.get("kube-apiserver") or running_versions["kubelet"]
-                self.tags[host] = {groups.NAME_TAG: host, groups.VERSION_TAG: version}
-            size = len(lifecycles)
-            self.groups[name] = SimGroup(role, size, size, size + 1, lifecycles)
-        self.groups["api"].targets = (ARN,)
+        self.groups = {
+            "api": SimAsg(len(world.balancer), targets=(ARN,)),
+            "web": SimAsg(len(world.nodes)),
+        }
         self._random = random.Random(1)
         self._before: list[tuple[float, Answer]] = []
         """Stale group descriptions that AWS still returns, each with its expiry time."""
@@ -148,7 +132,7 @@ class SimAws:
 
         return {
             "TargetHealthDescriptions": [
-                {"Target": {"Id": _id(name)}, "TargetHealth": {"State": state(name, target)}}
+                {"Target": {"Id": name}, "TargetHealth": {"State": state(name, target)}}
                 for name, target in self.targets.items()
                 if target.state and name in self.world.hosts
             ]
@@ -156,7 +140,7 @@ class SimAws:
 
     def _register_targets(self, TargetGroupArn: str, Targets: list[Answer]) -> Answer:
         for each in Targets:
-            name = _name(each["Id"])
+            name = each["Id"]
             target = self._set_target_state(name, "initial")
             self.world.balancer.setdefault(name, BalancerEntry(host=name, admin="maint"))
             if not self.world.api_ready(name):
@@ -169,7 +153,7 @@ class SimAws:
 
     def _deregister_targets(self, TargetGroupArn: str, Targets: list[Answer]) -> Answer:
         for each in Targets:
-            name = _name(each["Id"])
+            name = each["Id"]
             if name not in self.targets or self.targets[name].state in ("", "draining"):
                 continue
             target = self._set_target_state(name, "draining")
@@ -182,10 +166,9 @@ class SimAws:
         return {}
 
     def _check_health_termination(self, name: str) -> None:
-        for group in self.groups.values():
-            stays = group.health_check_type == "EC2" or "HealthCheck" in group.suspended
-            if name in group.lifecycles and not stays:
-                self.world.violations.append(f"machine {name} was ended for being out")
+        group = self.groups["api"]
+        if group.health_check_type == "ELB" and "HealthCheck" not in group.suspended:
+            self.world.violations.append(f"machine {name} failed its ELB health check")
 
     def _set_target_state(self, name: str, state: str) -> Target:
         target = self.targets.setdefault(name, Target())
@@ -210,37 +193,42 @@ class SimAws:
         filters = {f["Name"]: set(f["Values"]) for f in Filters}
         found = [
             {
-                "InstanceId": _id(name),
+                "InstanceId": name,
                 "State": {"Name": "running" if host.up else "pending"},
                 "PrivateIpAddress": host.address,
-                "Tags": _listed(self.tags.get(name, {})),
             }
             for name, host in self.world.hosts.items()
-            if _id(name) in filters.get("instance-id", {_id(name)})
+            if name in filters.get("instance-id", {name})
             and host.address in filters.get("private-ip-address", {host.address})
         ]
         return {"Reservations": [{"Instances": found}]}
 
     def _groups_now(self) -> Answer:
-        return copy.deepcopy(
-            {
-                name: {
-                    "AutoScalingGroupName": name,
-                    "DesiredCapacity": g.desired,
-                    "MaxSize": g.most,
-                    "LaunchTemplate": {"Version": "7"},
-                    "HealthCheckType": g.health_check_type,
-                    "SuspendedProcesses": [{"ProcessName": p} for p in sorted(g.suspended)],
-                    "TargetGroupARNs": [*g.targets],
-                    "Tags": _listed(g.tags),
-                    "Instances": [
-                        {"InstanceId": _id(n), "LifecycleState": state}
-                        for n, state in g.lifecycles.items()
-                    ],
+        return {name: self._description(name, asg) for name, asg in self.groups.items()}
+
+    def _description(self, name: str, asg: SimAsg) -> Answer:
+        def template(revision: int) -> Answer:
+            return {"LaunchTemplateId": name, "Version": str(revision)}
+
+        group = self.world.groups.get(name)
+        revisions = dict.fromkeys(asg.terminating, 1) | (group.revisions if group else {})
+        return {
+            "AutoScalingGroupName": name,
+            "DesiredCapacity": group.size if group else asg.max_size,
+            "MaxSize": asg.max_size,
+            "LaunchTemplate": template(group.revision if group else 1),
+            "HealthCheckType": asg.health_check_type,
+            "SuspendedProcesses": [{"ProcessName": p} for p in sorted(asg.suspended)],
+            "TargetGroupARNs": [*asg.targets],
+            "Instances": [
+                {
+                    "InstanceId": host,
+                    "LifecycleState": "Terminating" if host in asg.terminating else "InService",
+                    "LaunchTemplate": template(revision),
                 }
-                for name, g in self.groups.items()
-            }
-        )
+                for host, revision in revisions.items()
+            ],
+        }
 
     def _describe_auto_scaling_groups(self, AutoScalingGroupNames: list[str]) -> Answer:
         self._before = [b for b in self._before if b[0] > self.world.now]
@@ -248,25 +236,24 @@ class SimAws:
         return {"AutoScalingGroups": [visible[n] for n in AutoScalingGroupNames if n in visible]}
 
     def _describe_instance_refreshes(self, AutoScalingGroupName: str) -> Answer:
-        return {"InstanceRefreshes": [{"Status": self.groups[AutoScalingGroupName].refresh}]}
+        status = self.groups[AutoScalingGroupName].refresh
+        return {"InstanceRefreshes": [{"Status": status}] if status else []}
+
+    def _describe_lifecycle_hooks(self, AutoScalingGroupName: str) -> Answer:
+        seconds = self.groups[AutoScalingGroupName].hook
+        hook = {"LifecycleHookName": "drain", "HeartbeatTimeout": seconds}
+        return {"LifecycleHooks": [hook] if seconds else []}
 
     def _describe_auto_scaling_instances(self, InstanceIds: list[str]) -> Answer:
-        found = [n for n, g in self.groups.items() if _name(InstanceIds[0]) in g.lifecycles]
-        return {"AutoScalingInstances": [{"AutoScalingGroupName": n} for n in found]}
+        return {"AutoScalingInstances": [{"AutoScalingGroupName": "api"}]}
 
     def _describe_scaling_activities(self, AutoScalingGroupName: str, MaxRecords: int) -> Answer:
         return {"Activities": [{"StatusMessage": "InsufficientInstanceCapacity"}]}
 
-    def _create_or_update_tags(self, Tags: list[Answer]) -> Answer:
-        for tag in Tags:
-            group = self.groups[tag["ResourceId"]]
-            group.tags[tag["Key"]] = tag["Value"]
-            (group.born.add if tag["PropagateAtLaunch"] else group.born.discard)(tag["Key"])
-        return {}
-
-    def _delete_tags(self, Tags: list[Answer]) -> Answer:
-        for tag in Tags:
-            self.groups[tag["ResourceId"]].tags.pop(tag["Key"], None)
+    def _update_auto_scaling_group(self, AutoScalingGroupName: str, MaxSize: int) -> Answer:
+        if MaxSize < self.world.groups[AutoScalingGroupName].size:
+            self.world.violations.append(f"the maximum size shrank {AutoScalingGroupName}")
+        self.groups[AutoScalingGroupName].max_size = MaxSize
         return {}
 
     def _suspend_processes(self, AutoScalingGroupName: str, ScalingProcesses: list[str]) -> Answer:
@@ -277,84 +264,48 @@ class SimAws:
         self.groups[AutoScalingGroupName].suspended -= set(ScalingProcesses)
         return {}
 
-    def _set_desired_capacity(
-        self, AutoScalingGroupName: str, DesiredCapacity: int, HonorCooldown: bool
-    ) -> Answer:
-        group = self.groups[AutoScalingGroupName]
-        if DesiredCapacity > group.most:
-            message = (
-                f"New SetDesiredCapacity value {DesiredCapacity} is above max value {group.most}"
-            )
+    def _set_desired_capacity(self, AutoScalingGroupName: str, DesiredCapacity: int) -> Answer:
+        asg, group = self.groups[AutoScalingGroupName], self.world.groups[AutoScalingGroupName]
+        if DesiredCapacity > asg.max_size:
+            message = f"New SetDesiredCapacity value {DesiredCapacity} is above max value"
             raise classify_error("autoscaling", "set_desired_capacity", "ValidationError", message)
-        group.desired = DesiredCapacity
-        self.world.later(LAUNCH, lambda: self._launch(AutoScalingGroupName))
+        if DesiredCapacity < len(group.revisions):
+            self.world.violations.append(f"group {group.name} had to choose a machine to delete")
+        group.size = DesiredCapacity
+        self.world.later(LAUNCH, lambda: self._launch(group.name))
         return {}
 
-    def _launch(self, group_name: str) -> None:
-        """Launch an instance with the propagated tags if the group is below its desired
-        capacity."""
-        group = self.groups[group_name]
-        if sum(s.startswith(("Pending", "InService")) for s in group.lifecycles.values()) >= (
-            group.desired
-        ):
-            return
-        tags = {k: group.tags[k] for k in group.born if k in group.tags}
-        name = tags.get(groups.NAME_TAG) or f"i-{self._random.getrandbits(32):08x}"
-        if name in self.world.hosts:
-            self.world.violations.append(f"two machines are named {name}")
-            return
-        flags = {
-            key.removeprefix(groups.FLAGS_TAG_PREFIX): tuple(value.split())
-            for key, value in tags.items()
-            if key.startswith(groups.FLAGS_TAG_PREFIX)
-        }
-        versions = {"kubernetes": tags[groups.VERSION_TAG]}
-        image = MachineImage(
-            versions=versions,
-            flags=flags,
-            epoch=int(tags.get(groups.EPOCH_TAG, "0")),
-            replaces=tags.get(groups.REPLACES_TAG, ""),
-        )
-        group.lifecycles[name], self.tags[name] = "Pending", tags
-        create_machine(self.world, name, group.role, "default", image)
-        self.world.later(BOOT, lambda: self._boots(group, name))
-
-    def _boots(self, group: SimGroup, name: str) -> None:
-        if name not in self.world.hosts:
-            return
-        self.world.boot(name)
-        if "AddToLoadBalancer" not in group.suspended:
-            for target_group in group.targets:
-                self._register_targets(target_group, [{"Id": _id(name)}])
-        group.lifecycles[name] = "Pending:Wait" if group.hook else "InService"
-        if group.hook:
-            self.world.later(group.hook, lambda: group.lifecycles.update({name: "InService"}))
+    def _launch(self, name: str) -> None:
+        asg, group = self.groups[name], self.world.groups[name]
+        group.fill(self.world)
+        if asg.targets and "AddToLoadBalancer" not in asg.suspended:
+            new = [{"Id": host} for host in group.revisions if host not in self.targets]
+            self._register_targets(ARN, new)
 
     def _terminate_instance_in_auto_scaling_group(
         self, InstanceId: str, ShouldDecrementDesiredCapacity: bool
     ) -> Answer:
-        name = _name(InstanceId)
-        group = next(g for g in self.groups.values() if name in g.lifecycles)
-        if group.lifecycles[name].startswith("Terminat"):
-            return {}
-        if group.desired <= group.least:
-            message = "Terminating instance without replacement will violate group's min size"
-            operation = "terminate_instance_in_auto_scaling_group"
-            raise classify_error("autoscaling", operation, "ValidationError", message)
-        group.desired -= 1
-        group.lifecycles[name] = "Terminating"
-        for unit, service in self.world.hosts[name].units.items():
-            if service.up and unit == "kube-apiserver":
-                self.world.violations.append(f"machine {name} was ended with {unit} running")
-        self.world.power_off(name)
-        self.world.later(ENDS, lambda: self._remove_instance(group, name))
-        return {}
+        world, name = self.world, InstanceId
+        group = next((g for g in world.groups.values() if name in g.revisions), None)
+        if group is None:
+            raise classify_error("autoscaling", "terminate", "ValidationError", "Id not found")
+        asg = self.groups[group.name]
+        asg.terminating.add(name)
+        group.size -= ShouldDecrementDesiredCapacity
+        del group.revisions[name]
 
-    def _remove_instance(self, group: SimGroup, name: str) -> None:
-        group.lifecycles.pop(name, None)
-        self.world.hosts.pop(name, None)
-        self.world.balancer.pop(name, None)
-        self.world.changed("remove-machine", name)
+        def shut_down() -> None:
+            if world.api_ready(name):
+                world.stop(world.hosts[name], "kube-apiserver")
+            world.power_off(name)
+            world.changed("remove-machine", name)
+            world.balancer.pop(name, None)
+            del world.hosts[name]
+
+        world.later(asg.hook, shut_down)
+        world.later(asg.hook + ENDS, lambda: asg.terminating.remove(name))
+        world.later(LAUNCH, lambda: self._launch(group.name))
+        return {}
 
 
 class _Caller:
@@ -365,22 +316,6 @@ class _Caller:
     async def __call__(self, service: str, operation: str, /, **arguments: Any) -> Answer:
         await self._process.spend(CALL)
         return self._aws.answer(service, operation, arguments)
-
-
-class SimArrivals:
-    """A simulated `HostAccess` that tracks whether the SSH host keys of new machines are known."""
-
-    def __init__(self, process: PawlProcess) -> None:
-        self._process = process
-        self._known = {h.address for h in process.world.hosts.values() if h.up}
-
-    def has_host_key(self, instance: str, address: str) -> bool:
-        return address in self._known
-
-    async def verify_login(self, instance: str, name: str, address: str) -> None:
-        world = await self._process.spend(SSH)
-        world.host(name)
-        self._known.add(address)
 
 
 class AwsObserver(SimObserver):
@@ -404,13 +339,11 @@ class AwsObserver(SimObserver):
         self, state: ClusterState, known: ClusterState | None, parts: frozenset[StatePart]
     ) -> ClusterState:
         balancer: tuple[BalancerMember, ...] = ()
-        machines: tuple[Machine, ...] = known.machines if known is not None else ()
+        groups = known.groups if known is not None else ()
         unread: list[Unread] = []
         if known is None or "machines" in parts:
-            try:
-                machines = await self._inventory.refresh()
-            except PawlError as error:
-                unread.append(Unread(source="machines", why=str(error)))
+            groups, errors = await self._inventory.refresh()
+            unread += errors
         try:
             balancer = await self._balancer.members()
         except PawlError as error:
@@ -419,7 +352,7 @@ class AwsObserver(SimObserver):
         return msgspec.structs.replace(
             state,
             balancer=balancer,
-            machines=machines,
+            groups=groups,
             hosts=tuple(h for h in state.hosts if h.name in there),
             api_servers=tuple(a for a in state.api_servers if a.host in there),
             controllers=tuple(c for c in state.controllers if c.host in there),
@@ -428,34 +361,33 @@ class AwsObserver(SimObserver):
 
 
 class AwsCluster(SimCluster):
-    """A simulated AWS cluster with Auto Scaling groups for API servers and workers, and an NLB."""
+    """A simulated AWS cluster with an NLB. The hosts of `roles` are replaced by the `asg` driver."""
 
-    def __init__(self, *, refuses: float = 0.0, **more: Any) -> None:
+    def __init__(self, *roles: GroupRole, refuses: float = 0.0, **more: Any) -> None:
         super().__init__(**more)
         self.world.balancer_host = ""
+        for role in roles:
+            self.add_group(role, "web" if role == "worker" else "api")
         self.aws = SimAws(self.world, refuses=refuses)
         self.config = msgspec.structs.replace(
             self.config,
             load_balancer=LoadBalancerConfig(kind="aws-nlb", name=ARN),
-            aws=AwsConfig(
-                groups=(
-                    AwsGroupConfig(name="api", role="control-plane"),
-                    AwsGroupConfig(name="web", role="worker"),
-                )
-            ),
         )
 
     def session(self, name: str = "pawl") -> SimSession:
         session = super().session(name)
-        caller, arrivals = self.aws.of(session.process), SimArrivals(session.process)
-        machines = AwsMachines(caller, self.config.aws.groups, arrivals, 600.0, ARN)
-        inventory = Inventory(self.config.hosts, machines)
+        caller = self.aws.of(session.process)
+        session.groups = {
+            g.name: AsgDriver(g, caller, session.groups[g.name].publish, ARN)
+            for g in self.config.groups
+        }
+        inventory = Inventory(self.config.hosts, session.groups)
 
         def planes() -> tuple[HostConfig, ...]:
             return inventory.with_role("control-plane")
 
         balancer = AwsBalancer(TargetGroup(caller, ARN), session.hosts, planes, 6443)
-        session.balancer, session.machines = balancer, machines
+        session.balancer = balancer
         session.observer = AwsObserver(session.process, balancer, inventory)
         return session
 
@@ -464,15 +396,3 @@ def _source_exists(unread: Unread, hosts: set[str]) -> bool:
     """Return False if the unavailable data source is on a machine that no longer exists."""
     on = unread.source.split()[-1]
     return on in hosts or not unread.source.startswith(("host ", "kube-apiserver on "))
-
-
-def _id(name: str) -> str:
-    return f"i-{name}"
-
-
-def _name(instance: str) -> str:
-    return instance.removeprefix("i-")
-
-
-def _listed(tags: dict[str, str]) -> list[dict[str, str]]:
-    return [{"Key": key, "Value": value} for key, value in sorted(tags.items())]

@@ -46,7 +46,7 @@ class Repo:
         return self.at / name / "versions.auto.tfvars.json"
 
     def config(self, name: str) -> GitopsConfig:
-        return GitopsConfig(versions=str(self.file(name)), replaces=("etcd",))
+        return GitopsConfig(versions=str(self.file(name)))
 
     def session(self, name: str, cluster: SimCluster) -> SimSession:
         session = cluster.session(name)
