@@ -33,7 +33,6 @@ from typing import Any
 
 import anyio
 import yaml
-from msgspec.structs import replace
 from status import PAGE, certificate, kubeconfig_of, serve_bodies
 from workloads import GeneratedCluster
 
@@ -66,8 +65,6 @@ REPEATS = 3
 PODS_PER_NODE = 30
 SAMPLE_SECONDS = 0.002
 Result = dict[str, Any]
-
-
 TARGET = Target(kubernetes="1.37.0", etcd="3.6.14")
 
 

@@ -9,6 +9,7 @@ from typing import assert_never
 from msgspec.structs import replace
 
 from pawl.core.model import pod_network, rehearsal
+from pawl.core.model.actions.groups import LASTING_MILESTONES
 from pawl.core.model.events import (
     Aborted,
     AnyEvent,
@@ -202,7 +203,11 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 ended_at=event.at,
                 note=event.note,
                 number=view.ends,
-                milestones={},
+                milestones={
+                    k: v
+                    for k, v in view.step(event.step).milestones.items()
+                    if k in LASTING_MILESTONES
+                },
             )
             return _with(view, step)
         case StepFailed():

@@ -43,7 +43,11 @@ def without_publish(state: ClusterState) -> Config:
         (edits.host(ALL, "cp-1", group=""), PATCH, {"G007": True}),
         (edits.installed(ALL, "cp-1", "etcd", pod=True), PATCH, {"G007": True}),
         (edits.installed(ALL, "cp-1", "kube-apiserver", flags=("--v=2",)), PATCH, {"G010": False}),
-        (edits.installed(ALL, "cp-1", "kube-apiserver", flags=("--shutdown-delay-duration=9s",)), PATCH, {}),
+        (
+            edits.installed(ALL, "cp-1", "kube-apiserver", flags=("--shutdown-delay-duration=9s",)),
+            PATCH,
+            {},
+        ),
         (OUTDATED, MINOR, {"G011": False}),
         (OUTDATED, PATCH, {}),
         (OUTDATED, ETCD, {"G014": False}),
@@ -52,7 +56,9 @@ def without_publish(state: ClusterState) -> Config:
         (WORKERS, Target(reboot="always"), {"G016": False}),
     ],
 )
-def test_findings_match_the_cluster(state: ClusterState, target: Target, expected: dict[str, bool]) -> None:
+def test_findings_match_the_cluster(
+    state: ClusterState, target: Target, expected: dict[str, bool]
+) -> None:
     assert blocking(state, target) == expected
 
 

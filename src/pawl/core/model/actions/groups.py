@@ -15,6 +15,12 @@ from pawl.core.model.version import Minor, has_reached
 
 SUCCESSORS = "successors"
 """The milestone that lists the new nodes that a step has put into service, separated by spaces."""
+REVISION = "revision"
+"""The milestone that stores the revision of the published template."""
+IMAGES = "add-on-images"
+"""The milestone that lists the add-on images before a control plane template is published."""
+LASTING_MILESTONES = (SUCCESSORS, REVISION, IMAGES)
+"""The milestones that are kept after their step is done, because later steps read them."""
 
 
 class GroupAction(Action, frozen=True, kw_only=True):
