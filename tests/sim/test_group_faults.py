@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.core.model.errors import Fenced, Refused, StepFailed
-from pawl.core.model.facts.groups import GroupRole
+from pawl.core.model.facts.groups import GroupProblem, GroupRole
 from pawl.simulator.cluster import SimCluster, SimLock
 from pawl.simulator.journal import MemoryJournal
 from support.groups import ALL_ROLES
@@ -129,7 +129,9 @@ async def test_empty_etcd_disk_halts_until_the_original_is_attached() -> None:
 async def test_etcd_member_with_other_data_halts_the_run() -> None:
     cluster = grouped("etcd", elections=None)
     hook = At("after", "retire-machine", lambda: cluster.world.etcd.corrupt.add("etcd-2"))
-    ended = await run_plan(cluster, build_plan(cluster, target_for("etcd")), hook=hook)
+    plan = build_plan(cluster, target_for("etcd"))
+    ended = await run_plan(cluster, plan, hook=hook)
+    await abort(cluster, plan)
     assert ended.outcome == "failed"
     assert "different data" in ended.why
     assert changes(cluster, "remove-machine") == ["etcd-2"]
@@ -323,3 +325,44 @@ async def test_groups_roll_in_turn_and_add_each_node_before_a_drain() -> None:
         *cycle,
     ] * 2
     assert "a-new-1" in ready
+
+
+@virtual
+async def test_plan_stays_valid_when_the_group_scales_or_loses_a_machine() -> None:
+    cluster = grouped("worker", workers=4)
+    plan, world = build_plan(cluster, WORKERS), cluster.world
+    world.groups["default"].size += 2
+    world.groups["default"].terminate(world, "worker-3")
+    del world.nodes["worker-3"]
+    await asyncio.sleep(30.0)
+    again = build_plan(cluster, WORKERS, as_of=plan)
+    assert [s.action for s in again.steps] == [s.action for s in plan.steps]
+    await complete(cluster, plan)
+    assert versions(cluster)["kubelet"] == {"1.36.1"}
+    assert_settled(cluster, 6)
+
+
+@virtual
+async def test_canary_that_fails_during_the_soak_stops_a_large_group() -> None:
+    cluster = grouped(
+        "worker",
+        workers=10,
+        workloads=False,
+        policy=replace(POLICY, soak=replace(POLICY.soak, node=90.0)),
+    )
+    hook = At("after", "delete-node", lambda: cluster.world.power_off("default-new-1"))
+    ended = await run_plan(cluster, build_plan(cluster, WORKERS), hook=hook)
+    assert "node default-new-1 is no longer Ready" in ended.why
+    assert changes(cluster, "remove-machine") == ["worker-1"]
+
+
+@virtual
+async def test_unsafe_change_after_planning_deletes_no_member() -> None:
+    cluster = grouped("etcd")
+    problem = GroupProblem(kind="unsafe-change", message="It destroys a disk.", remedy="Fix it.")
+    hook = At(
+        "after", "publish", lambda: setattr(cluster.world.groups["etcd"], "problems", (problem,))
+    )
+    ended = await run_plan(cluster, build_plan(cluster, target_for("etcd")), hook=hook)
+    assert "It destroys a disk." in ended.why
+    assert changes(cluster, "remove-machine") == []

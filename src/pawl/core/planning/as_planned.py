@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.facts import edits, markers
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Node
+from pawl.core.model.facts.groups import Machine
 from pawl.core.model.plan import Plan, Source
 from pawl.core.preflight.excluded_workers import WORKERS_PER_SKIP
 
@@ -84,4 +85,14 @@ def with_lost_workers(state: ClusterState, stored: Plan) -> ClusterState:
         if existing is None or (existing.roles == ("worker",) and state.node_on(host) is None):
             hosts = (*(h for h in state.hosts if h.name != host), replace(template, name=host))
             state = replace(state, hosts=hosts, nodes=(*state.nodes, node))
+            state = _with_machine(state, template.group, host)
     return replace(state, nodes=tuple(sorted(state.nodes, key=lambda n: n.name))) if lost else state
+
+
+def _with_machine(state: ClusterState, name: str, host: str) -> ClusterState:
+    """Return the cluster state with a placeholder machine in the named group, if it lacks one."""
+    group = state.group(name)
+    if group is None or group.named(host):
+        return state
+    group = replace(group, machines=(*group.machines, Machine(id=host, name=host, outdated=True)))
+    return replace(state, groups=tuple(group if g.name == name else g for g in state.groups))

@@ -75,6 +75,7 @@ def _guard_control_plane(draft: Draft, target: Version, running: Sequence[Versio
 def plan_worker_group(draft: Draft, group: Group, target: Version) -> None:
     """Add the steps that replace a group's workers. A rollback has no soak."""
     old = _old_hosts(draft, group, target)
+    current = len(_versions(draft, group)) - len(old)
     is_upgrade = any(n.kubelet != str(target) for n in draft.state.nodes) or bool(draft.steps)
     if old or (not group.active and is_upgrade):  # An empty group can scale up later.
         publish(draft, group, target)
@@ -83,7 +84,7 @@ def plan_worker_group(draft: Draft, group: Group, target: Version) -> None:
         _replace(draft, group, host, target)
     if nodes:
         _replace(draft, group, nodes[0].host, target)
-    if nodes[1:] and len(old) >= group.size - 1 and not draft.is_rollback:
+    if nodes[1:] and current <= 1 and not draft.is_rollback:
         draft.add(
             f"{_prefix(group, target)}/soak",
             Soak(scope="node", seconds=draft.config.policy.soak.node),

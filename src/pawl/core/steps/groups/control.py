@@ -7,8 +7,11 @@ from contextlib import asynccontextmanager
 
 from msgspec.structs import replace
 
+from pawl.core.drain.execution.node_markers import observe_nodes
 from pawl.core.engine.context import Context
+from pawl.core.model.actions.action import is_unread
 from pawl.core.model.errors import StepFailed, Temporary
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, GroupProgress, Machine, Replacement
 
 
@@ -152,6 +155,13 @@ class GroupControl:
             async with self._ctx.effect("restore-group", self.name, on_host=False):
                 await self.driver.restore(settings)
             await self._store(lambda p: p if p.replacements else replace(p, settings={}))
+
+
+async def observe_cluster(ctx: Context) -> ClusterState:
+    """Poll the cluster. Raises `Unreachable` without the node list, because a machine would then
+    appear to need no drain."""
+    state = await ctx.observe()
+    return await observe_nodes(ctx) if is_unread(state, "nodes") else state
 
 
 async def restore_groups(ctx: Context) -> list[str]:

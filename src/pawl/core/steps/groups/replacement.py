@@ -17,14 +17,14 @@ from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.actions.groups import SUCCESSORS
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
-from pawl.core.model.errors import NEXT_ACTION, StepFailed, Unreachable
+from pawl.core.model.errors import NEXT_ACTION, StepFailed, UnexpectedState, Unreachable
 from pawl.core.model.facts import machines, markers
 from pawl.core.model.facts.groups import Machine
 from pawl.core.model.plural import counted
 from pawl.core.steps import nodes
 from pawl.core.steps.cordons import NodeQuarantined, set_scale_down
 from pawl.core.steps.groups import retirement, successor, template
-from pawl.core.steps.groups.control import GroupControl
+from pawl.core.steps.groups.control import GroupControl, observe_cluster
 from pawl.core.steps.groups.successor import POLL_SECONDS, BadMachine
 
 FAILED = "failed"
@@ -52,7 +52,9 @@ class MachineReplacement:
             return quarantine.note(action.node)
         except BadMachine as error:
             raise StepFailed(await self._handle_bad_machine(error)) from error
-        except (StepFailed, Interrupted):
+        except (StepFailed, Interrupted) as error:
+            if isinstance(error, UnexpectedState) and action.role == "etcd":
+                await control.update(failed=control.record.retiring)
             # A stopped run must not leave an API server drained.
             if action.on_control_plane and not control.record.retiring:
                 with suppress(StepFailed, Unreachable):
@@ -79,7 +81,7 @@ class MachineReplacement:
         if not surge:
             note = await self._verify_successor()
         new = (await control.driver.describe()).machine(control.record.successor)
-        if new and (node := (await ctx.observe()).node_on(new.name)):
+        if new and (node := (await observe_cluster(ctx)).node_on(new.name)):
             await set_scale_down(ctx, node.name, disabled=False)
         if was_gone and await control.has_surplus():
             # Something else deleted the old machine, so the group launches a second successor.
@@ -106,7 +108,7 @@ class MachineReplacement:
             await self._control.driver.describe(),
             template.publication(ctx, action).source,
         )
-        old = machines.remaining(await ctx.observe(), group, source, action.target)
+        old = machines.remaining(await observe_cluster(ctx), group, source, action.target)
         found = [n for m in old if (n := ctx.state.node_on(m.name)) and n.ready]
         for node in (n for n in found if not markers.has_upgrade_taint(n)):
             async with ctx.effect("taint", node.name, on_host=False):
@@ -167,7 +169,7 @@ async def discard(ctx: Context, action: ReplaceMachine, control: GroupControl) -
     """Drain and delete the surplus machine that `control` has recorded. If it cannot be drained,
     an abort keeps it."""
     new: Machine = control.record.machine
-    node = (await ctx.observe()).node_on(new.name)
+    node = (await observe_cluster(ctx)).node_on(new.name)
     action = replace(action, machine=new.id, host=new.name, node=node.name if node else "")
     ctx = ctx.for_action(action)
     try:
@@ -183,7 +185,7 @@ async def discard(ctx: Context, action: ReplaceMachine, control: GroupControl) -
 
 async def untaint_group(ctx: Context, control: GroupControl) -> None:
     """Remove pawl's taint from the group's nodes."""
-    state = await ctx.observe()
+    state = await observe_cluster(ctx)
     for machine in (await control.driver.describe()).active:
         if node := state.node_on(machine.name):
             await nodes.remove_upgrade_taint(ctx, node)
@@ -222,11 +224,10 @@ async def _settle(ctx: Context, control: GroupControl) -> str:
         maintenance=next(hooks, NO_MAINTENANCE),
     )
     if record.retiring and not record.discarding:
-        new, state = group.machine(record.successor), await ctx.observe()
-        if record.failed and (
-            new is None or successor.unhealthy_reason(group.role, new.name, state)
-        ):
-            return f"The replacement of {host} is still unhealthy. A new plan replaces it first."
+        new, state = group.machine(record.successor), await observe_cluster(ctx)
+        is_down = new is None or successor.unhealthy_reason(group.role, new.name, state)
+        if record.failed and (is_down or ctx.view().aborted):
+            return f"The replacement of {host} has failed. A new plan checks or replaces it first."
         await MachineReplacement(ctx, action, control).run()
         return f"Completed the replacement of {host}."
     if record.discarding:

@@ -18,7 +18,7 @@ from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 from pawl.core.steps import api_server, etcd_health, nodes
 from pawl.core.steps.controllers import release_lease
 from pawl.core.steps.cordons import uncordon
-from pawl.core.steps.groups.control import GroupControl
+from pawl.core.steps.groups.control import GroupControl, observe_cluster
 from pawl.core.steps.groups.successor import POLL_SECONDS, unhealthy_reason
 from pawl.core.steps.node_checks import DRAINED, require_drained, require_no_local_data
 
@@ -53,7 +53,7 @@ async def leave_service(ctx: Context, action: ReplaceMachine, *, has_served: boo
 
 async def return_to_service(ctx: Context, action: ReplaceMachine) -> None:
     """Revert `leave_service` for a machine that is kept."""
-    server = (await ctx.observe()).api_server(action.host)
+    server = (await observe_cluster(ctx)).api_server(action.host)
     if server and server.ready:
         await api_server.enter_balancer(ctx, action.host)
     if action.node:
@@ -80,16 +80,21 @@ async def delete(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
     load balancer backend. This also completes an interrupted deletion."""
     was_retiring = control.record.retiring
     if await is_active(control):
-        if node := (await ctx.observe()).node_on(action.host):
+        if node := (await observe_cluster(ctx)).node_on(action.host):
+            if node.name != action.node:
+                await control.update(node=node.name)
+                raise Temporary(f"node {node.name} has just registered, and needs a drain.", 0.0)
             await require_no_local_data(ctx, node.name)
             if node.ready or ctx.has_reached(DRAINED):
                 await require_drained(ctx, action)
-        if reason := _deletion_blocker(action, await ctx.observe()):
+            elif not control.record.discarding:
+                await _require_no_pods(ctx, node.name)
+        if reason := _deletion_blocker(action, await observe_cluster(ctx)):
             raise Temporary(reason, 5.0)
         entry = ctx.state.balancer_member(action.host)
         await control.update(
             retiring=True,
-            node=node.name if node else action.node,
+            node=action.node,
             backend=entry.name if entry else "",
         )
         if node and control.record.machine.keeps_name and not control.record.surge:
@@ -97,11 +102,13 @@ async def delete(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
     else:
         await control.update(retiring=True)
     try:
-        if control.record.surge or not control.record.failed:
+        if not control.record.failed:
             await control.retire()
     except StepFailed as error:
         is_refusal = not (was_retiring or isinstance(error, Temporary)) and await is_active(control)
-        if is_refusal and not unhealthy_reason(action.role, action.host, await ctx.observe()):
+        if is_refusal and not unhealthy_reason(
+            action.role, action.host, await observe_cluster(ctx)
+        ):
             await control.update(retiring=False)
         raise
     await ctx.until(
@@ -133,7 +140,7 @@ def _shutdown_blocker(
 
 async def remove_leftovers(ctx: Context, control: GroupControl, node: str, backend: str) -> None:
     """Delete a Node object and a load balancer backend, unless an existing host uses them."""
-    group, state = await control.driver.describe(), await ctx.observe()
+    group, state = await control.driver.describe(), await observe_cluster(ctx)
     hosts = {m.name for m in group.active} | {h.name for h in state.hosts if h.group != group.name}
     if node and (found := (await observe_nodes(ctx)).node(node)) and found.host not in hosts:
         await _delete_node(ctx, node)

@@ -15,7 +15,7 @@ from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.plural import counted
 from pawl.core.steps.executors import performs
 from pawl.core.steps.groups import retirement, successor, template
-from pawl.core.steps.groups.control import GroupControl
+from pawl.core.steps.groups.control import GroupControl, observe_cluster
 from pawl.core.steps.groups.replacement import (
     FAILED,
     MachineReplacement,
@@ -68,7 +68,7 @@ async def replace_machine(action: ReplaceMachine, ctx: Context) -> str:
 async def _begin(ctx: Context, action: ReplaceMachine, control: GroupControl) -> None:
     """Record the replacement of the step's machine, unless there is no machine to replace."""
     group = await control.driver.describe(fresh=True)
-    await ctx.observe()
+    await observe_cluster(ctx)
     if control.unfinished:  # A failed machine is replaced once its template has been fixed.
         failed = group.machine(control.record.successor)
         old = failed if failed and failed.outdated else None
@@ -116,7 +116,7 @@ async def verify_group(action: VerifyGroup, ctx: Context) -> str:
     control, late = GroupControl(ctx, action.group), 0
     while True:
         group = await control.driver.describe()
-        await ctx.observe()
+        await observe_cluster(ctx)
         old = [control.record.machine] if control.unfinished else _old_machines(ctx, action, group)
         if not old:
             break

@@ -11,7 +11,9 @@ from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import GroupRole, Machine
 from pawl.core.model.redaction import redact
+from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.text import single_line
+from pawl.core.model.version import release_prefix
 from pawl.core.preflight import skew
 from pawl.core.steps import api_server, etcd_health
 from pawl.core.steps.cordons import set_scale_down, uncordon
@@ -47,6 +49,11 @@ def unhealthy_reason(role: GroupRole, host: str, state: ClusterState) -> str | N
         for name in sorted({c.component for c in state.controllers}):
             if not ((controller := state.controller(name, host)) and controller.healthy):
                 return f"{name} on {host} is not healthy."
+            # This may be temporary, because the mirror pods of a reused node name linger.
+            if name in CONTROL_PLANE and release_prefix(
+                controller.version or version
+            ) != release_prefix(version):
+                return f"{name} on {host} runs {controller.version}, not {version}."
         if not any(state.node_on(a.host) for a in state.api_servers):
             return None
         if node and has_mixed_api_servers(state):
@@ -63,8 +70,6 @@ def _mismatch(action: ReplaceMachine, new: Machine, state: ClusterState) -> str 
         machines.COMPONENTS[action.role]: machines.running_version(state, action.role, host)
     }
     if action.role == "control-plane":
-        versions |= {c.component: c.version or "" for c in state.controllers if c.host == host}
-        versions.pop("cloud-controller-manager", None)  # It has its own releases.
         versions["kubelet"] = (node.kubelet if node else "") or ""
     for component, version in versions.items():
         if version and action.target and not machines.is_release(version, action.target):
@@ -91,7 +96,9 @@ async def wait_until_healthy(
             ctx.for_action(replace(action, successor=new.name))  # Alerts about it are expected.
             if mismatch := _mismatch(action, new, state):
                 raise BadMachine(mismatch)
-            disk = control.record.machine.disk if action.role == "etcd" else ""
+            # After a failure, the operator may have rebuilt the member and made a new plan.
+            is_rebuilt = control.record.failed and not action.target
+            disk = control.record.machine.disk if action.role == "etcd" and not is_rebuilt else ""
             if disk and new.disk not in ("", disk):
                 raise BadMachine(f"etcd member {new.name} has the disk {new.disk}, not {disk}.")
             if not (reason := unhealthy_reason(action.role, new.name, state)):
