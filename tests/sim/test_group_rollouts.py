@@ -204,7 +204,7 @@ async def test_other_run_settles_a_canary_that_was_killed_at_any_effect(
     role: GroupRole, surge: bool, recovery: str
 ) -> None:
     target, recorder = target_for(role), EffectRecorder()
-    model = grouped(role, surge=surge, elections=None)
+    model = grouped(role, surge=surge, elections=None, workloads=False)
     before, plan = versions(model), build_plan(model, target)
     await run_plan(model, plan, hook=recorder)
     canary = next(s.id for s in plan.steps if isinstance(s.action, ReplaceMachine))
@@ -212,7 +212,7 @@ async def test_other_run_settles_a_canary_that_was_killed_at_any_effect(
     assert "retire-machine" in points
     for index, when in itertools.product(points.values(), ("before", "after")):
         print(when, recorder.effects[index])
-        cluster = grouped(role, surge=surge, elections=None)
+        cluster = grouped(role, surge=surge, elections=None, workloads=False)
         with pytest.raises(Crash):
             await run_plan(cluster, plan, hook=EffectRecorder(index, when))
         if recovery == "abort":

@@ -20,6 +20,7 @@ from pawl.core.model.actions import (
 )
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
 from pawl.core.model.facts import machines
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.settings.add_ons import with_version
 from pawl.core.model.version import Version, keeps_newer_patch
@@ -143,7 +144,8 @@ def replacement(draft: Draft, group: Group, host: str, target: Version) -> Repla
     state = draft.state
     group = state.group(group.name) or group
     machine, node = group.named(host), state.node_on(host)
-    machine_id = machine.id if machine else ""
+    # The run decides whether a machine that is still booting must be replaced again.
+    machine_id = machine.id if machine and not _is_booting(state, group, machine) else ""
     earlier = (s.action for s in reversed(draft.steps))
     previous = next(
         a
@@ -210,12 +212,22 @@ def _old_hosts(draft: Draft, group: Group, target: Version) -> list[str]:
     def is_old(machine: Machine) -> bool:
         version = machines.running_version(state, group.role, machine.name)
         if not version or machine.id in failed:
-            return machine.id in failed
+            return machine.id in failed or _is_booting(state, group, machine)
         if machines.is_release(version, str(target)):
             return machine.outdated and not draft.is_rollback
         return draft.is_rollback or not keeps_newer_patch(Version.parse(version), target, running)
 
     return sorted(m.name for m in group.active if is_old(m))
+
+
+def _is_booting(state: ClusterState, group: Group, machine: Machine) -> bool:
+    """Return whether a machine takes the place of one that an interrupted step has deleted."""
+    records = [r for p in state.progress if p.group == group.name for r in p.replacements]
+    return (
+        any(r.retiring and not (r.surge or r.failed) for r in records)
+        and machine.name in machines.in_replacement(state)
+        and not machines.running_version(state, group.role, machine.name)
+    )
 
 
 def _versions(draft: Draft, group: Group) -> list[Version]:
