@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,7 +17,9 @@ from pawl.core.model import backup
 from pawl.core.model.errors import ArtifactError, Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Target
+from pawl.core.model.version import Version
 from pawl.core.planning import planner
+from pawl.core.ports.artifacts import Artifact, ArtifactFile
 from pawl.core.ports.observer import Observer
 from support.groups import SKEW_WAIVER
 from support.sim.group_runs import At
@@ -59,12 +62,17 @@ async def test_another_workstation_resumes_and_rolls_back_with_the_cluster_recor
 async def test_snapshot_is_restored_on_the_runner_or_the_plan_lists_the_gap(
     has_binaries: bool,
 ) -> None:
-    class Offline:
-        async def fetch(self, *release: object) -> None:
-            raise ArtifactError("no source has this release")
+    class Source:
+        async def fetch(self, component: str, version: Version) -> Artifact:
+            if not has_binaries:
+                raise ArtifactError("no source has this release")
+            files = (ArtifactFile(name="etcdutl", path=Path("etcdutl"), sha256="", size=1),)
+            return Artifact(
+                component=component, version=version, files=files, source="", verified_by=""
+            )
 
     session = grouped().session()
-    session.artifacts = session.artifacts if has_binaries else Offline()
+    session.artifacts = Source()
     upgrade = await plan(session, Goal(etcd="3.6.14", only=("etcd",)))
     assert any("test restore" in gap.name for gap in upgrade.skipped_checks) is not has_binaries
     assert (await run(session, upgrade)).done

@@ -170,7 +170,7 @@ def test_multiple_errors_are_reported_together(
             {"sources": ["cache", "torrent"]},
             "artifacts.sources[1]: invalid value `torrent`; expected one of",
         ),
-        ("hosts", [], "hosts: contains no hosts"),
+        ("hosts", [], "etcd.endpoints: is missing"),
         ("etcd", ["ca"], "etcd: is a list, but must be a section"),
         ("api", {"endpoint": "https://h.invalid", "kubeconfig": "kubeconfig"}, "does not resolve"),
     ],
