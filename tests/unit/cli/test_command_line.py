@@ -113,7 +113,7 @@ def test_missing_ssh_key_error_lists_the_options(tmp_path: Path) -> None:
         capture_output=True, text=True, check=False, cwd=tmp_path,
         env=dict(os.environ, HOME=str(tmp_path)),
     )  # fmt: skip
-    assert (completed.returncode, "--ssh-key FILE or --ssh-agent" in completed.stderr) == (4, True)
+    assert (completed.returncode, "--ssh-agent or --no-ssh" in completed.stderr) == (4, True)
 
 
 def test_multiple_kubeconfigs_suggest_the_merge_command(

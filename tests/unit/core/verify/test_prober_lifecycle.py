@@ -19,7 +19,7 @@ from pawl.core.adapters.config import load_config
 from pawl.core.model.errors import PawlError
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.fleet import Fleet
-from pawl.core.report.evidence import AnyRecord, Request, Started, Stopped
+from pawl.core.report.evidence import AnyRecord, MemberSeen, Request, Started, Stopped
 from pawl.core.verify.prober import process
 from pawl.core.verify.prober.etcd import MemberWatch
 from pawl.core.verify.prober.etcdclient import Gateway
@@ -115,3 +115,18 @@ def test_prober_accepts_every_config_that_pawl_accepts(
         with pytest.raises(PawlError, match=f"No such file.*{tmp_path}/kubeconfig") as ended:
             process.start(config, tmp_path / "probes")
         assert "within" not in str(ended.value), "it must exit immediately rather than time out"
+
+
+@pytest.mark.parametrize("members", [set(), {"localhost:9"}])
+def test_prober_without_ssh_probes_only_the_etcd_endpoints(
+    tmp_path: Path, members: set[str]
+) -> None:
+    credentials(tmp_path)
+    out = tmp_path / "evidence.jsonl"
+    config = msgspec.yaml.decode(UNREACHABLE_CONFIG.replace("DIR", str(tmp_path)), type=Config)
+    etcd = msgspec.structs.replace(config.etcd, endpoints=tuple(f"https://{m}" for m in members))
+    config = msgspec.structs.replace(config, hosts=(), ssh=None, etcd=etcd if members else None)
+    anyio.run(Prober(config, Sink(out), tmp_path / "load", unresponsive_seconds=2.0).run)
+    records = [msgspec.json.decode(line, type=AnyRecord) for line in out.read_bytes().splitlines()]
+    assert {r.host for r in records if isinstance(r, MemberSeen)} == members
+    assert isinstance(records[-1], Stopped)

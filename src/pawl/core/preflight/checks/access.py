@@ -56,7 +56,8 @@ def managed(facts: Facts) -> Iterator[Finding]:
         installed = host.component(component)
         # An interrupted package installation has no version, but its files are staged.
         is_found = installed.version or installed.pod or installed.staged
-        if healthy and host.reachable and not is_found:
+        is_upgraded = component != "kubelet" or facts.touches_nodes  # A reboot needs no binary.
+        if is_upgraded and healthy and host.reachable and not is_found:
             yield finding(
                 "H051",
                 Subject(component, host=host.name),
