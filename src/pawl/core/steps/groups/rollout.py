@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pawl.core.engine.context import Condition, Context
 from pawl.core.model.actions import PublishTemplate, ReplaceMachine, VerifyGroup
-from pawl.core.model.actions.groups import GroupAction
+from pawl.core.model.actions.groups import IMAGES, GroupAction
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
@@ -24,9 +24,6 @@ from pawl.core.steps.groups.replacement import (
     untaint_group,
 )
 from pawl.core.steps.node_checks import require_no_local_data
-
-IMAGES = "add-on-images"
-"""The milestone that lists the add-on images before a control plane template is published."""
 
 
 @performs(PublishTemplate)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import PublishTemplate
-from pawl.core.model.actions.groups import GroupAction
+from pawl.core.model.actions.groups import REVISION, GroupAction
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.groups import Group
@@ -13,9 +13,6 @@ from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Minor
 from pawl.core.preflight import skew
 from pawl.core.steps.groups.control import GroupControl
-
-REVISION = "revision"
-"""The milestone that stores the revision of the published template."""
 
 
 def rollout_steps(ctx: Context, action: GroupAction) -> list[Step]:
