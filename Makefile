@@ -23,7 +23,7 @@ demo:
 	tools/lab demo $(if $(FROM),--from $(FROM)) $(if $(TO),--to $(TO))
 
 demo-gitops:
-	tools/setup run sh -ec 'PYTHONPATH=$$PYTHONPATH:bench exec python tools/demo-gitops'
+	tools/setup test sh -ec 'PYTHONPATH=$$PYTHONPATH:$$PWD/tests exec python tools/demo-gitops'
 
 test:
 	tools/setup python tools/check test

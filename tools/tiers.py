@@ -97,6 +97,12 @@ SHARDS = {
         artifacts="cluster",
         newest=False,
     ),
+    "gitops": Tier(
+        "A merge that replaces every machine, with a killed CI job",
+        exclusive_labs=_labs("gitops_cluster"),
+        artifacts="cluster",
+        newest=False,
+    ),
     "groups": Tier(
         "Faults in machine groups, and the replacement of kubeadm workers",
         exclusive_labs=_labs("faults_immutable", "kubeadm_workers"),
@@ -118,9 +124,9 @@ SHARDS = {
         parallel_labs=_labs("upgrade", "kubespray", "chaos+lab+virtual_ip+workloads"),
     ),
     "recovery": Tier(
-        "etcd restores, downgrades and replacement with Terraform, and fleet failover",
+        "etcd restores and downgrades, and fleet failover",
         exclusive_labs=_labs("two_workers"),
-        parallel_labs=_labs("restore", "terraform", "etcd_downgrade"),
+        parallel_labs=_labs("restore", "etcd_downgrade"),
     ),
     "monitoring": Tier(
         "Probes, pod moves and metric checks",

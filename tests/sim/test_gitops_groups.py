@@ -40,6 +40,7 @@ class Environment:
         self.repo, self.git, self.directory = Repo(at), Git(at), at / "dev"
         self.cluster, self.has_new_image = grouped(elections=None), False
         self.groups, config = self.cluster.world.groups, self.cluster.config
+        self._own_plans: set[str] = set()
         waivers.add(at / "waivers.yaml", SKEW_WAIVER, "2026-01-01")
         self.cluster.config = replace(
             config,
@@ -52,7 +53,9 @@ class Environment:
         return versions_file.parse(self.repo.file("dev").read_text(), "dev")[product]
 
     def session(self) -> SimSession:
-        return self.repo.session("dev", self.cluster)
+        session = self.repo.session("dev", self.cluster)
+        session.own_plans = self._own_plans  # the jobs run as the same user on one runner
+        return session
 
     async def job(self) -> str:
         result = await apply_merged(self.session(), self.git, self.directory, self)

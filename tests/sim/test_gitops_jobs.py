@@ -177,6 +177,8 @@ async def test_revert_during_an_unfinished_run_refers_to_rollback(
     found = await find_rollback(session, run)
     assert found.selected.plan
     assert (await run_rollback(session, run, found.selected.plan, by="ana")).done
+    group = jobs.cluster.world.groups["etcd"]  # real drivers compare the content of templates
+    group.revisions = dict.fromkeys(group.revisions, group.revision)
     assert await jobs.run_job() == ""
     assert jobs.versions == {"3.5.33"}
 

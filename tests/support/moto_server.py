@@ -7,6 +7,7 @@ are well-formed and reach the server.
 from __future__ import annotations
 
 import os
+from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -20,6 +21,7 @@ from lab.immutable import moto_patches
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.infra.aws.api import BotoClient
 from pawl.infra.aws.driver import AsgDriver
+from support.terraform_module import OLD
 
 REGION = "eu-central-1"
 FAKE_AWS_ENV = {
@@ -100,7 +102,7 @@ class Account:
         self.subnet, self.image = subnet, image
         self._template = self.ec2.create_launch_template(
             LaunchTemplateName="machine",
-            LaunchTemplateData={"ImageId": image, "InstanceType": "t3.small"},
+            LaunchTemplateData=self._template_data(OLD),
         )["LaunchTemplate"]["LaunchTemplateId"]
         self.target_group = self.client("elbv2").create_target_group(
             Name="api", Protocol="TCP", Port=6443, VpcId=vpc, TargetType="instance"
@@ -122,6 +124,10 @@ class Account:
     def client(self, service: str) -> Any:
         return boto3.client(service, region_name=REGION, endpoint_url=self.url)
 
+    def _template_data(self, version: str) -> dict[str, str]:
+        user_data = b64encode(version.encode()).decode()
+        return {"ImageId": self.image, "InstanceType": "t3.small", "UserData": user_data}
+
     def _launch_arguments(self, number: int) -> dict[str, Any]:
         version = str(number) if self._style == "numbered" else "$Latest"
         template = {"LaunchTemplateId": self._template, "Version": version}
@@ -137,8 +143,7 @@ class Account:
         async def publish(version: str) -> None:
             number = self.ec2.create_launch_template_version(
                 LaunchTemplateId=self._template,
-                VersionDescription=version,
-                LaunchTemplateData={"ImageId": self.image, "InstanceType": "t3.small"},
+                LaunchTemplateData=self._template_data(version),
             )["LaunchTemplateVersion"]["VersionNumber"]
             if self._style == "numbered":
                 arguments = self._launch_arguments(number)

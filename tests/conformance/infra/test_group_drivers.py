@@ -67,6 +67,8 @@ async def test_publish_makes_machines_outdated_without_replacing_them(connect: C
     assert after.revision not in ("", before.revision)
     assert {p.kind for p in after.problems} <= {"abrupt-stop"}
     assert await driver.console_output("unknown") == ""
+    await driver.publish(OLD)
+    assert (await driver.describe()).machines == before.machines
 
 
 async def test_retire_replaces_one_machine_once(connect: Connect) -> None:

@@ -239,6 +239,11 @@ class SimAws:
         status = self.groups[AutoScalingGroupName].refresh
         return {"InstanceRefreshes": [{"Status": status}] if status else []}
 
+    def _describe_launch_template_versions(
+        self, LaunchTemplateId: str, Versions: list[str]
+    ) -> Answer:
+        return {"LaunchTemplateVersions": [{"LaunchTemplateData": {"UserData": Versions[0]}}]}
+
     def _describe_lifecycle_hooks(self, AutoScalingGroupName: str) -> Answer:
         seconds = self.groups[AutoScalingGroupName].hook
         hook = {"LifecycleHookName": "drain", "HeartbeatTimeout": seconds}
@@ -361,7 +366,7 @@ class AwsObserver(SimObserver):
 
 
 class AwsCluster(SimCluster):
-    """A simulated AWS cluster with an NLB. The hosts of `roles` are replaced by the `asg` driver."""
+    """A simulated AWS cluster with an NLB. The hosts of `roles` use the `asg` driver."""
 
     def __init__(self, *roles: GroupRole, refuses: float = 0.0, **more: Any) -> None:
         super().__init__(**more)

@@ -40,10 +40,13 @@ async def review(
     config, root = cluster.config, infrastructure.directory
     groups = [g for g in config.groups if g.terraform and Path(g.terraform.directory) == root]
     plan = with_machines(await infrastructure.plan(), groups, config.hosts)
-    addresses, asgs = (h.address for h in config.hosts), (g.asg for g in config.groups if g.asg)
+    addresses, asgs = [h.address for h in config.hosts], [g.asg for g in config.groups if g.asg]
+    for driver in () if groups else cluster.groups.values():
+        addresses += [machine.address for machine in (await driver.describe()).machines]
     return Review(
         summary=policy.change_summary(plan),
         violations=policy.apply_blockers(plan, before_rollout=before_rollout),
+        # The preflight checks compare the machines of a Terraform group with the cluster.
         mismatch=policy.state_mismatch(plan, () if groups else addresses, asgs),
         has_changes=bool(plan.changes) or not all(o.is_noop for o in plan.output_changes.values()),
         affects_groups=bool(config.groups)

@@ -53,6 +53,7 @@ class AsgDriver:
         self._cache: Group | None = None
         self._expires_at = 0.0
         self._addresses: dict[str, str] = {}
+        self._contents: dict[groups.Template, str] = {}
         self._lasting_problems: list[GroupProblem] | None = None
         """The problems that are too expensive to check at every poll."""
 
@@ -132,6 +133,9 @@ class AsgDriver:
     async def _observe(self, *, fresh: bool) -> Group:
         aws, group = self._aws, await self._read()
         current = [await groups.resolve(aws, template) for template in group.templates]
+        for template in {*current, *(i.template for i in group.instances)} - self._contents.keys():
+            self._contents[template] = await groups.content_of(aws, template)
+        contents = {self._contents[template] for template in current}
         unknown = {i.id for i in group.instances} - self._addresses.keys()
         self._addresses |= await groups.addresses(aws, unknown)
         if fresh or self._lasting_problems is None:
@@ -155,7 +159,7 @@ class AsgDriver:
                     id=i.id,
                     name=i.id,
                     address=self._addresses.get(i.id, ""),
-                    outdated=i.template not in current,
+                    outdated=self._contents[i.template] not in contents,
                     terminating=i.is_leaving,
                 )
                 for i in group.instances

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
 from collections.abc import Iterable, Mapping
 from typing import Any
 
 import msgspec
 
 from pawl.core.model.errors import StepFailed
-from pawl.infra.aws.api import Aws
+from pawl.infra.aws.api import Aws, AwsError
 
 HEALTH_REPLACEMENT_PROCESSES = {"HealthCheck", "ReplaceUnhealthy"}
 """The Auto Scaling processes that replace unhealthy instances. While either is suspended, a group
@@ -117,6 +119,30 @@ async def resolve(aws: Aws, template: Template) -> Template:
     response = await aws("ec2", "describe_launch_templates", LaunchTemplateIds=[template.id])
     field = "LatestVersionNumber" if template.version == "$Latest" else "DefaultVersionNumber"
     return Template(template.id, str(response["LaunchTemplates"][0][field]))
+
+
+async def content_of(aws: Aws, template: Template) -> str:
+    """Return a value that is equal for template versions that launch identical instances.
+
+    A rollback creates a new version with the old content, which must not make instances outdated.
+    """
+    versions = []
+    try:
+        if template.version:
+            response = await aws(
+                "ec2",
+                "describe_launch_template_versions",
+                LaunchTemplateId=template.id,
+                Versions=[template.version],
+            )
+            versions = response.get("LaunchTemplateVersions", [])
+    except AwsError as error:
+        if not error.code.endswith("NotFound"):
+            raise
+    data = versions[0]["LaunchTemplateData"] if versions else {}
+    if not data or data.get("ImageId", "").startswith("resolve:"):  # the image can differ
+        return f"{template.id}:{template.version}"
+    return hashlib.sha256(json.dumps(data, sort_keys=True, default=str).encode()).hexdigest()
 
 
 async def addresses(aws: Aws, instance_ids: Iterable[str]) -> dict[str, str]:
