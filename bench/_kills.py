@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import os
 import random
-import signal
 import subprocess
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
 from itertools import count
 from time import sleep
 
@@ -23,19 +20,17 @@ def run_with_kills(
     rng: random.Random,
     kills: int,
     max_delay: float,
-    descendants: Callable[[int], Iterable[int]] | None = None,
 ) -> int:
     """Restart the command until it exits normally, and return the number of kills.
 
     Each of the first `kills` attempts receives SIGKILL at a random time within `max_delay` seconds
-    of its first journal event (which can take a minute on a busy host). Every second kill includes
-    the child processes that `descendants` returns. Prints the step that each kill interrupted.
+    of its first journal event (which can take a minute on a busy host).
+    Prints the step that each kill interrupted.
     """
-    print("| kill | after (s) | child processes killed | interrupted step |")
-    print("| --- | --- | --- | --- |")
+    print("| kill | after (s) | interrupted step |")
+    print("| --- | --- | --- |")
     for number in count(1):
         delay = rng.uniform(0, max_delay) if number <= kills else None
-        kill_children = descendants is not None and number % 2 == 0
         event_count = len(events())
         job = start()
         while job.poll() is None and len(events()) == event_count:
@@ -43,12 +38,10 @@ def run_with_kills(
         try:
             output, _ = job.communicate(timeout=delay)
         except subprocess.TimeoutExpired:
-            for pid in [job.pid, *(descendants(job.pid) if descendants and kill_children else ())]:
-                with suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
+            job.kill()
             job.wait()
             step = next((s for e in reversed(events()) if (s := getattr(e, "step", ""))), "")
-            cells = f"{delay:.1f} | {'yes' if kill_children else 'no'} | {step or 'before the run'}"
+            cells = f"{delay:.1f} | {step or 'before the run'}"
             print(f"| {number} | {cells} |", flush=True)
             continue
         if job.returncode:

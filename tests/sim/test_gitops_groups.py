@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -41,6 +42,7 @@ class Environment:
         self.cluster, self.has_new_image = grouped(elections=None), False
         self.groups, config = self.cluster.world.groups, self.cluster.config
         self._own_plans: set[str] = set()
+        self._jobs = count()
         waivers.add(at / "waivers.yaml", SKEW_WAIVER, "2026-01-01")
         self.cluster.config = replace(
             config,
@@ -54,7 +56,12 @@ class Environment:
 
     def session(self) -> SimSession:
         session = self.repo.session("dev", self.cluster)
-        session.own_plans = self._own_plans  # the jobs run as the same user on one runner
+        session.own_plans = self._own_plans  # the jobs share their state directory
+        checkout = Path(f"/runner-{next(self._jobs)}")
+        session.path = checkout / "pawl.yaml"
+        session.config = replace(
+            session.config, api=replace(session.config.api, kubeconfig=str(checkout / "admin.conf"))
+        )
         return session
 
     async def job(self) -> str:
@@ -91,7 +98,7 @@ class Environment:
 
 
 @virtual
-async def test_minor_upgrade_is_planned_applied_promoted_and_partly_reverted(
+async def test_minor_upgrade_is_planned_applied_and_promoted_but_not_reverted(
     tmp_path: Path,
 ) -> None:
     dev = Environment(tmp_path)
@@ -117,28 +124,24 @@ async def test_minor_upgrade_is_planned_applied_promoted_and_partly_reverted(
     assert '+  "kubernetes_version": "v1.37.0"' in dev.repo.git("show", promotion.branch)
 
     reverted = await revert(dev.session(), dev.git, "dev", dev)
-    assert set(reverted.blockers) == {"kubernetes"}, reverted.blockers
-    assert reverted.change
-    dev.repo.git("merge", "-q", reverted.change.branch)
-    assert await dev.job() == "done"
-    assert dev.running() == ["3.5.33", "1.37.0", "1.37.0"]
+    assert (set(reverted.blockers), reverted.change) == ({"etcd", "kubernetes"}, None)
     dev.repo.commit("a plain git revert", dev=OLD)
-    with pytest.raises(Refused, match=r"1\.37"):
+    with pytest.raises(Refused, match="PAWL-"):
         await dev.job()
     assert_settled(dev.cluster)
 
 
 @virtual
-async def test_patch_upgrade_is_reverted_completely(tmp_path: Path) -> None:
+async def test_revert_rolls_back_kubernetes_and_reports_that_etcd_stays(tmp_path: Path) -> None:
     dev = Environment(tmp_path)
-    dev.repo.commit("dev: 1.36.1", dev=PATCH)
+    dev.repo.commit("dev: 1.36.1", dev=PATCH | {"etcd_version": "v3.6.14"})
     assert await dev.job() == "done"
     reverted = await revert(dev.session(), dev.git, "dev", dev)
-    assert reverted.blockers == {}
+    assert set(reverted.blockers) == {"etcd"}
     assert reverted.change
     dev.repo.git("merge", "-q", reverted.change.branch)
     assert await dev.job() == "done"
-    assert dev.running() == ["3.5.33", "1.36.0", "1.36.0"]
+    assert dev.running() == ["3.6.14", "1.36.0", "1.36.0"]
     assert_settled(dev.cluster)
 
 

@@ -34,6 +34,11 @@ class Cluster(PreflightCluster, Protocol):
         """
         ...
 
+    @property
+    def path(self) -> Path:
+        """The path of pawl.yaml."""
+        ...
+
     def debug_log(self, run: str) -> AbstractContextManager[Path | None]:
         """Write the upgrade run's debug log while the `with` block executes. Yield the log's path,
         or None if the cluster is simulated."""

@@ -11,28 +11,29 @@ from msgspec.structs import asdict
 from pawl.app.check import waivers
 from pawl.app.cluster import Cluster
 from pawl.core.model.plan import Plan, digest_of
-from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.release_data import bundle
 
 
 def remember(cluster: Cluster, plan: Plan) -> None:
     """Record that this machine's planner produced the plan with the current configuration."""
-    cluster.own_plans.add(_key(cluster.config, plan))
+    cluster.own_plans.add(_key(cluster, plan))
 
 
 def forget(cluster: Cluster, plan: Plan) -> None:
-    cluster.own_plans.discard(_key(cluster.config, plan))
+    cluster.own_plans.discard(_key(cluster, plan))
 
 
 def is_own(cluster: Cluster, plan: Plan) -> bool:
     """Return whether this machine created the plan with the current settings and release data."""
-    return _key(cluster.config, plan) in cluster.own_plans
+    return _key(cluster, plan) in cluster.own_plans
 
 
-def _key(config: Config, plan: Plan) -> str:
+def _key(cluster: Cluster, plan: Plan) -> str:
     """Return a hash of an upgrade plan and the settings that it was planned with. Settings that a
-    fleet.yaml adds at run time are excluded."""
+    fleet.yaml adds at run time are excluded. So is the directory of pawl.yaml, because a CI job
+    resumes a run in a new checkout."""
+    config = cluster.config
     policy = {name: getattr(config.policy, name) for name in PolicyConfig.__struct_fields__}
     policy |= {"window": (), "freeze": (), "approvals": sorted({"plan", *config.policy.approvals})}
     inputs = (
@@ -41,4 +42,6 @@ def _key(config: Config, plan: Plan) -> str:
         asdict(config) | {"policy": policy, "web_ui": None},
         waivers.load_if_exists(Path(config.findings.waivers)) if plan.waivers else (),
     )
-    return hashlib.sha256(msgspec.json.encode(inputs, order="sorted")).hexdigest()
+    prefix = msgspec.json.encode(str(cluster.path.resolve().parent))[:-1]
+    encoded = msgspec.json.encode(inputs, order="sorted").replace(prefix, b'"\0')
+    return hashlib.sha256(encoded).hexdigest()

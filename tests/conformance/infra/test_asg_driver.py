@@ -106,6 +106,11 @@ async def test_groups_and_load_balancer_are_discovered(account: Account, kind: s
     other_port = await discover(lambda _: account.aws, nodes, "api.example", 8443)
     assert "load_balancer" not in other_port.sections
 
+    tag = {"ResourceId": "api", "Key": "kops.k8s.io/instancegroup", "Value": "control-plane-a"}
+    account.scaling.create_or_update_tags(Tags=[tag])
+    kops = (await discover(lambda _: account.aws, nodes, "", 6443)).sections["groups"][0]
+    assert (kops["name"], kops["surge"]) == ("control-plane-a", False)
+
 
 async def test_discovery_is_optional() -> None:
     async def aws(service: str, operation: str, /, **arguments: Any) -> dict[str, Any]:
