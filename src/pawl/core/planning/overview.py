@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from itertools import groupby
 
-from pawl.core.model.actions import PointOfNoReturn
+from pawl.core.model.actions import NodeAction, PointOfNoReturn
 from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plan import Plan, Step
@@ -50,14 +50,18 @@ def _key_facts(plan: Plan) -> list[tuple[str, str]]:
         ("Duration", render.duration(plan)),
         ("API downtime", render.api_downtime(plan) if plan.api_outages else "none expected"),
     ]
-    if down := [f"{d.workload} (about {format_duration(d.seconds)})" for d in plan.downtime]:
+    predicted = (d for d in plan.downtime if d.is_predicted)
+    if down := [f"{d.workload} (about {format_duration(d.seconds)})" for d in predicted]:
         facts.append(("App downtime", f"{abbreviate(down)}, per drain"))
     restarts = [s for s in plan.steps if s.phase == "control-plane" and _has_impact(s)]
     restarts.sort(key=lambda s: not isinstance(s.action, ApiServerAction))
     impact = restarts[0].disruption if restarts else ""
     if impact and not impact.startswith("none") and not plan.api_outages:
         facts.append(("Restart impact", impact))
-    if nodes := {s.action.node for s in plan.steps} - {""}:
+    undrained = {
+        s.action.node for s in plan.steps if isinstance(s.action, NodeAction) and not s.action.drain
+    }
+    if nodes := {s.action.node for s in plan.steps} - {"", *undrained}:
         facts.append(("Drains", f"{counted(len(nodes), 'node')}, respecting PodDisruptionBudgets"))
     facts += (("" if i else "Concurrency", line) for i, line in enumerate(render.concurrency(plan)))
     facts += (("" if i else "Test traffic", single_line(s)) for i, s in enumerate(plan.probe_load))

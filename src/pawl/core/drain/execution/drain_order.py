@@ -14,6 +14,7 @@ from collections.abc import Collection, Sequence
 from functools import partial
 
 import msgspec
+from msgspec.structs import replace
 
 from pawl.core.drain.inventory.classify import may_be_operator
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method
@@ -22,6 +23,7 @@ from pawl.core.drain.inventory.owners import BUILT_IN
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.obstacles import Resolution
 from pawl.core.drain.planning.planner import DrainPlanner
+from pawl.core.drain.planning.restart_rules import describe_denial
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import PawlError
 from pawl.core.model.plan import Plan
@@ -44,17 +46,19 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
         needs: The throttle slots that a moving pod occupies, each with its limit.
         budgets: The names of the PDBs that select its pods.
         ready: The maximum number of Ready pods that a drain waits for. It is lower than the replica
-            count for a workload that was unhealthy before the run.
+            count for a workload that was already unhealthy.
         why: The reason for the method.
         must_stay_up: Whether evicting its last Ready pod would cause unannounced downtime.
         node_bound: Whether a replacement pod is predicted to fit on no other node.
         is_operator: Whether it may be a Kubernetes operator.
+        may_evict_leader: Whether the plan announces an eviction in case its restart stalls.
     """
 
     workload: str
     tier: int
     method: Method
     max_concurrent: int
+    replicas: int = 0
     seconds: float = 0.0
     dependencies: tuple[str, ...] = ()
     needs: tuple[tuple[str, int], ...] = ()
@@ -66,6 +70,7 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
     must_stay_up: bool = False
     node_bound: bool = False
     is_operator: bool = False
+    may_evict_leader: bool = False
 
 
 class DrainOrder:
@@ -75,7 +80,7 @@ class DrainOrder:
     def __init__(
         self, plan: Plan, workloads: dict[str, WorkloadDrain], databases: Collection[str] = ()
     ) -> None:
-        self._plan, self._workloads, self.databases = plan, workloads, databases
+        self._plan, self.workloads, self.databases = plan, workloads, databases
 
     def of(self, pod: Pod) -> WorkloadDrain:
         """Return the drain settings of the pod's workload.
@@ -84,7 +89,7 @@ class DrainOrder:
         """
         key = pod.workload
         method: Method = "wait" if pod.owner.startswith("Job/") else "evict"
-        return self._workloads.get(key) or WorkloadDrain(
+        return self.workloads.get(key) or WorkloadDrain(
             workload=key,
             tier=LAST_TIER,
             method=method,
@@ -107,15 +112,7 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
 
     If the workloads cannot be read, log the reason and evict all pods without ordering.
     """
-    unordered = DrainOrder(
-        ctx.plan,
-        {
-            key: WorkloadDrain(
-                workload=key, tier=LAST_TIER, method="evict", max_concurrent=1, ready=n
-            )
-            for key, n in ctx.unhealthy_before().items()
-        },
-    )
+    unordered = DrainOrder(ctx.plan, {})
     try:
         facts, planner = await ctx.drains.planning.call(partial(_read_workloads, ctx), node)
     except PawlError as error:
@@ -133,6 +130,10 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
     databases = {d.workload for d in ctx.plan.downtime if d.cause == "switchover"}
     databases |= {w.key for w in move_plan.workloads if w.has_switchover}
     drains = _workload_drains(move_plan, facts, ctx.plan, broken)
+    for key in (w.key for w in move_plan.workloads if w.moving):
+        is_unplanned = drains[key].method == "restart" and key not in ctx.plan.rolling_restarts
+        if is_unplanned and (denial := await ctx.tools.kube.restart_denial(key)):
+            drains[key] = replace(drains[key], method="evict", why=describe_denial(denial))
     return DrainOrder(ctx.plan, drains, {key for key in databases if broken.get(key, 2) > 1})
 
 
@@ -150,20 +151,21 @@ async def _read_workloads(
 
 
 def _already_broken(move_plan: MovePlan, ctx: Context) -> dict[str, int]:
-    """Return the workloads that were unhealthy before the run and still are, each with the number
-    of pods that were Ready.
+    """Return the unhealthy workloads that the drain does not wait for, each with its Ready pods.
 
     A workload that fails during the run is not included, because the upgrade may be the cause. A
     rollback tolerates every unhealthy workload.
     """
     failing = {o.workload for o in move_plan.obstacles if o.code == "W117"}
-    before = ctx.unhealthy_before()
-    return {
-        w.key: before.get(w.key, w.ready)
-        for w in move_plan.workloads
-        if (w.key in before or ctx.plan.is_rollback)
-        and (w.key in failing or (w.method != "wait" and w.ready < w.replicas))
-    }
+    broken = {}
+    for w in (w for w in move_plan.workloads if w.key in failing or w.ready < w.replicas):
+        if w.kind == "Job" or w.method == "wait":
+            broken.update({w.key: 0} if w.key in failing else {})
+        elif ctx.plan.is_rollback:
+            broken[w.key] = w.ready
+        elif (ready := ctx.applications.tolerated_ready(w.key)) is not None:
+            broken[w.key] = ready
+    return broken
 
 
 def _workload_drains(
@@ -186,7 +188,8 @@ def _workload_drains(
     served = {key for keys in backends.values() for key in keys}
     webhooks = {key for hook in facts.hooks for key in backends.get(hook.service, ())}
     restarts = set(plan.rolling_restarts)
-    announced = {d.workload for d in plan.downtime if d.cause != "switchover"}
+    announced = {d.workload for d in plan.downtime if d.cause in ("eviction", "node-bound")}
+    leaders = {d.workload for d in plan.downtime if d.cause == "leader-election"}
 
     def method(w: WorkloadPlan) -> Method:
         # The extra pod of a restart in progress uses quota and capacity, and is not Ready.
@@ -196,7 +199,8 @@ def _workload_drains(
 
     def is_batch(w: WorkloadPlan) -> bool:
         # The pods of a workflow or a Spark driver come and go, and need not be Ready.
-        return controllers[w.key].kind not in BUILT_IN and not (w.readiness or w.key in served)
+        kind = controllers[w.key].kind
+        return kind == "Job" or (kind not in BUILT_IN and not (w.readiness or w.key in served))
 
     def must_stay_up(w: WorkloadPlan) -> bool:
         # Single pods without a Service, such as CI runners, appear at any time after planning.
@@ -213,6 +217,7 @@ def _workload_drains(
             method=method(w),
             ready=0 if is_batch(w) else broken.get(w.key, ALL_READY),
             max_concurrent=1 if w.prefers_restart else w.max_concurrent,
+            replicas=w.replicas,
             seconds=w.seconds,
             dependencies=tuple(p for p in w.dependencies if p not in broken),
             needs=(
@@ -225,6 +230,8 @@ def _workload_drains(
             must_stay_up=must_stay_up(w),
             node_bound=placed[w.key] < w.moving,
             is_operator=w.moving > 0 and may_be_operator(controllers[w.key], w.key in webhooks),
+            may_evict_leader=w.key in leaders
+            and MOVE_ANNOTATION not in controllers[w.key].annotations,
             budgets=tuple(b.partition("/")[2] for b in w.budgets),
         )
         for w in move_plan.workloads

@@ -21,7 +21,7 @@ from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.node_groups import NodeGroup, node_groups
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.drain.planning.planner import plan_pod_moves
-from pawl.core.drain.planning.predicted_times import SWITCHOVER_SECONDS
+from pawl.core.drain.planning.predicted_times import ELECTION_SECONDS, SWITCHOVER_SECONDS
 from pawl.core.drain.planning.scenario import (
     Scenario,
     is_only_node,
@@ -53,7 +53,6 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
             Ready.
         unhealthy: The workloads with pods that are not Ready, each with the Services that select
             it.
-        unhealthy_ready: The number of Ready pods of each of those workloads.
         downtime: The expected outages, without the time for which a pod waits for its node.
         undrained: The outages if a node that is not drained reboots or restarts containerd.
         node_groups: The groups of nodes that must not all be drained at once.
@@ -65,7 +64,6 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
 
     drain_seconds: dict[str, float] = {}
     unhealthy: dict[str, tuple[str, ...]] = {}
-    unhealthy_ready: dict[str, int] = {}
     downtime: tuple[AnnouncedDowntime, ...] = ()
     undrained: tuple[AnnouncedDowntime, ...] = ()
     rolling_restarts: tuple[str, ...] = ()
@@ -197,7 +195,6 @@ def _forecast(
     return DrainForecast(
         drain_seconds={node: round(w.move_seconds, 1) for w in move_plan.waves for node in w.old},
         unhealthy=unhealthy,
-        unhealthy_ready={w.key: w.ready for w in move_plan.workloads if w.key in unhealthy},
         downtime=_downtime(move_plan, move_plan.obstacles),
         undrained=_downtime(move_plan, _undrained_workloads(facts, state)),
         rolling_restarts=tuple(sorted(w.key for w in moving if w.method == "restart")),
@@ -226,6 +223,7 @@ def _downtime(move_plan: MovePlan, obstacles: Sequence[Obstacle]) -> tuple[Annou
         clients[edge.dependency].add(edge.client)
     seconds = {w.key: w.seconds for w in move_plan.workloads}
     found = {}
+    handovers = {"switchover": SWITCHOVER_SECONDS, "leader-election": ELECTION_SECONDS}
     # Waiting for a node takes longest, so that cause replaces any other.
     for o in sorted(obstacles, key=lambda o: o.downtime == "node-bound"):
         if not o.downtime or not o.nodes:
@@ -238,7 +236,7 @@ def _downtime(move_plan: MovePlan, obstacles: Sequence[Obstacle]) -> tuple[Annou
         found[o.workload] = AnnouncedDowntime(
             workload=o.workload,
             cause=o.downtime,
-            seconds=SWITCHOVER_SECONDS if o.downtime == "switchover" else seconds[o.workload],
+            seconds=handovers.get(o.downtime, seconds[o.workload]),
             nodes=o.nodes,
             services=tuple(sorted(s.replace("/", "/Service/") for s in services)),
             dependents=tuple(sorted(affected - {o.workload})),

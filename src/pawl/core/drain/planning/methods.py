@@ -17,6 +17,7 @@ from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method, MoveC
 from pawl.core.drain.inventory.facts import Controller, FrozenStruct, Pod
 from pawl.core.drain.planning.find_obstacles import (
     downtime_obstacles,
+    leader_obstacles,
     operator_obstacles,
     overlapping_pdb_obstacles,
     pdb_obstacle,
@@ -75,7 +76,7 @@ def choose_method(
     obstacles = [*pod_obstacles(controller, moving, constraints)]
     if kind in ("Job", "CronJob"):
         return _job(controller, kind, moving, constraints, obstacles)
-    reason = restart_reason(controller, all_pods, constraints)
+    reason = restart_reason(controller, all_pods, constraints.budgets)
     unsafe = strategy_blocker(controller, all_pods, constraints)
     blocker = unsafe or state_blocker(controller, all_pods, constraints) or unschedulable_reason
     method: Method = "evict"
@@ -100,6 +101,8 @@ def choose_method(
     lost = max_unavailable_pods(controller) if restarts else at_once
     if not restarts:
         obstacles += downtime_obstacles(controller, moving, all_pods, blocker or why)
+    elif not resolutions:  # No PDB forbids the eviction.
+        obstacles += leader_obstacles(controller, moving)
     choice = controller.annotations.get(MOVE_ANNOTATION, "evict")
     if choice not in ("evict", method):
         obstacles.append(
@@ -201,6 +204,12 @@ def _job(
     constraints: MoveConstraints,
     obstacles: list[Obstacle],
 ) -> MethodChoice:
+    is_evictable = all(pdb.max_allowed for pdb in constraints.budgets.selecting(moving))
+    if is_evictable and controller.annotations.get(MOVE_ANNOTATION) == "evict":
+        why = f"Its annotation {MOVE_ANNOTATION} requests eviction."
+        return MethodChoice(
+            workload=controller.key, kind=kind, method="evict", why=why, obstacles=tuple(obstacles)
+        )
     for pdb in constraints.budgets.selecting(moving):
         if pdb.max_allowed == 0:
             obstacles.append(
@@ -236,8 +245,8 @@ def _job(
                 code="W118",
                 workload=controller.key,
                 message="has no activeDeadlineSeconds, so the drain may wait for it indefinitely.",
-                remedy="Wait for the Job, or set a deadline. Its node stays cordoned until it "
-                "finishes.",
+                remedy="Wait for the Job, set a deadline, or annotate it with "
+                f"{MOVE_ANNOTATION}=evict.",
                 severity=Severity.WARNING,
             )
         )
