@@ -9,10 +9,10 @@ _pawl() {
   prev="${COMP_WORDS[COMP_CWORD-1]}"
 
   # Build list of options that take values (to skip their arguments)
-  local options_with_values='--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --containerd --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --hook --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-cache-gb --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --reboot --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
+  local options_with_values='--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --containerd --context --corrections --current --days --dir --directory --etcd --etcd-ca --etcd-cert --etcd-endpoints --etcd-key --exclude --expires --fail-on --fleet --from --from-state --hook --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-cache-gb --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --reboot --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
 
   # Build list of all valid command names (to distinguish from positionals)
-  local all_commands='abort apply approve artifact changelog check checks completion config configurations coverage data demo disagreements etcd fetch fields flags fleet gates gitops help import in-tree init inventory knowledge lint list maintain pack pause plan plugins probe promote prune reference rehearse releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle terraform update upgrade verify version versions waive watch watch-upgrade work workloads'
+  local all_commands='abort apply approve artifact changelog check checks completion config configurations coverage data demo disagreements etcd fetch fields flags fleet gates gitops help import in-tree init inventory knowledge lint list maintain pack pause plan plugins probe promote prune reference rehearse releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle update upgrade verify version versions waive watch watch-upgrade work workloads'
 
   # Detect command path by collecting valid command words only
   local -a cmd_path=()
@@ -74,7 +74,7 @@ _pawl() {
           [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
         done
       else
-        local -a _c=("fleet" "gitops" "versions" "changelog" "lint" "scan" "inventory" "watch" "knowledge" "maintain" "etcd" "config" "terraform" "artifact" "data" "support-bundle" "probe" "verify" "watch-upgrade" "completion" "version" "help" "demo" "init" "status" "upgrade" "plan" "workloads" "rehearse" "waive" "approve" "run" "pause" "resume" "abort" "rollback" "runs" "report" "serve")
+        local -a _c=("fleet" "gitops" "versions" "changelog" "lint" "scan" "inventory" "watch" "knowledge" "maintain" "etcd" "config" "artifact" "data" "support-bundle" "probe" "verify" "watch-upgrade" "completion" "version" "help" "demo" "init" "status" "upgrade" "plan" "workloads" "rehearse" "waive" "approve" "run" "pause" "resume" "abort" "rollback" "runs" "report" "serve")
         local _q
         COMPREPLY=()
         for _x in "${_c[@]}"; do
@@ -389,7 +389,7 @@ _pawl() {
           ;;
         "init")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--kubeconfig" "-k" "--context" "--inventory" "--ssh-user" "--ssh-key" "--ssh-port" "--ssh-agent" "--ssh-config" "--known-hosts" "--jump" "--load-balancer" "--output" "-o" "--cluster" "--force" "--help" "-h" "--version")
+            local -a _c=("--kubeconfig" "-k" "--context" "--inventory" "--ssh-user" "--ssh-key" "--ssh-port" "--ssh-agent" "--ssh-config" "--known-hosts" "--jump" "--load-balancer" "--no-ssh" "--etcd-endpoints" "--etcd-ca" "--etcd-cert" "--etcd-key" "--output" "-o" "--cluster" "--force" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -433,6 +433,18 @@ _pawl() {
                 ;;
               --load-balancer)
                 COMPREPLY=()
+                ;;
+              --etcd-endpoints)
+                COMPREPLY=()
+                ;;
+              --etcd-ca)
+                COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              --etcd-cert)
+                COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              --etcd-key)
+                COMPREPLY=( $(compgen -f -- "${cur}") )
                 ;;
               --output)
                 COMPREPLY=( $(compgen -f -- "${cur}") )
@@ -690,7 +702,7 @@ _pawl() {
           ;;
         "plan")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--to" "--etcd" "--strategy" "--only" "--pool" "--containerd" "--hook" "--reboot" "--single-step" "--allow-untested" "--release" "--scan" "--no-scan" "--hosts" "--no-hosts" "--binaries" "--no-binaries" "--changelog" "--no-changelog" "--inventory" "--no-inventory" "--from-state" "--by" "--out" "--details" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
+            local -a _c=("--to" "--etcd" "--only" "--pool" "--containerd" "--hook" "--reboot" "--single-step" "--allow-untested" "--release" "--scan" "--no-scan" "--hosts" "--no-hosts" "--binaries" "--no-binaries" "--changelog" "--no-changelog" "--inventory" "--no-inventory" "--from-state" "--by" "--out" "--details" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -706,9 +718,6 @@ _pawl() {
                 COMPREPLY=()
                 ;;
               --etcd)
-                COMPREPLY=()
-                ;;
-              --strategy)
                 COMPREPLY=()
                 ;;
               --only)
@@ -1216,23 +1225,6 @@ _pawl() {
                 COMPREPLY=()
                 ;;
             esac
-          fi
-          ;;
-        "terraform")
-          if [[ ${cur} == -* ]]; then
-            local -a _c=("--help" "-h" "--version")
-            local _q
-            COMPREPLY=()
-            for _x in "${_c[@]}"; do
-              [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
-            done
-          else
-            local -a _c=("check")
-            local _q
-            COMPREPLY=()
-            for _x in "${_c[@]}"; do
-              [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
-            done
           fi
           ;;
         "upgrade")
@@ -2908,48 +2900,6 @@ _pawl() {
               _value_prev="${COMP_WORDS[COMP_CWORD-2]}"
             fi
             case "$_value_prev" in
-              --config)
-                COMPREPLY=( $(compgen -f -- "${cur}") )
-                ;;
-              -c)
-                COMPREPLY=( $(compgen -f -- "${cur}") )
-                ;;
-              *)
-                COMPREPLY=()
-                ;;
-            esac
-          fi
-          ;;
-        "terraform check")
-          if [[ ${cur} == -* ]]; then
-            local -a _c=("--output" "-o" "--config" "-c" "--help" "-h" "--version")
-            local _q
-            COMPREPLY=()
-            for _x in "${_c[@]}"; do
-              [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
-            done
-          else
-            local _value_prev="${prev}"
-            if [[ "$_value_prev" == "=" && $COMP_CWORD -ge 2 ]]; then
-              _value_prev="${COMP_WORDS[COMP_CWORD-2]}"
-            fi
-            case "$_value_prev" in
-              --output)
-                local -a _c=("table" "json" "yaml")
-                local _q
-                COMPREPLY=()
-                for _x in "${_c[@]}"; do
-                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
-                done
-                ;;
-              -o)
-                local -a _c=("table" "json" "yaml")
-                local _q
-                COMPREPLY=()
-                for _x in "${_c[@]}"; do
-                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
-                done
-                ;;
               --config)
                 COMPREPLY=( $(compgen -f -- "${cur}") )
                 ;;

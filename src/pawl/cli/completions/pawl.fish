@@ -5,8 +5,8 @@
 function __fish_pawl_using_command
     set -l cmd (commandline -opc)
     set -l subcommands
-    set -l options_with_values '--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --containerd --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --hook --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-cache-gb --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --reboot --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
-    set -l all_commands 'abort apply approve artifact changelog check checks completion config configurations coverage data demo disagreements etcd fetch fields flags fleet gates gitops help import in-tree init inventory knowledge lint list maintain pack pause plan plugins probe promote prune reference rehearse releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle terraform update upgrade verify version versions waive watch watch-upgrade work workloads'
+    set -l options_with_values '--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --containerd --context --corrections --current --days --dir --directory --etcd --etcd-ca --etcd-cert --etcd-endpoints --etcd-key --exclude --expires --fail-on --fleet --from --from-state --hook --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-cache-gb --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --reboot --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
+    set -l all_commands 'abort apply approve artifact changelog check checks completion config configurations coverage data demo disagreements etcd fetch fields flags fleet gates gitops help import in-tree init inventory knowledge lint list maintain pack pause plan plugins probe promote prune reference rehearse releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle update upgrade verify version versions waive watch watch-upgrade work workloads'
     set -l skip_next 0
     # Extract command words (only real subcommand names) from command line
     set -e cmd[1]
@@ -45,7 +45,7 @@ end
 function __fish_pawl_positional_index
     set -l cmd (commandline -opc)
     set -l path_len $argv[1]
-    set -l options_with_values '--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --containerd --context --corrections --current --days --dir --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --hook --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-cache-gb --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --reboot --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
+    set -l options_with_values '--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --containerd --context --corrections --current --days --dir --directory --etcd --etcd-ca --etcd-cert --etcd-endpoints --etcd-key --exclude --expires --fail-on --fleet --from --from-state --hook --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-cache-gb --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --reboot --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
     set -l skip_next 0
     set -l consumed_path 0
     set -l count 0
@@ -83,7 +83,6 @@ complete -c pawl -n __fish_use_subcommand -a 'knowledge' -d 'Show the release da
 complete -c pawl -n __fish_use_subcommand -a 'maintain' -d 'Plan rolling maintenance, such as reboots, without changing the Kubernetes vers…'
 complete -c pawl -n __fish_use_subcommand -a 'etcd' -d 'Save an etcd snapshot, or restore one on every member.'
 complete -c pawl -n __fish_use_subcommand -a 'config' -d 'Validate pawl.yaml, or print its schema or settings reference.'
-complete -c pawl -n __fish_use_subcommand -a 'terraform' -d 'Work with machines that Terraform or OpenTofu manages.'
 complete -c pawl -n __fish_use_subcommand -a 'artifact' -d 'Download and cache Kubernetes and etcd binaries, verifying each by its SHA-256.'
 complete -c pawl -n __fish_use_subcommand -a 'data' -d 'Show and update the data about Kubernetes and etcd releases.'
 complete -c pawl -n __fish_use_subcommand -a 'support-bundle' -d 'Write the configuration, plan, events, report, status and logs to one archive.'
@@ -424,6 +423,11 @@ complete -c pawl -n '__fish_pawl_using_command init' -l ssh-config -r -F -d 'An 
 complete -c pawl -n '__fish_pawl_using_command init' -l known-hosts -r -F -d 'The file with the trusted SSH host keys. Unknown keys are rejected.'
 complete -c pawl -n '__fish_pawl_using_command init' -l jump -r -d 'The SSH jump host, as user@host:port.'
 complete -c pawl -n '__fish_pawl_using_command init' -l load-balancer -r -d 'NAME=ADDRESS of the HAProxy host in front of the API servers, if its SSH addres…'
+complete -c pawl -n '__fish_pawl_using_command init' -l no-ssh -d 'Do not log in to any host. pawl can then check the cluster and replace its mach…'
+complete -c pawl -n '__fish_pawl_using_command init' -l etcd-endpoints -r -d 'With --no-ssh, the etcd client URLs, separated by commas. Defaults to those tha…'
+complete -c pawl -n '__fish_pawl_using_command init' -l etcd-ca -r -F -d 'With --no-ssh, the CA certificate of etcd. Without it, pawl does not access etc…'
+complete -c pawl -n '__fish_pawl_using_command init' -l etcd-cert -r -F -d 'With --no-ssh, a client certificate for etcd.'
+complete -c pawl -n '__fish_pawl_using_command init' -l etcd-key -r -F -d 'With --no-ssh, the private key of that certificate.'
 complete -c pawl -n '__fish_pawl_using_command init' -l output -r -F -d 'The file to write, or "-" for standard output, in which case no certificate is …'
 complete -c pawl -n '__fish_pawl_using_command init' -s o -r -F -d 'The file to write, or "-" for standard output, in which case no certificate is …'
 complete -c pawl -n '__fish_pawl_using_command init' -l cluster -r -d 'The cluster'\''s name. Defaults to its name in the kubeconfig (kubernetes with kub…'
@@ -613,7 +617,6 @@ complete -c pawl -n '__fish_pawl_using_command plan' -s h -d 'Display this messa
 complete -c pawl -n '__fish_pawl_using_command plan' -l version -d 'Display application version.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l to -r -d 'Target Kubernetes minor version (1.37) or release (1.37.0).'
 complete -c pawl -n '__fish_pawl_using_command plan' -l etcd -r -d 'Target etcd minor version (3.6) or release (3.6.14), or keep. If kubeadm manage…'
-complete -c pawl -n '__fish_pawl_using_command plan' -l strategy -r -d 'PART=STRATEGY, repeatable. PART is etcd, control-plane or nodes. STRATEGY is in…'
 complete -c pawl -n '__fish_pawl_using_command plan' -l only -r -d 'Upgrade only these parts: etcd, control-plane, nodes.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l pool -r -d 'Upgrade only the nodes in this pool.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l containerd -r -d 'Install this containerd release (2.1.9) while each node is drained.'
@@ -789,22 +792,6 @@ complete -c pawl -n '__fish_pawl_using_command support-bundle' -l out -r -F -d '
 complete -c pawl -n '__fish_pawl_using_command support-bundle' -l offline -d 'Do not contact the cluster or its hosts.'
 complete -c pawl -n '__fish_pawl_using_command support-bundle' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command support-bundle' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
-
-# Subcommands for: terraform
-complete -c pawl -n '__fish_pawl_using_command terraform' -a 'check' -d 'Check that the Terraform module can safely replace machines, and suggest fixes.'
-# Options for: terraform
-complete -c pawl -n '__fish_pawl_using_command terraform' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command terraform' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command terraform' -l version -d 'Display application version.'
-
-# Options for: terraform check
-complete -c pawl -n '__fish_pawl_using_command terraform check' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command terraform check' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command terraform check' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command terraform check' -l output -x -a 'table json yaml' -d 'The output format.'
-complete -c pawl -n '__fish_pawl_using_command terraform check' -s o -x -a 'table json yaml' -d 'The output format.'
-complete -c pawl -n '__fish_pawl_using_command terraform check' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
-complete -c pawl -n '__fish_pawl_using_command terraform check' -s c -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'
 
 # Options for: upgrade
 complete -c pawl -n '__fish_pawl_using_command upgrade' -l help -d 'Display this message and exit.'

@@ -26,7 +26,6 @@ _cyclopts_pawl() {
         'maintain:Plan rolling maintenance, such as reboots, without changing the Kubernetes vers…'
         'etcd:Save an etcd snapshot, or restore one on every member.'
         'config:Validate pawl.yaml, or print its schema or settings reference.'
-        'terraform:Work with machines that Terraform or OpenTofu manages.'
         'artifact:Download and cache Kubernetes and etcd binaries, verifying each by its SHA-256.'
         'data:Show and update the data about Kubernetes and etcd releases.'
         'support-bundle:Write the configuration, plan, events, report, status and logs to one archive.'
@@ -1013,51 +1012,6 @@ _cyclopts_pawl() {
               ;;
           esac
           ;;
-        terraform)
-          _arguments -C \
-            '--help[Display this message and exit.]' \
-            '-h[Display this message and exit.]' \
-            '--version[Display application version.]' \
-            '1: :->cmds' \
-            '*::arg:->args'
-
-          case $state in
-            cmds)
-              local -a commands
-              commands=(
-                'check:Check that the Terraform module can safely replace machines, and suggest fixes.'
-              )
-              _describe -t commands 'command' commands
-              ;;
-            args)
-              case $words[1] in
-                check)
-                  case ${words[CURRENT]} in
-                    --output=*)
-                      compset -P '--output='
-                      compadd -- 'table' 'json' 'yaml'
-                      return
-                      ;;
-                    --config=*)
-                      compset -P '--config='
-                      _files
-                      return
-                      ;;
-                  esac
-                  _arguments \
-                    "*--output[The output format.]:output:(table json yaml)" \
-                    "*-o[The output format.]:o:(table json yaml)" \
-                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
-                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
-                    '--help[Display this message and exit.]' \
-                    '-h[Display this message and exit.]' \
-                    '--version[Display application version.]'
-
-                  ;;
-              esac
-              ;;
-          esac
-          ;;
         artifact)
           _arguments -C \
             '--help[Display this message and exit.]' \
@@ -1546,6 +1500,21 @@ _cyclopts_pawl() {
               _files
               return
               ;;
+            --etcd-ca=*)
+              compset -P '--etcd-ca='
+              _files
+              return
+              ;;
+            --etcd-cert=*)
+              compset -P '--etcd-cert='
+              _files
+              return
+              ;;
+            --etcd-key=*)
+              compset -P '--etcd-key='
+              _files
+              return
+              ;;
             --output=*)
               compset -P '--output='
               _files
@@ -1566,6 +1535,11 @@ _cyclopts_pawl() {
             '*--known-hosts[The file with the trusted SSH host keys. Unknown keys are rejected.]:known-hosts:_files' \
             '*--jump[The SSH jump host, as user@host\:port.]:jump' \
             '*--load-balancer[NAME=ADDRESS of the HAProxy host in front of the API servers, if its SSH addres…]:load-balancer' \
+            '--no-ssh[Do not log in to any host. pawl can then check the cluster and replace its mach…]' \
+            '*--etcd-endpoints[With --no-ssh, the etcd client URLs, separated by commas. Defaults to those tha…]:etcd-endpoints' \
+            '*--etcd-ca[With --no-ssh, the CA certificate of etcd. Without it, pawl does not access etc…]:etcd-ca:_files' \
+            '*--etcd-cert[With --no-ssh, a client certificate for etcd.]:etcd-cert:_files' \
+            '*--etcd-key[With --no-ssh, the private key of that certificate.]:etcd-key:_files' \
             '*--output[The file to write, or \"-\" for standard output, in which case no certificate is …]:output:_files' \
             '*-o[The file to write, or \"-\" for standard output, in which case no certificate is …]:o:_files' \
             '*--cluster[The cluster'\''s name. Defaults to its name in the kubeconfig (kubernetes with kub…]:cluster' \
@@ -1662,7 +1636,6 @@ _cyclopts_pawl() {
           _arguments \
             '*--to[Target Kubernetes minor version (1.37) or release (1.37.0).]:to' \
             '*--etcd[Target etcd minor version (3.6) or release (3.6.14), or keep. If kubeadm manage…]:etcd' \
-            '*--strategy[PART=STRATEGY, repeatable. PART is etcd, control-plane or nodes. STRATEGY is in…]:strategy' \
             '*--only[Upgrade only these parts\: etcd, control-plane, nodes.]:only' \
             '*--pool[Upgrade only the nodes in this pool.]:pool' \
             '*--containerd[Install this containerd release (2.1.9) while each node is drained.]:containerd' \
