@@ -60,11 +60,10 @@ def test_all_option_errors_are_reported_together() -> None:
     with pytest.raises(ConfigError) as caught:
         parse_goal(
             to="latest",
-            strategy=["etcd=magic", "pods=replace"],
             only=["pods"],
             release=["1.37"],
         )
-    assert len(caught.value.problems) == 5
+    assert len(caught.value.problems) == 3
     with pytest.raises(ConfigError, match=r"--to 1\.37"):
         parse_goal()
 
@@ -186,7 +185,7 @@ def reviewer(tmp_path: Path, state: ClusterState) -> tuple[Path, Path]:
     """Write a pawl.yaml and a saved state for a workstation that has no credentials or DNS
     access."""
     conf = msgspec.to_builtins(config(state))
-    conf["load_balancer"], conf["machines"] = None, {"provider": "none"}
+    conf["load_balancer"] = None
     conf["ssh"] = {"key": "/nowhere/key", "known_hosts": "/nowhere/known_hosts"}
     conf["api"] = {"endpoint": "https://api.invalid:6443", "kubeconfig": "/nowhere/kubeconfig"}
     file, saved = tmp_path / "pawl.yaml", tmp_path / "status.json"

@@ -207,9 +207,9 @@ def _with_skip_refusal(blockers: list[Finding], refusal: str, state: ClusterStat
 def _is_already_reported(problem: Finding, blockers: Sequence[Finding]) -> bool:
     """Return whether a problem that the planner found has already been reported by a preflight
     check."""
-    # While a component is down, every step that stops another one is unsafe.
+    # While a component is down, its version can be unknown, and stopping another one is unsafe.
     causes = (*OUTAGES, "PAWL-C008")
-    return problem.code == "PAWL-P004" and any(f.code in causes for f in blockers)
+    return problem.code in ("PAWL-P002", "PAWL-P004") and any(f.code in causes for f in blockers)
 
 
 def _steps(draft: Draft) -> None:

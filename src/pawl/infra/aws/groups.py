@@ -89,7 +89,7 @@ def parse(group: Mapping[str, Any]) -> AutoScalingGroup:
         name=group["AutoScalingGroupName"],
         desired=group["DesiredCapacity"],
         max_size=group["MaxSize"],
-        templates=frozenset(map(_template, overrides or [group])),
+        templates=frozenset(map(_template, overrides or [dict(group)])),
         suspended=frozenset(p["ProcessName"] for p in group.get("SuspendedProcesses", ())),
         balancers=frozenset(
             (*sources, *group.get("TargetGroupARNs", ()), *group.get("LoadBalancerNames", ()))

@@ -149,7 +149,6 @@ def test_multiple_errors_are_reported_together(
     [
         ("load_balancer", {"host": "lb-2"}, "load_balancer.host: no host is named `lb-2`"),
         ("load_balancer", {"kind": "health", "address": "vip"}, "load_balancer.address: set it to"),
-        ("machines", {"provider": "gcp"}, "machines.provider: `gcp` is not a provider"),
         ("policy", {"durations": {"upgrade-apiserver": 9.0}}, "did you mean `upgrade-api-server`?"),
         ("layout", {"unit": "kubelet.service"}, "layout.unit: `kubelet.service` is the same"),
         (

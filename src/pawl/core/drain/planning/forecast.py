@@ -164,7 +164,6 @@ def _merged(in_place: DrainForecast, surged: DrainForecast) -> DrainForecast:
         in_place,
         drain_seconds=in_place.drain_seconds | surged.drain_seconds,
         unhealthy=in_place.unhealthy | surged.unhealthy,
-        unhealthy_ready=in_place.unhealthy_ready | surged.unhealthy_ready,
         downtime=tuple(sorted(downtime.values())),
         rolling_restarts=tuple(sorted({*in_place.rolling_restarts, *surged.rolling_restarts})),
         obstacles=tuple(dict.fromkeys((*in_place.obstacles, *surged.obstacles))),
