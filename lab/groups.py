@@ -24,6 +24,9 @@ from lab.store import write
 def use_groups(lab: Lab, config: Path, *roles: LabRole) -> None:
     """Edit a pawl.yaml so that pawl replaces the machines with these roles."""
     settings = yaml.safe_load(config.read_text())
+    if "etcd" in roles:
+        members = (host for host in settings["hosts"] if "etcd" in host["roles"])
+        settings["etcd"]["endpoints"] = [f"https://{host['address']}:2379" for host in members]
     settings["hosts"] = [host for host in settings["hosts"] if host["roles"][0] not in roles]
     settings["groups"] = []
     for role in roles:
