@@ -1,4 +1,4 @@
-"""Tests that a drain moves pods as the plan says, and causes no unannounced downtime."""
+"""Tests that a drain moves pods with the planned method, and causes no unannounced downtime."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from math import inf
 import pytest
 from msgspec.structs import replace
 
+from pawl.app.plan import Goal, plan_with_state
+from pawl.app.report import report_on
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION
 from pawl.core.engine.effects import Effect
 from pawl.core.model.errors import Refused
@@ -24,9 +26,11 @@ from support.sim.harness import Crash, plan_with_drain_forecast, resume, run_pla
 WORKERS = ("worker-1", "worker-2", "worker-3")
 
 
-def cluster_with(*workloads: Deployment, at_once: int = 1) -> SimCluster:
+def cluster_with(*workloads: Deployment, at_once: int = 1, workers: int = 3) -> SimCluster:
     """Return a cluster with the default drain timeout of 15 minutes."""
-    cluster = with_deployments(*workloads, pace=Pace(), limits=LimitConfig(max_unavailable=at_once))
+    cluster = with_deployments(
+        *workloads, pace=Pace(), limits=LimitConfig(max_unavailable=at_once), workers=workers
+    )
     policy = replace(cluster.config.policy, timeouts=TimeoutConfig())
     cluster.config = replace(cluster.config, policy=policy)
     return cluster
@@ -34,6 +38,12 @@ def cluster_with(*workloads: Deployment, at_once: int = 1) -> SimCluster:
 
 def plan_of(cluster: SimCluster) -> Plan:
     return plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
+
+
+async def checked_plan_of(cluster: SimCluster) -> Plan:
+    """Return the plan of `pawl plan`, which includes dry runs of the restarts."""
+    goal = Goal(kubernetes=prepare_node_upgrade(cluster).kubernetes, only=("nodes",))
+    return (await plan_with_state(cluster.session(), goal))[0]
 
 
 async def complete(cluster: SimCluster, plan: Plan) -> None:
@@ -302,3 +312,144 @@ async def test_workflow_pod_that_is_not_ready_does_not_stall_the_drain() -> None
     after_preflight(cluster, start_workflow)
     await complete(cluster, plan_of(cluster))
     assert len(times(cluster, "evict")) == 2
+
+
+@virtual
+async def test_denied_restart_is_planned_as_an_announced_eviction() -> None:
+    app = Deployment("shop", "app", 1, service=True, restart_denial="only Argo CD may edit this")
+    cluster = cluster_with(app)
+    plan = await checked_plan_of(cluster)
+    (found,) = [f for f in plan.findings if f.code == "PAWL-W113"]
+    assert "only Argo CD may edit this" in found.message
+    assert (plan.rolling_restarts, [d.cause for d in plan.downtime]) == ((), ["eviction"])
+    await complete(cluster, plan)
+
+
+@virtual
+async def test_denied_restart_with_a_strict_pdb_blocks_the_plan() -> None:
+    with pytest.raises(Refused, match=r"PAWL-W101 .* rejects a rolling restart: frozen"):
+        await checked_plan_of(cluster_with(Deployment("a", "b", 1, 1, restart_denial="frozen")))
+
+
+@pytest.mark.parametrize(
+    ("new_pod", "outcome", "results"),
+    [("ready", "done", set()), ("standby", "done", {"announced"}), ("crashing", "paused", set())],
+)
+@virtual
+async def test_leader_is_evicted_only_if_its_replacement_is_on_standby(
+    new_pod: str, outcome: str, results: set[str]
+) -> None:
+    app = Deployment("shop", "app", 1, service=True, elects_leader=True)
+    cluster = cluster_with(app)
+    plan, world = await checked_plan_of(cluster), cluster.world
+    assert "PAWL-W124" in {f.code for f in plan.findings}
+
+    def elect() -> None:
+        leader, *others = world.pods.pods_of(app)
+        leader.ready_at = min(leader.ready_at, world.now + 15)
+        for pod in others if new_pod != "ready" else ():
+            is_backing_off = new_pod == "crashing" and world.now % 30 < 20
+            pod.ready_at, pod.waiting = inf, "CrashLoopBackOff" if is_backing_off else ""
+        world.later(1.0, elect)
+
+    elect()
+    assert (await run_plan(cluster, plan)).outcome == outcome
+    assert bool(times(cluster, "evict")) is (new_pod == "standby")
+    assert {row.result for row in report_on(cluster.session()).applications} == results
+
+
+@virtual
+async def test_node_of_a_primary_is_not_cordoned_while_its_operator_moves() -> None:
+    database = Deployment("db", "pg", 2, kind="Cluster")
+    operator = Deployment("system", "pg-operator", 1, starts=100.0)
+    cluster = cluster_with(database, operator, at_once=2, workers=6)
+    pods = cluster.world.pods
+    primary, replica = pods.pods_of(database)
+    primary.primary, primary.node, replica.node = True, "worker-6", "worker-6"
+    pods.pods_of(operator)[0].node = "worker-4"
+    await complete(cluster, plan_of(cluster))
+    restarted, (*_, previous, last) = times(cluster, "restart")[0], times(cluster, "cordon")
+    assert previous < restarted + operator.starts <= last
+
+
+@pytest.mark.parametrize("minimum", [None, 1])
+@virtual
+async def test_deployment_that_is_scaled_to_one_pod_during_a_drain_is_restarted(
+    minimum: int | None,
+) -> None:
+    app = Deployment("shop", "app", 2, minimum, after="cache", service=True)
+    cluster = cluster_with(Deployment("shop", "cache", 3, starts=20.0), app)
+    pods, plan = cluster.world.pods, plan_of(cluster)
+
+    def scale_down() -> None:
+        app.replicas = 1
+        pods.end(next(p.uid for p in pods.pods_of(app) if p.node != "worker-1"))
+
+    cluster.world.on("after", "cordon", "worker-1", lambda world: world.later(10.0, scale_down))
+    await complete(cluster, plan)
+    assert pods.lowest["app"] == 1
+
+
+@virtual
+async def test_failing_rollout_of_a_dependency_does_not_stall_its_clients() -> None:
+    cache = Deployment("shop", "cache", 2)
+    cluster = cluster_with(cache, Deployment("shop", "app", 3, after="cache"))
+    pods = cluster.world.pods
+
+    def deploy_bad_image(world: World) -> None:
+        cache.revision, cache.starts = 1, inf
+        world.settle()
+        for pod in pods.pods_of(cache):
+            pod.node = "worker-1"
+
+    cluster.world.on("after", "cordon", "worker-3", deploy_bad_image)
+    await complete(cluster, plan_of(cluster))
+
+
+@virtual
+async def test_new_workload_with_a_pod_that_never_starts_does_not_stall_a_drain() -> None:
+    cluster, workload = cluster_with(), store(*WORKERS, "lost-node")
+    workload.starts = 0.0
+    after_preflight(cluster, lambda world: world.pods.deployments.append(workload))
+    await complete(cluster, plan_of(cluster))
+    assert cluster.world.pods.lowest["store"] == 2
+
+
+@pytest.mark.parametrize("recreates", [True, False])
+@virtual
+async def test_pod_that_an_operator_has_not_recreated_counts_as_unavailable(
+    recreates: bool,
+) -> None:
+    database = Deployment("db", "pg", 3, kind="Cluster", service=True)
+    cluster = cluster_with(database)
+    plan, world = plan_of(cluster), cluster.world
+    first, _, last = world.pods.pods_of(database)
+    first.node, last.node = last.node, first.node
+
+    def stop_operator(world: World) -> None:
+        database.replicas = 2
+        world.later(200.0, lambda: setattr(database, "replicas", 2 + recreates))
+
+    world.on("after", "evict", "db/pg-2", stop_operator)
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, world.pods.lowest["pg"]) == ("done" if recreates else "paused", 2)
+    assert recreates or "has not recovered on worker-1: 2 of 3 are Ready" in result.why
+
+
+@virtual
+async def test_endless_job_is_evicted_if_its_annotation_allows_that() -> None:
+    job = Deployment("ml", "train", 1, kind="Job", annotations={MOVE_ANNOTATION: "evict"})
+    cluster = cluster_with(job)
+    plan = plan_of(cluster)
+    assert "PAWL-W118" not in {f.code for f in plan.findings}
+    await complete(cluster, plan)
+
+
+@virtual
+async def test_node_bound_pod_keeps_serving_while_the_drain_waits_for_a_job() -> None:
+    cluster = cluster_with(store("worker-1"))
+    world = cluster.world
+    world.pods.pods["job"] = SimPod("ci", "job", "job", "worker-1", "Job/build", 0.0)
+    world.later(1000.0, lambda: world.pods.end("job"))
+    await complete(cluster, plan_of(cluster))
+    assert [row.result for row in report_on(cluster.session()).applications] == ["announced"]
