@@ -40,7 +40,9 @@ def moved_pods(cluster: SimCluster) -> list[str]:
 
 def notes(cluster: SimCluster) -> list[str]:
     return [
-        e.note for e in cluster.journal.events(RUN) if isinstance(e, StepDone) and "/add/" in e.step
+        e.note
+        for e in cluster.journal.events(RUN)
+        if isinstance(e, StepDone) and "/replace/" in e.step
     ]
 
 
@@ -65,21 +67,17 @@ async def test_no_pod_moves_to_a_new_machine_before_its_daemonset_pods_are_ready
     result = await run_plan(cluster, plan)
     assert result.outcome == "done", result.why
     ready = cni_ready_times(cluster)
-    done = {
-        e.step.rpartition("/")[2]: e.at
-        for e in cluster.journal.events(RUN)
-        if isinstance(e, StepDone) and "/add/" in e.step
-    }
-    assert len(done) == 3
-    for machine, at in done.items():
-        assert at >= ready[machine]
+    cordons = [c.at for c in cluster.world.changes if c.verb == "cordon"]
+    assert len(cordons) == 3
+    for number, at in enumerate(cordons, 1):
+        assert at >= ready[f"default-new-{number}"]
     assert not [n for n in notes(cluster) if "DaemonSet" in n]
 
 
 @virtual
 async def test_daemonset_that_fails_only_on_the_new_node_pauses_the_run() -> None:
     cluster, plan = with_daemons(
-        DaemonSet(namespace="kube-system", name="cni", broken=("worker-1-",)),
+        DaemonSet(namespace="kube-system", name="cni", broken=("default-new-1",)),
         DaemonSet(namespace="logs", name="agent"),
     )
     result = await run_plan(cluster, plan)
@@ -99,7 +97,7 @@ async def test_daemonset_that_fails_only_on_the_new_node_pauses_the_run() -> Non
 @virtual
 async def test_daemonset_that_is_broken_everywhere_is_reported_without_waiting() -> None:
     cluster, plan = with_daemons(
-        DaemonSet(namespace="kube-system", name="cni", broken=("worker-",))
+        DaemonSet(namespace="kube-system", name="cni", broken=("worker-", "default-"))
     )
     result = await run_plan(cluster, plan)
     assert result.outcome == "done", result.why
@@ -112,7 +110,11 @@ async def test_daemonset_that_is_broken_everywhere_is_reported_without_waiting()
 @virtual
 async def test_partially_broken_daemonset_is_reported_after_waiting() -> None:
     cluster, plan = with_daemons(
-        DaemonSet(namespace="kube-system", name="cni", broken=("worker-1-", "worker-2"))
+        DaemonSet(
+            namespace="kube-system",
+            name="cni",
+            broken=("default-new-1", "default-new-2", "worker-2"),
+        )
     )
     result = await run_and_accept_lost_pod(cluster, plan)
     assert result.outcome == "done", result.why
@@ -124,7 +126,7 @@ async def test_partially_broken_daemonset_is_reported_after_waiting() -> None:
 
 @virtual
 async def test_zero_timeout_skips_the_check_and_unreadable_daemonsets_are_reported() -> None:
-    broken = DaemonSet(namespace="kube-system", name="cni", broken=("worker-1-",))
+    broken = DaemonSet(namespace="kube-system", name="cni", broken=("default-new-1",))
     cluster, plan = with_daemons(broken, deadline=0.0)
     result = await run_and_accept_lost_pod(cluster, plan)
     assert result.outcome == "done", result.why

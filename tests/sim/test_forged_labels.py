@@ -114,7 +114,7 @@ async def test_unready_node_with_a_bare_pod_is_not_removed() -> None:
         for uid in [p.uid for p in pods.values() if p.node == "worker-3"]:
             del pods[uid]
         pods[BARE] = SimPod("shop", "import-1", BARE, "worker-3", "", ready_at=0.0)
-        cluster.world.host("worker-3").units["kubelet"].state = "down"
+        cluster.world.hosts["worker-3"].units["kubelet"].state = "down"
 
     cluster.world.later(2.0, fail_node)
     plan = build_plan(cluster, replacing(prepare_node_upgrade(cluster)))

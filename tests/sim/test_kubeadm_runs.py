@@ -67,9 +67,9 @@ async def test_old_workers_stay_schedulable_until_their_pool_has_a_replacement()
     result = await run_plan(cluster, plan, hook=recorder)
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert {e.target: e.step for e in recorder.effects if e.name == "taint"} == {
-        "worker-1": "nodes/1.37.0/default/cordon",
-        "worker-2": "nodes/1.37.0/default/cordon",
-        "worker-3": "nodes/1.37.0/second/cordon",
+        "worker-1": "nodes/1.37.0/default/replace/worker-1",
+        "worker-2": "nodes/1.37.0/default/replace/worker-1",
+        "worker-3": "nodes/1.37.0/second/replace/worker-3",
     }
 
 

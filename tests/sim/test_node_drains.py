@@ -6,19 +6,17 @@ import dataclasses
 import itertools
 import math
 
-import pytest
 from msgspec.structs import replace
 
-from pawl.core.model.events import StepDone, Waiting
+from pawl.core.model.events import Waiting
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.plan import digest_of
 from pawl.core.model.settings.pace import Pace
 from pawl.core.report.drain_times import drain_times
 from pawl.simulator.cluster import SimCluster
-from pawl.simulator.world import PROXY_HEALTH, World
-from support.groups import replacing
+from pawl.simulator.world import World
 from support.sim.clusters import FAST_POLICY, prepare_node_upgrade, with_dependency_chain
-from support.sim.harness import RUN, build_plan, plan_with_drain_forecast, run_plan, virtual
+from support.sim.harness import build_plan, plan_with_drain_forecast, run_plan, virtual
 
 
 @virtual
@@ -123,48 +121,6 @@ async def test_pace_is_part_of_the_plan_digest() -> None:
     other = replace(plan, pace=Pace(settle=0.0))
     assert plan.pace == Pace()
     assert digest_of(other) != plan.digest == digest_of(plan)
-
-
-@pytest.mark.parametrize(
-    ("late", "most", "port"),
-    [
-        (6.0, 30.0, PROXY_HEALTH),
-        (1e9, 30.0, PROXY_HEALTH),
-        (6.0, 30.0, 9),
-    ],
-)
-def test_no_pod_moves_to_a_new_node_before_its_kube_proxy_responds(
-    late: float, most: float, port: int
-) -> None:
-    first_checked: dict[str, float] = {}
-
-    def listening(world: World, host: str) -> set[int]:
-        return {port} if world.now - first_checked.setdefault(host, world.now) >= late else set()
-
-    @virtual
-    async def scenario() -> None:
-        cluster = with_dependency_chain()
-        cluster.world.listens = listening
-        cluster.config = replace(
-            cluster.config,
-            policy=FAST_POLICY,
-            layout=replace(cluster.config.layout, kube_proxy_health_port=port),
-        )
-        target = replacing(prepare_node_upgrade(cluster))
-        result = await run_plan(cluster, build_plan(cluster, target))
-        assert result.outcome == "done", result.why
-        added = {
-            e.step.rpartition("/")[2]: e
-            for e in cluster.journal.events(RUN)
-            if isinstance(e, StepDone) and "/add/" in e.step
-        }
-        assert set(added) == set(first_checked)
-        for host, done in added.items():
-            assert done.at - first_checked[host] >= min(late, most)
-            wait_reasons = f"did not open port {port} within {most:.0f} s"
-            assert (wait_reasons in done.note) is (late > most)
-
-    scenario()
 
 
 @virtual

@@ -187,7 +187,7 @@ async def test_new_node_is_protected_from_scale_down_until_the_run_is_aborted() 
     plan = build_plan(cluster, prepare_node_replacement(cluster))
     cluster.world.on("after", "cordon", NODE, lambda _: pause(cluster))
     assert (await run_plan(cluster, plan)).outcome == "paused"
-    assert protected(cluster.world) == {"default-new-1"}
+    assert protected(cluster.world) == {"default-new-2"}
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="test", by="test"))
     assert (await run_plan(cluster, plan)).outcome == "aborted"
     assert protected(cluster.world) == set()

@@ -17,7 +17,7 @@ from pawl.web.pages import MAX_NODE_TILES
 from pawl.web.progress import Node, kubernetes_versions, node_groups
 from support.cluster_states import cluster, config
 from support.fleet import RecordingLauncher, Site, client_with_decisions, healthy_cluster_plan
-from support.groups import replacing
+from support.groups import in_groups
 from support.paths import TESTS
 
 
@@ -91,10 +91,12 @@ def test_unfinished_node_is_running_only_while_a_process_upgrades_it(
     assert nodes["worker-2"].state == expected
 
 
-def test_replaced_node_is_shown_as_removed() -> None:
-    target = replacing(Target(kubernetes="1.37.0", etcd="3.6.14"))
-    nodes = nodes_at(make_plan(cluster(), target, config(cluster())), "verify", RUNNING)
-    assert nodes["worker-1"] == Node("worker-1", "done", "removed")
+def test_replaced_node_shows_the_version_of_its_successor() -> None:
+    state = in_groups(cluster(), "worker")
+    nodes = nodes_at(
+        make_plan(state, Target(kubernetes="1.37.0"), config(state)), "verify", RUNNING
+    )
+    assert nodes["worker-1"] == Node("worker-1", "done", "1.37.0")
 
 
 def test_large_group_lists_only_active_nodes_until_it_is_expanded(tmp_path: Path) -> None:

@@ -55,7 +55,7 @@ class SimGroupDriver(SimPort):
             return
         nodes = {n.name for n in world.nodes.values() if n.host == name}
         pods = (p for d in world.pods.deployments for p in world.pods.pods_of(d))
-        if host.up and any(p.node in nodes for p in pods):
+        if host.up and any(p.node in nodes and not p.tolerant for p in pods):
             world.violations.append(f"machine {name} was deleted without a drain")
         if world.api_ready(name):
             world.stop(host, "kube-apiserver")

@@ -119,10 +119,6 @@ class SimHosts(SimPort):
         world, _ = await self.reach(host)
         return world.installing.get(host, "")
 
-    async def listens(self, host: str, port: int) -> bool | None:
-        world, _ = await self.reach(host)
-        return port in world.listens(world, host)
-
     async def restore_snapshot(
         self,
         host: str,

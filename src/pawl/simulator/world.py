@@ -46,7 +46,6 @@ from pawl.simulator.observe import snapshot
 from pawl.simulator.virtual import EPOCH, VirtualClock, count_from
 
 LOAD_BALANCER = "lb-1"
-PROXY_HEALTH = 10256
 
 
 @dataclass(frozen=True)
@@ -75,11 +74,6 @@ class BalancerEntry:
 
 
 Trigger = Callable[["World"], None]
-
-
-def listening(world: World, host: str) -> set[int]:
-    """Return the host's open ports. Only kube-proxy's health port is modeled."""
-    return {PROXY_HEALTH} if world.runs(host, "kube-proxy") else set()
 
 
 @dataclass
@@ -157,8 +151,6 @@ class World:
     """The `apiServer.extraArgs` in kubeadm-config."""
     unpullable_images: frozenset[str] = frozenset()
     """Short names of images that the registry does not have."""
-    listens: Callable[[World, str], set[int]] = listening
-    """Returns the open ports of a host. Tests can replace this function."""
 
     def __post_init__(self) -> None:
         self.clock = VirtualClock(epoch=self.created_at)

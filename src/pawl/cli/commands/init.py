@@ -75,7 +75,7 @@ def init(
         pawl init -k admin.conf --load-balancer lb=198.18.0.10
         pawl init -k admin.conf --inventory inventory/mycluster/inventory.ini
         pawl init --no-ssh --context prod
-        pawl init --no-ssh --etcd-ca ca.crt --etcd-cert client.crt --etcd-key client.key
+        pawl init --no-ssh --etcd-ca ca.crt --etcd-cert etcd.crt --etcd-key etcd.key
         pawl init hosts.csv -k admin.conf -o - | less
 
     Parameters

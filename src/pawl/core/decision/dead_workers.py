@@ -51,7 +51,7 @@ def deleted_workers(plan: Plan, state: ClusterState, config: Config) -> set[str]
     if not deleted or any(u.source == "nodes" for u in state.unread):
         return set()
     deleted -= {
-        s.action.place
+        s.action.node or s.action.place
         for s in plan.steps
         if s.action.REMOVES_MACHINE or s.action.on_control_plane or s.action.leaves_balancer(state)
     }

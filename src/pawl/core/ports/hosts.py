@@ -71,10 +71,6 @@ class Hosts(Protocol):
         `record_plan`), or None if it has no record. Read-only."""
         ...
 
-    async def listens(self, host: str, port: int) -> bool | None:
-        """Return whether a process listens on the TCP port; None if unknown. Reads only."""
-        ...
-
     async def uptime(self, host: str) -> float:
         """Return the host's uptime in seconds. Read-only."""
         ...

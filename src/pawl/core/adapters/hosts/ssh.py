@@ -217,11 +217,6 @@ class SshHosts:
         text = (await self.query(host, ["/bin/sh", "-c", _READ, "sh", path]))[1:].strip()
         return "running" if text == "running" else "ended" if text == "ended" else None
 
-    async def listens(self, host: str, port: int) -> bool | None:
-        argv = ["ss", "-Hltn", "sport", "=", f":{port}"]
-        result = await self.connections.query(host, argv, timeout=self.call_seconds)
-        return bool(result.out.strip()) if result.code == 0 else None
-
     async def uptime(self, host: str) -> float:
         result = await self.connections.query(
             host, ["cat", "/proc/uptime"], timeout=self.call_seconds

@@ -11,6 +11,7 @@ from pawl.core.model.facts import edits, machines, markers
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.names import Name, OptionalName, OptionalVersion, VersionText
+from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.version import Minor, has_reached
 
 SUCCESSORS = "successors"
@@ -140,7 +141,8 @@ class ReplaceMachine(GroupAction, frozen=True, kw_only=True, tag="replace-machin
             )
         if self.role == "worker":
             return state
-        state = edits.host(state, host, installed=())
+        for name in (c for c in CONTROL_PLANE if state.installed(host, c).version):
+            state = edits.emulation(edits.started(state, host, name, version), host, name, "")
         state = edits.api_server(state, host, version=version, emulation_version=None, ready=True)
         state = edits.balancer(state, host, admin="ready", check="up")
         controllers = (

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Literal
 
 import msgspec
-from msgspec import Meta, field
+from msgspec import field
 
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.settings.section import Section
@@ -118,8 +118,6 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
     """File in which a host stores the highest fencing epoch that it has accepted (see
     docs/explanation/concepts.md). `{cluster}` expands to the cluster name, because two clusters can
     share a load balancer host."""
-    kube_proxy_health_port: Annotated[int, Meta(ge=1, le=65535)] = 10256
-    """Port at which kube-proxy answers health checks (its --healthz-bind-address)."""
 
     @property
     def supports(self) -> Capabilities:

@@ -25,7 +25,6 @@ from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.ports.hosts import HostRelease, OutOfServiceRecord, StagedFile
 from support.fake_kubelet import kubelet
-from support.ports import free_port
 from support.sshd import SSHD, USERS, Systemd, sshd
 
 pytestmark = [
@@ -237,11 +236,6 @@ async def test_component_is_not_reported_as_left_stopped(
     assert await hosts.claim("h1", 5) == ()
     systemd.set_state("running", etcd="inactive")
     assert await hosts.claim("h1", 5) == (), "an operator stopped it this time"
-
-
-async def test_listens_reports_whether_a_port_is_open(hosts: SshHosts, server: SshConfig) -> None:
-    assert await hosts.listens("h1", server.port) is True
-    assert await hosts.listens("h1", free_port()) is False
 
 
 async def test_connected_peers_lists_remote_clients_of_a_port(hosts: SshHosts) -> None:
