@@ -93,7 +93,7 @@ def test_template_with_the_wrong_version_stops_at_the_canary(
         assert "Fix the template, then run `pawl resume`." in why
         aws.assert_settled(OLD)
     assert set(aws.nodes()) == nodes
-    pawl("abort", "--yes")
+    pawl("abort")
 
 
 def test_template_change_during_the_run_keeps_the_old_machine(
@@ -112,7 +112,7 @@ def test_template_change_during_the_run_keeps_the_old_machine(
     assert run.finish() == 4, run.diagnostics()
     assert "changed from revision" in run.why()
     assert "run `pawl abort` and create a new plan" in run.why()
-    pawl("abort", "--yes")
+    pawl("abort")
     assert set(aws.nodes()) == nodes
 
 
