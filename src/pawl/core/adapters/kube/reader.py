@@ -93,13 +93,25 @@ class KubeReader:
         self._client, self._add_ons = client, add_ons
         self._refreshes: SharedCall[KubeFacts] = SharedCall(MAX_CONCURRENT_NODE_LISTS)
 
-    async def read(self, hosts: Sequence[HostConfig]) -> KubeFacts:
+    async def list_nodes(self) -> list[NodePart]:
+        """Clear the list cache, and list the nodes ahead of a call to `read`."""
+        self._client.gathered.forget()
+        return await self._client.list_all(PATHS["Node"], NodePart)
+
+    async def read(
+        self, hosts: Sequence[HostConfig], listed: list[NodePart] | None = None
+    ) -> KubeFacts:
         """Clear the list cache and read all cluster state that the Kubernetes API provides.
 
         While a run moves pods, pods and related objects come from the watch cache. Nodes and Leases
-        are always requested from the API.
+        are always requested from the API. `listed` is the result of a preceding `list_nodes`.
         """
-        self._client.gathered.forget()
+
+        async def read_nodes() -> list[NodePart]:
+            return await every(PATHS["Node"], NodePart) if listed is None else listed
+
+        if listed is None:
+            self._client.gathered.forget()
         unread: list[Unread] = []
         read_source = source_reader(unread)
         every = self._client.list_all
@@ -107,7 +119,7 @@ class KubeReader:
         none: list[WorkloadObject] = []
         sets: list[list[WorkloadObject]]
         nodes, pods, budgets, leaders = await asyncio.gather(
-            read_source("nodes", every(PATHS["Node"], NodePart), []),
+            read_source("nodes", read_nodes(), []),
             read_source("pods", self._pods(), []),
             read_source(
                 "disruption budgets", list_cached(PATHS["PodDisruptionBudget"], BudgetPart), []

@@ -33,7 +33,6 @@ from pawl.core.adapters.kube.reader import KubeFacts, KubeReader
 from pawl.core.adapters.observer import without_ssh
 from pawl.core.adapters.observer.controllers import controllers_of, leaders_in
 from pawl.core.drain.inventory.api_objects import NodePart
-from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.errors import InspectionFailed, PawlError
 from pawl.core.model.facts.add_ons import add_on_workloads
 from pawl.core.model.facts.cluster import (
@@ -100,7 +99,7 @@ class LiveObserver:
         taken_at = self._clock.now()
         failures: list[Unread] = []
         groups = await self._read_groups(failures)
-        await self._read_source("nodes", self._read_api_hosts(), None, failures)
+        listed = await self._read_source("nodes", self._read_api_hosts(), None, failures)
         inventory = self._inventory.all()
         before = {h.name: h for h in known.hosts} if known is not None else {}
         control_plane_count = len(self._inventory.with_role("control-plane")) + sum(
@@ -113,12 +112,12 @@ class LiveObserver:
             self._read_hosts(inventory, failures, before),
             self._read_etcd(),
             self._api_servers(failures, load=known is None),
-            self._kube.read(inventory),
+            self._kube.read(inventory, listed),
             self._read_balancer(failures),
             self._read_source(
                 "API servers", unlisted_api_servers(self._client, control_plane_count), (), failures
             )
-            if first
+            if first and self._has_listed_servers
             else _unchanged(()),
         )
         members, etcd_unread = etcd
@@ -229,17 +228,22 @@ class LiveObserver:
                 return lease.progress if lease else ()
         return known.progress if known else ()
 
-    async def _read_api_hosts(self) -> None:
+    @property
+    def _has_listed_servers(self) -> bool:
+        """Return whether pawl.yaml defines the control plane's hosts or groups."""
+        config = self._config
+        return bool(config.hosts) or any(g.role == "control-plane" for g in config.groups)
+
+    async def _read_api_hosts(self) -> list[NodePart] | None:
         """Add the hosts that only the Kubernetes API knows to the inventory. If they cannot be
-        read, it keeps those of the previous observation."""
+        read, it keeps those of the previous observation. Return the nodes if they were listed."""
         config, inventory = self._config, self._inventory
-        has_servers = config.hosts or any(g.role == "control-plane" for g in config.groups)
-        if has_servers and not config.workers.from_api:
-            return
-        nodes = await self._client.list_all(PATHS["Node"], NodePart)
-        nodes = [n for n in nodes if n.instance_id not in inventory.machine_ids]
+        if self._has_listed_servers and not config.workers.from_api:
+            return None
+        all_nodes = await self._kube.list_nodes()
+        nodes = [n for n in all_nodes if n.instance_id not in inventory.machine_ids]
         found: list[HostConfig] = []
-        if not has_servers:
+        if not self._has_listed_servers:
             servers = dict(await advertised_api_servers(self._client))
             found += without_ssh.hosts_from_nodes(nodes, servers)
         if config.groups or config.workers.from_api:
@@ -248,6 +252,7 @@ class LiveObserver:
             listed = (*inventory.listed(), *found)
             found += api_workers(nodes, listed, config.workers.pool_label, config.layout)
         inventory.set_api_hosts(found)
+        return all_nodes
 
     async def _read_etcd(self) -> tuple[tuple[EtcdMember, ...], tuple[Unread, ...]]:
         if self._etcd is None:

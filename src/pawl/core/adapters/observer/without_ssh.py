@@ -23,9 +23,9 @@ def hosts_from_nodes(nodes: Sequence[NodePart], servers: Collection[str]) -> lis
 
     Args:
         servers: The addresses that the API servers advertise. They identify the control plane
-            nodes if no node has a control plane label.
+            nodes if too few nodes have a control plane label.
     """
-    is_labeled = any(node.control_plane for node in nodes)
+    is_labeled = sum(node.control_plane for node in nodes) >= len(servers)
     unmatched = set() if is_labeled else set(filter(is_ip, servers))
     hosts = []
     for node in sorted(nodes, key=lambda n: (not n.status.ready, n.metadata.name)):
