@@ -151,12 +151,13 @@ def test_latency_regression_on_only_the_last_node_is_detected(strategy: str) -> 
     @virtual
     async def scenario() -> None:
         upgrade = MonitoredUpgrade(strategy=strategy)
-        upgrade.metrics.latency_on_new, upgrade.metrics.worse = 1.6, "worker-4"
+        last = "default-new-4" if strategy == "replace" else "worker-4"
+        upgrade.metrics.latency_on_new, upgrade.metrics.worse = 1.6, last
         result = await upgrade.run()
         assert result.outcome == "paused", result.why
         assert upgrade.upgraded_node_count == 4
         assert "http latency of shop/DaemonSet/web is 1" in result.why
-        assert "worker-4" in result.why
+        assert last in result.why
 
     scenario()
 

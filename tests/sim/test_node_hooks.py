@@ -157,7 +157,7 @@ async def test_digest_covers_hooks_and_a_changed_hook_does_not_run() -> None:
 
 @virtual
 async def test_replaced_node_runs_only_its_drain_hooks() -> None:
-    cluster = cluster_with(*HOOKS)
+    cluster = cluster_with(*(replace(h, run_on="workstation") for h in HOOKS))
     target = replace(prepare_node_replacement(cluster), pool="default", hooks=("os-update",))
     result = await run_plan(cluster, build_plan(cluster, target))
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why

@@ -60,15 +60,15 @@ def protected(world: World) -> set[str]:
 
 
 @pytest.mark.parametrize("is_cordoned_again", [False, True])
-@pytest.mark.parametrize("disruption", ["reboot", "stop", "delete-node", "run-hook"])
+@pytest.mark.parametrize("disruption", ["reboot", "stop", "retire-machine", "run-hook"])
 @virtual
 async def test_node_that_received_pods_is_drained_again(
     disruption: str, is_cordoned_again: bool
 ) -> None:
     second = [hook("second", "after_drain")] if disruption == "run-hook" else []
-    cluster = cluster_with(hook("first", "after_drain"), *second, workers=3)
+    cluster = cluster_with(hook("first", "after_drain", run_on="workstation"), *second, workers=3)
     world, arrived, disrupted = cluster.world, [], []
-    prepare = {"stop": prepare_node_upgrade, "delete-node": prepare_node_replacement}.get(
+    prepare = {"stop": prepare_node_upgrade, "retire-machine": prepare_node_replacement}.get(
         disruption
     )
     plan = build_plan(

@@ -169,6 +169,10 @@ def test_every_rollback_path_restores_the_expected_versions_after_every_step(nam
                 expected = versions_after[kept]
                 if "API servers keep their version" in way.path.description:
                     expected = with_servers_of(expected, nearer)
+                if way.restores and "etcd" in cluster.world.groups:
+                    # pawl rolls back the workers, and prints the procedure for the rest.
+                    assert {r for r in expected if r[0] == "kubelet"} <= results[key], (steps, way)
+                    continue
                 assert results[key] == expected, (steps, way)
                 nearer = expected
 

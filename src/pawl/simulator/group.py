@@ -24,6 +24,7 @@ class SimGroup:
         has_capacity: Whether the provider can launch machines.
         installs: The version that a faulty template installs instead of `version`.
         revisions: The template revision of each machine, by host name.
+        published: The revision of each earlier version. Publishing it again restores that revision.
     """
 
     name: str
@@ -38,6 +39,7 @@ class SimGroup:
     installs: str = ""
     launches: int = 0
     revisions: dict[str, int] = field(default_factory=dict)
+    published: dict[str, int] = field(default_factory=dict)
     settings: dict[str, str] = field(default_factory=dict)
     problems: tuple[GroupProblem, ...] = ()
 
@@ -66,7 +68,9 @@ class SimGroup:
 
     def publish(self, world: World, version: str) -> None:
         if version != self.version:
-            self.version, self.revision = version, self.revision + 1
+            self.published[self.version] = self.revision
+            self.revision = self.published.get(version, max(self.published.values()) + 1)
+            self.version = version
             world.changed("publish", f"{self.name} {version}")
 
     def fill(self, world: World) -> None:

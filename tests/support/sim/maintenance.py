@@ -12,7 +12,7 @@ from support.sim.clusters import FAST_POLICY
 
 
 def hook(name: str, when: HookPoint, **settings: Any) -> HookConfig:
-    return HookConfig(name=name, when=when, run_on="host", command=("true",), **settings)
+    return HookConfig(name=name, when=when, command=("true",), **{"run_on": "host", **settings})
 
 
 HOOKS = (

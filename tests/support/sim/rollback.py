@@ -9,6 +9,7 @@ from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.machines import running_version
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.planning.rollback import restore
@@ -59,16 +60,27 @@ Components = set[tuple[str, str, str]]
 
 
 def running_components(state: ClusterState) -> Components:
-    """Return the running components. Replacement machines are listed under their original names."""
+    """Return the running components. The machines of a group are numbered by version."""
+    numbered = {
+        host: f"{g.name} {number}"
+        for g in state.groups
+        for number, (_, host) in enumerate(
+            sorted((running_version(state, g.role, m.name), m.name) for m in g.machines)
+        )
+    }
+
+    def name(host: str) -> str:
+        return numbered.get(host, host)
+
     return {
         *(("etcd", m.host, f"{m.version} in {m.cluster_version}") for m in state.members),
         *(
-            ("kube-apiserver", markers.base_name(a.host), f"{a.version} as {a.emulation_version}")
+            ("kube-apiserver", name(a.host), f"{a.version} as {a.emulation_version}")
             for a in state.api_servers
         ),
-        *((c.component, markers.base_name(c.host), str(c.version)) for c in state.controllers),
-        *(("kubelet", markers.base_name(n.name), str(n.kubelet)) for n in state.nodes),
-        *(("kube-proxy", markers.base_name(n.name), str(n.kube_proxy)) for n in state.nodes),
+        *((c.component, name(c.host), str(c.version)) for c in state.controllers),
+        *(("kubelet", name(n.name), str(n.kubelet)) for n in state.nodes),
+        *(("kube-proxy", name(n.name), str(n.kube_proxy)) for n in state.nodes),
         *(("add-on", a.workload, str(a.images)) for a in state.add_ons),
         *(
             ("closed", n.name, "")
@@ -92,7 +104,8 @@ async def follow_rollback_path(
         if prepared.restore_follows:
             prepared = await prepare_rollback(again, session, way.to_step)
         assert prepared.plan is None, f"{way}: a second plan was needed before the restore"
-        restore_snapshot(cluster, again, way)
+        if "etcd" not in cluster.world.groups:  # Without SSH, the operator restores etcd.
+            restore_snapshot(cluster, again, way)
     await session.clock.sleep(60.0)
     return running_components(cluster.state())
 

@@ -50,7 +50,7 @@ from pawl.core.planning.maintenance_steps import roll_back_containerd
 from pawl.core.planning.planner import source_of
 from pawl.core.planning.restarts import with_api_downtime
 from pawl.core.planning.rollback.paths import NOTHING, steps_to_undo
-from pawl.core.planning.rollback.undo import StepRollback
+from pawl.core.planning.rollback.undo import StepRollback, runs_source
 from pawl.core.preflight import canary
 
 PREFIX = "rollback/"
@@ -131,6 +131,8 @@ def plan_before_restore(
         if not (rollback.closed or rollback.best_effort) and step.phase != "etcd"
         for action in _split(step.action)
         if not isinstance(action, EtcdMemberAction)
+        # A driver may report the old machines as outdated even after their rollback.
+        if not (view.aborted and isinstance(action, GroupAction) and runs_source(action, state))
     ]
     return _plan(plan, Origin(run=view.run, to_step=kept), actions, state, config, restored)
 

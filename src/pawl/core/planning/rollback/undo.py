@@ -35,6 +35,7 @@ from pawl.core.model.actions.container_runtime import containerd_change
 from pawl.core.model.actions.etcd_member import EtcdMemberAction
 from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
+from pawl.core.model.facts import machines
 from pawl.core.model.facts.add_ons import name_of, release_of
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.effective_version import effective_api_server_minor
@@ -267,9 +268,20 @@ def _control_plane(source: Version) -> StepRollback:
 # -- machine groups --------------------------------------------------------------------------------
 
 
-def _group(action: GroupAction, state: ClusterState) -> StepRollback:
-    """Return the rollback of a group. Its template's version cannot be observed, so a step that
-    has started always counts as in effect."""
+def runs_source(action: GroupAction, state: ClusterState) -> bool:
+    """Return whether all machines of the action's group run the version from before the action."""
+    group = state.group(action.group)
+    return group is not None and all(
+        machines.running_version(state, group.role, m.name) == action.source for m in group.machines
+    )
+
+
+def _group(action: GroupAction, state: ClusterState) -> StepRollback | None:
+    """Return the rollback of a group, unless its old machines match its template again."""
+    group = state.group(action.group)
+    is_current = group and group.machines and not any(m.outdated for m in group.machines)
+    if is_current and runs_source(action, state):
+        return None
     source = Version.parse(action.source)
     how = (
         f"The template of group {action.group} is published again for {source}, and the new "

@@ -221,5 +221,5 @@ def maintenance(facts: Facts) -> Iterator[Finding]:
                     "G016",
                     _subject(group),
                     f"cannot run the hook {hook.name}, because pawl has no SSH access to it.",
-                    "Run the hook on the runner, or limit its `pools`.",
+                    "Set `run_on: workstation`, or limit the hook's `pools`.",
                 )
