@@ -13,6 +13,7 @@ from pawl.simulator.kubernetes.temporary_changes import SimTemporaryChanges
 from pawl.simulator.world import World
 from support.groups import replacing
 from support.sim.clusters import fast_cluster, prepare_node_upgrade
+from support.sim.group_runs import At
 from support.sim.harness import RUN, build_plan, run_plan, virtual
 
 OWNER = f"pawl:{RUN}"
@@ -115,9 +116,9 @@ async def test_unready_node_with_a_bare_pod_is_not_removed() -> None:
             del pods[uid]
         pods[BARE] = SimPod("shop", "import-1", BARE, "worker-3", "", ready_at=0.0)
         cluster.world.hosts["worker-3"].units["kubelet"].state = "down"
+        cluster.world.nodes["worker-3"].last_report = 0.0
 
-    cluster.world.later(2.0, fail_node)
     plan = build_plan(cluster, replacing(prepare_node_upgrade(cluster)))
-    result = await run_plan(cluster, plan)
+    result = await run_plan(cluster, plan, hook=At("after", "surge", fail_node, nth=3))
     assert "node worker-3 is not Ready and still has 1 pod" in result.why
     assert BARE in pods

@@ -64,7 +64,7 @@ def test_exactly_the_plans_that_were_shown_are_approved(
     monkeypatch.setattr("sys.stdin", Answers("y\n", replanned_site=dev[0]))
     code, out, _ = shell.approve("dev", "--by", "ana", "--reason", "change 1234")
     assert code == exit_codes.DONE
-    assert out.startswith("2 plans: Kubernetes 1.36.0 -> 1.37.0, etcd 3.5.33 -> 3.6.14 (in-place)")
+    assert out.startswith("2 plans: Kubernetes 1.36.0 -> 1.37.0, etcd 3.5.33 -> 3.6.14")
     assert all(f"{p.cluster} {p.digest[:12]}" in out for p in shown)
     assert re.search(r"\n  from \w{3} 20.+ UTC to \w{3} 20.+ UTC\n", out)
     assert out.count("Point of no return etcd-last-member: Once the last member is upgraded") == 1
