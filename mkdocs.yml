@@ -46,6 +46,7 @@ nav:
       - Set up:
           - how-to/install.md
           - how-to/connect.md
+          - how-to/without-ssh.md
           - how-to/changing-workers.md
           - how-to/load-balancers.md
           - how-to/kubespray.md
@@ -64,6 +65,7 @@ nav:
           - how-to/rehearse.md
           - how-to/run.md
           - how-to/concurrency.md
+          - how-to/machine-groups.md
           - how-to/containerd.md
           - how-to/add-ons.md
           - how-to/node-maintenance.md
@@ -81,6 +83,8 @@ nav:
           - how-to/gitops.md
           - how-to/terraform.md
           - how-to/aws.md
+          - how-to/kops.md
+          - how-to/group-commands.md
           - how-to/fleet.md
   - Reference:
       - reference/support.md

@@ -38,7 +38,8 @@ import _step_baseline
 
 from lab.artifacts import FETCH
 from lab.config import use_high_probe_rates
-from lab.labs import LAB_COMMAND
+from lab.groups import use_groups
+from lab.labs import LAB_COMMAND, open_lab
 from lab.versions import intermediate_releases
 from pawl.core.adapters.config import load_config
 from pawl.core.model.settings.config import Config
@@ -98,9 +99,11 @@ class ManualUpgrade:
         self.kubernetes = kubernetes
         self.kubeconfig = self.config.api.kubeconfig
         self.cache = cache
+        assert self.config.ssh is not None
+        self.login = self.config.ssh
 
     def _options(self) -> list[str]:
-        ssh = self.config.ssh
+        ssh = self.login
         return [
             *("-i", ssh.key, "-o", "BatchMode=yes", "-o", "LogLevel=ERROR"),
             *("-o", f"UserKnownHostsFile={ssh.known_hosts}", "-o", "StrictHostKeyChecking=yes"),
@@ -108,7 +111,7 @@ class ManualUpgrade:
 
     def ssh(self, host: HostConfig, *argv: str) -> str:
         target = f"root@{host.address}"
-        port = ("-p", str(self.config.ssh.port))
+        port = ("-p", str(self.login.port))
         return call("ssh", *self._options(), *port, target, shlex.join(argv))
 
     def copy(self, host: HostConfig, component: str) -> None:
@@ -118,7 +121,7 @@ class ManualUpgrade:
         self.ssh(host, "mkdir", "-p", directory)
         target = f"root@{host.address}:{directory}/"
         files = [str(self.cache / name) for name in names]
-        call("scp", "-q", *self._options(), "-P", str(self.config.ssh.port), *files, target)
+        call("scp", "-q", *self._options(), "-P", str(self.login.port), *files, target)
 
     def restart(self, host: HostConfig, component: str) -> None:
         layout = self.config.layout
@@ -171,9 +174,8 @@ class ManualUpgrade:
 def upgrade_with_pawl(path: Path, etcd: str, kubernetes: str) -> None:
     config = ("--config", str(path))
     plan = path.parent / "plan.json"
-    strategy = ("--strategy", "nodes=replace")
     call(
-        *(*PAWL, "plan", *config, "--to", kubernetes, "--etcd", etcd, *strategy),
+        *(*PAWL, "plan", *config, "--to", kubernetes, "--etcd", etcd),
         *intermediate_releases("3.5", etcd),
         *("--out", str(plan)),
     )
@@ -213,6 +215,7 @@ def run_benchmark(
             elif method == "manual":
                 ManualUpgrade(lab, path, args.etcd, args.kubernetes, cache).run()
             else:
+                use_groups(open_lab(lab), path, "worker")
                 upgrade_with_pawl(path, args.etcd, args.kubernetes)
             ended_at = time.time()
             time.sleep(5)
@@ -249,6 +252,7 @@ def ssh_of(config: Config) -> Callable[[HostConfig, str], list[str]]:
 
     def command(host: HostConfig, line: str) -> list[str]:
         ssh = config.ssh
+        assert ssh is not None
         return [
             *("ssh", "-i", ssh.key, "-p", str(ssh.port), "-o", "BatchMode=yes"),
             *("-o", f"UserKnownHostsFile={ssh.known_hosts}", "-o", "StrictHostKeyChecking=yes"),

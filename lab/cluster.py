@@ -18,6 +18,7 @@ from typing import TypeVar
 import msgspec
 
 from lab import archive, config, monitoring, roles, workloads
+from lab.immutable import account
 from lab.kubeadm import image as node_image
 from lab.kubeadm import kubespray, mirror, node
 from lab.kubeadm.releases import plan_options
@@ -128,18 +129,39 @@ class Lab:
                 self._layer(m)
             network.ensure_bridge(lab.name, lab.network)
             machines = self._ensure_machines(lab)
+            is_immutable = lab.layout == "immutable"
+            if is_immutable:  # the cloud process boots the other machines
+                machines = [m for m in machines if m.role in ("mirror", "load-balancer")]
             progress.enter("boot", counted(len(machines), "machine"))
             _in_parallel(lambda m: self._boot(self.machine(m.name)), machines)
             _in_parallel(lambda m: self.machine(m.name).wait_ssh(), machines)
+        with self.dir.locked(exclusive=not is_immutable):
+            if is_immutable:
+                machines = self._launch_instances(lab)
             self._await_ready(lab, machines, progress)
             if lab.layout == "kubeadm" and not (self.dir.path / "raised").exists():
                 node.unpin_etcd(lab, self.pki)
             write(self.dir.path / "raised", "")
-            progress.note(f"lab {lab.name} is up; its configuration is {self.dir.config}")
+            if is_immutable:
+                module = account.Account(self.dir).module
+                progress.note(f"lab {lab.name} is up; its Terraform directory is {module}")
+            else:
+                progress.note(f"lab {lab.name} is up; its configuration is {self.dir.config}")
             if lab.layout == "kubeadm" and lab.targets:
                 options = " ".join(plan_options(lab))
                 progress.note(f"to upgrade it: pawl plan --config {self.dir.config} {options}")
         return lab
+
+    def _launch_instances(self, lab: LabSpec) -> list[MachineSpec]:
+        """Apply the Terraform module of a new lab, and return all machines once they run."""
+        if not (self.dir.path / "raised").exists():
+            account.Account(self.dir).create()
+        expected = len(lab.initial_machines()) + lab.control_planes + lab.workers
+        wait(
+            "the machines of the EC2 instances",
+            lambda: sum(self.machine(m.name).running() for m in self.dir.machines()) >= expected,
+        )
+        return self.dir.machines()
 
     def _load_or_create_spec(self, requested: LabSpec | None) -> LabSpec:
         if self.dir.exists():
@@ -358,11 +380,10 @@ class Lab:
         name: str,
         role: LabRole,
         *,
+        slot: int | None = None,
         pool: str = "default",
         versions: Mapping[str, str] | None = None,
         flags: Mapping[str, tuple[str, ...]] | None = None,
-        epoch: int = 0,
-        replaces: str = "",
     ) -> LabMachine:
         """Create a machine unless it exists, and return it once its SSH server responds."""
         check_name("machine", name)
@@ -380,15 +401,15 @@ class Lab:
             with flock(self.dir.path / ".slots"):
                 if not directory.spec_file.exists():
                     taken = {m.slot for m in self.dir.machines() if m.role == role}
-                    free = [s for s in range(capacity(role)) if s not in taken]
+                    free = [
+                        s for s in range(capacity(role)) if s not in taken and slot in (None, s)
+                    ]
                     if not free:
                         raise Refused([f"lab {self.name} has no address left for role {role}"])
                     spec = msgspec.structs.replace(
                         lab.machine(name, role, free[0], pool=pool, versions=versions),
                         flags=dict(flags or {}),
-                        epoch=epoch,
                         identity=new_identity(),
-                        replaces=replaces,
                     )
                     if spec.has_etcd:
                         LabMachine(lab, directory).attach_new_disk(spec.layout)
@@ -406,7 +427,6 @@ class Lab:
         *,
         versions: Mapping[str, str] | None = None,
         flags: Mapping[str, tuple[str, ...]] | None = None,
-        epoch: int = 0,
         blank_disk: bool = False,
     ) -> LabMachine:
         """Recreate a machine with the same name, address and data disks.
@@ -422,7 +442,6 @@ class Lab:
                     old,
                     versions={**old.versions, **(versions or {})},
                     flags=dict(old.flags if flags is None else flags),
-                    epoch=max(old.epoch, epoch),
                     identity=new_identity(),
                 )
                 # Build the image first, so that a missing artifact does not destroy the machine.
@@ -446,7 +465,8 @@ class Lab:
                     directory.spec_file.unlink()
             shutil.rmtree(directory.disks, ignore_errors=True)
             shutil.rmtree(directory.path, ignore_errors=True)
-            self._publish(self.spec, self.dir.machines())
+            with flock(self.dir.path / ".slots"):
+                self._publish(self.spec, self.dir.machines())
 
     def power_off(self, name: str, *, gracefully: bool = False) -> None:
         """Power off a machine immediately, or shut it down cleanly if `gracefully` is set."""
@@ -475,6 +495,7 @@ class Lab:
     def down(self) -> None:
         """Stop all processes of the lab and delete its network and files, even if it is
         incomplete."""
+        cgroups.kill(self.name, account.CGROUP)  # it holds the lock while it boots a machine
         with self.dir.locked(exclusive=True):
             cgroups.kill(self.name)
             cgroups.remove(self.name)

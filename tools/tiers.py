@@ -91,6 +91,24 @@ SHARDS = {
     **_kubeadm_upgrade("1.30", "1.31"),
     **_kubeadm_upgrade("1.31", "1.34"),
     **_kubeadm_upgrade("1.36", "1.37", artifacts="lab"),
+    "immutable": Tier(
+        "A killed upgrade from 1.30 to 1.31 that replaces every machine, without SSH",
+        exclusive_labs=_labs("immutable"),
+        artifacts="cluster",
+        newest=False,
+    ),
+    "gitops": Tier(
+        "A merge that replaces every machine, with a killed CI job",
+        exclusive_labs=_labs("gitops_cluster"),
+        artifacts="cluster",
+        newest=False,
+    ),
+    "groups": Tier(
+        "Faults in machine groups, and the replacement of kubeadm workers",
+        exclusive_labs=_labs("faults_immutable", "kubeadm_workers"),
+        artifacts="cluster",
+        newest=False,
+    ),
     "kubeadm": Tier(
         "`pawl init`, and a killed kubeadm upgrade with containerd and CRI-O",
         exclusive_labs=_labs("init+kubeadm_cluster"),
@@ -112,9 +130,9 @@ SHARDS = {
         parallel_labs=_labs("upgrade", "kubespray", "chaos+lab+virtual_ip+workloads"),
     ),
     "recovery": Tier(
-        "etcd restores, downgrades and replacement with Terraform, and fleet failover",
+        "etcd restores and downgrades, and fleet failover",
         exclusive_labs=_labs("two_workers"),
-        parallel_labs=_labs("restore", "terraform", "etcd_downgrade"),
+        parallel_labs=_labs("restore", "etcd_downgrade"),
     ),
     "monitoring": Tier(
         "Probes, pod moves and metric checks",

@@ -40,6 +40,7 @@ from pawl.core.verify.checks.collector import MetricsCollector
 from pawl.core.verify.checks.monitor import MetricCheckSetup
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.journal import MemoryJournal
+from support.groups import replacing
 from support.sim.clusters import prepare_node_upgrade
 from support.sim.harness import RUN, Crash, build_plan, resume, run_plan, virtual
 from support.sim.metrics_server import SimMetrics
@@ -69,7 +70,7 @@ class MonitoredUpgrade:
         self.cluster = SimCluster(workers=workers, policy=policy)
         metrics = MetricsConfig(url="http://sim")
         self.cluster.config = replace(self.cluster.config, metrics=metrics)
-        target = replace(prepare_node_upgrade(self.cluster), node_strategy=strategy)
+        target = replacing(prepare_node_upgrade(self.cluster), method=strategy)
         self.plan = build_plan(self.cluster, target)
         self.metrics = SimMetrics(self.cluster.world, "1.36.0")
         self.held = held
@@ -150,12 +151,13 @@ def test_latency_regression_on_only_the_last_node_is_detected(strategy: str) -> 
     @virtual
     async def scenario() -> None:
         upgrade = MonitoredUpgrade(strategy=strategy)
-        upgrade.metrics.latency_on_new, upgrade.metrics.worse = 1.6, "worker-4"
+        last = "default-new-4" if strategy == "replace" else "worker-4"
+        upgrade.metrics.latency_on_new, upgrade.metrics.worse = 1.6, last
         result = await upgrade.run()
         assert result.outcome == "paused", result.why
         assert upgrade.upgraded_node_count == 4
         assert "http latency of shop/DaemonSet/web is 1" in result.why
-        assert "worker-4" in result.why
+        assert last in result.why
 
     scenario()
 

@@ -60,15 +60,15 @@ def protected(world: World) -> set[str]:
 
 
 @pytest.mark.parametrize("is_cordoned_again", [False, True])
-@pytest.mark.parametrize("disruption", ["reboot", "stop", "delete-node", "run-hook"])
+@pytest.mark.parametrize("disruption", ["reboot", "stop", "retire-machine", "run-hook"])
 @virtual
 async def test_node_that_received_pods_is_drained_again(
     disruption: str, is_cordoned_again: bool
 ) -> None:
     second = [hook("second", "after_drain")] if disruption == "run-hook" else []
-    cluster = cluster_with(hook("first", "after_drain"), *second, workers=3)
+    cluster = cluster_with(hook("first", "after_drain", run_on="workstation"), *second, workers=3)
     world, arrived, disrupted = cluster.world, [], []
-    prepare = {"stop": prepare_node_upgrade, "delete-node": prepare_node_replacement}.get(
+    prepare = {"stop": prepare_node_upgrade, "retire-machine": prepare_node_replacement}.get(
         disruption
     )
     plan = build_plan(
@@ -187,7 +187,7 @@ async def test_new_node_is_protected_from_scale_down_until_the_run_is_aborted() 
     plan = build_plan(cluster, prepare_node_replacement(cluster))
     cluster.world.on("after", "cordon", NODE, lambda _: pause(cluster))
     assert (await run_plan(cluster, plan)).outcome == "paused"
-    assert protected(cluster.world) == {f"{NODE}-v1370"}
+    assert protected(cluster.world) == {"default-new-2"}
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="test", by="test"))
     assert (await run_plan(cluster, plan)).outcome == "aborted"
     assert protected(cluster.world) == set()

@@ -19,7 +19,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.run_state import RunState
 from pawl.core.model.similar_findings import merge_unread
-from pawl.core.planning.rollback import restore
+from pawl.core.planning.rollback import manual_restore, restore
 from pawl.core.planning.rollback.paths import RollbackOption, available_rollbacks
 from pawl.core.planning.rollback.steps import plan_before_restore, plan_rollback
 from pawl.core.preflight import interrupted
@@ -68,7 +68,7 @@ async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOpti
     if not await plan_records.read(session, plan):  # a rollback copies values from this plan
         raise Refused(
             [
-                f"PAWL-P006 run {run}: no etcd or control plane host has a record that pawl "
+                f"PAWL-P006 run {run}: the cluster has no record that pawl "
                 f"started plan {plan.digest[:12]}, so pawl does not derive a rollback from it. "
                 "Plan a downgrade to the older version instead, with `pawl plan --to VERSION`."
             ]
@@ -143,6 +143,9 @@ async def prepare_rollback(
             preparation, state, session.artifacts, session.runtime
         )
         return RollbackProcedure(option=selected, plan=preparation, restore_follows=True)
+    if manual_restore.is_required(state):
+        commands = manual_restore.script(state, snapshot.backup, snapshot.at)
+        return RollbackProcedure(option=selected, commands=commands)
     verifier = (
         sys.executable,
         "-m",

@@ -108,14 +108,14 @@ def load_matching_state(config: Config, path: Path) -> ClusterState:
                 "Pass the matching pawl.yaml with --config"
             ],
         )
-    saved_hosts = {h.name: h.address for h in state.hosts}
+    saved_hosts = {h.name: h.address for h in state.hosts if h.ssh}
     configured_hosts = {h.name: h.address for h in config.hosts}
     errors = [
         f"{name} has the address {saved_hosts[name]} in this file, but {address} in pawl.yaml"
         for name, address in configured_hosts.items()
         if saved_hosts.get(name, address) != address
     ]
-    if config.machines.provider == "none":  # a provider's machines are not listed in pawl.yaml
+    if not config.groups:  # a group's machines are not listed in pawl.yaml
         errors += [
             f"{name} is in pawl.yaml but not in this file"
             for name in configured_hosts

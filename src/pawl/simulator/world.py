@@ -23,9 +23,11 @@ from pawl.core.model.facts.cluster import FileChecksums, Host
 from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.version import Minor
+from pawl.core.ports.hosts import PlanStatus
 from pawl.core.ports.lease import LeaseRecord
 from pawl.core.preflight import skew
 from pawl.simulator.etcd import SimEtcd
+from pawl.simulator.group import SimGroup
 from pawl.simulator.health_check_balancer import HealthCheckBalancer, shutdown_seconds
 from pawl.simulator.kubernetes.leader_leases import Leases
 from pawl.simulator.kubernetes.pod_network import NetworkState
@@ -44,7 +46,6 @@ from pawl.simulator.observe import snapshot
 from pawl.simulator.virtual import EPOCH, VirtualClock, count_from
 
 LOAD_BALANCER = "lb-1"
-PROXY_HEALTH = 10256
 
 
 @dataclass(frozen=True)
@@ -75,11 +76,6 @@ class BalancerEntry:
 Trigger = Callable[["World"], None]
 
 
-def listening(world: World, host: str) -> set[int]:
-    """Return the host's open ports. Only kube-proxy's health port is modeled."""
-    return {PROXY_HEALTH} if world.runs(host, "kube-proxy") else set()
-
-
 @dataclass
 class World:
     cluster: str = "sim"
@@ -93,7 +89,7 @@ class World:
     balancer_up: bool = True
     health_check_balancer: HealthCheckBalancer = field(default_factory=HealthCheckBalancer)
     """The model of a load balancer that pawl cannot drain."""
-    machines_provider: bool = True
+    groups: dict[str, SimGroup] = field(default_factory=dict)
     epoch_file: str = LayoutConfig().for_cluster("sim").epoch_file
     lease: LeaseRecord | None = None
     writes: int = 0
@@ -146,6 +142,7 @@ class World:
     api_services: dict[str, str] = field(default_factory=dict)
     """The reason why each aggregated API is unavailable, or "", by APIService name."""
     network: NetworkState = field(default_factory=NetworkState)
+    plan_records: dict[str, PlanStatus] = field(default_factory=dict)
     kubeadm_etcd: str = "{}"
     """The `etcd` section of kubeadm-config, as YAML."""
     kubeadm_config: str = "1.36.0"
@@ -154,8 +151,6 @@ class World:
     """The `apiServer.extraArgs` in kubeadm-config."""
     unpullable_images: frozenset[str] = frozenset()
     """Short names of images that the registry does not have."""
-    listens: Callable[[World, str], set[int]] = listening
-    """Returns the open ports of a host. Tests can replace this function."""
 
     def __post_init__(self) -> None:
         self.clock = VirtualClock(epoch=self.created_at)
@@ -256,7 +251,7 @@ class World:
         found = self.hosts.get(name)
         if found is None:
             raise Unreachable(f"host {name} is not known.")
-        if not found.up:
+        if not found.up or found.group:
             raise Unreachable(f"host {name} does not answer over SSH.")
         return found
 

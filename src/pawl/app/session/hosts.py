@@ -1,21 +1,20 @@
-"""The part of a session that reaches machines, through their provider and over SSH."""
+"""The part of a session that reaches machines, through their groups and over SSH."""
 
 from __future__ import annotations
 
 import contextlib
 import resource
+from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING
 
 from pawl.app.session.local import LocalSession
-from pawl.core.model.errors import ConfigError
 
 if TYPE_CHECKING:
     from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
+    from pawl.core.ports.groups import GroupDriver
     from pawl.core.ports.hosts import Runtime
-    from pawl.core.ports.inuse import FlagValidator, HostConfigSnapshot
-    from pawl.core.ports.machines import Machines
-    from pawl.core.preflight.host_config.facts import HostUse
+    from pawl.core.ports.inuse import FlagValidator
     from pawl.infra.aws.api import Aws
     from pawl.infra.terraform_cli.command import Terraform
 
@@ -28,32 +27,25 @@ def raise_open_file_limit() -> None:
 
 
 class HostSession(LocalSession):
-    """A cluster session with the machine provider, SSH connections and adapters that use them."""
+    """A cluster session with the group drivers, SSH connections and adapters that use them."""
 
     @cached_property
-    def machines(self) -> Machines | None:
-        from pawl.app.factories.machines import create_provider
+    def groups(self) -> Mapping[str, GroupDriver]:
+        from pawl.app.factories.groups import create_drivers
 
-        return create_provider(self)
+        return create_drivers(self)
 
     @cached_property
-    def terraform(self) -> Terraform:
+    def infrastructure(self) -> Terraform | None:
+        """The Terraform module that is applied after a merge; None without one."""
         from pawl.infra.terraform_cli.command import Terraform
 
-        config = self.config.machines.terraform
-        if config is None:
-            raise ConfigError(
-                str(self.path),
-                ["machines.terraform: is missing; name the root module in its `directory`"],
-            )
+        modules = (self.config.gitops.terraform, *(g.terraform for g in self.config.groups))
+        if (config := next(filter(None, modules), None)) is None:
+            return None
         terraform = Terraform(config, self.state_dir / "terraform")
         self._stack.callback(terraform.discard)
         return terraform
-
-    @property
-    def infrastructure(self) -> Terraform | None:
-        """The Terraform module that declares the machines; None without one."""
-        return self.terraform if self.config.machines.provider == "terraform" else None
 
     @cached_property
     def aws(self) -> Aws:
@@ -63,9 +55,13 @@ class HostSession(LocalSession):
 
     @cached_property
     def inventory(self) -> Inventory:
+        from pawl.core.adapters.etcd.endpoints import EtcdEndpoints
         from pawl.core.adapters.hosts import Inventory
 
-        return Inventory(self.config.hosts, self.machines)
+        config = self.config
+        grouped = any(group.role == "etcd" for group in config.groups)
+        endpoints = EtcdEndpoints(config.etcd.endpoints if config.etcd else (), grouped=grouped)
+        return Inventory(config.hosts, self.groups, endpoints)
 
     @cached_property
     def connections(self) -> Connections:
@@ -101,20 +97,6 @@ class HostSession(LocalSession):
             self.config.policy.timeouts,
             containerd_packages=packages,
         )
-
-    async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
-        """Return the flags and features in use on each host, together with the configuration files
-        that are needed to test new binaries against them."""
-        from pawl.core.adapters.hosts.inuse import UseReader
-
-        # Reading systemd units, files and processes takes longer than reading basic host facts.
-        seconds = 3 * self.config.policy.timeouts.read
-        reader = UseReader(self.connections, self.config.layout, seconds)
-        return await reader.read(self.inventory.all())
-
-    async def uses(self) -> tuple[HostUse, ...]:
-        """Return the flags and features that are in use on each host."""
-        return tuple(r.use for r in await self.read_host_usage())
 
     @cached_property
     def flag_validator(self) -> FlagValidator:

@@ -132,8 +132,7 @@ class Runner:
         previous = self._lock.acquire()
         try:
             state = await self._cluster.observe_all()
-            epochs = {h.name: h.epoch for h in state.hosts if h.reachable}
-            await self._fence.acquire(epochs, 0, previous, self._report_wait)
+            await self._acquire(state, 0, previous)
             outcome, why = await self._with_steps(
                 lambda steps, _: preparation.prepare(self._run, steps, stage)
             )
@@ -144,6 +143,15 @@ class Runner:
         finally:
             self._lock.release()
 
+    async def _acquire(
+        self, state: ClusterState, journal_epoch: int, previous: LockRecord
+    ) -> list[PawlError]:
+        epochs = {h.name: h.epoch for h in state.hosts if h.reachable}
+        lease_only = not any(h.ssh for h in state.hosts)
+        return await self._fence.acquire(
+            epochs, journal_epoch, previous, self._report_wait, lease_only=lease_only
+        )
+
     async def _with_lock(self, previous: LockRecord) -> RunEnded:
         state = await self._cluster.observe_all()
         initial_view = self._journal.view()
@@ -151,19 +159,14 @@ class Runner:
             self._plan, initial_view, state, self._tools.config
         ):
             raise Refused(clock_errors)
-        host_epochs = {h.name: h.epoch for h in state.hosts if h.reachable}
-        for error in await self._fence.acquire(
-            host_epochs, initial_view.epoch, previous, self._report_wait
-        ):
+        for error in await self._acquire(state, initial_view.epoch, previous):
             self._report_wait(str(error))
         self._lock.note(
             LockRecord(holder=self._fence.holder, epoch=self._fence.epoch, run=self._journal.run)
         )
         trusted = plan_records.trusted_hosts(state)
         await plan_records.end_origin(self._tools, trusted, self._plan, self._fence.epoch)
-        await plan_records.write(
-            self._tools.hosts, trusted, self._plan, "running", self._fence.epoch
-        )
+        await plan_records.write(self._tools, trusted, self._plan, "running", self._fence.epoch)
         self._journal.append(
             RunStarted(
                 plan=self._plan.digest,
@@ -190,9 +193,7 @@ class Runner:
             raise
         if ended.outcome in run_state.ENDED:
             trusted = plan_records.trusted_hosts(self._cluster.state)
-            await plan_records.write(
-                self._tools.hosts, trusted, self._plan, "ended", self._fence.epoch
-            )
+            await plan_records.write(self._tools, trusted, self._plan, "ended", self._fence.epoch)
         await self._fence.release()
         return ended
 

@@ -52,6 +52,7 @@ from pawl.core.report.redundancy import (
     Redundancy,
     redundancy,
     unplanned_etcd_outages,
+    with_member_hosts,
 )
 from pawl.core.report.temporary_changes import TemporaryChangeRow, list_temporary_changes
 from pawl.core.report.tracks import Track, tracks_from_actions
@@ -205,6 +206,7 @@ def build(
     """
     started = next(e for e in events if isinstance(e, RunStarted))
     start, end = measurement_window(events, started.at)
+    measured = with_member_hosts(measured, plan.source.members)
     steps = _steps(plan, events, end)
     ends = [e for e in reversed(events) if isinstance(e, RunEnded)]
     ended = max(ends, key=lambda e: e.epoch, default=None)  # Ignore a stale, fenced process.

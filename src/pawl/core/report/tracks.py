@@ -7,10 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 import msgspec
 
 from pawl.core.model.actions import (
-    AddControlPlane,
-    AddNode,
-    RetireControlPlane,
-    RetireNode,
+    ReplaceMachine,
     UpgradeControlPlaneNode,
 )
 from pawl.core.model.actions.action import Action, ComponentAction
@@ -48,9 +45,12 @@ def tracks_from_actions(
         completed: The completed actions, each with its end time.
     """
     running = [(start, entry) for entry in _running_versions(before)] if before is not None else []
-    return _build_tracks(
-        [*running, *((at, entry) for at, action in completed for entry in versions_after(action))]
-    )
+    proxies = {host for _, (name, host, version) in running if name == "kube-proxy" and version}
+    for at, action in completed:
+        running += [(at, entry) for entry in versions_after(action)]
+        if isinstance(action, ReplaceMachine) and action.host in proxies:
+            running.append((at, ("kube-proxy", action.host, GONE)))
+    return _build_tracks(running)
 
 
 def tracks_from_observations(states: Sequence[ClusterState]) -> tuple[Track, ...]:
@@ -109,8 +109,7 @@ def _running_versions(state: ClusterState) -> Iterator[ComponentVersion]:
 
 
 def versions_after(action: Action) -> Iterator[ComponentVersion]:
-    """Yield the new version of each component that a step's action changes, or `GONE` if the action
-    removes the component."""
+    """Yield the new version of each component that a step's action changes."""
     match action:
         case UpgradeControlPlaneNode():
             yield action.component, action.place, action.target
@@ -118,15 +117,12 @@ def versions_after(action: Action) -> Iterator[ComponentVersion]:
                 yield from versions_after(change)
         case ComponentAction():
             yield action.component, action.place, _version_label(action.target, action.emulate)
-        case AddControlPlane() as a:
-            yield from ((c, a.machine, a.target) for c in CONTROL_PLANE[1:])
-            yield CONTROL_PLANE[0], a.machine, _version_label(a.target, a.emulate)
-        case RetireControlPlane() as a:
-            yield from ((c, a.host, GONE) for c in CONTROL_PLANE)
-        case AddNode() as a:
-            yield "kubelet", a.machine, a.target
-        case RetireNode() as a:
-            yield from ((c, a.node, GONE) for c in WORKER)
+        case ReplaceMachine():  # The successor continues the track of the old machine.
+            components = CONTROL_PLANE if action.role == "control-plane" else ()
+            for component in ("etcd",) if action.role == "etcd" else components:
+                yield component, action.host, action.target
+            if action.node:
+                yield "kubelet", action.host, action.target
 
 
 def _version_label(version: str, emulates: str) -> str:

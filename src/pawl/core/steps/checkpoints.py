@@ -21,7 +21,6 @@ from pawl.core.model import waivers
 from pawl.core.model.actions import (
     PointOfNoReturn,
     Preflight,
-    RetireControlPlane,
     Soak,
     VerifyUpgrade,
 )
@@ -32,7 +31,7 @@ from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState, Installed
 from pawl.core.model.findings import Finding, Severity
-from pawl.core.model.plan import Plan, Step
+from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.run_state import LEFT_OUT, RunState
 from pawl.core.model.settings.config import Config
@@ -42,12 +41,13 @@ from pawl.core.ports.observer import StatePart
 from pawl.core.preflight import checks, interrupted, invariants, skew
 from pawl.core.preflight.checks import hosts
 from pawl.core.preflight.drift import is_about_host
-from pawl.core.preflight.pool_sizes import shrinkage_blocker, shrunken_pools
+from pawl.core.preflight.pool_sizes import shrunken_pools
 from pawl.core.preflight.root_causes import root_causes
 from pawl.core.steps import binaries, cordons, etcd_health, startup
 from pawl.core.steps.applications import regression_blocker, wait_for_applications
 from pawl.core.steps.backup import refresh_snapshot
 from pawl.core.steps.executors import performs
+from pawl.core.steps.groups.replacement import settle_replacements
 from pawl.core.steps.pod_network import require_pod_network, take_baseline
 
 CHECK_INTERVAL_SECONDS = 5.0
@@ -77,6 +77,8 @@ async def preflight(action: Preflight, ctx: Context) -> str:
             "the plan was created from a saved state and has no checksums, so it is only for "
             "review. Create a plan from the live cluster with `pawl plan`."
         )
+    for settled in await settle_replacements(ctx):
+        ctx.waiting(settled)
     began = blocked_since = ctx.now()
     recovery_timeout = max(TRANSIENT_SECONDS, ctx.policy.recovery_timeout)
     while True:
@@ -302,7 +304,9 @@ def _regressions(state: ClusterState, baseline: ClusterState) -> list[str]:
             problems.append(f"host {host.name} is unreachable over SSH.")
         for installed in host.installed:
             old = before.component(installed.component) if before else installed
-            crashed = old.state and host.reachable and installed.restarts > old.restarts
+            # A mirror pod can report the restarts during a machine's boot late.
+            is_comparable = old.state and host.reachable if host.ssh else old.state == "up"
+            crashed = is_comparable and installed.restarts > old.restarts
             if crashed and not _restarted_by_api_outage(host.name, installed, state):
                 problems.append(f"{installed.component} on {host.name} has crashed and restarted.")
     known = {u.source for u in baseline.unread}
@@ -319,7 +323,12 @@ def _without_rebooted(state: ClusterState, baseline: ClusterState) -> ClusterSta
     Their components are omitted too, because a rebooted host recovers automatically.
     """
     boot_ids = {h.name: h.boot_id for h in baseline.hosts}
-    rebooted = [h.name for h in state.hosts if not h.reachable or h.boot_id != boot_ids.get(h.name)]
+    lost = {n.host for n in state.nodes if n.is_lost}
+    rebooted = [
+        h.name
+        for h in state.hosts
+        if (h.ssh_failed if h.ssh else h.name in lost) or h.boot_id != boot_ids.get(h.name)
+    ]
     return msgspec.structs.replace(
         state,
         members=tuple(m for m in state.members if m.host not in rebooted),
@@ -337,7 +346,8 @@ def _restarted_by_api_outage(host: str, installed: Installed, state: ClusterStat
     A controller that uses the local or only API server loses its Lease during that server's
     restart, and keeps exiting until the server is back.
     """
-    if installed.component not in CONTROLLERS:
+    facts = state.host(host)
+    if installed.component not in CONTROLLERS or (facts and not facts.ssh):
         return False
     if len(state.voters) == 2:  # With two members, all API servers are down while either restarts.
         members = (state.installed(m.host, "etcd").since for m in state.voters)
@@ -401,20 +411,6 @@ def _late_nodes_note(ctx: Context) -> str:
     )
 
 
-def _persistent_steps(plan: Plan) -> list[Step]:
-    """Return the plan's steps whose changes must still be in effect at the end of the upgrade.
-
-    Steps on a control-plane machine that a later hop replaced are left out.
-    """
-    lasting = [s for s in plan.steps if s.action.MUST_PERSIST]
-    retired = {s.action.host for s in lasting if isinstance(s.action, RetireControlPlane)}
-    return [
-        s
-        for s in lasting
-        if isinstance(s.action, RetireControlPlane) or s.action.place not in retired
-    ]
-
-
 async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | None:
     await ctx.observe_all()
     state = ctx.exclusion().apply(ctx.state)
@@ -426,8 +422,10 @@ async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | No
     quarantined = ctx.quarantined
     incomplete = [
         s.id
-        for s in _persistent_steps(ctx.plan)
-        if s.action.is_complete(state) is False and not ctx.skips(s.action)
+        for s in ctx.plan.steps
+        if s.action.MUST_PERSIST
+        and s.action.is_complete(state) is False
+        and not ctx.skips(s.action)
     ]
     if incomplete:
         return (
@@ -436,8 +434,6 @@ async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | No
         )
     if unavailable := ctx.unavailable_worker_blocker():
         return unavailable
-    if shrunken := shrinkage_blocker(ctx.plan, ctx.state):
-        return shrunken
     marked = [
         n.name
         for n in state.nodes

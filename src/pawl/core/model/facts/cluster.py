@@ -14,6 +14,7 @@ from msgspec.structs import force_setattr
 
 from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting, Source
 from pawl.core.model.facts.fact import Fact
+from pawl.core.model.facts.groups import Group, GroupProgress
 from pawl.core.model.facts.indexed import Indexed, indexed
 from pawl.core.model.facts.startup import ApiServerTrust, KubeletIdentity, StartupProblem
 from pawl.core.model.facts.workloads import AddOn, ApiService, DisruptionBudget, Workload
@@ -132,6 +133,8 @@ class Node(Fact, frozen=True, kw_only=True):
     machine_id: str = ""
     boot_id: str = ""
     ready: bool = False
+    is_lost: bool = False
+    """Whether the kubelet has stopped posting its status."""
     conditions: tuple[str, ...] = ()
     taints: tuple[Taint, ...] = ()
     unschedulable: bool = False
@@ -292,9 +295,11 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Host(Fact, frozen=True, kw_only=True):
-    """The state of a host, as read over SSH.
+    """The state of a host, as read over SSH or, without SSH, from the Kubernetes API.
 
     Attributes:
+        ssh: Whether pawl has SSH access to the host.
+        reachable: Whether pawl read the host over SSH.
         architecture: The CPU architecture as a GOARCH value, such as "amd64".
         machine_id: An ID that changes when the machine is recreated.
         boot_id: An ID that changes with each boot.
@@ -312,6 +317,9 @@ class Host(Fact, frozen=True, kw_only=True):
     address: str
     roles: tuple[str, ...] = ()
     pool: str = "default"
+    ssh: bool = True
+    group: str = ""
+    """The name of the host's machine group, or "" if the host is upgraded in place."""
     reachable: bool = False
     architecture: str = ""
     machine_id: str = ""
@@ -339,6 +347,11 @@ class Host(Fact, frozen=True, kw_only=True):
     """The host path of a static API server's audit log; "" if it is outside any hostPath volume."""
 
     @property
+    def ssh_failed(self) -> bool:
+        """Return whether the host should be reachable over SSH, but is not."""
+        return self.ssh and not self.reachable
+
+    @property
     def node_pool(self) -> str:
         """Return the node pool, as used by --pool. All control plane nodes form one pool."""
         return CONTROL_PLANE_POOL if CONTROL_PLANE_POOL in self.roles else self.pool
@@ -356,44 +369,26 @@ class Host(Fact, frozen=True, kw_only=True):
         return next(found, Installed(component=component))
 
 
-class Machine(Fact, frozen=True, kw_only=True):
-    """A virtual machine, as reported by the infrastructure provider that manages it.
-
-    Attributes:
-        versions: The component versions in the machine's image.
-        replaced_by: Describes any process other than pawl that may replace the machine now, and how
-            to stop it.
-        replaces: The `Image.replaces` value that pawl created the machine with, or "".
-    """
-
-    name: str
-    address: str
-    roles: tuple[str, ...]
-    pool: str = "default"
-    identity: str = ""
-    running: bool = True
-    versions: dict[str, str] = {}
-    replaced_by: str = ""
-    replaces: str = ""
-
-
 class ClusterState(Fact, frozen=True, kw_only=True):
     """The result of one observation of the cluster.
 
     `complete` is false if any source could not be read. `unmanaged_nodes` lists the Windows and
-    virtual nodes, which do not appear in any other field.
+    virtual nodes, which do not appear in any other field. Without `etcd_access`, pawl has no etcd
+    credentials, and `members` is empty.
     """
 
     cluster: str
     taken_at: float
     hosts: tuple[Host, ...] = ()
+    etcd_access: bool = True
     members: tuple[EtcdMember, ...] = ()
     api_servers: tuple[ApiServer, ...] = ()
     controllers: tuple[Controller, ...] = ()
     nodes: tuple[Node, ...] = ()
     unmanaged_nodes: tuple[Node, ...] = ()
     balancer: tuple[BalancerMember, ...] = ()
-    machines: tuple[Machine, ...] = ()
+    groups: tuple[Group, ...] = ()
+    progress: tuple[GroupProgress, ...] = ()
     unavailable_apis: tuple[ApiService, ...] = ()
     budgets: tuple[DisruptionBudget, ...] = ()
     workloads: tuple[Workload, ...] = ()
@@ -469,14 +464,8 @@ class ClusterState(Fact, frozen=True, kw_only=True):
         is_enabled = entry is not None and entry.admin == "ready" and entry.check != "down"
         return is_enabled or not self.balancer
 
-    def machine(self, name: str) -> Machine | None:
-        return indexed(self, "machines").find("name", name)
-
-    @property
-    def replaced_by(self) -> str:
-        """Return a description of any process other than pawl that may currently replace the
-        cluster's machines, or "" if there is none."""
-        return next(filter(None, indexed(self, "machines").counts("replaced_by")), "")
+    def group(self, name: str) -> Group | None:
+        return next((g for g in self.groups if g.name == name), None)
 
     @property
     def voters(self) -> tuple[EtcdMember, ...]:

@@ -12,15 +12,24 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, field
 
-from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
+from pawl.core.model.endpoints import host_and_port
+from pawl.core.model.settings.access import (
+    ETCD_DATA_DIR,
+    ETCD_PORT,
+    ApiConfig,
+    EtcdAddress,
+    EtcdConfig,
+    SshConfig,
+)
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.model.settings.aws import AwsConfig
 from pawl.core.model.settings.gitops import GitopsConfig
+from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.settings.hooks import HookConfig
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
-from pawl.core.model.settings.machines import HostConfig, MachinesConfig, Role, WorkersConfig
+from pawl.core.model.settings.machines import HostConfig, Role, WorkersConfig
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.model.settings.policy import BackupConfig, PolicyConfig
 from pawl.core.model.settings.probes import ProbesConfig
@@ -69,6 +78,16 @@ class SimulatorConfig(Section, frozen=True, kw_only=True):
     """Simulated seconds per real second during a run."""
 
 
+class ChaosConfig(Section, frozen=True, kw_only=True):
+    """Your class that injects the faults of chaos experiments in verification packs."""
+
+    provider: str
+    """The class, as `module:Class`. Its constructor receives the configuration, and its
+    `inject_fault(check)` method returns an async context manager."""
+    options: dict[str, str] = field(default_factory=dict)
+    """Settings for the class. pawl does not interpret them."""
+
+
 class Config(Section, frozen=True, kw_only=True):
     """The top level of pawl.yaml."""
 
@@ -76,14 +95,15 @@ class Config(Section, frozen=True, kw_only=True):
     """Cluster name, made of letters, digits, `.`, `_` and `-`. A plan is valid only for the cluster
     with this name. If several clusters share a host, the name distinguishes their files on that
     host."""
-    hosts: tuple[HostConfig, ...]
-    """The hosts of the cluster. With `workers.from_api`, workers can be omitted."""
-    ssh: SshConfig
-    etcd: EtcdConfig
+    hosts: tuple[HostConfig, ...] = ()
+    """The hosts that pawl upgrades in place. With `workers.from_api`, workers can be omitted."""
+    ssh: SshConfig | None = None
+    etcd: EtcdConfig | None = None
     api: ApiConfig
     load_balancer: LoadBalancerConfig | None = None
+    groups: tuple[GroupConfig, ...] = ()
+    """The machine groups, whose machines pawl replaces. Do not list them in `hosts`."""
     workers: WorkersConfig = field(default_factory=WorkersConfig)
-    machines: MachinesConfig = field(default_factory=MachinesConfig)
     aws: AwsConfig = field(default_factory=AwsConfig)
     layout: LayoutConfig = field(default_factory=LayoutConfig)
     add_ons: tuple[AddOnConfig, ...] = ()
@@ -99,6 +119,7 @@ class Config(Section, frozen=True, kw_only=True):
     web_ui: WebUiConfig = field(default_factory=WebUiConfig)
     metrics: MetricsConfig | None = None
     gitops: GitopsConfig = field(default_factory=GitopsConfig)
+    chaos: ChaosConfig | None = None
     simulator: SimulatorConfig | None = None
     state: str = ".pawl/{cluster}"
     """Directory for the journal and evidence files (mode 0700). `{cluster}` expands to the cluster
@@ -108,6 +129,25 @@ class Config(Section, frozen=True, kw_only=True):
     runners can share them: `postgresql://pawl@db.example/pawl`. The server's TLS certificate is
     verified (`sslmode=verify-full`) unless the URL specifies another mode. By default the journal
     is a file in `state`."""
+
+    @property
+    def etcd_port(self) -> int:
+        return self.etcd.client_port if self.etcd else ETCD_PORT
+
+    @property
+    def etcd_data_dir(self) -> str:
+        return self.etcd.data_dir if self.etcd else ETCD_DATA_DIR
+
+    @property
+    def etcd_addresses(self) -> list[EtcdAddress]:
+        """Return the client address of each etcd member, from `etcd.endpoints` or `hosts`."""
+        if urls := self.etcd.endpoints if self.etcd else ():
+            return [EtcdAddress(url.removeprefix("https://"), *host_and_port(url)) for url in urls]
+        return [EtcdAddress(h.name, h.address, self.etcd_port) for h in self.with_role("etcd")]
+
+    @property
+    def uses_ssh_tunnel(self) -> bool:
+        return self.ssh is not None and self.ssh.forward
 
     def with_role(self, role: Role) -> tuple[HostConfig, ...]:
         return tuple(h for h in self.hosts if role in h.roles)

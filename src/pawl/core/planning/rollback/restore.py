@@ -27,10 +27,9 @@ from typing import Literal
 
 import msgspec
 
-from pawl.core.model.actions import AddControlPlane, UpgradeApiServer
+from pawl.core.model.actions import UpgradeApiServer
 from pawl.core.model.backup import BackupRecord
 from pawl.core.model.errors import Refused
-from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.settings import openssh
@@ -126,10 +125,10 @@ def versions_after_restore(
     hop = f"{snapshot.backup.step.rpartition('/')[0]}/"
     first_upgrades: dict[str, Step] = {}
     for step in dropwhile(lambda step: not step.id.startswith(hop), plan.steps):
-        if isinstance(step.action, UpgradeApiServer | AddControlPlane):
-            first_upgrades.setdefault(markers.base_name(_host(step.action)), step)
-    for server in state.api_servers:  # The original machine may have been replaced since.
-        upgrade = first_upgrades.get(markers.base_name(server.host))
+        if isinstance(step.action, UpgradeApiServer):
+            first_upgrades.setdefault(step.action.host, step)
+    for server in state.api_servers:
+        upgrade = first_upgrades.get(server.host)
         if upgrade is None or not (source := upgrade.action.source):
             continue
         # A later hop is usually rolled back first, but not if its rollback failed in a rehearsal.
@@ -138,10 +137,6 @@ def versions_after_restore(
             controllers = [c.component for c in state.controllers if c.host == server.host]
             versions |= {(c, server.host): source for c in (API_SERVER, *controllers)}
     return versions
-
-
-def _host(action: UpgradeApiServer | AddControlPlane) -> str:
-    return action.host if isinstance(action, UpgradeApiServer) else action.machine
 
 
 def bump_for(version: str, current_revision: int = 0) -> int:
@@ -187,7 +182,7 @@ def _member(host: str, state: ClusterState, config: Config) -> Member:
     settings = installed.etcd_settings
     member_dir, wal_dir = settings.member_dir, settings.wal_dir
     if not member_dir and not settings.error and not (installed.pod and installed.settings):
-        member_dir = f"{settings.value('--data-dir') or config.etcd.data_dir}/member"
+        member_dir = f"{settings.value('--data-dir') or config.etcd_data_dir}/member"
         wal_dir = wal_dir or settings.value("--wal-dir") or f"{member_dir}/wal"
     name = listed.name if listed else settings.value("--name") or "default"
     advertised = settings.value("--initial-advertise-peer-urls").split(",")
@@ -250,6 +245,8 @@ def restore_steps(
         h.name: h.component("kube-proxy").up for h in state.hosts if h.component("kubelet").up
     }
     for host, has_proxy in nodes.items():
+        if (found := state.host(host)) and not found.ssh:
+            continue  # See `group_reminders`.
         parts = ("kubelet", "kube-proxy") if has_proxy else ("kubelet",)
         steps += [RestoreStep(host=host, operation="start", component=c) for c in parts]
     return tuple(steps)
@@ -303,11 +300,11 @@ def commands(
             upload = f"{member.member_dir.rpartition('/')[0]}/pawl-{restore.stamp}.db"
             yield Command(argv=["sh", "-c", UPLOAD, "sh", upload], stdin="snapshot")
             source = [tools or f"{root}/{order.version}", restore.sha256]
-            argv = ["sh", "-s", "--", "restore", *place, *source, *_identity(member, restore)]
+            argv = ["sh", "-s", "--", "restore", *place, *source, *identity_flags(member, restore)]
             yield Command(argv=argv, stdin="script")
 
 
-def _identity(member: Member, restore: Restore) -> list[str]:
+def identity_flags(member: Member, restore: Restore) -> list[str]:
     """Return the flags of `etcdutl snapshot restore` for one member of the restored cluster."""
     cluster = ",".join(f"{m.name}={url}" for m in restore.members for url in m.peer_urls)
     return [
@@ -316,6 +313,14 @@ def _identity(member: Member, restore: Restore) -> list[str]:
         f"--initial-cluster-token={restore.token}",
         f"--initial-advertise-peer-urls={','.join(member.peer_urls)}",
         *([f"--bump-revision={restore.bump}", "--mark-compacted"] if restore.bump else []),
+    ]
+
+
+def group_reminders(state: ClusterState) -> list[str]:
+    """Return an instruction for each worker group, whose kubelets a restore cannot restart."""
+    groups = sorted({h.group for h in state.hosts if h.group})
+    return [
+        f"Reboot or replace the machines of {g}, to clear their kubelets' caches." for g in groups
     ]
 
 
@@ -331,6 +336,7 @@ def script(
 
     `verifier` is the command line of `pawl etcd verify` for this cluster.
     """
+    assert config.ssh is not None  # Otherwise, `manual_restore` applies.
     backup = snapshot.backup
     restore = Restore(
         sha256=backup.sha256,
@@ -369,4 +375,4 @@ def script(
                     f"{line} <{shlex.quote(backup.path if command.stdin else '/dev/null')}"
                 )
     done = "The snapshot is restored and verified. Check `pawl status`, then make a new plan."
-    return "\n".join([*lines, "", shlex.join(["echo", done]), ""])
+    return "\n".join([*lines, "", shlex.join(["echo", done, *group_reminders(state)]), ""])

@@ -20,7 +20,7 @@ def shutdown_delay(facts: Facts) -> Iterator[Finding]:
         return
     for a in facts.state.api_servers:
         server = facts.state.installed(a.host, "kube-apiserver")
-        if problem := _shutdown_problem(server, facts.config.load_balancer):
+        if problem := _shutdown_problem(server, facts.config.load_balancer, facts.has_ssh(a.host)):
             yield finding(
                 "C012",
                 f"API server {a.host}",
@@ -52,11 +52,11 @@ def readiness_check(facts: Facts) -> Iterator[Finding]:
 
 
 def _shutdown_problem(
-    server: Installed, balancer: LoadBalancerConfig | None
+    server: Installed, balancer: LoadBalancerConfig | None, editable: bool
 ) -> tuple[str, str] | None:
     """Return (message, remedy) for a problem with an API server's shutdown settings, or None.
 
-    For a static pod, the plan itself adds settings that are unset (`planning.api_server_stops`).
+    The plan adds unset settings to an `editable` static pod (`planning.api_server_stops`).
     """
     configured = flags.value_of(server.flags, graceful_stop.DELAY)
     delay, grace_period = (
@@ -67,7 +67,7 @@ def _shutdown_problem(
         graceful_stop.required_delay_seconds(balancer),
         graceful_stop.recommended_settings(server, balancer),
     )
-    if not server.flags:
+    if not server.flags or not (configured or editable):  # PAWL-G010 covers machine groups.
         return None
     if not configured:
         fits = server.grace is None or needed + graceful_stop.EXIT_SECONDS <= server.grace
@@ -91,7 +91,7 @@ def _shutdown_problem(
             f"is killed {grace_period:g} s after SIGTERM, but its shutdown delay alone is "
             f"{configured}, so in-flight requests are interrupted.",
             f"{BY_PLAN} (terminationGracePeriodSeconds: {grace})."
-            if server.grace is None
+            if editable and server.grace is None
             else f"Set terminationGracePeriodSeconds: {grace} in its manifest.",
         )
     return None

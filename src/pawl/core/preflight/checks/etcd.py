@@ -136,6 +136,7 @@ def quota(facts: Facts) -> Iterator[Finding]:
     ratio = facts.config.policy.limits.etcd_quota_ratio
     for m in facts.state.members:
         settings = facts.state.installed(m.host, "etcd").etcd_settings
+        is_assumed = not facts.has_ssh(m.host) and not settings.given
         limit = parse_int(settings.value("--quota-backend-bytes")) or etcd_flags.DEFAULT_QUOTA
         expected = m.db_in_use if facts.target.defragment_etcd else m.db_size
         if settings.error is None and expected > ratio * limit > 0:
@@ -145,7 +146,9 @@ def quota(facts: Facts) -> Iterator[Finding]:
                 f"uses {m.db_size / 1e6:.0f} MB of {limit / 1e6:.0f} MB "
                 f"(limit {ratio:.0%}); {m.db_in_use / 1e6:.0f} MB are in use.",
                 "Compact etcd and run `pawl maintain --defragment-etcd`, or raise "
-                "--quota-backend-bytes.",
+                "--quota-backend-bytes."
+                + (" pawl assumes the default quota, because it has no SSH access." * is_assumed),
+                warn=is_assumed,
             )
 
 
@@ -259,7 +262,7 @@ def dropped(facts: Facts) -> Iterator[Finding]:
         installed = host.component("etcd")
         migrated = etcd_flags.for_version(facts.target.etcd, installed.flags)
         for flag, row in etcd.dropped_flags(installed.flags, target):
-            if facts.target.etcd_strategy == "in-place" and flag not in migrated:
+            if not host.group and flag not in migrated:
                 (replacement,) = etcd_flags.for_version(facts.target.etcd, (flag,))
                 yield finding(
                     "E012",
@@ -358,7 +361,7 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
                 warn=not restarts,
                 where=facts.flags_at(host.name, "etcd"),
             )
-        if facts.touches_etcd and facts.target.etcd_strategy == "in-place":
+        if facts.touches_etcd and not host.group:
             upgraded = replace(
                 installed, flags=etcd_flags.for_version(facts.target.etcd, installed.flags)
             )
@@ -379,7 +382,7 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
 @check(E031="an etcd member's configured data directory has no data")
 def data_directory(facts: Facts) -> Iterator[Finding]:
     """Report running etcd members whose data directory setting was changed after they started."""
-    in_place = facts.touches_etcd and facts.target.etcd_strategy == "in-place"
+    in_place = facts.touches_etcd
     for host in facts.state.hosts:
         member, directory = (
             facts.state.member(host.name),
@@ -448,7 +451,7 @@ def downgrade(facts: Facts) -> Iterator[Finding]:
 
 @check(E014="no directory is configured for etcd backups")
 def backup(facts: Facts) -> Iterator[Finding]:
-    if facts.makes_backup and not facts.config.backup.directory:
+    if facts.makes_backup and facts.state.etcd_access and not facts.config.backup.directory:
         yield finding(
             "E014",
             "pawl.yaml",
@@ -466,27 +469,4 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
                 _subject(m),
                 f"({m.client_url}) does not match any host in pawl.yaml.",
                 "Add the host with the role etcd, or remove the member.",
-            )
-
-
-@check(E021="the etcd machines cannot be replaced")
-def replaceable(facts: Facts) -> Iterator[Finding]:
-    if not facts.touches_etcd or facts.target.etcd_strategy != "replace":
-        return
-    if not facts.config.machines.can_recreate_machines:
-        yield finding(
-            "E021",
-            "etcd",
-            "machines cannot be replaced, because machines.provider is not a provider that can "
-            "recreate a machine with the same disk and address.",
-            "Set machines.provider to terraform, or use --strategy etcd=in-place.",
-        )
-    for host in facts.state.hosts:
-        if "etcd" in host.roles and len(set(host.roles)) > 1:
-            yield finding(
-                "E021",
-                f"host {host.name}",
-                f"has the roles {', '.join(sorted(host.roles))}, and replacing it would stop all "
-                "of them.",
-                "Use --strategy etcd=in-place.",
             )
