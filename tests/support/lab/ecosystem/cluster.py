@@ -150,7 +150,7 @@ def _adapt(item: Object) -> Object:
         item["stringData"] = {"server.secretkey": secrets.token_hex()}
     for container in _containers([item]):
         # The binaries are not optimized, and all nodes share the host's CPUs.
-        container.get("resources", {}).pop("limits", None)
+        container.setdefault("resources", {"requests": {"cpu": "50m"}}).pop("limits", None)
         for probe in container.keys() & {"startupProbe", "readinessProbe", "livenessProbe"}:
             container[probe]["timeoutSeconds"] = 5
         if name.startswith("argocd-"):  # The official image sets this user.
