@@ -73,6 +73,10 @@ def restore_placement(cluster: Ecosystem) -> None:
         pods = cluster.get("pods", "--selector=cnpg.io/instanceRole=primary")
         return [pod["spec"]["nodeName"] for pod in pods] == [WORKERS[0]]
 
+    # CoreDNS tolerates the control plane node, so its placement would otherwise vary.
+    pin = {"spec": {"template": {"spec": {"nodeSelector": {"kubernetes.io/hostname": "cp-1"}}}}}
+    cluster.kubectl("-n", "kube-system", "patch", "deploy/coredns", "--patch", json.dumps(pin))
+    cluster.kubectl("-n", "kube-system", "rollout", "status", "deploy/coredns")
     cluster.kubectl("cordon", WORKERS[1])  # CloudNativePG moves the primary off a cordoned node.
     eventually("the primary is on the first worker", is_primary_on_first_worker)
     cluster.kubectl("uncordon", WORKERS[1])

@@ -8,10 +8,11 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import anyio
 import pytest
 
 from pawl.core.adapters.kube import ApiKube, KubeClient
-from pawl.core.adapters.kube.watch import FIRST_WAIT
+from pawl.core.adapters.kube.watch import FIRST_WAIT, LAST_WAIT, _Watch
 from pawl.core.model.errors import Unreachable
 from pawl.core.ports.kube import Pod
 from pawl.core.ports.watch import (
@@ -179,6 +180,27 @@ async def test_watch_is_reported_as_lost_until_the_api_server_recovers(tmp_path:
     assert [q["resourceVersion"] for q in script.queries][:3] == ["5", "5", "5"], (
         "no events are missed"
     )
+
+
+async def test_watch_that_expired_during_an_api_outage_is_listed_without_backoff(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    waits: list[float] = []
+
+    async def sleep(seconds: float) -> None:
+        waits.append(seconds)
+
+    failures: list[tuple[int, object]] = [(500, {"message": "shutting down"})] * 3
+    script = ScriptedResponses([listing("5"), listing("9")], [*failures, (200, expired())])
+    async with fake_api(tmp_path, {PODS: script}) as (_, path):
+        client = KubeClient(path, "", 30.0)
+        monkeypatch.setattr(anyio, "sleep", sleep)
+        async with anyio.create_task_group() as group:
+            group.start_soon(_Watch(client, print, PODS, anyio.Semaphore(1)).run, LAST_WAIT)
+            await until(lambda: not script.lists)
+            group.cancel_scope.cancel()
+        await client.aclose()
+    assert waits[-2] > waits[-1] == FIRST_WAIT
 
 
 async def test_invalid_event_line_is_reported_as_a_lost_watch(tmp_path: Path) -> None:
