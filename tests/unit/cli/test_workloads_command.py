@@ -65,7 +65,7 @@ def test_invalid_options_are_reported() -> None:
 def test_minor_resolves_to_its_newest_release(capsys: pytest.CaptureFixture[str]) -> None:
     preview(reader(SHOP), to="1.36", output="json")
     nodes = {move["target"] for move in json.loads(capsys.readouterr().out)["moves"]}
-    assert any("v136" in node for node in nodes), nodes
+    assert any("(1.36." in node for node in nodes), nodes
 
 
 def test_json_contains_the_whole_plan(capsys: pytest.CaptureFixture[str]) -> None:

@@ -144,8 +144,8 @@ def replacement(draft: Draft, group: Group, host: str, target: Version) -> Repla
     state = draft.state
     group = state.group(group.name) or group
     machine, node = group.named(host), state.node_on(host)
-    # The run decides whether a machine that is still booting must be replaced again.
-    machine_id = machine.id if machine and not _is_booting(state, group, machine) else ""
+    # The run decides whether an interrupted replacement must be repeated.
+    machine_id = machine.id if machine and not _is_unfinished(state, group, machine) else ""
     earlier = (s.action for s in reversed(draft.steps))
     previous = next(
         a
@@ -155,7 +155,8 @@ def replacement(draft: Draft, group: Group, host: str, target: Version) -> Repla
     return ReplaceMachine(
         group=group.name,
         role=group.role,
-        source=machines.running_version(state, group.role, host),
+        source=machines.running_version(state, group.role, host)
+        or draft.published[group.name, target].source,
         target=str(target),
         machine=machine_id,
         host=host,
@@ -211,8 +212,10 @@ def _old_hosts(draft: Draft, group: Group, target: Version) -> list[str]:
 
     def is_old(machine: Machine) -> bool:
         version = machines.running_version(state, group.role, machine.name)
-        if not version or machine.id in failed:
-            return machine.id in failed or _is_booting(state, group, machine)
+        if machine.id in failed or _is_unfinished(state, group, machine):
+            return True
+        if not version:
+            return False
         if machines.is_release(version, str(target)):
             return machine.outdated and not draft.is_rollback
         return draft.is_rollback or not keeps_newer_patch(Version.parse(version), target, running)
@@ -220,14 +223,12 @@ def _old_hosts(draft: Draft, group: Group, target: Version) -> list[str]:
     return sorted(m.name for m in group.active if is_old(m))
 
 
-def _is_booting(state: ClusterState, group: Group, machine: Machine) -> bool:
-    """Return whether a machine takes the place of one that an interrupted step has deleted."""
+def _is_unfinished(state: ClusterState, group: Group, machine: Machine) -> bool:
+    """Return whether a machine is part of an interrupted replacement that has no surge."""
     records = [r for p in state.progress if p.group == group.name for r in p.replacements]
-    return (
-        any(r.retiring and not (r.surge or r.failed) for r in records)
-        and machine.name in machines.in_replacement(state)
-        and not machines.running_version(state, group.role, machine.name)
-    )
+    return any(
+        r.retiring and not (r.surge or r.failed) for r in records
+    ) and machine.name in machines.in_replacement(state)
 
 
 def _versions(draft: Draft, group: Group) -> list[Version]:

@@ -31,7 +31,7 @@ def test_unlisted_api_server_makes_the_observation_incomplete() -> None:
     client = cast(KubeClient, Client("10.0.0.1", "10.0.0.2", "10.0.0.3"))
     assert anyio.run(unlisted_api_servers, client, 3) == ()
     (unread,) = anyio.run(unlisted_api_servers, client, 2)
-    assert "10.0.0.3:6443, but `hosts` in pawl.yaml has 2 control planes" in unread.why
+    assert "10.0.0.3:6443, but pawl.yaml has 2 control planes" in unread.why
 
 
 def test_busy_api_is_not_treated_as_having_no_unlisted_servers() -> None:

@@ -202,7 +202,8 @@ def _field_docstrings(struct: type[msgspec.Struct]) -> dict[str, str]:
     """Return the docstring of each field of a struct, parsed from its source code."""
     (body,) = ast.parse(textwrap.dedent(inspect.getsource(struct))).body
     assert isinstance(body, ast.ClassDef)
-    found: dict[str, str] = {}
+    base = struct.__bases__[0]
+    found = _field_docstrings(base) if getattr(base, "__struct_fields__", ()) else {}
     for field, after in zip(body.body, body.body[1:], strict=False):
         if (
             isinstance(field, ast.AnnAssign)

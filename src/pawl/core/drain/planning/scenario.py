@@ -72,7 +72,7 @@ def replace_all(
         if (n.name in only if only else not any(k in n.labels for k in CONTROL_PLANE))
         and not (version and n.version == version)
     ]
-    new = [replacement_node(n, f"{n.name} (new)") for n in old]
+    new = [replacement_node(n, f"{n.name} ({version or 'new'})") for n in old]
     deleted = tuple(n.name for n in old if n.labels.keys().isdisjoint(CONTROL_PLANE))
     return Scenario(
         old=tuple(n.name for n in old), new=tuple(new), surge=surge, canary=canary, deleted=deleted
