@@ -112,12 +112,13 @@ async def test_unready_node_with_a_bare_pod_is_not_removed() -> None:
     pods = cluster.world.pods.pods
 
     def fail_node() -> None:
-        for uid in [p.uid for p in pods.values() if p.node == "worker-3"]:
+        for uid in [p.uid for p in pods.values() if p.node == "worker-3" and p.owner]:
             del pods[uid]
-        pods[BARE] = SimPod("shop", "import-1", BARE, "worker-3", "", ready_at=0.0)
         cluster.world.hosts["worker-3"].units["kubelet"].state = "down"
         cluster.world.nodes["worker-3"].last_report = 0.0
 
+    bare = SimPod("shop", "import-1", BARE, "worker-3", "", ready_at=0.0)
+    cluster.world.on("after", "publish", "default", lambda _: pods.update({BARE: bare}))
     plan = build_plan(cluster, replacing(prepare_node_upgrade(cluster)))
     result = await run_plan(cluster, plan, hook=At("after", "surge", fail_node, nth=3))
     assert "node worker-3 is not Ready and still has 1 pod" in result.why
