@@ -100,7 +100,7 @@ class Member:
                 etcd.kill()
 
 
-@pytest.fixture(params=["3.5.33", "3.6.14"])
+@pytest.fixture(params=[pytest.param("3.4.16", marks=pytest.mark.conda), "3.5.33", "3.6.14"])
 def member(tmp_path: Path, request: pytest.FixtureRequest) -> Member:
     return Member(tmp_path, request.param)
 
