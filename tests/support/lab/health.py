@@ -57,7 +57,9 @@ def _unhealthy(lab: Lab, client: Prober) -> Iterator[str]:
             if not (_is_observed(item) and is_rolled_out(item)):
                 yield f"{kind}/{item['metadata']['name']}"
     for pdb in items("/apis/policy/v1/poddisruptionbudgets"):
-        if not _is_observed(pdb) or pdb["status"]["currentHealthy"] < pdb["status"]["expectedPods"]:
+        # expectedPods can keep counting a pod after an operator has changed its labels.
+        needed = "desiredHealthy" if "ownerReferences" in pdb["metadata"] else "expectedPods"
+        if not _is_observed(pdb) or pdb["status"]["currentHealthy"] < pdb["status"][needed]:
             yield f"PodDisruptionBudget {pdb['metadata']['name']}"
 
 
