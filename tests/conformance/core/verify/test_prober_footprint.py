@@ -30,6 +30,7 @@ from support.pki import Authority
 from support.ports import free_ports
 
 QUOTA = 8 << 20
+FILLER = "x" * 10_000
 FAST = {"etcd_writes_per_second": 200, "api_per_second": 20, "idle_per_second": 20}
 
 
@@ -160,9 +161,10 @@ def assert_only_reads(url: str, path: Path) -> None:
 def test_prober_stops_writing_before_etcd_reaches_its_quota(tmp_path: Path) -> None:
     """Nothing compacts etcd during the test, so the prober's own history would fill the quota."""
     with api_server(tmp_path, f"--quota-backend-bytes={QUOTA}") as api:
-        while int(call(api.etcd, "maintenance/status")["dbSize"]) < 0.8 * QUOTA:
-            call(api.etcd, "kv/put", key=b64("filler"), value=b64("x" * 20_000))
-            time.sleep(0.02)
+        while (missing := 0.8 * QUOTA - int(call(api.etcd, "maintenance/status")["dbSize"])) > 0:
+            for _ in range(1 + int(missing / 2 / len(FILLER))):
+                call(api.etcd, "kv/put", key=b64("filler"), value=b64(FILLER))
+            call(api.etcd, "maintenance/defragment")  # free pages would delay the growth
         handle = process.start(prober_config(api, **FAST), tmp_path / "probes")
         try:
             wait_for(lambda: any(w.near_quota for w in records(handle.path, Writing)))
