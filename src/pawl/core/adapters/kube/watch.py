@@ -139,7 +139,9 @@ class _Watch:
         self._failures = 0
         self._is_lost = False
 
-    async def run(self, longest_wait: float) -> None:
+    async def run(
+        self, longest_wait: float, sleep: Callable[[float], Awaitable[None]] = anyio.sleep
+    ) -> None:
         wait, what = FIRST_WAIT, self._reported_kind[0] if self._reported_kind else None
         while True:
             opened = math.inf
@@ -156,7 +158,7 @@ class _Watch:
                     if what:  # Kubernetes 1.20 and earlier have no discovery.k8s.io/v1.
                         self._on_change(Listed(what=what, items=()))
                     self._cache.mark_stale(self._path, refused)
-                    await anyio.sleep(MISSING_KIND_RETRY_SECONDS)
+                    await sleep(MISSING_KIND_RETRY_SECONDS)
                     continue
                 if refused.code == GONE:
                     if self._is_lost and self._version:
@@ -168,7 +170,7 @@ class _Watch:
             if anyio.current_time() - opened > LAST_WAIT:
                 # Retry through the load balancer, which can move the watch off a stopping server.
                 wait, self._failures = FIRST_WAIT, -1
-            await anyio.sleep(wait)
+            await sleep(wait)
             wait = min(longest_wait, random.uniform(FIRST_WAIT, wait * 3))
             self._failures += 1
 

@@ -183,7 +183,7 @@ async def test_watch_is_reported_as_lost_until_the_api_server_recovers(tmp_path:
 
 
 async def test_watch_that_expired_during_an_api_outage_is_listed_without_backoff(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path,
 ) -> None:
     waits: list[float] = []
 
@@ -194,13 +194,12 @@ async def test_watch_that_expired_during_an_api_outage_is_listed_without_backoff
     script = ScriptedResponses([listing("5"), listing("9")], [*failures, (200, expired())])
     async with fake_api(tmp_path, {PODS: script}) as (_, path):
         client = KubeClient(path, "", 30.0)
-        monkeypatch.setattr(anyio, "sleep", sleep)
         async with anyio.create_task_group() as group:
-            group.start_soon(_Watch(client, print, PODS, anyio.Semaphore(1)).run, LAST_WAIT)
+            group.start_soon(_Watch(client, print, PODS, anyio.Semaphore(1)).run, LAST_WAIT, sleep)
             await until(lambda: not script.lists)
             group.cancel_scope.cancel()
         await client.aclose()
-    assert waits[-2] > waits[-1] == FIRST_WAIT
+    assert waits[2] > waits[3] == FIRST_WAIT
 
 
 async def test_invalid_event_line_is_reported_as_a_lost_watch(tmp_path: Path) -> None:
