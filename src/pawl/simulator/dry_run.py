@@ -155,7 +155,7 @@ def _copy_group(cluster: SimCluster, group: Group, state: ClusterState) -> None:
 
 
 def _with_publish_commands(plan: Plan, config: Config) -> tuple[Plan, Config]:
-    """Give every group a publish command, which stands in for the operator of a real run."""
+    """Give every group a publish command, so that the simulation needs no operator."""
     command = ("publish",)
     steps = (
         replace(s, action=replace(s.action, command=command))

@@ -84,10 +84,6 @@ class Prober:
     def _gateways(self) -> list[Gateway]:
         return [Gateway(m.address, m.port, self._etcd_context) for m in self._etcd_hosts]
 
-    def _named_gateways(self) -> list[tuple[str, Gateway]]:
-        names = [member.name for member in self._etcd_hosts]
-        return list(zip(names, self._gateways(), strict=True))
-
     def stop(self, why: str) -> None:
         self._stop_reason = why
         self._stop.set()
@@ -137,9 +133,9 @@ class Prober:
         probes_running = [self._supervise("api", namespace.run)]
         if any(s.node_port for s in p.services):
             watchers.append(self._supervise("nodes", nodes.run))
-        for host, gateway in self._named_gateways():
-            member = etcd.MemberWatch(host, gateway, self._sink, self._throttle, writes)
-            watchers.append(self._supervise(f"member {host}", member.run))
+        for host, gateway in zip(self._etcd_hosts, self._gateways(), strict=True):
+            member = etcd.MemberWatch(host.name, gateway, self._sink, self._throttle, writes)
+            watchers.append(self._supervise(f"member {host.name}", member.run))
         try:
             await asyncio.wait_for(watch.ready.wait(), self._deadline)
         except TimeoutError:
