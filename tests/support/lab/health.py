@@ -12,6 +12,7 @@ from lab.probe import NotReady, Prober, wait
 from lab.workloads import is_rolled_out
 from support.lab.machines import ssh
 
+COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 CONTROLLER_URLS = ("https://127.0.0.1:10257/healthz", "https://127.0.0.1:10259/healthz")
 
 
@@ -45,7 +46,12 @@ def _unhealthy(lab: Lab, client: Prober) -> Iterator[str]:
     def items(path: str) -> Any:
         return client.request(str(lab.spec.network.load_balancer), "GET", path)["items"]
 
-    for item in items("/api/v1/nodes") + items("/api/v1/pods"):
+    pods = items("/api/v1/pods")
+    if lab.spec.layout == "immutable":  # A new kubelet can take 90 s to create its mirror pods.
+        hosts = [m.name for m in lab.dir.machines() if m.role == "control-plane"]
+        expected = {f"{component}-{host}" for component in COMPONENTS for host in hosts}
+        yield from expected - {pod["metadata"]["name"] for pod in pods}
+    for item in items("/api/v1/nodes") + pods:
         conditions = {c["type"]: c["status"] for c in item["status"].get("conditions", ())}
         is_ready = conditions.get("Ready") == "True" and "deletionTimestamp" not in item["metadata"]
         has_ended = item["status"].get("phase") in ("Succeeded", "Failed")
