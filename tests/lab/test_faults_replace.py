@@ -41,7 +41,7 @@ def test_replacement_stops_on_a_missing_disk_and_resumes_after_reattaching(
     before = cluster.members()
     machines = {m.name: m.identity for m in cluster.lab.dir.machines()}
     cluster.etcdctl("etcd-1", "put", "kept", "on-its-disk")
-    pawl = cluster.operator(policy={"timeouts": {"machine_ready": 8}})
+    pawl = cluster.operator(policy={"timeouts": {"member_healthy": 20}})
     use_groups(cluster.lab, pawl.config, "etcd")
     pawl.plan("--only", "etcd", "--etcd", NEW)
     first, second, third = upgrade_order(pawl)
@@ -52,7 +52,7 @@ def test_replacement_stops_on_a_missing_disk_and_resumes_after_reattaching(
     aside = detach_disk(cluster, first)
     run.go()
     assert run.finish() == 4, run.diagnostics()
-    assert f"etcd member {first} " in run.why(), run.why()
+    assert f"etcd member {first} came back with an empty data disk" in run.why(), run.why()
     assert "The other etcd members keep serving." in run.why()
     assert REMEDY in run.why()
     cluster.members(down={first})
@@ -67,14 +67,16 @@ def test_replacement_stops_on_a_missing_disk_and_resumes_after_reattaching(
     (aside.with_name("etcd") / ".disk").touch()
     run.go()
     assert run.finish() == 4, run.diagnostics()
-    assert f"etcd member {second} " in run.why(), run.why()
+    assert f"etcd member {second} came back with another data disk" in run.why(), run.why()
+    assert "pawl stopped it" in run.why()
+    assert cluster.active(second, "etcd") in ("inactive", "failed"), "etcd may have panicked first"
     assert REMEDY in run.why()
     assert run.done("retire-machine") == [second]
     cluster.members(down={second})
     reattach_disk(cluster, second, aside)
 
     pawl.config.write_text(
-        pawl.config.read_text().replace("machine_ready: 8", "machine_ready: 180")
+        pawl.config.read_text().replace("member_healthy: 20", "member_healthy: 60")
     )
     run = PawlRun(pawl, "--no-probe")
     assert run.finish() == 0, run.diagnostics()

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.errors import Fenced, Refused, StepFailed
 from pawl.core.model.facts.groups import GroupProblem, GroupRole
+from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.simulator.cluster import SimCluster, SimLock
 from pawl.simulator.journal import MemoryJournal
 from support.groups import ALL_ROLES
@@ -108,17 +109,44 @@ async def test_failed_canary_without_a_surge_is_replaced_again(
     assert_settled(cluster)
 
 
+@pytest.mark.parametrize(
+    ("fault", "ssh", "message"),
+    [
+        ("other volume", False, "has the disk blank-etcd-2, not data-etcd-2. Stop it now"),
+        ("empty", False, "does not start, possibly because its data disk is empty"),
+        ("empty", True, "came back with an empty data disk"),
+        ("new cluster", False, "cluster ID, so it lacks its data disk. Stop it now"),
+        ("new directory", True, "came back with another data disk. pawl stopped it"),
+    ],
+)
 @virtual
-async def test_empty_etcd_disk_halts_until_the_original_is_attached() -> None:
-    cluster = grouped("etcd", elections=None)
+async def test_wrong_etcd_disk_halts_until_the_original_is_attached(
+    fault: str, ssh: bool, message: str
+) -> None:
+    cluster = grouped("etcd", elections=None, policy=replace(POLICY, timeouts=TimeoutConfig()))
+    cluster.world.groups["etcd"].has_ssh = ssh
     plan, world = build_plan(cluster, target_for("etcd")), cluster.world
-    world.blank_disks.add("etcd-2")
-    ended = await run_plan(cluster, plan)
+    world.groups["etcd"].reports_disks = fault == "other volume"
+    original = world.hosts["etcd-2"].data_identity
+
+    def inject() -> None:
+        if fault == "new cluster":
+            world.etcd.foreign.add("etcd-2")
+        elif fault == "new directory":
+            world.hosts["etcd-2"].data_identity = "12.1800000000"
+        else:
+            world.hosts["etcd-2"].disk_has_data = False
+
+    ended = await run_plan(cluster, plan, hook=At("after", "retire-machine", inject))
     assert ended.outcome == "failed"
-    assert "has the disk blank-etcd-2, not data-etcd-2" in ended.why
+    assert message in ended.why
+    assert "If the disk is lost, run `pawl abort`" in ended.why
+    assert world.runs("etcd-2", "etcd") == (fault == "new cluster")
     assert changes(cluster, "remove-machine") == ["etcd-2"]
     assert world.etcd.has_quorum()
     world.hosts["etcd-2"].disk_has_data = True
+    world.hosts["etcd-2"].data_identity = original
+    world.etcd.foreign.clear()
     world.reboot("etcd-2")
     resume(cluster)
     await complete(cluster, plan)

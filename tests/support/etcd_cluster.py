@@ -30,7 +30,7 @@ class Cluster:
         )
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
 
-    def start(self, host: HostConfig) -> None:
+    def start(self, host: HostConfig, *flags: str) -> None:
         c, p = self.client, self.peer
         peers = ",".join(f"{h.name}=https://{h.address}:{p}" for h in HOSTS)
         tls = [f"--{s}cert-file={self.crt}" for s in ("", "peer-")]
@@ -50,6 +50,7 @@ class Cluster:
                 "--peer-client-cert-auth",
                 "--unsafe-no-fsync",
                 *tls,
+                *flags,
             ],
             stderr=(self.directory / f"{host.name}.log").open("ab"),
         )

@@ -42,6 +42,8 @@ class SimEtcd:
     leader_changes: int = 0
     alarms: tuple[str, ...] = ()
     corrupt: set[str] = field(default_factory=set)
+    foreign: set[str] = field(default_factory=set)
+    """The members at whose address another etcd cluster responds."""
     lagging: dict[str, int] = field(default_factory=dict)
     stalled: set[str] = field(default_factory=set)
     """The simulated etcd members whose disk is stalled, so that their linearizable reads time

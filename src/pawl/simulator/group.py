@@ -37,6 +37,8 @@ class SimGroup:
     boots: bool = True
     has_capacity: bool = True
     installs: str = ""
+    has_ssh: bool = False
+    reports_disks: bool = True
     launches: int = 0
     revisions: dict[str, int] = field(default_factory=dict)
     published: dict[str, int] = field(default_factory=dict)
@@ -50,7 +52,8 @@ class SimGroup:
                 name=name,
                 address=host.address,
                 outdated=revision != self.revision,
-                disk=f"{'data' if host.disk_has_data else 'blank'}-{name}" * (self.role == "etcd"),
+                disk=f"{'data' if host.disk_has_data else 'blank'}-{name}"
+                * (self.role == "etcd" and self.reports_disks),
             )
             for name, revision in sorted(self.revisions.items())
             for host in [world.hosts[name]]
@@ -90,7 +93,6 @@ class SimGroup:
             group=self.name,
             up=False,
             machine_id=machine_id,
-            disk_has_data=old is None or old.name not in world.blank_disks,
         )
         for component in self.components:
             host.install(component, self.installs or self.version)

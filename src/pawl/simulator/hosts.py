@@ -115,6 +115,10 @@ class SimHosts(SimPort):
         crash = f'"command failed" err="simulated crash of {component} {unit.version}"\n'
         return f"starting {component} {unit.version}\n{crash if unit.restarts else ''}"
 
+    async def file_identity(self, host: str, path: str) -> str:
+        _, found = await self.reach(host)
+        return found.data_identity if found.disk_has_data else ""
+
     async def active_package_manager(self, host: str) -> str:
         world, _ = await self.reach(host)
         return world.installing.get(host, "")

@@ -94,6 +94,7 @@ class SimHost:
     certificates: dict[str, float] = field(default_factory=dict)
     """The expiry of each kubeadm-managed certificate as Unix time, by file."""
     disk_has_data: bool = True
+    data_identity: str = "12.1700000000"
     disk_free: int = 50_000_000_000
     booted: float = 0.0
     stopped: dict[str, Stopped] = field(default_factory=dict)

@@ -167,7 +167,9 @@ def _member(world: World, host: str) -> EtcdMember:
         peer_urls=(f"{at}:2380",),
     )
     if not etcd.alive(host):
-        return listed
+        return replace(listed, endpoint="closed" if at and world.hosts[host].up else "")
+    if host in etcd.foreign:
+        return replace(listed, endpoint="foreign")
     version = etcd.version(host)
     stores = Minor.parse(version) >= STORAGE_VERSION_SINCE
     return replace(

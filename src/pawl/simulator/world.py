@@ -112,7 +112,6 @@ class World:
     refused_configurations: dict[tuple[str, str], str] = field(default_factory=dict)
     """Why a containerd version rejects the configuration of a host, by (host, version)."""
     refused_flags: dict[tuple[str, str], str] = field(default_factory=dict)
-    blank_disks: set[str] = field(default_factory=set)
     silent: set[str] = field(default_factory=set)
     """The data sources for which the simulator makes reads fail: "nodes", "machines", "load
     balancer", "watches" or "etcd member list"."""
@@ -251,7 +250,7 @@ class World:
         found = self.hosts.get(name)
         if found is None:
             raise Unreachable(f"host {name} is not known.")
-        if not found.up or found.group:
+        if not found.up or (found.group and not self.groups[found.group].has_ssh):
             raise Unreachable(f"host {name} does not answer over SSH.")
         return found
 

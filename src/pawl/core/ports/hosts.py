@@ -86,6 +86,10 @@ class Hosts(Protocol):
         """Return the last few hundred lines of a component's log, unredacted; "" if it has none."""
         ...
 
+    async def file_identity(self, host: str, path: str) -> str:
+        """Return a file's inode and creation time as "inode.seconds", or "" if it is missing."""
+        ...
+
     async def active_package_manager(self, host: str) -> str:
         """Return the name of the process that holds the package manager's lock, or "".
         Read-only."""

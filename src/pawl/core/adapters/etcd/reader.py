@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import os
+from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
+from pawl.core.adapters.deadlines import root_cause
 from pawl.core.adapters.etcd.gateway import (
     Gateway,
     MemberEntry,
@@ -34,15 +38,18 @@ class EtcdReader:
     ) -> tuple[tuple[EtcdMember, ...], tuple[Unread, ...]]:
         """Return the etcd members sorted by name, and the sources that could not be read.
 
-        The member list comes from the first endpoint that serves a linearizable read. All endpoints
-        are queried concurrently.
+        The member list comes from the cluster that most endpoints belong to, because a machine
+        with an empty disk can found its own. All endpoints are queried concurrently.
         """
         endpoints = [(h, client_url(h, self._port)) for h in hosts]
         if not endpoints:
             return (), ()
         results = await asyncio.gather(*(self._read_endpoint(h, u) for h, u in endpoints))
         unread = [u for a in results for u in a.unread]
-        listing = next((a.listing for a in results if a.listing is not None), None)
+        votes = Counter(a.cluster_id for a in results if a.cluster_id)
+        cluster_id = max(votes, key=votes.__getitem__, default=0)
+        own = (a for a in results if a.cluster_id in (0, cluster_id))
+        listing = next((a.listing for a in own if a.listing is not None), None)
         if listing is None:
             why = "no endpoint served a linearizable read; etcd may have lost quorum"
             return (), (*unread, Unread(source="etcd member list", why=why))
@@ -69,7 +76,8 @@ class EtcdReader:
                 )
             if host:
                 listed_hosts.add(host.name)
-            members.append(_member(entry, host, endpoint_result, sorted(alarms.get(entry.id, ()))))
+            raised = sorted(alarms.get(entry.id, ()))
+            members.append(_member(entry, host, endpoint_result, raised, cluster_id))
         for host, url in endpoints:
             if host.name not in listed_hosts:
                 unread.append(
@@ -112,6 +120,8 @@ class EtcdReader:
             status=status if isinstance(status, Status) else None,
             versions=versions if isinstance(versions, Versions) else None,
             healthy=isinstance(read, Range),
+            is_closed=isinstance(status, PawlError)
+            and root_cause(status) == os.strerror(errno.ECONNREFUSED),
             listing=listing if isinstance(listing, MemberList) else None,
             alarms=()
             if isinstance(alarms, BaseException)
@@ -129,9 +139,14 @@ class _EndpointResult:
     status: Status | None
     versions: Versions | None
     healthy: bool
+    is_closed: bool
     listing: MemberList | None
     alarms: tuple[tuple[int, str], ...]
     unread: tuple[Unread, ...]
+
+    @property
+    def cluster_id(self) -> int:
+        return self.status.header.cluster_id if self.status else 0
 
 
 def _unmatched_member_reason(entry: MemberEntry, running: Collection[str]) -> str:
@@ -153,11 +168,15 @@ def _member(
     host: HostConfig | None,
     endpoint_result: _EndpointResult | None,
     alarms: Sequence[str],
+    cluster_id: int,
 ) -> EtcdMember:
     status = (endpoint_result and endpoint_result.status) or Status()
     versions = (endpoint_result and endpoint_result.versions) or Versions()
     # Ignore the response if a member with a different ID serves this address.
     id_matches = status.header.member_id == entry.id
+    identity = (status.header.member_id, status.header.cluster_id)
+    is_foreign = identity not in ((0, 0), (entry.id, cluster_id))
+    is_closed = endpoint_result is not None and endpoint_result.is_closed
     if not id_matches:
         status = Status()
     return EtcdMember(
@@ -172,8 +191,9 @@ def _member(
         storage_version=(versions.storage or status.storage_version or "") if id_matches else None,
         downgrade_target=status.downgrade.target if status.downgrade.enabled else "",
         learner=entry.learner,
-        leader=id_matches and status.leader == entry.id,
-        healthy=bool(endpoint_result and endpoint_result.healthy and id_matches),
+        leader=id_matches and not is_foreign and status.leader == entry.id,
+        healthy=bool(endpoint_result and endpoint_result.healthy and id_matches and not is_foreign),
+        endpoint="foreign" if is_foreign else "closed" if is_closed else "",
         term=status.term,
         raft_index=status.raft_index,
         applied_index=status.applied,

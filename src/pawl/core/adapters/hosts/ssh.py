@@ -240,6 +240,12 @@ class SshHosts:
         argv = ["/bin/sh", "-c", COMPONENT_LOG, "sh", *source]
         return (await self.connections.query(host, argv, timeout=self.call_seconds)).out
 
+    async def file_identity(self, host: str, path: str) -> str:
+        script = '[ ! -e "$1" ] || stat -c %i.%W -- "$1"'
+        return single_line((await self.query(host, ["/bin/sh", "-c", script, "sh", path])).strip())[
+            :64
+        ]
+
     async def active_package_manager(self, host: str) -> str:
         output = await self.query(host, ["/bin/sh", "-c", INSTALLING])
         return single_line(output.partition("\n")[0])

@@ -47,7 +47,9 @@ class EtcdMember(Fact, frozen=True, kw_only=True):
 
     `member_id` and `cluster_id` are lowercase hexadecimal, as etcdctl prints them. `healthy` means
     that the endpoint served a linearizable read, which requires quorum. `storage_version` is empty
-    before 3.6. `version` is None for a member that is listed but unreachable.
+    before 3.6. `version` is None for a member that is listed but unreachable. `endpoint` is
+    "closed" if its machine refuses the connection, and "foreign" if another member or another
+    cluster responds at its address.
     """
 
     name: str
@@ -63,6 +65,7 @@ class EtcdMember(Fact, frozen=True, kw_only=True):
     learner: bool = False
     leader: bool = False
     healthy: bool = False
+    endpoint: Literal["", "closed", "foreign"] = ""
     term: int = 0
     raft_index: int = 0
     applied_index: int = 0

@@ -113,6 +113,7 @@ class Replacement(Fact, frozen=True, kw_only=True):
         machine: The machine to delete.
         node: The name of that machine's node, if it has one.
         backend: The name of that machine in the API load balancer, if it has one.
+        etcd_data: That machine's `Host.etcd_data`, if pawl could read it over SSH.
         surge: Whether pawl raised the group's size for the successor.
         successor: The ID of the new machine, once it exists.
         retiring: Whether pawl may have requested the deletion. A suspended pawl process could still
@@ -125,6 +126,7 @@ class Replacement(Fact, frozen=True, kw_only=True):
     machine: Machine
     node: str = ""
     backend: str = ""
+    etcd_data: str = ""
     surge: bool = False
     successor: str = ""
     retiring: bool = False

@@ -73,7 +73,7 @@ class GroupControl:
                 await self._store(lambda p: replace(p, requested_size=0))
             raise
 
-    async def begin(self, machine: Machine, node: str, *, surge: bool) -> None:
+    async def begin(self, machine: Machine, node: str, *, surge: bool, etcd_data: str) -> None:
         """Record a new replacement. It supersedes a failed one whose successor is `machine`."""
 
         def add(progress: GroupProgress) -> GroupProgress:
@@ -83,7 +83,10 @@ class GroupControl:
             if not others:
                 known = tuple(m.id for m in group.machines)
                 progress = replace(progress, size=group.size, known=known)
-            record = Replacement(step=self._step, machine=old, node=node, surge=surge)
+            data = failed[0].etcd_data if failed else etcd_data
+            record = Replacement(
+                step=self._step, machine=old, node=node, surge=surge, etcd_data=data
+            )
             size = group.size + 1 if surge else 0
             return replace(progress, replacements=(*others, record), requested_size=size)
 

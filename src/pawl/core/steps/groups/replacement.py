@@ -133,6 +133,10 @@ class MachineReplacement:
             if action.role == "etcd":
                 outcome += " The other etcd members keep serving."
                 remedy = "Fix the template or attach the member's original data disk"
+                rollback += (
+                    " If the disk is lost, run `pawl abort`, remove and add the member with "
+                    "`etcdctl member`, start it on an empty data directory, and create a new plan."
+                )
         self._step_ctx.reach(FAILED, FAILED)
         return f"{report}{outcome}{NEXT_ACTION}{remedy}, then run `pawl resume`.{rollback}"
 

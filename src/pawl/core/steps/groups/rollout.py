@@ -14,7 +14,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.plural import counted
 from pawl.core.steps.executors import performs
-from pawl.core.steps.groups import retirement, successor, template
+from pawl.core.steps.groups import etcd_disk, retirement, successor, template
 from pawl.core.steps.groups.control import GroupControl, observe_cluster
 from pawl.core.steps.groups.replacement import (
     FAILED,
@@ -82,7 +82,8 @@ async def _begin(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
     if node := ctx.state.node_on(old.name):
         await require_no_local_data(ctx, node.name)
     await control.hold()
-    await control.begin(old, node.name if node else "", surge=action.surge)
+    data = await etcd_disk.read_identity(ctx, old.name) if action.role == "etcd" else None
+    await control.begin(old, node.name if node else "", surge=action.surge, etcd_data=data or "")
 
 
 def _select(ctx: Context, action: ReplaceMachine, group: Group) -> Machine | None:

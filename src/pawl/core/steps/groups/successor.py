@@ -19,6 +19,7 @@ from pawl.core.steps import api_server, etcd_health
 from pawl.core.steps.cordons import set_scale_down, uncordon
 from pawl.core.steps.daemonsets import wait_for_daemonsets
 from pawl.core.steps.groups.control import GroupControl
+from pawl.core.steps.groups.etcd_disk import DiskCheck
 from pawl.core.steps.pod_network import require_pod_network
 
 CONSOLE_LINES, CONSOLE_COLUMNS = 10, 200
@@ -88,19 +89,17 @@ async def wait_until_healthy(
         BadMachine: There is none after `timeouts.machine_ready`, or it differs from the plan.
     """
     deadline = ctx.now() + ctx.timeouts.machine_ready
+    # After a failure, the operator may have rebuilt the member and made a new plan.
+    is_rebuilt = control.record.failed and not action.target
+    disk = DiskCheck(ctx, control.record) if action.role == "etcd" and not is_rebuilt else None
     while True:
         ctx.safe_point()
         new, state = await control.successor(), await ctx.observe()
         reason: str | None = f"group {action.group} has not launched a new machine."
         if new is not None:
             ctx.for_action(replace(action, successor=new.name))  # Alerts about it are expected.
-            if mismatch := _mismatch(action, new, state):
-                raise BadMachine(mismatch)
-            # After a failure, the operator may have rebuilt the member and made a new plan.
-            is_rebuilt = control.record.failed and not action.target
-            disk = control.record.machine.disk if action.role == "etcd" and not is_rebuilt else ""
-            if disk and new.disk not in ("", disk):
-                raise BadMachine(f"etcd member {new.name} has the disk {new.disk}, not {disk}.")
+            if failure := (disk and await disk.failure(new)) or _mismatch(action, new, state):
+                raise BadMachine(failure)
             if not (reason := unhealthy_reason(action.role, new.name, state)):
                 return new
         if ctx.now() >= deadline:

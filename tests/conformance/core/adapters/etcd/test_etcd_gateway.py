@@ -191,6 +191,34 @@ async def test_unresponsive_member_is_reported_and_the_others_are_read(
     assert all(m.healthy for m in read if m.host != victim)
 
 
+async def test_member_that_founds_a_cluster_on_an_empty_disk_is_foreign(
+    gateway: Gateway, cluster: Cluster, tmp_path: Path
+) -> None:
+    host, others = HOSTS[0], [("", True)] * 2
+
+    async def wait_for(endpoint: str) -> None:
+        async with asyncio.timeout(60):
+            while True:
+                found = [(m.endpoint, m.healthy) for m in await members(gateway, cluster)]
+                if found == [(endpoint, False), *others]:
+                    return
+                await asyncio.sleep(0.2)
+
+    def stop() -> None:
+        cluster.processes[host.name].terminate()
+        cluster.processes[host.name].wait()
+
+    stop()
+    try:
+        await wait_for("closed")
+        alone = f"--initial-cluster={host.name}=https://{host.address}:{cluster.peer}"
+        cluster.start(host, f"--data-dir={tmp_path}", alone)
+        await wait_for("foreign")
+    finally:
+        stop()
+        cluster.start(host)
+
+
 async def test_no_member_is_healthy_without_quorum(gateway: Gateway, cluster: Cluster) -> None:
     stopped = [cluster.processes[h.name] for h in HOSTS[:2]]
     for process in stopped:
