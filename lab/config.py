@@ -27,7 +27,6 @@ from pawl.core.model.settings.policy import (
     MetricChecksPolicy,
     PolicyConfig,
     SoakConfig,
-    TimeoutConfig,
 )
 from pawl.core.model.settings.probes import ProbesConfig, ServiceProbe
 
@@ -111,10 +110,8 @@ def build(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> Confi
         chaos=ChaosConfig(provider="lab.chaos_provider:LabChaos", options={"lab": lab.name}),
         artifacts=_artifacts(lab),
         backup=BackupConfig(directory=str(directory.path / "backups")),
-        # A dozen machines share a few cores, so a load spike must not look like a host failure.
         policy=PolicyConfig(
             soak=_SOAK,
-            timeouts=TimeoutConfig(read=15, member_healthy=180),
             metric_checks=_METRIC_CHECKS if lab.scrape else MetricChecksPolicy(),
         ),
         metrics=_metrics(lab, directory) if lab.scrape else None,

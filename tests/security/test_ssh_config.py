@@ -69,5 +69,5 @@ async def test_address_is_never_executed_as_a_command(
     (tmp_path / "config").write_text(f"{line}\nHost *\nProxyCommand true\n")
     ssh = SshConfig(known_hosts=str(tmp_path / "known"), config=str(tmp_path / "config"))
     with chdir(tmp_path), suppress(Unreachable, OSError, asyncssh.Error):
-        await log_in(ssh, "w-1", address, seconds=60.0)
+        await log_in(ssh, "w-1", address)
     assert {file.name for file in tmp_path.iterdir()} == {"config", *files}

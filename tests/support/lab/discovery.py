@@ -43,7 +43,7 @@ def initialized_pawl(lab: Lab, directory: Path, **over: Any) -> Pawl:
     known, written = run_init(lab, directory)
     additions = {
         "artifacts": msgspec.to_builtins(known.artifacts),
-        "policy": merged(QUICK, {"timeouts": {"read": 15}, "soak": {"final": 5}}),
+        "policy": merged(QUICK, {"soak": {"final": 5}}),
         "state": str(directory / "state"),
     }
     config = directory / "pawl.yaml"

@@ -37,17 +37,9 @@ OLD, NEW = "3.5.33", "3.6.14"
 QUICK: dict[str, Any] = {
     "retry_delay": 1,
     "soak": {"etcd": 1, "control_plane": 1, "node": 1, "add_on": 1},
-    "timeouts": {
-        "member_healthy": 180,
-        "apiserver_ready": 180,
-        "eviction": 300,
-    },
     "limits": {"min_api_servers": 1},
 }
-"""A policy with short soaks and generous timeouts, because a shared host can be much slower.
-
-A timeout costs nothing unless it expires. Tests that expect a timeout set their own.
-"""
+"""A policy with short soaks. Tests that expect a timeout set their own."""
 SHORT_RECOVERY_POLICY = {"recovery_timeout": 40}
 """Policy for a run that must fail because the cluster never recovers; outlasts transient errors."""
 SSH_ERROR_EXIT_CODE = 255

@@ -34,7 +34,7 @@ from pawl.core.model.settings.machines import HostConfig
 from pawl.core.verify.prober.kubeconfig import Context, current_context
 
 API_TIMEOUT_SECONDS = 15.0
-HOST_TIMEOUT_SECONDS = 20.0
+HOST_TIMEOUT_SECONDS = 120.0
 MAX_CONCURRENT_HOSTS = 64
 
 
@@ -67,9 +67,7 @@ async def discover(
     """
     context = current_context(kubeconfig)
     raise_open_file_limit()
-    connections = Connections(
-        ssh, _AddressInventory(()), MAX_FACTS_BYTES, login_timeout=HOST_TIMEOUT_SECONDS
-    )
+    connections = Connections(ssh, _AddressInventory(()), MAX_FACTS_BYTES)
     try:
         return await _discover(connections, context, ssh, cluster, balancer)
     finally:

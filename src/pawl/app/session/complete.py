@@ -52,7 +52,7 @@ class Session(ApiSession):
         from pawl.core.adapters.hosts import HostReader
         from pawl.core.adapters.observer import LiveObserver
 
-        config, seconds = self.config, self.config.policy.timeouts.read
+        config, seconds = self.config, self.config.policy.timeouts.ssh
         data, now = config.etcd_data_dir, self.clock.now
         return LiveObserver(
             config,
@@ -73,8 +73,7 @@ class Session(ApiSession):
         from pawl.core.adapters.hosts.inuse import UseReader
         from pawl.core.adapters.observer.host_usage import read_host_usage
 
-        # Reading systemd units, files and processes takes longer than reading basic host facts.
-        seconds = 3 * self.config.policy.timeouts.read
+        seconds = self.config.policy.timeouts.ssh
         reader = UseReader(self.connections, self.config.layout, seconds)
         over_ssh = reader.read if self.config.ssh else None
         return await read_host_usage(self.inventory.all(), self.kube_client, over_ssh)

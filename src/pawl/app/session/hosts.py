@@ -66,18 +66,17 @@ class HostSession(LocalSession):
     @cached_property
     def connections(self) -> Connections:
         from pawl.core.adapters.hosts import Connections
-        from pawl.core.adapters.hosts.login import LOGIN_SECONDS
 
         raise_open_file_limit()
-        seconds = max(LOGIN_SECONDS, self.config.policy.timeouts.read)
-        connections = Connections(self.config.ssh, self.inventory, login_timeout=seconds)
+        timeouts = self.config.policy.timeouts
+        connections = Connections(self.config.ssh, self.inventory, timeouts=timeouts)
         self._stack.push_async_callback(connections.aclose)
         return connections
 
     async def host_access_errors(self) -> tuple[str, ...]:
         """Return an error message for each configured host where pawl cannot log in as root."""
         names = [h.name for h in self.config.hosts]
-        return await self.connections.access_errors(names, self.config.policy.timeouts.read)
+        return await self.connections.access_errors(names, self.config.policy.timeouts.ssh)
 
     @cached_property
     def hosts(self) -> SshHosts:

@@ -7,8 +7,9 @@ import ssl
 
 import httpx2
 
+READ_SETTING, SSH_SETTING = "`policy.timeouts.read`", "`policy.timeouts.ssh`"
 CONNECT_SECONDS = 3.0
-"""Timeout for a TCP connection, and separately for its TLS handshake.
+"""Default timeout for a TCP connection, and separately for its TLS handshake.
 
 Even on a busy host, the kernel accepts a connection within one round trip, and a lost SYN is
 retransmitted after 1 s. Only a host that is down does not respond, and it delays every poll of the
@@ -17,9 +18,14 @@ cluster by this timeout.
 
 
 def http_timeout(seconds: float) -> httpx2.Timeout:
-    """Return HTTP timeouts that allow `seconds` for each phase of a request, but at most
-    `CONNECT_SECONDS` for connecting."""
-    return httpx2.Timeout(seconds, connect=min(seconds, CONNECT_SECONDS))
+    """Return HTTP timeouts that allow `seconds` for each phase of a request, but less for
+    connecting."""
+    return httpx2.Timeout(seconds, connect=_connect_seconds(seconds))
+
+
+def _connect_seconds(seconds: float) -> float:
+    """Return the connect timeout, which grows if `policy.timeouts.read` exceeds its default."""
+    return min(seconds, max(CONNECT_SECONDS, seconds / 5))
 
 
 def describe_request_failure(url: str, error: Exception, seconds: float) -> str:
@@ -30,9 +36,10 @@ def describe_request_failure(url: str, error: Exception, seconds: float) -> str:
     """
     server = "/".join(url.split("/", 3)[:3])
     if isinstance(error, httpx2.ConnectTimeout):
-        return f"{server} did not accept a connection within {min(seconds, CONNECT_SECONDS):g} s"
+        limit = _connect_seconds(seconds)
+        return f"{server} did not accept a connection within {limit:g} s (see {READ_SETTING})"
     if isinstance(error, httpx2.TimeoutException):
-        return f"{url} did not respond within {seconds:g} s"
+        return f"{url} did not respond within {seconds:g} s (see {READ_SETTING})"
     return f"{server} cannot be reached: {root_cause(error)}"
 
 

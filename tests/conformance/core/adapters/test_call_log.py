@@ -39,7 +39,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshConfig]:
 async def hosts(server: SshConfig, tmp_path: Path) -> AsyncIterator[SshHosts]:
     connections = Connections(server, Inventory([HOST]))
     layout = LayoutConfig(kind="kubeadm", epoch_file=str(tmp_path / "host" / "epoch"))
-    yield SshHosts(connections, layout, TimeoutConfig(), call_seconds=60, pod_logs=str(tmp_path))
+    yield SshHosts(connections, layout, TimeoutConfig(), pod_logs=str(tmp_path))
     await connections.aclose()
 
 

@@ -137,7 +137,8 @@ def test_multiple_errors_are_reported_together(
         "hosts[0] and hosts[1]": "two hosts cannot share an address",
         "ssh.prot": "did you mean `port`?",
         "api.endpoint": "https://198.18.0.2:6443",
-        "policy.timeouts.read": "expected a duration ≥ 0s, such as 90s, 15m or 1h30m (default: 5s)",
+        "policy.timeouts.read": "expected a duration ≥ 0s, such as 90s, 15m or 1h30m "
+        "(default: 15s)",
         "etcd.key": "chmod 600",
         "etcd.cert": "is missing",
     }.items():

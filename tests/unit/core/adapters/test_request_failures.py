@@ -36,6 +36,11 @@ def test_untrusted_certificate_message_omits_openssl_internals() -> None:
 def test_read_timeout_names_the_requested_path() -> None:
     """A long list can time out while all other requests are fast."""
     late = describe_request_failure("https://a:6443/api/v1/pods", httpx2.ReadTimeout(""), 10.0)
-    assert late == "https://a:6443/api/v1/pods did not respond within 10 s"
+    assert (
+        late
+        == "https://a:6443/api/v1/pods did not respond within 10 s (see `policy.timeouts.read`)"
+    )
     gone = describe_request_failure("https://a:6443/api/v1/pods", httpx2.ConnectTimeout(""), 10.0)
-    assert gone == "https://a:6443 did not accept a connection within 3 s"
+    assert (
+        gone == "https://a:6443 did not accept a connection within 3 s (see `policy.timeouts.read`)"
+    )

@@ -26,10 +26,10 @@ from weakref import WeakKeyDictionary
 import asyncssh
 
 from pawl.core.adapters.call_log import READ, describe_command, logged
-from pawl.core.adapters.deadlines import root_cause
+from pawl.core.adapters.deadlines import SSH_SETTING, root_cause
 from pawl.core.adapters.hosts.api_workers import IDENTITY_SCRIPT, identity_mismatch
 from pawl.core.adapters.hosts.inventory import Inventory
-from pawl.core.adapters.hosts.login import LOGIN_SECONDS, jump_host, log_in
+from pawl.core.adapters.hosts.login import DEFAULT_TIMEOUTS, jump_host, log_in
 from pawl.core.adapters.hosts.persistent_shell import PersistentShell, ShellExited
 from pawl.core.adapters.hosts.remote_output import (
     CHUNK_BYTES,
@@ -41,6 +41,7 @@ from pawl.core.adapters.hosts.remote_output import (
 from pawl.core.model.errors import InspectionFailed, Unreachable
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import ApiWorker, UnlistedHost
+from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.text import single_line
 
 SESSION_RETRY_SECONDS = 0.05
@@ -68,8 +69,8 @@ class Connections:
     """A pool with one SSH connection per host, reopened as needed. Call `aclose` when done.
 
     Args:
-        most: The maximum output of one command in bytes.
-        login: The SSH login timeout in seconds.
+        max_bytes: The maximum output of one command in bytes.
+        timeouts: The limits for connecting and logging in.
     """
 
     def __init__(
@@ -77,11 +78,11 @@ class Connections:
         ssh: SshConfig | None,
         inventory: Inventory,
         max_bytes: int = MAX_OUTPUT_BYTES,
-        login_timeout: float = LOGIN_SECONDS,
+        timeouts: TimeoutConfig = DEFAULT_TIMEOUTS,
     ) -> None:
         self._settings = ssh
         self._max_bytes = max_bytes
-        self._login_timeout = login_timeout
+        self._timeouts = timeouts
         self.inventory = inventory
         self._open: dict[str, asyncssh.SSHClientConnection] = {}
         self._idle_shells: dict[str, PersistentShell] = {}
@@ -120,8 +121,8 @@ class Connections:
         except TimeoutError:
             self._drop(name, connection)
             raise Unreachable(
-                f"host {name} did not respond over SSH within {timeout:g} s; "
-                "the outcome of the command is unknown"
+                f"host {name} did not respond over SSH within {timeout:g} s"
+                f"{self._setting(timeout)}; the outcome of the command is unknown"
             ) from None
         except (asyncssh.Error, ConnectionError) as error:
             self._drop(name, connection)
@@ -130,6 +131,10 @@ class Connections:
                 "command is unknown"
             )
             raise Unreachable(reason) from error
+
+    def _setting(self, timeout: float) -> str:
+        """Return a reference to the setting that has this value, if any."""
+        return f" (see {SSH_SETTING})" if timeout == self._timeouts.ssh else ""
 
     async def _connect_or_raise(self, name: str) -> asyncssh.SSHClientConnection:
         """Return the host's SSH connection, or raise `Unreachable` with troubleshooting advice."""
@@ -142,10 +147,7 @@ class Connections:
                 "this user's authorized_keys"
             ) from error
         except (OSError, asyncssh.Error) as error:
-            timeout_message = (
-                f"login timed out after {self._login_timeout:g} s (`policy.timeouts.read`)"
-            )
-            reason = root_cause(error, timeout_message)
+            reason = root_cause(error)
             raise Unreachable(f"host {name} cannot be reached over SSH: {reason}") from error
 
     async def run(
@@ -341,7 +343,7 @@ class Connections:
                     name,
                     host.address,
                     await self._jump_connection(),
-                    self._login_timeout,
+                    self._timeouts,
                 )
             try:
                 await self._check_login_shell(name, connection)
@@ -360,7 +362,7 @@ class Connections:
             return None
         async with self._locks.setdefault("", asyncio.Lock()):
             if self._jump is None or self._jump.is_closed():
-                self._jump = await jump_host(self._ssh, self._login_timeout)
+                self._jump = await jump_host(self._ssh, self._timeouts)
             return self._jump
 
     async def _check_login_shell(self, name: str, connection: asyncssh.SSHClientConnection) -> None:

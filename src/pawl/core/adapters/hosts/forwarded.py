@@ -11,7 +11,7 @@ import ssl
 
 import httpx2
 
-from pawl.core.adapters.deadlines import CONNECT_SECONDS
+from pawl.core.adapters.bounded import SETUP_SECONDS
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.transports import keepalive_transport
 
@@ -31,7 +31,7 @@ class SshTunnelTransport(httpx2.AsyncBaseTransport):
     async def handle_async_request(self, request: httpx2.Request) -> httpx2.Response:
         """Send a request through a local port that is forwarded over SSH. Raises `Unreachable`."""
         url = request.url
-        port = await self._connections.forward(url.host, url.port or 443, 2 * CONNECT_SECONDS)
+        port = await self._connections.forward(url.host, url.port or 443, SETUP_SECONDS)
         if port:
             request = httpx2.Request(
                 request.method,

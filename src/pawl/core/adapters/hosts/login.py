@@ -6,7 +6,8 @@ adds the new host key to it when it rebuilds a machine.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
@@ -15,14 +16,16 @@ from urllib.parse import urlsplit
 import asyncssh
 from msgspec.structs import replace
 
-from pawl.core.adapters.deadlines import root_cause
+from pawl.core.adapters.deadlines import READ_SETTING, SSH_SETTING, root_cause
 from pawl.core.model.endpoints import is_host
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.openssh import fallback_keys
+from pawl.core.model.settings.policy import TimeoutConfig
 
-LOGIN_SECONDS = 5.0
-KEEPALIVE_SECONDS = 3.0
+DEFAULT_TIMEOUTS = TimeoutConfig()
+KEEPALIVES = 5
+"""The number of SSH keepalive intervals in `policy.timeouts.read`."""
 # AES-GCM is hardware-accelerated on every server CPU. ChaCha20, asyncssh's default, is not.
 CIPHERS = (
     "aes128-gcm@openssh.com",
@@ -66,13 +69,15 @@ class _Client(asyncssh.SSHClient):
     If authentication with `key` fails, the client tries the user's other keys.
     """
 
-    def __init__(self, key: str) -> None:
+    def __init__(self, key: str, on_connect: Callable[[], object]) -> None:
+        self._on_connect = on_connect
         self.shown = "a certificate"
         self._next = iter(fallback_keys(key))
         self._connection: asyncssh.SSHClientConnection | None = None
 
     def connection_made(self, conn: asyncssh.SSHClientConnection) -> None:
         self._connection = conn
+        self._on_connect()
 
     def public_key_auth_requested(self) -> Sequence[asyncssh.SSHKeyPair] | None:
         for file in self._next:
@@ -98,13 +103,13 @@ async def log_in(
     name: str,
     address: str,
     through: asyncssh.SSHClientConnection | None = None,
-    seconds: float = LOGIN_SECONDS,
+    timeouts: TimeoutConfig = DEFAULT_TIMEOUTS,
 ) -> asyncssh.SSHClientConnection:
     """Open an SSH connection to a host.
 
     Args:
         through: The jump host connection to tunnel through, if any.
-        seconds: The login timeout. Some hosts query a directory service or DNS for each login.
+        timeouts: `read` limits the TCP connection, and `ssh` the login after it.
 
     Raises:
         NotTrusted: The host key is not in known_hosts.
@@ -114,10 +119,11 @@ async def log_in(
         raise Unreachable(
             f"cannot connect to {name}: {address!r} is not a valid host name or IP address"
         )
-    client = _Client(ssh.key)
+    connected = asyncio.Event()
+    client = _Client(ssh.key, connected.set)
     try:
         known = _known_hosts(Path(ssh.known_hosts))
-        return await asyncssh.connect(
+        login = asyncssh.connect(
             address,
             ssh.port,
             username=ssh.user,
@@ -131,11 +137,11 @@ async def log_in(
             agent_forwarding=False,  # overrides `ssh.config`: a host could misuse the agent
             compression_algs=None,
             encryption_algs=list(CIPHERS),
-            connect_timeout=seconds,
-            login_timeout=seconds,
-            keepalive_interval=KEEPALIVE_SECONDS,
-            keepalive_count_max=2,
+            login_timeout=0,
+            keepalive_interval=timeouts.read / KEEPALIVES,
+            keepalive_count_max=KEEPALIVES - 1,
         )
+        return await _within_timeouts(login, connected, timeouts)
     except asyncssh.HostKeyNotVerifiable as error:
         port = None if ssh.port == 22 else ssh.port
         other = bool(asyncssh.match_known_hosts(known, address, address, port)[0])
@@ -148,6 +154,34 @@ async def log_in(
         raise Unreachable(
             f"{ssh.key or ssh.config} or {ssh.known_hosts} cannot be used for SSH: {error}"
         ) from error
+
+
+async def _within_timeouts(
+    login: Awaitable[asyncssh.SSHClientConnection],
+    connected: asyncio.Event,
+    timeouts: TimeoutConfig,
+) -> asyncssh.SSHClientConnection:
+    """Wait for a login, or raise `TimeoutError`.
+
+    The kernel of a busy host still accepts a connection at once, so a host that is down can fail
+    much sooner than a slow login.
+    """
+    try:
+        async with asyncio.timeout(timeouts.ssh) as limit:
+            check = asyncio.get_running_loop().call_later(
+                timeouts.read,
+                lambda: None if connected.is_set() or limit.expired() else limit.reschedule(0),
+            )
+            try:
+                return await login
+            finally:
+                check.cancel()
+    except TimeoutError:
+        raise TimeoutError(
+            f"login timed out after {timeouts.ssh:g} s (see {SSH_SETTING})"
+            if connected.is_set()
+            else f"no response within {min(timeouts.read, timeouts.ssh):g} s (see {READ_SETTING})"
+        ) from None
 
 
 def _key_type_hint(key: str, accepted: Sequence[str]) -> str:
@@ -186,14 +220,14 @@ def _parse_known_hosts(text: str) -> asyncssh.SSHKnownHosts:
     return asyncssh.import_known_hosts(text)
 
 
-async def jump_host(ssh: SshConfig, seconds: float) -> asyncssh.SSHClientConnection:
+async def jump_host(ssh: SshConfig, timeouts: TimeoutConfig) -> asyncssh.SSHClientConnection:
     """Open an SSH connection to the configured jump host."""
     url = urlsplit(f"ssh://{ssh.jump}")
     through = replace(ssh, user=url.username or ssh.user, port=url.port or ssh.port, jump="")
     try:
         return await log_in(
-            through, f"the jump host {ssh.jump}", url.hostname or "", seconds=seconds
+            through, f"the jump host {ssh.jump}", url.hostname or "", timeouts=timeouts
         )
     except (OSError, asyncssh.Error) as error:
-        reason = root_cause(error, f"login timed out after {seconds:g} s")
+        reason = root_cause(error)
         raise Unreachable(f"cannot connect to the jump host {ssh.jump}: {reason}") from error

@@ -83,14 +83,12 @@ class SshHosts:
         layout: LayoutConfig,
         timeouts: TimeoutConfig,
         *,
-        call_seconds: float = 10.0,
         restores: str = RESTORES,
         pod_logs: str = "/var/log/pods",
     ) -> None:
         """Create a client that performs operations on hosts over SSH.
 
         Args:
-            call_seconds: The minimum timeout for short commands.
             restores: The path prefix of the temporary directories for test restores of snapshots.
             pod_logs: The directory in which the kubelet stores container logs.
         """
@@ -107,7 +105,7 @@ class SshHosts:
         self._extended_ttl: dict[str, float] = {}
         """The extended time in seconds for which a safety check stays valid (`check_ttl`), for each
         host on which a command arrived after its check had expired."""
-        self.call_seconds = max(call_seconds, 2 * timeouts.read)
+        self.call_seconds = timeouts.ssh
         self._restores = restores
 
     # -- the guard ---------------------------------------------------------------------------

@@ -16,6 +16,7 @@ from typing import TypeVar
 
 import msgspec
 
+from pawl.core.adapters.deadlines import READ_SETTING, SSH_SETTING
 from pawl.core.adapters.etcd.reader import EtcdReader
 from pawl.core.adapters.hosts.api_workers import api_workers
 from pawl.core.adapters.hosts.inventory import Inventory
@@ -54,7 +55,7 @@ from pawl.core.ports.shared_call import SharedCall
 
 T = TypeVar("T")
 HOST_TIMEOUT_FACTOR = 6
-"""The timeout for reading one host, as a multiple of `timeouts.read`.
+"""The timeout for reading one host, as a multiple of `timeouts.ssh`.
 
 Reading a host takes several commands. An unresponsive host fails earlier, when the first command
 times out.
@@ -292,7 +293,7 @@ class LiveObserver:
             async with self._host_limit:  # the timeout starts after the semaphore is acquired
                 read = self._hosts.read(host, before)
                 found = await self._read_source(
-                    f"host {host.name}", read, silent, errors, HOST_TIMEOUT_FACTOR
+                    f"host {host.name}", read, silent, errors, is_host=True
                 )
             return found, errors
 
@@ -340,17 +341,26 @@ class LiveObserver:
         return tuple(msgspec.structs.replace(server, host=h.name) for h in servers)
 
     async def _read_source(
-        self, source: str, work: Awaitable[T], empty: T, failures: list[Unread], reads: int = 2
+        self,
+        source: str,
+        work: Awaitable[T],
+        empty: T,
+        failures: list[Unread],
+        *,
+        is_host: bool = False,
     ) -> T:
+        timeouts = self._config.policy.timeouts
+        seconds = HOST_TIMEOUT_FACTOR * timeouts.ssh if is_host else 2 * timeouts.read
         try:
-            async with asyncio.timeout(reads * self._config.policy.timeouts.read):
+            async with asyncio.timeout(seconds):
                 return await work
         except InspectionFailed as error:
             failures.append(Unread(source=source, why=str(error), cause="inspection"))
         except PawlError as error:
             failures.append(Unread(source=source, why=str(error)))
         except TimeoutError:
-            failures.append(Unread(source=source, why="timed out"))
+            why = f"timed out after {seconds:g} s (see {SSH_SETTING if is_host else READ_SETTING})"
+            failures.append(Unread(source=source, why=why))
         return empty
 
 

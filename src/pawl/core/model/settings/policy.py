@@ -54,9 +54,11 @@ class TimeoutConfig(Section, frozen=True, kw_only=True):
     """Timeouts. After a timeout, pawl treats the outcome as unknown rather than failed,
     and checks the state again."""
 
-    read: Seconds = 5.0
-    """Timeout for reading one data source. The same timeout applies to SSH logins, with a minimum
-    of 5 seconds."""
+    read: Seconds = 15.0
+    """Timeout for one request to etcd or the Kubernetes API. A host that does not accept an SSH
+    connection or respond to keepalives for this long is unreachable."""
+    ssh: Seconds = 60.0
+    """Timeout for an SSH login or a short command on a host that is reachable but slow."""
     check_ttl: Seconds = 1.0
     """Maximum time between checking the health of the other replicas and stopping an etcd member or
     API server. The host rejects a stop command that arrives later, and pawl repeats the check.
@@ -65,12 +67,12 @@ class TimeoutConfig(Section, frozen=True, kw_only=True):
     stop: Seconds = 120.0
     """Timeout for a component to stop. An API server without
     --shutdown-watch-termination-grace-period waits 60 s for open watches."""
-    member_healthy: Seconds = 60.0
+    member_healthy: Seconds = 180.0
     """Timeout for an upgraded etcd member to serve requests. pawl waits half as long for
     etcd's cluster version or storage version to change."""
     member_caught_up: Seconds = 300.0
     """Timeout for an etcd member to catch up with the leader."""
-    apiserver_ready: Seconds = 120.0
+    apiserver_ready: Seconds = 180.0
     """Timeout for an API server's /readyz to succeed at its own address."""
     node_ready: Seconds = 300.0
     """Timeout for a node to become Ready."""

@@ -18,6 +18,7 @@ from pawl.core.model.errors import Unreachable
 from pawl.core.model.settings import openssh
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.policy import TimeoutConfig
 from support.sshd import SSHD, keygen, sshd
 
 pytestmark = [
@@ -54,7 +55,9 @@ async def test_login_has_its_own_timeout(server: SshConfig) -> None:
     """A host that accepts connections but never responds must not use up a long command timeout."""
     silent = await asyncio.start_server(lambda *_: None, "127.0.0.1", 0)
     port = silent.sockets[0].getsockname()[1]
-    connections = Connections(replace(server, port=port), Inventory([H1]), login_timeout=0.2)
+    connections = Connections(
+        replace(server, port=port), Inventory([H1]), timeouts=TimeoutConfig(ssh=2)
+    )
     async with silent, asyncio.timeout(30):
         with pytest.raises(Unreachable, match="login timed out after"):
             await connections.run("h1", ["true"], timeout=300)

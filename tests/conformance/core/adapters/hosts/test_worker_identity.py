@@ -46,7 +46,7 @@ def local_worker(**changes: object) -> ApiWorker:
 async def touch(ssh: SshConfig, worker: ApiWorker) -> None:
     inventory = Inventory(())
     inventory.set_api_hosts([worker])
-    connections = Connections(ssh, inventory, login_timeout=60.0)
+    connections = Connections(ssh, inventory)
     try:
         await connections.run(worker.name, ["touch", f"{MOUNT_POINT}/changed"], timeout=60.0)
     finally:
