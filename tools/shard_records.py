@@ -42,7 +42,7 @@ def tested_commit(checkout: Path) -> str | None:
         command = ("git", "-C", str(checkout), *arguments)
         return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
 
-    if git("status", "--porcelain", "--", ".", ":!tests/lab/results", ":!docs"):
+    if git("status", "--porcelain", "--", ".", ":!tests/lab/results", ":!docs", ":!README.md"):
         return None
     return git("rev-parse", "--short=8", "HEAD") or None
 

@@ -80,7 +80,7 @@ def support_page(directory: Path = RECORDS) -> str:
     return _PAGE.format(
         kubernetes=_matrix("kubernetes", status),
         etcd=_matrix("etcd", status),
-        results=_results(records.values()),
+        results=_results(records),
         shards=_shards(records),
         first_emulating=EMULATION_FLOOR + 1,
     )
@@ -97,14 +97,15 @@ def _matrix(project: str, status: dict[Upgrade, str]) -> str:
         cells = (status.get(Upgrade(project, source, target, x), "not tested") for x in LAYOUTS)
         rows.append([name, *cells])
     rows.append([f"to versions after {known[-1]}", *[UNSUPPORTED] * len(LAYOUTS)])
-    return _table(["Upgrade", *LAYOUTS], rows)
+    return markdown_table(["Upgrade", *LAYOUTS], rows)
 
 
-def _results(records: Iterable[Record]) -> str:
-    header = ["Layout", "Kubernetes", "etcd", "API servers, etcd members", "Duration"]
+def _results(records: dict[str, Record]) -> str:
+    header = ["Shard", "Layout", "Kubernetes", "etcd", "API servers, etcd members", "Duration"]
     header += ["Failed API requests", "Lost etcd writes", "Date"]
     rows = (
         [
+            f"[{name}](#shard-{name})",
             f"{r.layout} ({r.note})" if r.note else r.layout,
             *(" → ".join(dict.fromkeys(pair)) for pair in (r.kubernetes, r.etcd)),
             f"{r.control_planes}, {r.etcd_members}",
@@ -113,19 +114,23 @@ def _results(records: Iterable[Record]) -> str:
             f"{r.lost_writes} of {r.etcd_writes:,}",
             record.date,
         ]
-        for record in records
+        for name, record in records.items()
         for r in record.results
     )
-    return _table(header, rows)
+    return markdown_table(header, rows)
 
 
 def _shards(records: dict[str, Record]) -> str:
     passed = {name: f"{record.date}, commit `{record.commit}`" for name, record in records.items()}
-    rows = ([f"`{name}`", t.summary, passed.get(name, "No record")] for name, t in SHARDS.items())
-    return _table(["Shard", "Contents", "Last passed"], rows)
+    rows = (
+        [f'`{name}` <a id="shard-{name}"></a>', tier.summary, passed.get(name, "No record")]
+        for name, tier in SHARDS.items()
+    )
+    return markdown_table(["Shard", "Contents", "Last passed"], rows)
 
 
-def _table(header: list[str], rows: Iterable[list[str]]) -> str:
+def markdown_table(header: list[str], rows: Iterable[list[str]]) -> str:
+    """Return a Markdown table without a final newline."""
     return "\n".join(f"| {' | '.join(row)} |" for row in (header, ["---"] * len(header), *rows))
 
 
@@ -164,7 +169,8 @@ unit otherwise.
 
 ## Results on real clusters
 
-All machines of a test cluster share one host, and the tests shorten the soaks to a few seconds.
+All machines of a test cluster share one host, and the tests shorten the soaks to a few seconds. \
+In a cluster with one API server, API requests fail while that server or its etcd member restarts.
 
 {results}
 

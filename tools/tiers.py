@@ -28,6 +28,8 @@ class Tier(NamedTuple):
         parallel_labs: Lab tests that mostly wait, slowest first. Several run at once.
         artifacts: The argument of tools/artifacts, or "" if the tier needs no binaries.
         newest: Whether to use the newest Kubernetes releases (tests/support/versions.py).
+        covers: The entries of the README's support table (support_table.py) that the shard tests
+            on a real cluster. They link to the shard once it has a record.
     """
 
     summary: str
@@ -36,6 +38,7 @@ class Tier(NamedTuple):
     parallel_labs: tuple[Suite, ...] = ()
     artifacts: str = "lab"
     newest: bool = True
+    covers: tuple[str, ...] = ()
 
 
 def _labs(*names: str) -> tuple[Suite, ...]:
@@ -54,6 +57,7 @@ def _kubeadm_upgrade(source: str, target: str, artifacts: str = "cluster") -> di
         exclusive_labs=(Suite(name, (f"{test}[{name}]",)),),
         artifacts=artifacts,
         newest=False,  # the test selects its own releases
+        covers=("kubeadm", "containerd", "HAProxy", "Linux"),
     )
     return {name: tier}
 
@@ -94,6 +98,7 @@ SHARDS = {
     "immutable": Tier(
         "A killed upgrade from 1.30 to 1.31 that replaces every machine, without SSH",
         exclusive_labs=_labs("immutable"),
+        covers=("machine templates",),
         artifacts="cluster",
         newest=False,
     ),
@@ -112,6 +117,7 @@ SHARDS = {
     "kubeadm": Tier(
         "`pawl init`, and a killed kubeadm upgrade with containerd and CRI-O",
         exclusive_labs=_labs("init+kubeadm_cluster"),
+        covers=("CRI-O",),
         artifacts="runtimes",
     ),
     "ecosystem": Tier(
@@ -128,6 +134,7 @@ SHARDS = {
     "layouts": Tier(
         "The systemd and Kubespray layouts, virtual IPs, and the lab itself",
         parallel_labs=_labs("upgrade", "kubespray", "chaos+lab+virtual_ip+workloads"),
+        covers=("keepalived",),
     ),
     "recovery": Tier(
         "etcd restores and downgrades, and fleet failover",
