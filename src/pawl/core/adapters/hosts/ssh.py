@@ -83,14 +83,12 @@ class SshHosts:
         layout: LayoutConfig,
         timeouts: TimeoutConfig,
         *,
-        call_seconds: float = 10.0,
         restores: str = RESTORES,
         pod_logs: str = "/var/log/pods",
     ) -> None:
         """Create a client that performs operations on hosts over SSH.
 
         Args:
-            call_seconds: The minimum timeout for short commands.
             restores: The path prefix of the temporary directories for test restores of snapshots.
             pod_logs: The directory in which the kubelet stores container logs.
         """
@@ -107,7 +105,7 @@ class SshHosts:
         self._extended_ttl: dict[str, float] = {}
         """The extended time in seconds for which a safety check stays valid (`check_ttl`), for each
         host on which a command arrived after its check had expired."""
-        self.call_seconds = max(call_seconds, 2 * timeouts.read)
+        self.call_seconds = timeouts.ssh
         self._restores = restores
 
     # -- the guard ---------------------------------------------------------------------------
@@ -239,6 +237,12 @@ class SshHosts:
             source = ["unit", self._layout.unit_of(component)]
         argv = ["/bin/sh", "-c", COMPONENT_LOG, "sh", *source]
         return (await self.connections.query(host, argv, timeout=self.call_seconds)).out
+
+    async def file_identity(self, host: str, path: str) -> str:
+        script = '[ ! -e "$1" ] || stat -c %i.%W -- "$1"'
+        return single_line((await self.query(host, ["/bin/sh", "-c", script, "sh", path])).strip())[
+            :64
+        ]
 
     async def active_package_manager(self, host: str) -> str:
         output = await self.query(host, ["/bin/sh", "-c", INSTALLING])
