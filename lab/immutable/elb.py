@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from lab.machines.machine import LabMachine
 
 DELAY = 3.0
-"""Seconds until a registration or deregistration affects new connections."""
+"""Seconds until a registration or deregistration affects new connections and reported health."""
 
 
 class Elb:
@@ -46,12 +46,10 @@ class Elb:
         """Return the response of DescribeInstanceHealth, based on HAProxy's health checks."""
         rows = csv.DictReader(self._command("show stat apiservers 4 -1").splitlines())
         up = {row["svname"] for row in rows if row["status"].startswith("UP")}
-        draining = "Instance deregistration currently in progress."
         return [
             {
                 "InstanceId": instance,
                 "State": "InService" if self._routed.get(instance) in up else "OutOfService",
-                "Description": "N/A" if instance in self._registered else draining,
             }
             for instance in {**self._registered, **self._routed}
         ]

@@ -30,6 +30,8 @@ from pawl.infra.aws.targets import NOT_REGISTERED, Targets
 CACHE_SECONDS = 2.0
 """Seconds to cache target health from AWS. A run polls several times per second, but the load
 balancer's health checks are at least 5 s apart."""
+CONSISTENCY_SECONDS = 60.0
+"""Seconds to wait until a registration or deregistration appears in AWS's responses."""
 
 
 class DrainRecords(Protocol):
@@ -115,14 +117,14 @@ class AwsBalancer:
             self._sources = await self._targets.sources()  # they may change, and AWS may refuse
             await self._records.record_drain_state(name, epoch, "drain", name, since)
         await self._targets.deregister(target)
-        await self._clear_cache()
+        await self._wait_until_reported(target, is_registered=False)
 
     async def enable(self, name: str, epoch: int) -> None:
         target = await self._target(name)
         if self._uses_ssh(name):
             await self._records.record_drain_state(name, epoch, "returning", name)
         await self._targets.register(target)
-        await self._clear_cache()
+        await self._wait_until_reported(target, is_registered=True)
         if self._uses_ssh(name):
             await self._records.record_drain_state(name, epoch, "ready", name)
 
@@ -141,6 +143,19 @@ class AwsBalancer:
 
     def _uses_ssh(self, name: str) -> bool:
         return any(h.name == name and not isinstance(h, GroupHost) for h in self._hosts())
+
+    async def _wait_until_reported(self, target: str, *, is_registered: bool) -> None:
+        """Wait until AWS reports a change, so that an outdated response does not look as if another
+        tool had reverted it. After a timeout, the calling step reports the state."""
+        try:
+            with anyio.move_on_after(CONSISTENCY_SECONDS):
+                while True:
+                    status = (await self._targets.statuses()).get(target, NOT_REGISTERED)
+                    if (status.admin == "ready") == is_registered:
+                        return
+                    await anyio.sleep(CACHE_SECONDS)
+        finally:
+            await self._clear_cache()
 
     async def _clear_cache(self) -> None:
         async with self._lock:  # a poll that began before the change must not be cached

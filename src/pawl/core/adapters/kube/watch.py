@@ -6,8 +6,7 @@ is missed. After a 410 Gone response, the kind is listed again.
 
 All kinds that affect workload moves are watched and cached in `client.followed`. Changes to the
 kinds in `REPORTED_KINDS` are also passed to a callback. A connection is considered dead
-after `IDLE_TIMEOUT_SECONDS` seconds without data; a healthy watch receives a bookmark about once a
-minute.
+after `IDLE_TIMEOUT_SECONDS` seconds without data.
 """
 
 from __future__ import annotations
@@ -56,8 +55,9 @@ from pawl.core.ports.watch import (
 )
 
 IDLE_TIMEOUT_SECONDS = 100.0
-WATCH_TIMEOUT_SECONDS = 300
-"""The server-side timeout of a watch. Reconnecting spreads the load across API servers."""
+WATCH_TIMEOUT_SECONDS = 80
+"""The server-side timeout of a watch. It is shorter than the idle timeout, because bookmarks are
+optional: a healthy watch of a kind that does not change may receive nothing."""
 FIRST_WAIT, LAST_WAIT = 0.2, 10.0
 """Minimum and maximum backoff, in seconds, between retries of a failed watch.
 
