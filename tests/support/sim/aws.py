@@ -91,6 +91,7 @@ class SimAws:
         self._random = random.Random(1)
         self._before: list[tuple[float, Answer]] = []
         """Stale group descriptions that AWS still returns, each with its expiry time."""
+        self._stale_health: tuple[float, Answer] = (0.0, {})
 
     def of(self, process: PawlProcess) -> _Caller:
         """Return an AWS API client for one pawl process."""
@@ -104,6 +105,9 @@ class SimAws:
         reads = operation.startswith("describe")
         if reads:
             return dict(act(**arguments))
+        if operation.endswith("register_targets"):
+            expiry = self.world.now + CONSISTENCY_DELAY_SECONDS
+            self._stale_health = expiry, self._describe_target_health(ARN)
         seen = self._groups_now()
         answer = dict(act(**arguments))
         self._before.append((self.world.now + CONSISTENCY_DELAY_SECONDS, seen))
@@ -130,6 +134,8 @@ class SimAws:
             is_consistent = target.state != "healthy" or self.world.api_ready(name)
             return target.state if is_consistent else "unhealthy"
 
+        if self.world.now < self._stale_health[0]:
+            return self._stale_health[1]
         return {
             "TargetHealthDescriptions": [
                 {"Target": {"Id": name}, "TargetHealth": {"State": state(name, target)}}
