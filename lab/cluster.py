@@ -28,6 +28,7 @@ from lab.machines.machine import LabMachine, forget, new_identity
 from lab.pki import Pki, ssh_key
 from lab.probe import APPLY, NotReady, Prober, wait
 from lab.progress import LogLine, Progress
+from lab.roles import bare
 from lab.spec import LabRole, LabSpec, MachineSpec, check_name
 from lab.store import LabDir, default_root, labs, write
 from pawl.core.adapters.files import flock
@@ -135,6 +136,8 @@ class Lab:
             progress.enter("boot", counted(len(machines), "machine"))
             _in_parallel(lambda m: self._boot(self.machine(m.name)), machines)
             _in_parallel(lambda m: self.machine(m.name).wait_ssh(), machines)
+        if lab.layout == "bare":
+            return lab
         with self.dir.locked(exclusive=not is_immutable):
             if is_immutable:
                 machines = self._launch_instances(lab)
@@ -231,6 +234,8 @@ class Lab:
         images = archive.ensure(self._cache)
         if kind == "mirror":
             return mirror.build(self._cache, self._fetch, self.spec, images)
+        if kind == "bare":
+            return bare.build(self._cache, images)
         if kind == "kubespray":
             release, etcd = versions["kubernetes"], versions["etcd"]
             return kubespray.build(self._cache, self._fetch, release, etcd, images)

@@ -23,10 +23,10 @@ CLUSTER_ROLES: tuple[LabRole, ...] = ("etcd", "control-plane", "worker", "load-b
 """Roles that are listed as hosts in pawl.yaml. The monitoring and mirror machines are not part of
 the cluster."""
 Topology = Literal["external", "stacked"]
-Layout = Literal["pawl", "kubeadm", "kubespray", "immutable"]
+Layout = Literal["pawl", "kubeadm", "kubespray", "immutable", "bare"]
 """How components are installed: binaries with systemd units (`pawl`), packages and static pods
 (`kubeadm`), kubeadm without packages and with etcd as a systemd unit (`kubespray`), or from the
-templates of Terraform and Auto Scaling groups (`immutable`)."""
+templates of Terraform and Auto Scaling groups (`immutable`). `bare` nodes are empty."""
 
 _NAME = re.compile(r"^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$")
 
@@ -168,6 +168,8 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
                 for n in range(count)
             ]
 
+        if self.layout == "bare":  # this role has the disks for a kubelet and for etcd
+            return [*make("mirror", "mirror", 1), *make("control-plane", "node", self.workers)]
         if self.layout == "immutable":  # Auto Scaling groups create the nodes
             members = make("etcd", "etcd", self.etcd_members)
             return [

@@ -126,6 +126,14 @@ SHARDS = {
         artifacts="cluster",
         newest=False,
     ),
+    "kubespray": Tier(
+        "An upgrade of a cluster that Kubespray installed, after which `cluster.yml` reverts "
+        "nothing",
+        exclusive_labs=_labs("kubespray_playbooks"),
+        covers=("Kubespray",),
+        artifacts="cluster",
+        newest=False,
+    ),
     "maintenance": Tier(
         "Hooks, reboots and containerd upgrades",
         exclusive_labs=_labs("node_maintenance"),

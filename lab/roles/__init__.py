@@ -7,7 +7,7 @@ from collections.abc import Callable
 from lab.immutable import static_pods
 from lab.kubeadm import kubespray, node
 from lab.machines.cloudinit import Files, Seed, render_host
-from lab.roles import control_plane, etcd, load_balancer, mirror, monitoring, worker
+from lab.roles import bare, control_plane, etcd, load_balancer, mirror, monitoring, worker
 from lab.spec import MachineSpec
 
 ROLES: dict[str, Callable[[Seed, Files], None]] = {
@@ -30,6 +30,8 @@ def render(seed: Seed) -> Files:
 
 def _parts(machine: MachineSpec) -> list[Callable[[Seed, Files], None]]:
     """Return the functions that turn the image into `machine`, in the order of writing."""
+    if machine.layout == "bare":
+        return [bare.render]
     if machine.layout == "kubeadm":
         return [node.render]
     if machine.layout == "kubespray":

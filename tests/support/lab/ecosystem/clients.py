@@ -23,9 +23,9 @@ Request = Callable[[], None]
 """Sends one request on a new connection, and raises an exception if it fails."""
 
 
-def http_get(address: str, path: str) -> None:
-    """Send a request through the ingress controller."""
-    with closing(HTTPConnection(address, INGRESS_PORT, timeout=TIMEOUT_SECONDS)) as connection:
+def http_get(address: str, path: str, port: int = INGRESS_PORT) -> None:
+    """Send a request to a NodePort, by default that of the ingress controller."""
+    with closing(HTTPConnection(address, port, timeout=TIMEOUT_SECONDS)) as connection:
         connection.request("GET", path)
         if (status := connection.getresponse().status) != 200:
             raise HTTPException(f"status {status}")

@@ -1,0 +1,143 @@
+"""Upgrade a cluster that Kubespray installed, and run `cluster.yml` with the printed variables.
+
+Set PAWL_TEST_KUBESPRAY to a checkout of Kubespray 2.31.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import subprocess
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+import yaml
+
+from lab import workloads
+from lab.artifacts import LAB_ARTIFACTS
+from lab.cluster import Lab
+from lab.kubespray.installer import Kubespray
+from lab.roles.load_balancer import NODE_PORTS
+from lab.versions import ETCD
+from support.lab import discovery
+from support.lab.ecosystem.clients import http_get, traffic
+from support.lab.machines import LabMaker, ssh
+from support.lab.pawl_process import Pawl, PawlRun
+from support.versions import NEW, OLD
+
+NODES = ("node-1", "node-2", "node-3")
+KUBECTL = "/usr/local/bin/kubectl --kubeconfig /etc/kubernetes/admin.conf"
+
+
+def wait_for_pods(lab: Lab) -> None:
+    ssh(lab, "node-1", KUBECTL, "wait --for=condition=Ready pods --all -A --timeout=60s")
+
+
+class KubesprayPawl(Pawl):
+    """Checks the cluster's health with kubectl, because it does not trust the lab's CA."""
+
+    def when_healthy(self, *words: str) -> subprocess.CompletedProcess[str]:
+        wait_for_pods(self._lab)
+        return self.ended(*words)
+
+
+@pytest.fixture(scope="module")
+def kubespray(lab_maker: LabMaker) -> Kubespray:
+    checkout = Path(os.environ.get("PAWL_TEST_KUBESPRAY", "")).resolve()
+    assert (checkout / "cluster.yml").exists(), "set PAWL_TEST_KUBESPRAY to a Kubespray checkout"
+    lab = lab_maker("spray", layout="bare", kubernetes=OLD, to=(NEW,), workers=len(NODES))
+    installer = Kubespray(lab, checkout)
+    installer.install()
+    for node in NODES:
+        ssh(lab, node, "/usr/local/bin/ctr -n k8s.io images import /opt/pawl/containers/lab.tar")
+    objects = (*workloads.access(), *workloads.applications())
+    items = [o for o in objects if o["metadata"]["name"] in (workloads.NAMESPACE, "web")]
+    manifest = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
+    ssh(lab, "node-1", f"echo {shlex.quote(manifest)} | {KUBECTL} apply -f -")
+    ssh(lab, "node-1", KUBECTL, f"-n {workloads.NAMESPACE} rollout status deploy/web --timeout=60s")
+    return installer
+
+
+def initialize(kubespray: Kubespray, directory: Path) -> Pawl:
+    """Run `pawl init`, and add only short soaks and the lab's artifact sources."""
+    options = {
+        "kubeconfig": kubespray.kubeconfig,
+        "inventory": kubespray.inventory,
+        "kubespray": kubespray.checkout,
+        "known-hosts": kubespray.lab.dir.ssh / "known_hosts",
+    }
+    discovery.pawl(directory, "init", *(f"--{name}={path}" for name, path in options.items()))
+    config = directory / "pawl.yaml"
+    written = yaml.safe_load(config.read_text())
+    assert written["hosts"][-1]["roles"] == ["etcd", "worker"]
+    assert written["load_balancer"]["kind"] == "local"
+    soak = dict.fromkeys(("etcd", "control_plane", "node", "add_on", "final"), 5)
+    written |= {"artifacts": msgspec.to_builtins(LAB_ARTIFACTS), "policy": {"soak": soak}}
+    config.write_text(yaml.safe_dump(written | {"state": str(directory / "state")}))
+    return KubesprayPawl(kubespray.lab, config)
+
+
+def managed_state(lab: Lab) -> dict[str, Any]:
+    """Return the versions and settings that both pawl and Kubespray change."""
+
+    def get(resource: str, path: str) -> str:
+        return ssh(lab, "node-1", KUBECTL, f"-n kube-system get {resource} -o 'jsonpath={path}'")
+
+    commands = (
+        "sha256sum /usr/local/bin/kubelet /usr/local/bin/kubeadm /etc/containerd/config.toml",
+        "find /etc/kubernetes/manifests -name 'kube-*' | sort | xargs -r cat",
+        "systemctl show -p MainPID containerd",
+    )
+    etcd = "/proc/$(systemctl show --value -p MainPID etcd)/exe --version"
+    return {
+        **{node: ssh(lab, node, " && ".join(commands)) for node in NODES},
+        "etcd": ssh(lab, "node-3", etcd).split()[2],
+        "kubelets": get("nodes", "{..kubeletVersion}").split(),
+        "kube-proxy": get("ds/kube-proxy", "{..image} {.spec.minReadySeconds}"),
+        "kubeadm-config": get("cm/kubeadm-config", "{.data}"),
+    }
+
+
+def test_cluster_playbook_reverts_nothing_after_an_upgrade(
+    kubespray: Kubespray, tmp_path: Path
+) -> None:
+    lab, pawl = kubespray.lab, initialize(kubespray, tmp_path)
+    assert managed_state(lab)["kubelets"] == [f"v{OLD}"] * len(NODES)
+    goal = ("--to", NEW, "--etcd", ETCD["3.6"])
+    pawl.plan(*goal)
+    (plan,) = tmp_path.glob("plan-*.json")
+    assert "PAWL-U020" in plan.read_text()
+
+    request = partial(http_get, lab.machine("node-3").address(), "/", NODE_PORTS["web"])
+    with traffic({"web": request}) as responses:
+        run = PawlRun(pawl)
+        code = run.finish(timeout=3600)
+    report = pawl.json("report", ok=(0, 1, 3))
+    assert report["outcome"] == "done", run.diagnostics()
+    upgraded = managed_state(lab)
+    assert (upgraded["etcd"], upgraded["kubelets"]) == (ETCD["3.6"], [f"v{NEW}"] * len(NODES))
+
+    printed = pawl("report", ok=(0, 1, 3)).partition("```yaml\n")[2].partition("```")[0]
+    assert "etcd_binary_checksum" in yaml.safe_load(printed)
+    (kubespray.inventory.parent / "group_vars/all/versions.yml").write_text(printed)
+    kubespray.playbook("cluster.yml")
+    wait_for_pods(lab)
+
+    assert managed_state(lab) == upgraded
+    # upgrade-cluster.yml generates the manifests from this file.
+    assert "shutdown-delay-duration" in ssh(
+        lab, "node-1", "cat /etc/kubernetes/kubeadm-config.yaml"
+    )
+    web = responses["web"]
+    print(f"{len(web.failed)} web requests failed, and {len(web.succeeded)} succeeded")
+    assert web.succeeded
+    assert not list(web.outages())
+    assert code == 0, run.diagnostics()
+    assert report["measured"]["etcd"]["lost"] == 0
+    rows = report["applications"]
+    assert sum(row["application"] == "clients of api.endpoint" for row in rows) == 2
+    assert [row for row in rows if row["result"] == "unannounced"] == []
