@@ -105,6 +105,13 @@ def test_node_on_an_etcd_host_must_have_its_machine_id(machine_id: str, is_refus
     assert bool(impostors(replace(state, hosts=(etcd,)), config(state), node)) is is_refused
 
 
+def test_etcd_host_that_runs_the_node_only_lacks_the_worker_role() -> None:
+    etcd = Host(name="e", address="e", roles=("etcd",), reachable=True, machine_id="real")
+    state, node = cluster(), Node(name="e", host="e", machine_id="real")
+    (message,) = impostors(replace(state, hosts=(etcd,)), config(state), node)
+    assert "lacks the worker role" in message
+
+
 def test_node_cannot_take_the_name_of_a_host_whose_node_has_another_name() -> None:
     state = cluster(control_plane_nodes=True)
     state = replace(state, nodes=(Node(name="ip-1", host="cp-1"),))

@@ -7,6 +7,7 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
+from pawl.core.model.events import Waiting
 from pawl.core.model.facts import edits
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
@@ -183,6 +184,8 @@ async def test_second_server_stops_only_after_the_detection_time() -> None:
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     stops = [c.at for c in cluster.world.changes if c.identity[0] == "stop" and "api" in c.target]
     assert all(later - earlier > 15.0 for earlier, later in pairwise(stops))
+    waits = [e.why for e in cluster.journal.events(result.run) if isinstance(e, Waiting)]
+    assert "API server cp-1 is ready; waiting 15 s for the load balancer to use it." in waits
 
 
 @virtual

@@ -29,6 +29,7 @@ from pawl.app.check.release_data import release_data_for
 from pawl.app.cluster import Cluster
 from pawl.app.observe import observe_with_retry
 from pawl.app.releases import NewestReleases, known_releases, releases_by_minor, resolve_release
+from pawl.core.adapters.config.kubespray import read as read_kubespray
 from pawl.core.engine.checksums import collect_checksums
 from pawl.core.model import pod_network
 from pawl.core.model.actions import BackupEtcd
@@ -42,6 +43,7 @@ from pawl.core.model.settings.hooks import RebootPolicy
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.model.waivers import Waiver
 from pawl.core.planning import planner
+from pawl.core.planning.kubespray import newest_release
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.ports.hosts import Runtime
 from pawl.core.ports.journal import Journal
@@ -241,7 +243,12 @@ async def compute_plan(
         Refused: No safe plan exists. The error lists every reason.
     """
     running = chain.from_iterable(versions.running(state).values())
-    release_by_minor = releases_by_minor(goal.releases, newest_releases or {}, running)
+    newest, kubespray = dict(newest_releases or {}), None
+    if config.kubespray and as_of is None:  # a runner that only verifies a plan needs no checkout
+        kubespray = read_kubespray(config.kubespray, {h.architecture for h in state.hosts} - {""})
+        goals = (minor_of(goal.kubernetes), minor_of(goal.etcd))
+        newest |= {m: newest_release(kubespray, v) for m, v in newest.items() if m in goals}
+    release_by_minor = releases_by_minor(goal.releases, newest, running)
     if not goal.allow_untested and newest_releases:
         # An unknown minor has no known release. Assume its first one, so that PAWL-K003 refuses it.
         minors = [Minor.parse(text) for text in (goal.kubernetes, goal.etcd) if minor_of(text)]
@@ -279,6 +286,7 @@ async def compute_plan(
             knowledge=knowledge,
             binaries=binaries,
             experience=experience,
+            kubespray=kubespray,
             as_of=as_of,
         )
 

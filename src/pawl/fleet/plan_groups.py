@@ -66,7 +66,7 @@ def _traits(plan: Plan) -> Iterator[str]:
         yield f"{omission.name} not checked"
     for flags in plan.graceful_stops.values():
         yield f"kube-apiserver's manifest gets {flags}"
-    if plan.api_outages:
+    if plan.api_outages or plan.client_downtime:
         yield "API downtime"
     yield from (f"pace {setting}" for setting in pace_overrides(plan))
     yield from installs(plan)

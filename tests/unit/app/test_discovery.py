@@ -363,6 +363,23 @@ def test_public_address_of_a_control_plane_node_is_not_a_load_balancer() -> None
     assert "the API endpoint is cp-2 itself" in notes[0]
 
 
+def test_discovers_local_api_access_if_every_node_is_a_control_plane_node() -> None:
+    survey = replace(kubespray(), endpoint_addresses=("10.0.0.11",))
+    nodes = survey.api.nodes[:3]
+    url = "https://127.0.0.1:6443"
+    hosts = {n.address: replace(survey.hosts[n.address], api_server_url=url) for n in nodes}
+    data, _ = written(replace(survey, hosts=hosts, api=replace(survey.api, nodes=nodes)))
+    assert (data["load_balancer"]["kind"], data["api"]["host"]) == ("local", "cp-1")
+
+
+@pytest.mark.parametrize("has_kubelet", [True, False])
+def test_etcd_host_is_a_worker_if_it_runs_the_nodes_kubelet(has_kubelet: bool) -> None:
+    member = host("w-1", KUBESPRAY_ETCD, *[KUBELET] * has_kubelet, address="10.0.0.21")
+    plane = (apiserver("https://10.0.0.21:2379"), *map(pod, CONTROL[1:]))
+    data, _ = written(cluster(plane, BALANCER | {"10.0.0.21": member}))
+    assert data["hosts"][3]["roles"] == ["etcd", *["worker"] * has_kubelet]
+
+
 def test_discovers_node_local_proxies() -> None:
     """In kubespray without a load balancer, nodes have a local proxy but administrators do not."""
     survey = replace(kubespray(), endpoint_addresses=("10.0.0.11",))

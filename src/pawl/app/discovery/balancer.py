@@ -88,6 +88,8 @@ def detect_load_balancer(
         if plane.address in endpoint_names or plane.name == name or is_same_host:
             if len(planes) == 1:
                 return api, {}, []
+            if name not in (plane.address, plane.name) and (endpoint_port or 443) == port:
+                api["host"] = plane.name
             if _uses_local_proxies(survey, planes):
                 return (
                     api,
@@ -209,14 +211,14 @@ def _health_check(
 
 
 def _uses_local_proxies(survey: Survey, planes: Sequence[DiscoveredHost]) -> bool:
-    """Return whether all nodes outside the control plane reach the API through localhost."""
+    """Return whether all nodes outside the control plane reach the API through localhost.
+
+    In a cluster without such nodes, the control plane nodes are checked instead.
+    """
     control_plane_addresses = {p.address for p in planes}
-    api_hosts = [
-        host_and_port(h.api_server_url)[0]
-        for a, h in survey.hosts.items()
-        if a not in control_plane_addresses and h.api_server_url
-    ]
-    return bool(api_hosts) and all(name in LOOPBACK for name in api_hosts)
+    urls = {a: h.api_server_url for a, h in survey.hosts.items() if h.api_server_url}
+    nodes = urls.keys() - control_plane_addresses or urls.keys()
+    return bool(nodes) and all(host_and_port(urls[a])[0] in LOOPBACK for a in nodes)
 
 
 def _haproxy_settings(

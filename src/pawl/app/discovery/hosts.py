@@ -59,6 +59,8 @@ def discover_hosts(survey: Survey) -> list[DiscoveredHost]:
         is_control_plane = node.control_plane or bool(node_names & advertised)
         roles = _roles(is_control_plane, bool(node_names & etcd_addresses)) or ("worker",)
         surveyed = survey.hosts.get(node.address)
+        if roles == ("etcd",) and surveyed and _runs_cluster_kubelet(surveyed):
+            roles = ("etcd", "worker")
         address = min(aliases & advertised, default=node.address)
         hostname = (
             surveyed.name
@@ -112,6 +114,13 @@ def _matches_node_name(surveyed: SurveyedHost, node: str) -> bool:
     kubelet = surveyed.component("kubelet")
     names = (surveyed.name, kubelet.flag("--hostname-override") if kubelet else "")
     return any(is_name_of_node(name.lower(), node) for name in names)
+
+
+def _runs_cluster_kubelet(etcd_host: SurveyedHost) -> bool:
+    """Return whether an etcd host has a kubelet, other than a standalone one for etcd's pod."""
+    etcd = etcd_host.component("etcd")
+    is_standalone = etcd is not None and not etcd.unit and not etcd_host.api_server_url
+    return etcd_host.component("kubelet") is not None and not is_standalone
 
 
 def _roles(is_control_plane: bool, is_etcd: bool) -> tuple[Role, ...]:

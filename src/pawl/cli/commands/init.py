@@ -20,6 +20,8 @@ from pawl.core.adapters.config.semantics import resolve_path
 from pawl.core.adapters.files import write_atomic
 from pawl.core.model.errors import ConfigError, Unreachable
 from pawl.core.model.settings.access import EtcdConfig, SshConfig
+from pawl.core.model.settings.config import KubesprayConfig
+from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.openssh import KEYS
 from pawl.core.verify.prober.kubeconfig import current_context
 from pawl.output import suggested
@@ -38,6 +40,7 @@ def init(
     kubeconfig: Annotated[Path | None, Parameter(name=["--kubeconfig", "-k"])] = None,
     context: str = "",
     inventory: Path | None = None,
+    kubespray: Path | None = None,
     ssh_user: str = "",
     ssh_key: Path | None = None,
     ssh_port: int | None = None,
@@ -90,6 +93,9 @@ def init(
     inventory
         An Ansible inventory, such as kubespray's, that supplies the default SSH user, port, key and
         jump host. If the inventory sets no user, the current user is used, as in Ansible.
+    kubespray
+        The Kubespray checkout that manages the cluster. By default, pawl looks for it above the
+        inventory and the current directory.
     ssh_user
         The SSH user. Defaults to root; any other user needs passwordless sudo.
     ssh_key
@@ -141,6 +147,7 @@ def init(
         for_ssh=(
             hosts,
             inventory,
+            kubespray,
             ssh_user,
             ssh_key,
             ssh_port,
@@ -158,6 +165,7 @@ def init(
     base = Path.cwd() if to_stdout else output.parent.resolve()
     if no_ssh:
         return _write_without_ssh(source, base, output, cluster, etcd_files, etcd_endpoints)
+    installer = _kubespray_settings(inventory, kubespray, base)
     jump_candidate = ""
     if inventory is not None:
         given = login.Login(user=ssh_user, port=ssh_port or 0, jump=jump, key=str(ssh_key or ""))
@@ -186,7 +194,14 @@ def init(
     ssh = {name: value for name, value in ssh.items() if value not in ("", False, 22)}
     try:
         return _discover_and_write(
-            source, ssh, base, output, cluster, _parse_load_balancer(load_balancer), force=force
+            source,
+            ssh,
+            base,
+            output,
+            cluster,
+            _parse_load_balancer(load_balancer),
+            installer,
+            force=force,
         )
     except Unreachable as error:
         if not jump_candidate:
@@ -195,6 +210,19 @@ def init(
             f"{error}. The inventory uses different addresses than the cluster; try "
             f"--jump {jump_candidate} to reach the cluster's addresses"
         ) from error
+
+
+def _kubespray_settings(
+    inventory: Path | None, checkout: Path | None, base: Path
+) -> dict[str, str]:
+    """Return the `kubespray` section. Raises `ConfigError` if `checkout` is not Kubespray."""
+    from pawl.core.adapters.config import kubespray
+
+    if checkout:
+        kubespray.read(KubesprayConfig(directory=str(checkout.expanduser())))
+    checkout = checkout or kubespray.find_checkout(inventory or Path.cwd(), Path.cwd())
+    paths = {"inventory": inventory, "directory": checkout}
+    return {name: _config_path(path, base) for name, path in paths.items() if path}
 
 
 def _check_access_options(
@@ -270,6 +298,7 @@ def _discover_and_write(
     output: Path,
     cluster: str,
     balancer: tuple[str, str] | None,
+    kubespray: dict[str, str],
     *,
     force: bool,
 ) -> int:
@@ -291,6 +320,14 @@ def _discover_and_write(
         notes = (*notes, "etcd or the API is not directly reachable, so both are tunneled over SSH")
     data = {"cluster": config["cluster"], "hosts": config["hosts"], "ssh": ssh, **config}
     data |= {"api": {**config["api"], **api}, "backup": {"directory": "backups"}}
+    layout = msgspec.convert(config.get("layout", {}), LayoutConfig)
+    if layout.is_kubespray or (layout.kubelet == "binaries" and kubespray):
+        data |= {"kubespray": kubespray} if kubespray else {}
+        if unset := [f"kubespray.{n}" for n in ("inventory", "directory") if n not in kubespray]:
+            notes = (
+                *notes,
+                f"set {' and '.join(unset)}, so that plans are checked against Kubespray",
+            )
     written = draft.render_config(data, notes)
     if str(output) == "-":
         print(written, end="")
@@ -349,9 +386,11 @@ def _print_summary(output: Path, config: dict[str, Any], notes: Sequence[str]) -
     print(f"wrote {output}: cluster {config['cluster']} with {counted}")
     layout = config.get("layout", {})
     if layout.get("kind") == "kubeadm":
-        print("its components use the kubeadm layout: static pods and a kubelet from a package")
-        for component, binary in layout.get("binaries", {}).items():
-            print(f"except {component}, which is a systemd unit that starts {binary['file']}")
+        binaries = layout.get("binaries", {})
+        kubelet = "" if "kubelet" in binaries else " and a kubelet from a package"
+        print(f"its components use the kubeadm layout: static pods{kubelet}")
+        for component, binary in binaries.items():
+            print(f"{component} is a systemd unit that starts {binary['file']}")
     else:
         print("its components run as systemd units")
     if balancer := config.get("load_balancer", {}).get("host"):

@@ -163,6 +163,9 @@ class ApplicationMonitor:
         state = self._run.cluster.state
         essential = {m.host for m in state.voters} if len(state.voters) < 3 else set()
         essential.update(a.host for a in state.api_servers if len(state.api_servers) == 1)
+        config = self._run.tools.config
+        if config.endpoint_host and not config.failover_addresses:
+            essential.add(config.endpoint_host)
         actions = (step.action for step in self._run.live.steps.values())
         if any(not a.NON_DISRUPTIVE and essential.intersection(a.affected_hosts) for a in actions):
             self._api_outage_at = anyio.current_time()

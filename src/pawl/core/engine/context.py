@@ -308,11 +308,12 @@ class Context:
         stable_seconds: float,
         seconds: float,
         parts: frozenset[StatePart],
+        why: str = "",
     ) -> ClusterState:
         """Wait until a condition has held in every observation for `stable_seconds` seconds.
 
         Observations that earlier steps made count as well. The run may be stopped during this wait.
-        The other arguments are the same as for `until`.
+        `why` is displayed while the condition holds. The other arguments are those of `until`.
         """
         deadline = self.now() + seconds
         while True:
@@ -329,6 +330,8 @@ class Context:
             )
             if remaining <= 0:
                 return state
+            if why:
+                self.waiting(why)
             await self.sleep(remaining)
 
     async def until(

@@ -32,6 +32,13 @@ from pawl.core.model.waivers import Waiver
 Phase = Literal["preflight", "etcd", "control-plane", "nodes", "add-ons", "verify"]
 EstimateSource = Literal["default", "pods", "runs", "setting", "fixed"]
 """The source of a step's time estimate (see `pawl.core.scheduling.predict`)."""
+ApiClients = Literal["api endpoint", "api new"]
+API_CLIENTS: dict[ApiClients, str] = {
+    "api endpoint": "clients of api.endpoint",
+    "api new": "some new API connections",
+}
+"""The clients that an API server restart affects behind a proxy without a readiness check, keyed by
+the probe that represents them."""
 SCHEMA = 20
 KEEP = "keep"
 """The keyword that an operator passes instead of an etcd version to leave etcd unchanged."""
@@ -237,6 +244,10 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     control plane nodes."""
     api_downtime: dict[str, float] = {}
     """The predicted seconds of API downtime, by the ID of the step that causes it."""
+    client_downtime: dict[ApiClients, dict[str, float]] | msgspec.UnsetType = msgspec.UNSET
+    """Like `api_downtime`, for the steps that affect only some clients."""
+    kubespray_inventory: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The YAML lines that Kubespray's inventory needs after the run, for display."""
     steps: tuple[Step, ...] = ()
     digest: str = ""
 

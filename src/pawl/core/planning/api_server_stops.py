@@ -44,7 +44,12 @@ def disruption(host: str, state: ClusterState, config: Config) -> str:
     if balancer is None:
         return f"clients that connect directly to {host} wait until the restart is complete"
     if balancer.kind == "local":
-        return "existing connections are closed, and new ones go to another API server"
+        impact = (
+            "existing connections are closed, and the proxy fails over; while the server starts, "
+            "some new connections stall or receive 403 Forbidden"
+        )
+        is_endpoint = host == config.endpoint_host
+        return f"api.endpoint is down during the restart; {impact}" if is_endpoint else impact
     failover = (  # measured with kube-vip: docs/project/benchmarks.md
         f"if this host holds the virtual IP {balancer.address}, the address fails over first: "
         "requests are delayed by a few seconds, and in-flight writes fail"

@@ -46,10 +46,10 @@ def text(plan: Plan) -> str:
 
 
 def _key_facts(plan: Plan) -> list[tuple[str, str]]:
-    facts = [
-        ("Duration", render.duration(plan)),
-        ("API downtime", render.api_downtime(plan) if plan.api_outages else "none expected"),
-    ]
+    outages = [render.api_downtime(plan)] if plan.api_outages else []
+    outages = [*outages, *render.client_downtime(plan)] or ["none expected"]
+    facts = [("Duration", render.duration(plan))]
+    facts += (("" if i else "API downtime", line) for i, line in enumerate(outages))
     predicted = (d for d in plan.downtime if d.is_predicted)
     if down := [f"{d.workload} (about {format_duration(d.seconds)})" for d in predicted]:
         facts.append(("App downtime", f"{abbreviate(down)}, per drain"))

@@ -84,6 +84,7 @@ def _comparable(plan: Plan) -> Plan:
         downtime=(),
         concurrency=(),
         probe_load=(),
+        kubespray_inventory=UNSET,
         binaries=(),
         steps=steps,
         digest="",

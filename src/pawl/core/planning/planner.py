@@ -29,6 +29,7 @@ from pawl.core.model.facts.effective_version import (
     effective_api_server_minor,
     effective_controller_minor,
 )
+from pawl.core.model.facts.kubespray import Kubespray
 from pawl.core.model.findings import Finding, Severity, Subject
 from pawl.core.model.plan import Plan, Source, Step, Target, decode
 from pawl.core.model.release_notes import URGENT
@@ -40,6 +41,7 @@ from pawl.core.planning.control_plane import plan_control_plane
 from pawl.core.planning.downtime import announce_downtime, with_downtime
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.etcd import complete_etcd, plan_etcd
+from pawl.core.planning.kubespray import uses_kubespray, with_inventory
 from pawl.core.planning.maintenance_steps import plan_maintenance
 from pawl.core.planning.nodes import plan_nodes
 from pawl.core.planning.rollback.paths import with_rollback_paths
@@ -70,6 +72,7 @@ def plan(
     binaries: Sequence[Binaries] = (),
     experience: DurationHistory | None = None,
     as_of: Plan | None = None,
+    kubespray: Kubespray | None = None,
 ) -> Plan:
     """Return the plan that upgrades the cluster from its current state to the requested versions.
 
@@ -88,6 +91,7 @@ def plan(
         experience: Step durations from earlier runs on this cluster.
         as_of: A stored plan that is being verified. Harmless changes since it was made, such as
             elections, staged binaries and lost workers, then do not affect the steps.
+        kubespray: The operator's Kubespray inventory and checkout.
 
     Raises:
         Refused: No plan is possible. The error lists every blocker from the checks and the planner.
@@ -173,12 +177,14 @@ def plan(
         hooks=maintenance.used_hooks(steps, config),
         pace=config.policy.pace,
         concurrency=tuple(draft.concurrency.values()),
-        probe_load=config.probes.describe_load(),
+        probe_load=config.probes.describe_load(3 if config.failover_addresses else 2),
         binaries=facts.binaries,
         restarts=restarts.count_pod_restarts(steps, state),
         graceful_stops=draft.graceful_stops,
         steps=with_rollback_paths(steps, state),
     )
+    if uses_kubespray(state, config):
+        sealed = with_inventory(sealed, draft.state, kubespray or Kubespray(), known.uses)
     sealed = restarts.with_api_downtime(sealed, state, config).with_digest()
     try:
         return decode(msgspec.json.encode(sealed))

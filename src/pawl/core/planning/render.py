@@ -25,7 +25,7 @@ from pawl.core.model.durations import format_duration
 from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding
-from pawl.core.model.plan import Phase, Plan, Step
+from pawl.core.model.plan import API_CLIENTS, Phase, Plan, Step
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.similar_findings import merge_similar
@@ -93,6 +93,15 @@ def api_downtime(plan: Plan) -> str:
     return f"{counted(plan.api_outages, 'outage')}, about {total} in total"
 
 
+def client_downtime(plan: Plan) -> list[str]:
+    """Describe the API outages that affect only some clients, with one line per kind of client."""
+    return [
+        f"for {API_CLIENTS[clients]}: {counted(len(steps), 'outage')}, about "
+        f"{format_duration(sum(steps.values()))} in total"
+        for clients, steps in sorted((plan.client_downtime or {}).items())
+    ]
+
+
 def title(plan: Plan) -> str:
     return f"Plan {plan.digest[:12]} for {plan.cluster}: {describe_target(plan)}"
 
@@ -127,6 +136,7 @@ def summary(plan: Plan) -> list[str]:
         )
     if plan.api_outages:
         lines.append(f"API downtime: {api_downtime(plan)}.")
+    lines += (f"API downtime {line}." for line in client_downtime(plan))
     lines += (f"Concurrency: {line}." for line in concurrency(plan))
     if plan.probe_load:
         lines.append(f"Test traffic: {single_line('; '.join(plan.probe_load))}.")
@@ -339,6 +349,9 @@ def review_sections(plan: Plan) -> list[str]:
     lines = []
     if plan.findings:
         lines += ["", "Findings", *(f"  {line}" for line in findings(plan.findings))]
+    if plan.kubespray_inventory:
+        lines += ["", "Kubespray inventory (commit after the run)"]
+        lines += [f"  {single_line(line)}" for line in plan.kubespray_inventory]
     if work := maintenance(plan):
         lines += ["", "Node maintenance", *(f"  {line}" for line in work)]
     if plan.rolling_restarts:

@@ -5,17 +5,20 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from pawl.core.model.actions import NodeAction, UpgradeNode
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.plan import Plan, Step
+from pawl.core.model.plan import ApiClients, Plan, Step
 from pawl.core.model.settings.config import Config
 from pawl.core.preflight import quorum
 
 RESTART_SECONDS = 25.0
 """The predicted API downtime for one restart of the only API server or etcd member. With kubeadm,
 restarts took 11 to 25 seconds on average, depending on the component and the cluster's load."""
+STARTUP_SECONDS = 10.0
+"""The assumed time in which a starting API server accepts connections but is not ready."""
 
 
 def count_pod_restarts(steps: Iterable[Step], state: ClusterState) -> dict[str, int]:
@@ -52,24 +55,41 @@ def with_api_downtime(plan: Plan, state: ClusterState, config: Config) -> Plan:
     """Return the plan with its API outages and their predicted durations.
 
     The API is unavailable while a step stops the only API server, breaks etcd's quorum, or reboots
-    the load balancer's host. `state` is the cluster before the first step.
+    the load balancer's host. If `api.endpoint` is one of several API servers, its restart counts
+    too, unless the nodes fail over. `state` is the cluster before the first step.
     """
     balancer = config.load_balancer.host if config.load_balancer else ""
     total, seconds, projected = 0, {}, _without_workers(state)
+    clients: dict[ApiClients, dict[str, float]] = {}
+    endpoint, fails_over = config.endpoint_host, bool(config.failover_addresses)
     for step in plan.steps:
-        action = step.action
+        action, during = step.action, step.action.during(projected)
+        serving = (a.host for a in projected.api_servers if projected.is_serving(a.host))
+        stopped = {host for host in serving if not during.is_serving(host)}
         reboots = action.maintenance.reboot != "never"
         times = int(isinstance(action, NodeAction) and reboots and action.on(state) == balancer)
-        if _is_api_available(projected) and not _is_api_available(action.during(projected)):
+        stops_api = _is_api_available(projected) and not _is_api_available(during)
+        if stops_api or (endpoint in stopped and not fails_over):
             upgrades_pods = isinstance(action, UpgradeNode) and action.restarts
             times += 2 if upgrades_pods and action.maintenance.components else 1
         if times:
             total += times
             seconds[step.id] = max(times * RESTART_SECONDS, action.maintenance.seconds)
+        elif stopped and config.load_balancer and config.load_balancer.kind == "local":
+            clients.setdefault("api new", {})[step.id] = STARTUP_SECONDS
+            if endpoint in stopped:
+                duration = max(RESTART_SECONDS, action.maintenance.seconds)
+                clients.setdefault("api endpoint", {})[step.id] = duration
         projected = action.after(projected)
     # Preflight checks run before the steps are known, so they cannot rule out a restart.
     findings = tuple(f for f in plan.findings if total or f.code not in ("PAWL-C003", "PAWL-E009"))
-    return replace(plan, api_outages=total, api_downtime=seconds, findings=findings)
+    return replace(
+        plan,
+        api_outages=total,
+        api_downtime=seconds,
+        client_downtime=clients or UNSET,
+        findings=findings,
+    )
 
 
 def _without_workers(state: ClusterState) -> ClusterState:

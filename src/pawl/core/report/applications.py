@@ -6,7 +6,7 @@ adds the periods in which requests to the Kubernetes API or to a probed service 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Literal, get_args
 
 import msgspec
@@ -16,7 +16,7 @@ from pawl.core.model import events as journal
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.events import AnyEvent
 from pawl.core.model.outages import Outage, outages
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import API_CLIENTS, Plan
 from pawl.core.report.evidence import Interval
 from pawl.core.report.measured import ProbeResults
 from pawl.core.report.probe_stats import merge_intervals
@@ -24,6 +24,8 @@ from pawl.core.report.redundancy import planned_outages
 
 API = "Kubernetes API"
 API_PROBES = ("api new", "api reused")
+ENDPOINT_PROBE = "api endpoint"
+"""The probe that uses only `api.endpoint`. It runs if `API_PROBES` fail over between servers."""
 PROPAGATION_SECONDS = 5.0
 """Seconds by which clients may notice an outage earlier or later than pawl does, because readiness
 probes, kube-proxy and load balancer health checks each add a delay."""
@@ -83,7 +85,9 @@ class RunOutages:
     def announced_windows(self) -> dict[str, list[Interval]]:
         """Return, by probe name, the periods in which the plan explains failed or slow requests."""
         api = [Interval(span.start, span.end + PROPAGATION_SECONDS) for _, span in self._api_steps]
-        windows = dict.fromkeys((*API_PROBES, "watch"), api)
+        windows = dict.fromkeys((*API_PROBES, ENDPOINT_PROBE, "watch"), api)
+        for clients, steps in (self._plan.client_downtime or {}).items():
+            windows[clients] = [*api, *(span for s, span in self._attempts if s in steps)]
         if len(self._plan.source.members) < 3:  # Larger etcd clusters must keep their quorum.
             windows["etcd"] = api
         for announcement, spans in self._windows.items():
@@ -102,7 +106,11 @@ class RunOutages:
                 continue
             causes = [a for a in self._windows if probe.name in _probe_names(a)]
             rows += [self._row(probe.name, span) for span in probe.outages]
-            rows += [self._explained(probe.name, s, causes) for s in probe.announced_outages]
+            if probe.name != ENDPOINT_PROBE:
+                rows += [self._explained(probe.name, s, causes) for s in probe.announced_outages]
+        announced = {p.name: p.announced_outages for p in (measured.probes if measured else ())}
+        for clients, steps in (self._plan.client_downtime or {}).items():
+            rows += self._step_totals(API_CLIENTS[clients], announced.get(clients, ()), steps)
         seen = {row.application for row in rows}
         predictions = {a.workload: a.seconds for a in self._plan.downtime if a.is_predicted}
         if self._plan.api_downtime:
@@ -163,12 +171,18 @@ class RunOutages:
             if is_probed or not self._api_steps
             else [Interval(o.at, o.until) for o in planned_outages(self._events, self._end)]
         )
-        for step, attempt in self._api_steps:
+        for row in self._step_totals(API, spans, self._plan.api_downtime):
+            yield row if is_probed else replace(row, result="announced", is_upper_bound=True)
+
+    def _step_totals(
+        self, name: str, spans: Sequence[Interval], predicted: Mapping[str, float]
+    ) -> Iterator[Downtime]:
+        """Yield the total duration of `spans` in each step that has a prediction."""
+        for step, attempt in (a for a in self._attempts if a[0] in predicted):
             parts = [Interval(max(s.start, attempt.start), min(s.end, attempt.end)) for s in spans]
             if parts := [part for part in parts if part.seconds > 0]:
                 total = Interval(parts[0].start, parts[0].start + sum(p.seconds for p in parts))
-                row = replace(self._row(API, total, self._plan.api_downtime[step]), steps=(step,))
-                yield row if is_probed else replace(row, result="announced", is_upper_bound=True)
+                yield replace(self._row(name, total, predicted[step]), steps=(step,))
 
     def _row(self, name: str, span: Interval, predicted: float | None = None) -> Downtime:
         result: Result = "unannounced"

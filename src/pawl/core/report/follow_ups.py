@@ -16,7 +16,7 @@ from pawl.core.report.incidents import incidents
 from pawl.core.report.temporary_changes import TemporaryChangeRow
 
 LASTING_WARNINGS = {
-    f"PAWL-{code}" for code in ("C014", "E025", "H015", "H017", "N010", "U008", "U009")
+    f"PAWL-{code}" for code in ("C014", "E025", "H015", "H017", "N010", "U008", "U009", "U021")
 }
 """Plan warnings whose cause the upgrade does not remove and that affect the next upgrade."""
 
@@ -55,6 +55,12 @@ def follow_ups(
         if isinstance(e, Quarantined) and not e.host
     ]
     tasks += _remaining_workers(plan, events)
+    if plan.kubespray_inventory:
+        is_partial = bool(plan.target.kubernetes and (plan.target.only or plan.target.pool))
+        is_partial |= any(_remaining_workers(plan, events)) or any(
+            isinstance(e, Quarantined) for e in events
+        )
+        tasks += _kubespray_tasks(plan, completed=completed, is_partial=is_partial)
     if completed:
         tasks += _after_completion(plan, layout)
     effects = [e.effect for e in events if isinstance(e, EffectDone)]
@@ -88,6 +94,28 @@ def _remaining_workers(plan: Plan, events: Sequence[AnyEvent]) -> Iterator[str]:
         )
 
 
+def _kubespray_tasks(plan: Plan, *, completed: bool, is_partial: bool) -> Iterator[str]:
+    if completed:
+        yield (
+            'Commit the lines under "Kubespray inventory" before anyone runs a playbook. Replace '
+            "the existing definitions, and add the others to group_vars/all. A playbook that "
+            "installs an older minor version of etcd stops every etcd member."
+        )
+    if is_partial or not completed or plan.is_rollback:
+        yield (
+            "Run no Kubespray playbook until `pawl status` shows the inventory's versions on every "
+            "host. Kubespray would replace etcd and the kubelets without checks or drains."
+        )
+    elif plan.target.kubernetes:
+        yield (
+            "Then run `ansible-playbook -i INVENTORY --become cluster.yml` to update the "
+            "components that pawl leaves to Kubespray: CoreDNS, NodeLocal DNSCache, the CNI plugin "
+            "and other add-ons, runc, crictl, nerdctl, the API proxy and kube-vip pods, and the "
+            "configuration files. The pause image stays at pod_infra_version. To change that "
+            "image or containerd, use upgrade-cluster.yml, which drains each node."
+        )
+
+
 def _aborted(events: Sequence[AnyEvent]) -> bool:
     ends = [e for e in events if isinstance(e, RunEnded)]
     return bool(ends) and ends[-1].outcome == "aborted"
@@ -115,14 +143,10 @@ def _after_completion(plan: Plan, layout: LayoutConfig) -> Iterator[str]:
                 f"Point the Kubernetes package repository on each host at v{minor} "
                 "(in /etc/apt/sources.list.d or /etc/yum.repos.d). pawl does not change it."
             )
-    if plan.releases:
+    if plan.releases and not plan.kubespray_inventory:
         versions = " and ".join(f"{name} {version}" for name, version in plan.releases.items())
         versions = versions.replace("kubernetes", "Kubernetes")
-        place = (
-            "kubespray's inventory (kube_version, etcd_version)"
-            if layout.kubelet == "binaries"
-            else "your configuration management and machine images"
-        )
+        place = "your configuration management and machine images"
         yield f"Record {versions} in {place}, so that the previous versions are not reinstalled."
     lasting = (
         (f"{f.code} {f.subject}", f"{f.message} {f.remedy}")

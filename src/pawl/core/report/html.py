@@ -53,6 +53,7 @@ def render(report: Report) -> str:
         tables=tables(report)[1:],  # The first table holds the indicators, which are tiles here.
         notes=notes(report),
         follow_ups=report.follow_ups,
+        kubespray_inventory=report.kubespray_inventory or (),
     )
 
 

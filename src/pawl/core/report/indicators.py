@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plural import counted
+from pawl.core.report.applications import ENDPOINT_PROBE
 from pawl.core.report.measured import EtcdStats, ProbeResults, WatchStats
 from pawl.core.report.probe_stats import SLOW_MS, ProbeStats
 
@@ -82,9 +83,10 @@ def evaluate_indicators(
         _coverage(measured),
         *_etcd((measured and measured.etcd) or EtcdStats(), etcd_rounds),
     ]
+    route = "with failover" if ENDPOINT_PROBE in probes else "through the load balancer"
     for name, label in (("api new", "new connections"), ("api reused", "reused connections")):
         probe = probes.pop(name, ProbeStats(name=name))
-        label = f"API through the load balancer, {label}"
+        label = f"API {route}, {label}"
         indicators += [_failed_requests(probe, label), _latency(probe, label)]
     indicators.append(_watch((measured and measured.watch) or WatchStats()))
     indicators += [_failed_requests(probe, name) for name, probe in sorted(probes.items())]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from pawl.core.model.plural import counted
-from pawl.core.model.text import code, markdown
+from pawl.core.model.text import code, markdown, single_line
 from pawl.core.report.report import Report
 from pawl.core.report.tables import (
     MAX_ROWS,
@@ -81,4 +81,7 @@ def render(report: Report, *, summary: bool = False) -> str:
     if report.follow_ups:
         lines += ["## Follow-up tasks", ""]
         lines += [*(f"- [ ] {_with_commands(task)}" for task in report.follow_ups), ""]
+    if report.kubespray_inventory:
+        block = (single_line(line).replace("`", "'") for line in report.kubespray_inventory)
+        lines += ["## Kubespray inventory", "", "```yaml", *block, "```", ""]
     return "\n".join(lines)

@@ -165,6 +165,8 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     """The periods of reduced control plane redundancy, or None if another tool performed the
     upgrade."""
     follow_ups: tuple[str, ...] = ()
+    kubespray_inventory: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The YAML lines to commit to Kubespray's inventory, if the run has completed."""
     rehearsal: Rehearsal | None = None
 
     @property
@@ -282,6 +284,7 @@ def build(
         follow_ups=follow_ups(
             plan, run_events, changes, layout or LayoutConfig(), completed=outcome == "done"
         ),
+        kubespray_inventory=plan.kubespray_inventory if outcome == "done" else msgspec.UNSET,
         rehearsal=rehearsal,
     )
 

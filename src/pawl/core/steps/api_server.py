@@ -308,7 +308,10 @@ async def enter_balancer(ctx: Context, host: str) -> None:
     if config and not config.is_managed:
         seconds = config.detection_time
         timeout = ctx.timeouts.apiserver_ready + seconds
-        await ctx.wait_until_stable(ready, stable_seconds=seconds, seconds=timeout, parts=SERVING)
+        why = f"API server {host} is ready; waiting {seconds:g} s for the load balancer to use it."
+        await ctx.wait_until_stable(
+            ready, stable_seconds=seconds, seconds=timeout, parts=SERVING, why=why
+        )
 
 
 async def _join(ctx: Context, balancer: Balancer, entry: BalancerMember, ready: Condition) -> None:

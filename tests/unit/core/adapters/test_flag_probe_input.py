@@ -87,6 +87,11 @@ def test_hosts_that_differ_only_in_name_and_address_are_grouped() -> None:
     assert one == key("worker-2", "198.18.0.102")
     assert one != key("worker-2", "198.18.0.102", "--v=2")
     assert key("w", "198.18.0.1", "--x=198.18.0.11") == key("v", "198.18.0.2", "--x=198.18.0.11")
+    for members in (
+        "--etcd-servers=https://198.18.0.1:2379,https://198.18.0.2:2379",
+        "--initial-cluster=w=https://198.18.0.1:2380,v=https://198.18.0.2:2380",
+    ):
+        assert key("w", "198.18.0.1", members) == key("v", "198.18.0.2", members)
 
 
 @pytest.mark.parametrize(

@@ -179,3 +179,28 @@ def test_outage_of_a_read_only_service_is_not_added_to_the_switchover() -> None:
         (read_only, 90.0, 80.0, "drain", "announced"),
         (database, 15.0, 10.0, "drain", "announced"),
     ]
+
+
+@pytest.mark.parametrize(("reused", "is_announced"), [(range(0), True), (range(120, 150), False)])
+def test_downtime_of_some_clients_does_not_excuse_an_outage_of_all(
+    reused: range, is_announced: bool
+) -> None:
+    predicted = {"api endpoint": {"restart": 25.0}, "api new": {"restart": 10.0}}
+    plan = replace(PLAN, api_downtime={}, client_downtime=predicted)
+    probed = [*requests("api endpoint", range(120, 150)), *requests("api new", range(146, 150))]
+    result = report(probed=[*probed, *requests("api reused", reused)], plan=plan)
+    assert observed(result)[-2:] == [
+        ("clients of api.endpoint", 25.0, 30.0, "restart", "announced"),
+        ("some new API connections", 10.0, 4.0, "restart", "announced"),
+    ]
+    assert (not result.verdict.failed) == (not result.incidents) == is_announced
+    assert not any("load balancer" in indicator.name for indicator in result.indicators)
+
+
+def test_report_prints_the_kubespray_inventory_as_code() -> None:
+    result = report(plan=replace(PLAN, kubespray_inventory=("etcd_version: 3.6.14", "```\n<i>")))
+    text = markdown.render(result, summary=True)
+    assert text.endswith("```yaml\netcd_version: 3.6.14\n''' <i>\n```\n")
+    assert "--become cluster.yml" in text
+    assert "<pre>etcd_version: 3.6.14" in html.render(result)
+    assert "&lt;i&gt;</pre>" in html.render(result)

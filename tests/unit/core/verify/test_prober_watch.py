@@ -40,6 +40,22 @@ class ExpiredConnection(Http2Connection):
         yield HttpResponse(410, {}, b"")
 
 
+def test_pool_rotates_between_servers_and_skips_one_that_refuses() -> None:
+    reached = []
+
+    class OneServerDown(Pool):
+        async def _open(self, host: str) -> Http2Connection:
+            if host == "b":
+                raise DialFailed("refused")
+            reached.append(host)
+            return ExpiredConnection()
+
+    pool = OneServerDown(RefusingPool().access, ("a", "b", "c"))
+    for _ in range(3):
+        asyncio.run(pool.dial())
+    assert sorted(reached) == ["a", "c", "c"]
+
+
 class ExpiringPool(RefusingPool):
     async def get(self) -> Http2Connection:
         self.dialled.append(asyncio.get_running_loop().time())

@@ -19,6 +19,7 @@ import msgspec
 from pawl.core.adapters import yaml_file
 from pawl.core.model.encrypted import encryption_notice
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.facts.kubespray import API_SERVER_ARGS
 
 MAX_ENTRIES = 20_000
 """The limit on groups and hosts. YAML aliases and host ranges can make a small file huge."""
@@ -56,14 +57,16 @@ class InventoryHost(msgspec.Struct, frozen=True, kw_only=True):
     encrypted: tuple[str, ...] = ()
 
 
-def read(path: Path) -> tuple[InventoryHost, ...]:
+def read(path: Path, parents: Mapping[str, str] | None = None) -> tuple[InventoryHost, ...]:
     """Return the hosts of an inventory file or directory.
+
+    `parents` maps groups to the parent groups that a playbook adds at run time.
 
     Raises:
         ConfigError: The inventory is invalid, dynamic, encrypted or empty.
     """
     with yaml_file.invalid_values_as_errors(path):
-        inventory = _Inventory(path if path.is_dir() else path.parent)
+        inventory = _Inventory(path if path.is_dir() else path.parent, parents or {})
         for source in _sources(path):
             inventory.load(source)
         if not inventory.hosts:
@@ -118,13 +121,14 @@ class _VariableDirectory:
 class _Inventory:
     """The hosts and groups of all inventory files that were loaded."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, parents: Mapping[str, str]) -> None:
         self._directory = directory
         self._group_vars = _VariableDirectory(directory / "group_vars")
         self._host_vars = _VariableDirectory(directory / "host_vars")
         self.hosts: dict[str, Variables] = {}
         self._memberships: defaultdict[str, set[str]] = defaultdict(set)
         self._parents: defaultdict[str, set[str]] = defaultdict(set)
+        self._parents.update({child: {parent} for child, parent in parents.items()})
         self._variables: defaultdict[str, Variables] = defaultdict(dict)
         self._size = 0
 
@@ -139,7 +143,7 @@ class _Inventory:
         text = data.decode("utf-8-sig", errors="replace")
         dynamic = text.startswith("#!")
         if not dynamic and (path.suffix in _YAML_SUFFIXES or _YAML.search(text)):
-            groups = _mapping(yaml_file.read(path, ansible=True))
+            groups = as_mapping(yaml_file.read(path, ansible=True))
             dynamic = isinstance(groups.get("plugin"), str)
             self._load_yaml(groups)
         elif not dynamic:
@@ -151,7 +155,7 @@ class _Inventory:
     def _load_yaml(self, groups: Mapping[Any, Any]) -> None:
         for key, value in groups.items():
             self._count()
-            name, group = str(key), _mapping(value)
+            name, group = str(key), as_mapping(value)
             for pattern, variables in _names(group.get("hosts")).items():
                 self._add_hosts(name, str(pattern), _scalars(variables))
             self._variables[name] |= _scalars(group.get("vars"))
@@ -276,9 +280,14 @@ def _unquoted(value: str) -> str:
 
 
 def _scalars(variables: object) -> Variables:
+    """Return the scalar variables, and Kubespray's API server flags as "name=value" words."""
+    found = dict(as_mapping(variables))
+    if isinstance(flags := found.get(API_SERVER_ARGS), Mapping):
+        words = (f"{name}={value}" for name, value in flags.items() if isinstance(value, str))
+        found[API_SERVER_ARGS] = " ".join(words)
     return {
         str(name): "" if value is None else str(value)
-        for name, value in _mapping(variables).items()
+        for name, value in found.items()
         if isinstance(value, str | int | float | None)
     }
 
@@ -286,8 +295,9 @@ def _scalars(variables: object) -> Variables:
 def _names(value: object) -> Mapping[Any, Any]:
     """Return the `hosts` or `children` section of an Ansible inventory group as a mapping, even if
     it was written as a single name."""
-    return {value: None} if isinstance(value, str) else _mapping(value)
+    return {value: None} if isinstance(value, str) else as_mapping(value)
 
 
-def _mapping(value: object) -> Mapping[Any, Any]:
+def as_mapping(value: object) -> Mapping[Any, Any]:
+    """Return a YAML value if it is a mapping, and otherwise an empty mapping."""
     return value if isinstance(value, Mapping) else {}

@@ -162,6 +162,9 @@ def _api_problems(api: Mapping[str, Any]) -> Iterator[str]:
 def _load_balancer_problems(
     data: Mapping[str, Any], hosts: list[Mapping[str, Any]]
 ) -> Iterator[str]:
+    names = [str(h.get("name")) for h in hosts]
+    if (direct := section(data, "api").get("host")) and direct not in names:
+        yield f"api.host: no host is named `{direct}`; {spelling_hint(str(direct), names)}"
     balancer = section(data, "load_balancer")
     name = balancer.get("host", "")
     if not isinstance(name, str) or (not name and not balancer):
@@ -180,7 +183,6 @@ def _load_balancer_problems(
     if not name:
         yield "load_balancer.host: set it to the name of the HAProxy host in `hosts`"
         return
-    names = [str(h.get("name")) for h in hosts]
     if name not in names:
         yield f"load_balancer.host: no host is named `{name}`; {spelling_hint(name, names)}"
 

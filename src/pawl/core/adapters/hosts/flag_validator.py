@@ -164,7 +164,14 @@ def without_removed_flags(reading: HostConfigSnapshot, version: str) -> HostConf
 def grouping_key(probe_input: ProbeInput, name: str, address: str) -> str:
     """Return a key for grouping hosts with the same configuration. Two hosts get the same key if
     their flags and files differ only in the host's own name and address."""
-    text = msgspec.json.encode(probe_input).decode()
+    # In a list of etcd members, the host's own entry has a different position on each host.
+    flags = tuple(
+        re.sub(r"((?<=[=,])[\w.-]+=)?(https?://)(\[[^]]*\]|[\w.-]+)", r"\2", flag)
+        if flag.startswith(("--etcd-servers", "--initial-cluster="))
+        else flag
+        for flag in probe_input.flags
+    )
+    text = msgspec.json.encode(replace(probe_input, flags=flags)).decode()
     for own, word in ((address, "\0"), (name, "\1")):  # JSON never contains these bytes unescaped
         text = re.sub(rf"(?<![\w.-]){re.escape(own)}(?![\w.-])", word, text) if own else text
     return text

@@ -139,7 +139,7 @@ class UsageCollector:
         self._references: list[ApiReference] = []
         self._contents: dict[str, bytes] = {}
         self._unread: list[Unread] = []
-        self._runtime = ""
+        self._runtime = self._pause_tag = ""
         self._selinux: SELinux = ""
         self._last_id = 0
         self._mounts: dict[str, dict[str, str]] = {}
@@ -173,6 +173,8 @@ class UsageCollector:
             case "runtime", [name, words_]:
                 if found := re.search(r"\bv?(\d+\.\d+\.\d+\S*)", words_):
                     self._runtime = f"{name} {found[1]}"
+            case "pause", [tag]:
+                self._pause_tag = tag
             case "selinux", ["disabled" | "permissive" | "enforcing" as state]:
                 self._selinux = state
             case "subordinate-ids", [start, count]:
@@ -301,6 +303,7 @@ class UsageCollector:
             variables=tuple(self._variables),
             api_references=tuple(self._references),
             runtime=self._runtime,
+            pause_tag=self._pause_tag,
             selinux=self._selinux,
             last_subordinate_id=self._last_id,
             unread=tuple(dict.fromkeys(self._unread)),

@@ -50,6 +50,8 @@ running() { # COMPONENT MAIN_PID CGROUP: prints the component's process from amo
 first() {
 	command -v containerd >/dev/null 2>&1 && emit runtime containerd "$(containerd --version 2>/dev/null)"
 	command -v crio >/dev/null 2>&1 && emit runtime cri-o "$(crio --version 2>/dev/null | head -n 1)"
+	emit pause "$(cat /etc/containerd/config.toml /etc/crio/crio.conf /etc/systemd/system/cri-dockerd.service 2>/dev/null |
+		sed -n 's,^[^#]*/pause:\([0-9A-Za-z._-]*\).*,\1,p' | head -n 1)"
 	grep -hsE '^kubelet:[0-9]{1,20}:[0-9]{1,20}$' /etc/subuid /etc/subgid | while IFS=: read -r _ start count; do
 		emit subordinate-ids "$start" "$count"
 	done

@@ -60,6 +60,12 @@ class UpgradeEtcdMember(EtcdMemberAction, frozen=True, kw_only=True, tag="upgrad
     source: OptionalVersion
     target: VersionText
 
+    def rollout_seconds(self, state: ClusterState) -> float:
+        # The request timeout includes two election timeouts, which default to 1000 ms each.
+        text = state.installed(self.host, "etcd").etcd_settings.value("--election-timeout")
+        milliseconds = int(text) if text.isdecimal() and len(text) < 6 else 1000
+        return super().rollout_seconds(state) + 2 * (milliseconds - 1000) / 1000
+
     def leaves_balancer(self, state: ClusterState) -> bool:
         member = state.member(self.host)
         return member is not None and stacked.is_only_etcd_endpoint(member, state)

@@ -79,6 +79,9 @@ class ApiConfig(Section, frozen=True, kw_only=True):
     """Path to an administrator kubeconfig, which pawl uses to read and change the cluster. If the
     kubeconfig specifies no CA, the system trust store is used. `insecure-skip-tls-verify` is
     rejected."""
+    host: str = ""
+    """Name of the control plane host that `endpoint` points to, if the endpoint is that host's DNS
+    name or public address instead of a load balancer. Plans then predict its downtime."""
     port: Port = 6443
     """Port on which each API server listens at its own address."""
     tls_server_name: str = ""

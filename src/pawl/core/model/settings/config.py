@@ -70,6 +70,17 @@ class FindingsConfig(Section, frozen=True, kw_only=True):
     """File with your corrections to pawl's built-in release data."""
 
 
+class KubesprayConfig(Section, frozen=True, kw_only=True):
+    """The Kubespray files that manage this cluster. pawl only reads them (see
+    docs/how-to/kubespray.md)."""
+
+    inventory: LocalPath = ""
+    """The inventory file or directory. A plan warns if its variables would revert the upgrade."""
+    directory: LocalPath = ""
+    """The Kubespray checkout or Ansible collection. For a minor version such as `--to 1.34`, pawl
+    chooses a patch release that this Kubespray can install."""
+
+
 class SimulatorConfig(Section, frozen=True, kw_only=True):
     """If this section is present, commands act on the simulated cluster that `pawl demo` has saved
     in the `state` directory. Commands then connect to no host and need no credentials."""
@@ -106,6 +117,7 @@ class Config(Section, frozen=True, kw_only=True):
     workers: WorkersConfig = field(default_factory=WorkersConfig)
     aws: AwsConfig = field(default_factory=AwsConfig)
     layout: LayoutConfig = field(default_factory=LayoutConfig)
+    kubespray: KubesprayConfig | None = None
     add_ons: tuple[AddOnConfig, ...] = ()
     """The CNI and other add-ons that are upgraded with the cluster, in this order."""
     hooks: tuple[HookConfig, ...] = ()
@@ -148,6 +160,23 @@ class Config(Section, frozen=True, kw_only=True):
     @property
     def uses_ssh_tunnel(self) -> bool:
         return self.ssh is not None and self.ssh.forward
+
+    @property
+    def endpoint_host(self) -> str:
+        """Return the host whose API server is `api.endpoint`, or "" for a load balancer."""
+        if self.load_balancer and self.load_balancer.kind != "local":
+            return ""
+        name, port = host_and_port(self.api.endpoint)
+        hosts = self.with_role("control-plane") if (port or 443) == self.api.port else ()
+        return next((h.name for h in hosts if name in (h.address, h.name)), self.api.host)
+
+    @property
+    def failover_addresses(self) -> tuple[str, ...]:
+        """Return the API server addresses between which the prober fails over, as the nodes' local
+        proxies do. The result is empty if the prober uses only `api.endpoint`."""
+        if not (self.load_balancer and self.endpoint_host) or self.uses_ssh_tunnel:
+            return ()
+        return tuple(h.address for h in self.with_role("control-plane"))
 
     def with_role(self, role: Role) -> tuple[HostConfig, ...]:
         return tuple(h for h in self.hosts if role in h.roles)

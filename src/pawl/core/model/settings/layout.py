@@ -135,6 +135,12 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
             return "binary"
         return "binaries" if "kubelet" in self.binaries else "packages"
 
+    @property
+    def is_kubespray(self) -> bool:
+        """Return whether this is Kubespray's default layout: kubeadm with a host etcd and without
+        packages."""
+        return self.kubelet == "binaries" and "etcd" in self.binaries
+
     def binary_path(self, component: str) -> str:
         """Return the fixed path of the component's binary, or "" if it is not listed in
         `binaries`."""

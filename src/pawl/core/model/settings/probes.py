@@ -54,9 +54,9 @@ class ProbesConfig(Section, frozen=True, kw_only=True):
     max_hours: Annotated[float, Meta(gt=0)] = 12.0
     """Hours after which the prober exits automatically."""
 
-    def describe_load(self) -> tuple[str, ...]:
+    def describe_load(self, api_probes: int = 2) -> tuple[str, ...]:
         """Return short phrases that state the prober's highest load, for the plan."""
-        api, etcd = 2 * self.api_per_second, self.etcd_writes_per_second
+        api, etcd = api_probes * self.api_per_second, self.etcd_writes_per_second
         services = f"{self.service_per_second:g} requests/s to each probed service"
         return (
             f"up to {api:g} API requests/s and {etcd:g} etcd writes/s ({MAX_ETCD_KEYS} keys)",

@@ -33,6 +33,7 @@ from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, GroupRole
+from pawl.core.model.facts.kubespray import Kubespray
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.plan import Origin, Plan, Step, Target
 from pawl.core.model.run_state import ENDED, RunState
@@ -45,6 +46,7 @@ from pawl.core.planning import nodes as plan_nodes
 from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.planning.control_plane_rollback import roll_back_control_plane
 from pawl.core.planning.draft import Draft
+from pawl.core.planning.kubespray import uses_kubespray, with_inventory
 from pawl.core.planning.maintenance import used_hooks
 from pawl.core.planning.maintenance_steps import roll_back_containerd
 from pawl.core.planning.planner import source_of
@@ -226,6 +228,8 @@ def _plan(
         steps=tuple(_as_rollback_step(s) for s in draft.steps),
         downtime=plan.downtime if any(s.action.node for s in draft.steps) else (),
     )
+    if uses_kubespray(state, config):
+        rollback = with_inventory(rollback, draft.state, Kubespray())
     return with_api_downtime(rollback, state, config).with_digest()
 
 

@@ -339,11 +339,12 @@ def direct(facts: Facts) -> Iterator[Finding]:
                 warn=True,
                 where=f"{host.name}:{file or '/etc/kubernetes/kubelet.conf'}",
             )
-    if endpoint_host := servers.get(host_and_port(facts.config.api.endpoint)[0], ""):
+    address = host_and_port(facts.config.api.endpoint)[0]
+    if endpoint_host := servers.get(address, facts.config.endpoint_host):
         yield finding(
             "C018",
             "api.endpoint",
-            f"points directly at the API server on {endpoint_host}, so clients must wait while "
+            f"points directly at the API server on {endpoint_host}, so its clients fail while "
             "that server restarts.",
             "Put a load balancer in front of the API servers, or announce the downtime.",
             warn=True,

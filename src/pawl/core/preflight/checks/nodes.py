@@ -178,12 +178,23 @@ def impostors(facts: Facts) -> Iterator[Finding]:
         entry = listed.get(host.name)
         is_trusted = "worker" in host.roles and bool(entry or not facts.config.workers.from_api)
         kubelet = host.component("kubelet")
+        remedy = (
+            "Find out which machine registered the node. Then delete the node, or correct the "
+            "host's `name`, `node` and `roles` in pawl.yaml."
+        )
         if not node.host and entry and entry.node_name != node.name:
             reason = f"runs the node {entry.node_name} according to pawl.yaml"
         elif is_trusted or not host.reachable:
             continue
         elif not (kubelet.version or kubelet.flags or kubelet.up):
             reason = "has no kubelet"
+            if (
+                "worker" not in host.roles
+                and host.machine_id
+                and node.machine_id == host.machine_id
+            ):
+                reason = "lacks the worker role, so pawl does not manage its kubelet"
+                remedy = "Add `worker` to the host's `roles` in pawl.yaml."
         elif host.roles == ("etcd",) and node.machine_id != host.machine_id:
             reason = "has another machine ID"  # Its kubelet may only run etcd's static pod.
         else:
@@ -192,8 +203,7 @@ def impostors(facts: Facts) -> Iterator[Finding]:
             "N017",
             f"node {node.name}",
             f"matches the host {host.name}, but that host {reason}.",
-            "Find out which machine registered the node. Then delete the node, or correct the "
-            "host's `name`, `node` and `roles` in pawl.yaml.",
+            remedy,
             warn=not facts.drains_nodes,
         )
 

@@ -105,6 +105,8 @@ class HostUse(Fact, frozen=True, kw_only=True):
     variables: tuple[Variable, ...] = ()
     api_references: tuple[ApiReference, ...] = ()
     runtime: str = ""
+    pause_tag: str = ""
+    """The tag of the pause image, if the container runtime's configuration sets one."""
     selinux: SELinux = ""
     last_subordinate_id: int = 0
     """The highest ID that /etc/subuid or /etc/subgid assigns to the user `kubelet`; 0 for none."""

@@ -9,15 +9,25 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import deque
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from pawl.core.report.evidence import Request
 from pawl.core.verify.prober.http2 import Http2Connection
 from pawl.core.verify.prober.kubeconfig import ApiAccess
 from pawl.core.verify.prober.retries import MAX_RETRIES, Retry, after_failure, after_response
-from pawl.core.verify.prober.transport import AttemptFailed, HttpRequest, HttpResponse, NotProcessed
+from pawl.core.verify.prober.transport import (
+    AttemptFailed,
+    DialFailed,
+    HttpRequest,
+    HttpResponse,
+    NotProcessed,
+)
 
 AGENT = "pawl-probe"
+FAILOVER_SECONDS = 1.0
+"""The `proxy_connect_timeout` of Kubespray's nginx."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,16 +39,33 @@ class RequestOutcome:
 
 
 class Pool:
-    """Holds one client's persistent HTTP/2 connection. Tasks on one event loop can share it."""
+    """Holds one client's persistent HTTP/2 connection. Tasks on one event loop can share it.
 
-    def __init__(self, access: ApiAccess) -> None:
+    With `servers`, new connections rotate between those addresses and skip unreachable ones, like
+    a TCP proxy without health checks.
+    """
+
+    def __init__(self, access: ApiAccess, servers: Sequence[str] = ()) -> None:
         self.access = access
+        self._servers = deque(servers or (access.host,))
         self._connection: Http2Connection | None = None
         self._lock = asyncio.Lock()
 
     async def dial(self) -> Http2Connection:
+        self._servers.rotate()
+        servers, slow = list(self._servers), []
+        for server in servers if len(servers) > 1 else ():
+            try:
+                return await asyncio.wait_for(self._open(server), FAILOVER_SECONDS)
+            except TimeoutError:
+                slow.append(server)
+            except DialFailed:
+                continue
+        return await self._open((slow or servers)[0])
+
+    async def _open(self, host: str) -> Http2Connection:
         a = self.access
-        return await Http2Connection.open(a.host, a.port, a.context, a.server_name)
+        return await Http2Connection.open(host, a.port, a.context, a.server_name)
 
     async def get(self) -> Http2Connection:
         if self._connection is not None and self._connection.usable:

@@ -20,13 +20,14 @@ from pawl import __version__
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.config import Config
+from pawl.core.report.applications import ENDPOINT_PROBE
 from pawl.core.report.evidence import Note, Started, Stopped
 from pawl.core.verify.prober import api, etcd, kubeconfig, services
 from pawl.core.verify.prober.apiclient import ApiClient, Pool
 from pawl.core.verify.prober.control import ControlProbe
 from pawl.core.verify.prober.etcd_writes import WriteProbe
 from pawl.core.verify.prober.etcdclient import Gateway
-from pawl.core.verify.prober.pacing import restart_on_error
+from pawl.core.verify.prober.pacing import every, restart_on_error
 from pawl.core.verify.prober.sink import Sink
 from pawl.core.verify.prober.takeover import wait_for_takeover
 from pawl.core.verify.prober.throttle import LOAD_FILE, Throttle
@@ -65,7 +66,7 @@ class Prober:
         self._run = f"{int(time.time())}-{self._name}"
         self._deadline = config.probes.timeout
         access = kubeconfig.load(Path(config.api.kubeconfig), config.api.endpoint)
-        self._pools = [Pool(access), Pool(access), Pool(access)]
+        self._pools = [Pool(access, config.failover_addresses) for _ in range(3)]
         members = () if config.uses_ssh_tunnel else config.etcd_addresses
         self._etcd_hosts = members
         self._stop = asyncio.Event()
@@ -98,6 +99,8 @@ class Prober:
             "api reused": p.api_per_second,
             "etcd": writes,
         } | {f"service {s.name}": p.service_per_second for s in p.services}
+        if self._config.failover_addresses and p.api_per_second:
+            probes[ENDPOINT_PROBE] = p.api_per_second
         self._sink.write(
             Started(
                 at=time.time(),
@@ -144,6 +147,8 @@ class Prober:
             probe = api.ApiProbe(name, client, self._sink, ledger, namespace)
             send = partial(probe.run, self._throttle, p.api_per_second)
             probes_running.append(self._supervise(f"api {name}", send))
+        if ENDPOINT_PROBE in probes:
+            probes_running.append(self._supervise(ENDPOINT_PROBE, self._probe_endpoint))
         probes_running.append(self._supervise("etcd", partial(writers.run, self._throttle)))
         for s in p.services:
             service = services.ServiceProber(
@@ -153,6 +158,16 @@ class Prober:
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._stop.wait(), p.max_hours * 3600)
         await self._shut_down(probes_running, watchers, ledger, writers, helper)
+
+    async def _probe_endpoint(self) -> None:
+        """Read from `api.endpoint` without failover, as kubectl does."""
+        pool = Pool(self._pools[0].access)
+        client = ApiClient(pool, ENDPOINT_PROBE, fresh=True, deadline=self._deadline)
+
+        async def send() -> None:
+            self._sink.write((await client.request("get", api.GET)).record)
+
+        await every(partial(self._throttle.interval, self._config.probes.api_per_second), send)
 
     async def _shut_down(
         self,
