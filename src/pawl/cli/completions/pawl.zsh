@@ -1485,6 +1485,11 @@ _cyclopts_pawl() {
               _files
               return
               ;;
+            --kubespray=*)
+              compset -P '--kubespray='
+              _files
+              return
+              ;;
             --ssh-key=*)
               compset -P '--ssh-key='
               _files
@@ -1527,6 +1532,7 @@ _cyclopts_pawl() {
             '*-k[The cluster'\''s kubeconfig. Defaults to \$KUBECONFIG, then ~/.kube/config.]:k:_files' \
             '*--context[The kubeconfig context to use instead of the current one. The context is copied…]:context' \
             '*--inventory[An Ansible inventory, such as kubespray'\''s, that supplies the default SSH user, …]:inventory:_files' \
+            '*--kubespray[The Kubespray checkout that manages the cluster. By default, pawl looks for it …]:kubespray:_files' \
             '*--ssh-user[The SSH user. Defaults to root; any other user needs passwordless sudo.]:ssh-user' \
             '*--ssh-key[A private key without a passphrase. Defaults to the first of ~/.ssh/id_ed25519,…]:ssh-key:_files' \
             '*--ssh-port[The SSH port of all hosts. Defaults to 22.]:ssh-port' \
