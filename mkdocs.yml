@@ -92,6 +92,7 @@ nav:
       - reference/configuration.md
       - reference/findings.md
       - reference/report.md
+      - reference/kubeconfig.md
       - reference/artifacts.md
       - reference/python.md
   - Explanation:

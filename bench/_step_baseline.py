@@ -21,9 +21,10 @@ from typing import Any
 
 from lab.artifacts import FETCH
 from lab.labs import LAB_COMMAND
+from pawl.core.kubeconfig.context import current_context
+from pawl.core.kubeconfig.tls import etcd_context
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.machines import HostConfig
-from pawl.core.verify.prober import kubeconfig
 
 Command = Callable[[HostConfig, str], list[str]]
 POLL_SECONDS = 0.02
@@ -58,9 +59,8 @@ class StepBaseline:
 
     def wait_until_ready(self, host: HostConfig, port: int, path: str) -> None:
         """Wait until the component returns HTTP 200 at its own address."""
-        access = kubeconfig.load(Path(self.config.api.kubeconfig), f"https://{host.address}:{port}")
-        access.context.set_alpn_protocols(["http/1.1"])
-        self.wait_for_200(host, port, path, access.context)
+        context = current_context(Path(self.config.api.kubeconfig)).tls()
+        self.wait_for_200(host, port, path, context)
 
     @staticmethod
     def wait_for_200(host: HostConfig, port: int, path: str, context: ssl.SSLContext) -> None:
@@ -86,7 +86,7 @@ class StepBaseline:
         shell(self.command, host, "systemctl stop etcd; systemctl start etcd")
         e = self.config.etcd
         assert e is not None
-        context = kubeconfig.etcd_context(Path(e.ca), Path(e.cert), Path(e.key))
+        context = etcd_context(Path(e.ca), Path(e.cert), Path(e.key))
         self.wait_for_200(host, e.client_port, "/health", context)
 
     def restart_api_server(self, host: HostConfig) -> None:

@@ -112,6 +112,7 @@ def api_server(d: Path, *etcd_flags: str) -> Iterator[Api]:
     )
     try:
         context = ssl.create_default_context(cafile=str(authority.ca))
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         end = time.monotonic() + 90
         while True:
             try:

@@ -13,11 +13,11 @@ from pawl.app.session.complete import Session
 from pawl.app.watch_upgrade import WatchedCluster
 from pawl.core.adapters.kube import ApiKube
 from pawl.core.adapters.observer.by_api import ApiObserver
+from pawl.core.kubeconfig.context import current_context
 from pawl.core.model.settings.access import ApiConfig
 from pawl.core.model.settings.config import Config
 from pawl.core.ports.lock import check_free
 from pawl.core.verify.prober import process
-from pawl.core.verify.prober.kubeconfig import current_context
 
 
 @asynccontextmanager

@@ -116,17 +116,6 @@ def test_missing_ssh_key_error_lists_the_options(tmp_path: Path) -> None:
     assert (completed.returncode, "--ssh-agent or --no-ssh" in completed.stderr) == (4, True)
 
 
-def test_multiple_kubeconfigs_suggest_the_merge_command(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    for name in "ab":
-        (tmp_path / name).write_text(KUBECONFIG)
-    monkeypatch.setenv("KUBECONFIG", f"{tmp_path}/a:{tmp_path}/b")
-    with pytest.raises(SystemExit):
-        main(["init"])
-    assert "config view --flatten --minify >admin.conf" in capsys.readouterr().err
-
-
 def test_duplicate_kubeconfig_path_counts_once(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -9,8 +9,9 @@ import pytest
 import yaml
 
 from pawl.cli.main import main
+from pawl.core.kubeconfig.context import current_context
+from pawl.core.kubeconfig.tls import etcd_context
 from pawl.core.model.errors import ConfigError
-from pawl.core.verify.prober.kubeconfig import current_context, etcd_context
 from support.pki import KUBECONFIG, Authority, credentials
 
 CONFIG = """\

@@ -10,8 +10,8 @@ import yaml
 
 from pawl.app.check.api_only import open_cluster
 from pawl.cli.commands.init import init
+from pawl.core.kubeconfig.context import current_context
 from pawl.core.model.errors import ConfigError
-from pawl.core.verify.prober.kubeconfig import current_context
 
 KUBECONFIG = """\
 current-context: dev
@@ -67,3 +67,11 @@ def test_init_does_not_overwrite_the_context_of_another_cluster() -> None:
 def test_unknown_context_is_reported_with_the_kubeconfig() -> None:
     with pytest.raises(ConfigError, match=r"(?s)kube/config.*no context 'staging'"):
         init(Path("hosts.csv"), context="staging")
+
+
+def test_init_merges_kubeconfig_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("first").write_text("current-context: prod")
+    monkeypatch.setenv("KUBECONFIG", "missing:first:kube/config")
+    init(Path("hosts.csv"))
+    saved = current_context(Path("pki/kubeconfig"))
+    assert (saved.cluster_name, saved.token()) == ("prod", "prod-secret")

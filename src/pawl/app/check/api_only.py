@@ -14,11 +14,11 @@ from pawl.check.ports.inventory import InventorySource
 from pawl.check.ports.scan import AuditLogs, ScanSource
 from pawl.check.scan.api_verdicts import ApiVerdicts
 from pawl.core.adapters.clock import SystemClock
-from pawl.core.adapters.config.kube_context import default_kubeconfig, extract_context
 from pawl.core.adapters.files import write_atomic
 from pawl.core.adapters.kube import KubeClient
 from pawl.core.adapters.kube.workloads import ApiWorkloads
 from pawl.core.adapters.observer.by_api import state_of
+from pawl.core.kubeconfig.files import extract_context, kubeconfig_files
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.access import ApiConfig
@@ -80,7 +80,7 @@ async def open_cluster(
         raise ConfigError(f"--config and {other}", ["these options are mutually exclusive"])
     async with AsyncExitStack() as stack:
         if context:
-            extracted = extract_context(kubeconfig or default_kubeconfig(), context)
+            extracted = extract_context(kubeconfig_files(kubeconfig), context)
             kubeconfig = Path(stack.enter_context(TemporaryDirectory(prefix="pawl-")), "kubeconfig")
             write_atomic(kubeconfig, extracted)
         if kubeconfig is not None:

@@ -26,12 +26,12 @@ from pawl.core.adapters.hosts.survey import survey as survey_hosts
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.survey import survey as survey_api
 from pawl.core.adapters.transports import default_transport
+from pawl.core.kubeconfig.context import Context, current_context
 from pawl.core.model.endpoints import host_and_port
 from pawl.core.model.errors import ConfigError, Refused, Unreachable
 from pawl.core.model.facts.survey import Survey, SurveyedHost
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
-from pawl.core.verify.prober.kubeconfig import Context, current_context
 
 API_TIMEOUT_SECONDS = 15.0
 HOST_TIMEOUT_SECONDS = 120.0
@@ -81,7 +81,8 @@ async def _discover(
     cluster: str,
     balancer: tuple[str, str] | None,
 ) -> DiscoveryResult:
-    forward = not await _accepts_connections(*host_and_port(context.cluster.server))
+    server = context.cluster.server
+    forward = not (context.proxy(server) or await _accepts_connections(*host_and_port(server)))
     transport = partial(SshTunnelTransport, connections) if forward else default_transport
     client = KubeClient(context.path, "", API_TIMEOUT_SECONDS, transport_factory=transport)
     try:
@@ -98,7 +99,7 @@ async def _discover(
         )
     endpoint = endpoint_of(context.cluster.server, api)
     endpoint_host = host_and_port(endpoint)[0]
-    if not (resolved := await resolve_name(endpoint_host)):
+    if not (resolved := await resolve_name(endpoint_host)) and not context.proxy(endpoint):
         problem = f"the API endpoint {endpoint_host} (kubeadm-config) does not resolve here"
         fix = f"add `ADDRESS {endpoint_host}` to /etc/hosts, as on the control plane nodes"
         raise ConfigError("pawl init", [f"{problem}: {fix}"])

@@ -21,6 +21,7 @@ from pawl.core.adapters.kube.survey import surveyed_node
 from pawl.core.adapters.observer.without_ssh import hosts_from_nodes
 from pawl.core.drain.inventory.api_objects import NodePart
 from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.kubeconfig.context import current_context
 from pawl.core.model.endpoints import LOOPBACK, host_and_port, with_port
 from pawl.core.model.errors import ConfigError, PawlError, Unreachable
 from pawl.core.model.facts.flags import value_of
@@ -29,7 +30,6 @@ from pawl.core.model.settings.access import EtcdConfig
 from pawl.core.model.settings.config import sanitize_cluster_name
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.text import single_line
-from pawl.core.verify.prober.kubeconfig import current_context
 from pawl.infra.aws.api import BotoClient
 from pawl.infra.aws.discovery import discover as discover_aws
 

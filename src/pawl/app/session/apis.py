@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from pawl.core.adapters.kube.list_cache import ListCache
     from pawl.core.adapters.transports import TransportFactory
     from pawl.core.engine.lease_watch import LeaseWatch
+    from pawl.core.kubeconfig.login import Login
     from pawl.core.ports.add_ons import AddOns
     from pawl.core.ports.etcd import Etcd
     from pawl.core.ports.hooks import Hooks
@@ -82,6 +83,13 @@ class ApiSession(HostSession):
         """Return a Kubernetes API client with a longer timeout, for large list requests."""
         return self._client(max(LIST_TIMEOUT_SECONDS, self.config.policy.timeouts.read))
 
+    @cached_property
+    def _kube_login(self) -> Login:
+        from pawl.core.kubeconfig.context import current_context
+        from pawl.core.kubeconfig.login import Login
+
+        return Login(current_context(Path(self.config.api.kubeconfig)))
+
     def _client(self, seconds: float) -> KubeClient:
         """Return a new Kubernetes API client with a per-request timeout of `seconds`."""
         from pawl.core.adapters.kube import KubeClient
@@ -89,7 +97,7 @@ class ApiSession(HostSession):
 
         api = self.config.api
         client = KubeClient(
-            Path(api.kubeconfig),
+            self._kube_login,
             api.endpoint,
             seconds,
             lambda: api_urls(self.config, self.inventory),

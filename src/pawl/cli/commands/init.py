@@ -15,15 +15,15 @@ from pawl.cli.dash import MAY_BE_DASH
 from pawl.cli.identity import current_user
 from pawl.cli.options import SWITCH
 from pawl.core.adapters.config import access, draft, load_config, local_checks, login
-from pawl.core.adapters.config.kube_context import default_kubeconfig, extract_context
 from pawl.core.adapters.config.semantics import resolve_path
 from pawl.core.adapters.files import write_atomic
+from pawl.core.kubeconfig.context import current_context
+from pawl.core.kubeconfig.files import extract_context, kubeconfig_files
 from pawl.core.model.errors import ConfigError, Unreachable
 from pawl.core.model.settings.access import EtcdConfig, SshConfig
 from pawl.core.model.settings.config import KubesprayConfig
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.openssh import KEYS
-from pawl.core.verify.prober.kubeconfig import current_context
 from pawl.output import suggested
 
 NEXT_COMMANDS = "next: `pawl status`, then `pawl plan --to MINOR`; both are read-only"
@@ -133,7 +133,8 @@ def init(
     force
         Overwrite an existing file.
     """
-    source = kubeconfig or default_kubeconfig()
+    files = kubeconfig_files(kubeconfig)
+    source = files[0]
     if not source.exists():
         raise ConfigError(str(source), ["kubeconfig not found; pass yours with --kubeconfig FILE"])
     to_stdout = str(output) == "-"
@@ -158,8 +159,8 @@ def init(
         ),
         for_etcd=(etcd_endpoints, *etcd_files.values()),
     )
-    if context:
-        source = _save_context(source, context, output, force=force)
+    if context or _requires_merge(files):
+        source = _save_context(files, context, output, force=force)
     if hosts is not None:
         return _write_draft(output, _draft_from_host_list(hosts, source, cluster))
     base = Path.cwd() if to_stdout else output.parent.resolve()
@@ -412,12 +413,22 @@ def _draft_from_host_list(hosts: Path, kubeconfig: Path, cluster: str) -> str:
     return draft.draft(kubeconfig.absolute(), listed, name, context.cluster.server)
 
 
-def _save_context(kubeconfig: Path, context: str, output: Path, *, force: bool) -> Path:
+def _requires_merge(files: list[Path]) -> bool:
+    """Return whether the current context depends on more than the first kubeconfig file."""
+    try:
+        extract_context(files[:1])
+    except ConfigError:
+        return len(files) > 1
+    return False
+
+
+def _save_context(files: list[Path], context: str, output: Path, *, force: bool) -> Path:
     """Copy a kubeconfig context to a separate kubeconfig file in the pki/ directory next to
     `output`, and return that file's path."""
     if str(output) == "-":
-        raise ConfigError("--context", ["saves a kubeconfig next to pawl.yaml; pass -o FILE"])
-    content, path = extract_context(kubeconfig, context), output.parent / "pki" / "kubeconfig"
+        problem = "pawl saves a kubeconfig with this context next to pawl.yaml; pass -o FILE"
+        raise ConfigError("--context" if context else "$KUBECONFIG", [problem])
+    content, path = extract_context(files, context), output.parent / "pki" / "kubeconfig"
     if path.exists() and path.read_bytes() != content and not force:
         raise ConfigError("pawl init", [f"{path}: {FOREIGN_FILE}"])
     path.parent.mkdir(mode=0o700, exist_ok=True)

@@ -28,7 +28,7 @@ This is an eighth of a 1 Mbit/s link, because several lists are read concurrentl
 SETUP_SECONDS = 60.0
 """The time in seconds that an HTTP request may spend on setup before it is sent.
 
-The setup has its own timeouts: a credential plugin (30 s), SSH port forwarding, and connecting.
+The setup has its own timeouts: SSH port forwarding and connecting.
 """
 READ_ONLY_POSTS = (
     "/v3/kv/range",

@@ -32,7 +32,7 @@ of 5 s, each poll would repeat about 20 TLS handshakes."""
 
 
 def keepalive_transport(
-    context: ssl.SSLContext, proxy: str | None = None, *, http2: bool = False
+    context: ssl.SSLContext, proxy: httpx2.Proxy | None = None, *, http2: bool = False
 ) -> httpx2.AsyncHTTPTransport:
     """Return an HTTP transport that uses TCP keepalives to detect dead connections."""
     idle = getattr(socket, "TCP_KEEPIDLE", 0x10)  # macOS names it TCP_KEEPALIVE

@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 
+from pawl.core.kubeconfig.tls import etcd_context
 from pawl.core.model.settings.probes import MAX_ETCD_KEYS
 from pawl.core.ports.prober import Load
 from pawl.core.report.evidence import AnyRecord, EtcdWrite, Note, ReadBack, Request, Writing, parse
@@ -22,7 +23,6 @@ from pawl.core.report.measured import EtcdStats, measure
 from pawl.core.verify.prober import process
 from pawl.core.verify.prober.etcd_writes import WriteProbe, Writer
 from pawl.core.verify.prober.etcdclient import PREFIX, Gateway, b64
-from pawl.core.verify.prober.kubeconfig import etcd_context
 from pawl.core.verify.prober.sink import Sink
 from support.binaries import binaries
 from support.kube_apiserver import api_server, prober_config

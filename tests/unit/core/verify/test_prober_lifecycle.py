@@ -28,7 +28,7 @@ from pawl.core.verify.prober.sink import Sink
 from pawl.core.verify.prober.throttle import Throttle
 from pawl.core.verify.prober.transport import DialFailed
 from pawl.simulator.virtual import run_virtual
-from support.pki import credentials
+from support.pki import KUBECONFIG, credentials
 
 UNREACHABLE_CONFIG = """\
 cluster: gone
@@ -111,8 +111,9 @@ def test_prober_accepts_every_config_that_pawl_accepts(
     with_fleets = msgspec.structs.replace(
         own, policy=Fleet(clusters=()).effective_policy(own.policy)
     )
+    (tmp_path / "kubeconfig").write_text(KUBECONFIG)  # only the prober opens its CA file
     for config in (own, with_fleets):  # the prober used to fail for every run that a fleet started
-        with pytest.raises(PawlError, match=f"No such file.*{tmp_path}/kubeconfig") as ended:
+        with pytest.raises(PawlError, match=f"No such file.*{tmp_path}/ca.crt") as ended:
             process.start(config, tmp_path / "probes")
         assert "within" not in str(ended.value), "it must exit immediately rather than time out"
 

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-import ssl
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 
+from pawl.core.kubeconfig.context import Cluster, Context, User
+from pawl.core.kubeconfig.login import Login
 from pawl.core.report.evidence import Request
+from pawl.core.verify.prober.access import ApiAccess
 from pawl.core.verify.prober.api import Watch, WatchTracker, remove_namespace
 from pawl.core.verify.prober.apiclient import ApiClient, Pool, RequestOutcome
 from pawl.core.verify.prober.http2 import Http2Connection
-from pawl.core.verify.prober.kubeconfig import ApiAccess
 from pawl.core.verify.prober.sink import Sink
 from pawl.core.verify.prober.transport import DialFailed, HttpRequest, HttpResponse
 from pawl.simulator.virtual import run_virtual
@@ -23,7 +24,9 @@ class RefusingPool(Pool):
     """A pool whose dials fail immediately. It records the time of each."""
 
     def __init__(self) -> None:
-        super().__init__(ApiAccess("198.18.0.1", 6443, "", ssl.create_default_context()))
+        cluster = Cluster(server="https://198.18.0.1:6443")
+        context = Context(path=Path(), cluster_name="", cluster=cluster, user_name="", user=User())
+        super().__init__(ApiAccess(Login(context), cluster.server))
         self.dialled: list[float] = []
 
     async def dial(self) -> Http2Connection:

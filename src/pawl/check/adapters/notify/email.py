@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import smtplib
-import ssl
 from email.message import EmailMessage
 from email.utils import format_datetime, localtime
 
 from pawl.check.adapters.notify.secrets import Secret
 from pawl.check.ports.notifier import Undeliverable
+from pawl.core.kubeconfig.tls import client_context
 from pawl.core.model.endpoints import LOOPBACK
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.notification import Notification
@@ -32,7 +32,7 @@ class EmailNotifier:
                 ["tls: none is only allowed for a server on localhost; use starttls or implicit"],
             )
         self._config, self._password = config, password
-        self._context = ssl.create_default_context(cafile=config.ca or None)
+        self._context = client_context(ca_file=config.ca)
 
     @property
     def name(self) -> str:

@@ -6,7 +6,6 @@ or the exception type. The `Idempotency-Key` header carries the notification ID.
 
 from __future__ import annotations
 
-import ssl
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -16,6 +15,7 @@ import msgspec
 from pawl.check.adapters.notify.secrets import Secret
 from pawl.check.ports.notifier import Undeliverable
 from pawl.core.adapters.call_log import logged
+from pawl.core.kubeconfig.tls import client_context
 from pawl.core.model.endpoints import LOOPBACK
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.notification import Notification
@@ -41,7 +41,7 @@ class WebhookNotifier:
         self._url = url
         self._timeout = timeout
         self._agent = agent
-        self._context = ssl.create_default_context(cafile=ca or None)
+        self._context = client_context(ca_file=ca)
 
     @property
     def name(self) -> str:

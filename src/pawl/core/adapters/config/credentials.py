@@ -13,8 +13,9 @@ from pathlib import Path
 from typing import Any
 
 from pawl.core.adapters.config.semantics import resolve_path
+from pawl.core.kubeconfig.context import current_context
+from pawl.core.kubeconfig.tls import expiry_problem
 from pawl.core.model.errors import ConfigError
-from pawl.core.verify.prober.kubeconfig import current_context, expiry_problem
 
 
 def problems_of(data: Mapping[str, Any], base: Path) -> Iterator[str]:

@@ -24,10 +24,10 @@ from pawl.core.adapters.bounded import (
 from pawl.core.adapters.deadlines import describe_request_failure, http_timeout
 from pawl.core.adapters.etcd import grpc_hash
 from pawl.core.adapters.transports import TransportFactory, default_transport, keepalive_transport
+from pawl.core.kubeconfig.tls import etcd_context
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts import compaction
 from pawl.core.model.settings.access import EtcdConfig
-from pawl.core.verify.prober.kubeconfig import etcd_context
 
 S = TypeVar("S", bound=msgspec.Struct)
 

@@ -26,13 +26,16 @@ from pawl.core.adapters.bounded import (
     stream_request,
 )
 from pawl.core.adapters.deadlines import describe_request_failure, http_timeout
-from pawl.core.adapters.kube.credentials import auth_of, impersonation_headers
 from pawl.core.adapters.kube.list_cache import ListCache
 from pawl.core.adapters.kube.objects import Failure, IgnoredResponse, Page
+from pawl.core.adapters.kube.transport import KubeTransport
 from pawl.core.adapters.kube.watch_cache import WatchCache
-from pawl.core.adapters.transports import TransportFactory, default_transport, keepalive_transport
+from pawl.core.adapters.transports import TransportFactory, default_transport
+from pawl.core.kubeconfig.context import current_context
+from pawl.core.kubeconfig.credential import CredentialsUnavailable
+from pawl.core.kubeconfig.files import kubeconfig_error
+from pawl.core.kubeconfig.login import Login
 from pawl.core.model.errors import StepFailed, Unreachable
-from pawl.core.verify.prober.kubeconfig import current_context, kubeconfig_error
 
 T = TypeVar("T")
 JSON = "application/json"
@@ -83,7 +86,8 @@ class KubeClient:
     """A Kubernetes API client that fails over to individual API servers.
 
     Args:
-        kubeconfig: The kubeconfig file with the credentials.
+        kubeconfig: The kubeconfig file with the credentials, or a login to share with other
+            clients.
         endpoint: The cluster endpoint, or "" to use the server in the kubeconfig.
         timeout: The timeout of one request, in seconds. A large response may take longer (see
             `bounded.stream_body`).
@@ -96,7 +100,7 @@ class KubeClient:
 
     def __init__(
         self,
-        kubeconfig: Path,
+        kubeconfig: Path | Login,
         endpoint: str,
         timeout: float,
         servers: Callable[[], Sequence[str]] = tuple,
@@ -104,30 +108,29 @@ class KubeClient:
         transport_factory: TransportFactory = default_transport,
         direct_server_name: str = "",
     ) -> None:
-        context = current_context(kubeconfig)
+        self.login = (
+            kubeconfig if isinstance(kubeconfig, Login) else Login(current_context(kubeconfig))
+        )
+        context = self.login.context
         self.timeout = timeout
         self._endpoint = (endpoint or context.cluster.server).rstrip("/")
         if not self._endpoint.startswith("https://"):
-            raise kubeconfig_error(kubeconfig, f"its server {self._endpoint} is not https")
+            raise kubeconfig_error(context.path, f"its server {self._endpoint} is not https")
         self._servers = servers
         self.gathered = gathered or ListCache()
         self.followed = WatchCache()
         self._server_name = context.cluster.tls_server_name
         self._direct_server_name = direct_server_name or self._server_name
-        tls = context.tls()
-        headers = [("User-Agent", AGENT), ("Accept", JSON), *impersonation_headers(context)]
         try:
-            httpx2.URL(self._endpoint)
             self._client = httpx2.AsyncClient(
-                auth=auth_of(context),
                 trust_env=False,
                 timeout=http_timeout(timeout),
-                headers=httpx2.Headers(headers, encoding="utf-8"),
-                transport=transport_factory(tls) or keepalive_transport(tls, context.proxy()),
+                headers={"User-Agent": AGENT, "Accept": JSON},
+                transport=KubeTransport(self.login, self._endpoint, transport_factory),
             )
         except httpx2.InvalidURL as error:
             raise kubeconfig_error(
-                kubeconfig, f"its `server` or `proxy-url` is not a valid URL: {error}"
+                context.path, f"its `server` or `proxy-url` is not a valid URL: {error}"
             ) from error
 
     def _tls_extensions(self, url: str) -> dict[str, str]:
@@ -192,6 +195,7 @@ class KubeClient:
         accepted the request.
         """
         url = f"{base}{path}"
+        await self.login.credential()
         seconds = idle_timeout or self.timeout
         timeout = httpx2.Timeout(self.timeout, read=seconds)
         options: dict[str, Any] = {
@@ -329,6 +333,8 @@ class KubeClient:
                 response = await self._send(
                     method, f"{candidate}{path}", params, body, dict(headers or {})
                 )
+            except CredentialsUnavailable:
+                raise
             except Unreachable as error:
                 reasons.append(str(error))
                 continue
@@ -345,6 +351,7 @@ class KubeClient:
         body: bytes | None,
         headers: dict[str, str],
     ) -> httpx2.Response:
+        await self.login.credential()  # a login may take longer than the request timeout
         for is_last_attempt in (False, True):
             try:
                 response = await request_bounded(
@@ -374,7 +381,10 @@ class KubeClient:
         return response
 
     def _unreachable(self, url: str, error: Exception) -> Unreachable:
-        return Unreachable(describe_request_failure(url, error, self.timeout))
+        message = describe_request_failure(url, error, self.timeout)
+        if url.startswith(f"{self._endpoint}/") and (proxy := self.login.context.proxy(url)):
+            message += f" (through the proxy {httpx2.URL(proxy).netloc.decode()})"
+        return Unreachable(message)
 
     @staticmethod
     def _raise_error(path: str, response: httpx2.Response) -> None:

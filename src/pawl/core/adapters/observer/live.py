@@ -34,6 +34,7 @@ from pawl.core.adapters.kube.reader import KubeFacts, KubeReader
 from pawl.core.adapters.observer import without_ssh
 from pawl.core.adapters.observer.controllers import controllers_of, leaders_in
 from pawl.core.drain.inventory.api_objects import NodePart
+from pawl.core.kubeconfig.credential import CredentialsUnavailable
 from pawl.core.model.errors import InspectionFailed, PawlError
 from pawl.core.model.facts.add_ons import add_on_workloads
 from pawl.core.model.facts.cluster import (
@@ -97,6 +98,9 @@ class LiveObserver:
         """Combines the concurrent reads of a host, by host name and whether the read is full."""
 
     async def observe(self, known: ClusterState | None = None) -> ClusterState:
+        # Log in before any deadline starts. The reads below report a failure.
+        with suppress(CredentialsUnavailable):
+            await self._client.login.credential()
         taken_at = self._clock.now()
         failures: list[Unread] = []
         groups = await self._read_groups(failures)

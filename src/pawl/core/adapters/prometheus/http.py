@@ -20,6 +20,7 @@ import httpx2
 from pawl.core.adapters.bounded import request_bounded
 from pawl.core.adapters.config.semantics import is_loopback
 from pawl.core.adapters.deadlines import root_cause
+from pawl.core.kubeconfig.tls import client_context
 from pawl.core.model.errors import ConfigError, Unreachable
 from pawl.core.model.settings.metrics import MetricsConfig
 
@@ -64,7 +65,7 @@ class Http:
         verify: ssl.SSLContext | bool = True
         if parts.scheme == "https":
             try:
-                verify = ssl.create_default_context(cafile=config.ca or None)
+                verify = client_context(ca_file=config.ca)
                 if config.cert:
                     verify.load_cert_chain(config.cert, config.key or None)
             except (OSError, ssl.SSLError) as error:

@@ -19,7 +19,7 @@ from functools import partial
 import msgspec
 
 from pawl.core.report.evidence import Note, WatchOpened, WatchSeen
-from pawl.core.verify.prober.apiclient import AGENT, ApiClient, Pool, RequestOutcome
+from pawl.core.verify.prober.apiclient import ApiClient, Pool, RequestOutcome
 from pawl.core.verify.prober.pacing import every
 from pawl.core.verify.prober.sink import Sink
 from pawl.core.verify.prober.throttle import POLL_SECONDS, Throttle
@@ -339,10 +339,11 @@ class Watch:
             f"{CONFIGMAPS}?watch=true&allowWatchBookmarks=true&timeoutSeconds=3600"
             f"&resourceVersion={self._version}"
         )
-        headers = {"user-agent": AGENT, "accept": "application/json"} | self._pool.access.headers
+        access = self._pool.access
+        request = access.authenticate(HttpRequest("GET", path), await access.login.credential())
         connection = await self._pool.get()
         buffer = bytearray()
-        async for part in connection.stream(HttpRequest("GET", path, headers=headers)):
+        async for part in connection.stream(request):
             if isinstance(part, HttpResponse):
                 if part.status == 410:
                     self._version = ""

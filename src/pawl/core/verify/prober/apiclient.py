@@ -14,8 +14,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from pawl.core.report.evidence import Request
+from pawl.core.verify.prober.access import ApiAccess
 from pawl.core.verify.prober.http2 import Http2Connection
-from pawl.core.verify.prober.kubeconfig import ApiAccess
 from pawl.core.verify.prober.retries import MAX_RETRIES, Retry, after_failure, after_response
 from pawl.core.verify.prober.transport import (
     AttemptFailed,
@@ -25,7 +25,6 @@ from pawl.core.verify.prober.transport import (
     NotProcessed,
 )
 
-AGENT = "pawl-probe"
 FAILOVER_SECONDS = 1.0
 """The `proxy_connect_timeout` of Kubespray's nginx."""
 
@@ -49,6 +48,7 @@ class Pool:
         self.access = access
         self._servers = deque(servers or (access.host,))
         self._connection: Http2Connection | None = None
+        self._context = access.context
         self._lock = asyncio.Lock()
 
     async def dial(self) -> Http2Connection:
@@ -65,9 +65,13 @@ class Pool:
 
     async def _open(self, host: str) -> Http2Connection:
         a = self.access
-        return await Http2Connection.open(host, a.port, a.context, a.server_name)
+        return await Http2Connection.open(host, a.port, a.context, a.server_name, a.proxy)
 
     async def get(self) -> Http2Connection:
+        if self._context is not self.access.context:  # the client certificate was renewed
+            self._context = self.access.context
+            if self._connection is not None:
+                self._connection.retire()
         if self._connection is not None and self._connection.usable:
             return self._connection
         async with self._lock:
@@ -92,14 +96,26 @@ class ApiClient:
     async def request(
         self, op: str, request: HttpRequest, expect: tuple[int, ...] = (200, 201)
     ) -> RequestOutcome:
-        """Send a request with retries. Network and server errors are recorded instead of raised."""
-        headers = {"user-agent": AGENT, "accept": "application/json"}
-        request = HttpRequest(
-            request.method,
-            request.path,
-            request.body,
-            headers | self._pool.access.headers | request.headers,
-        )
+        """Send a request with retries. Network and server errors are recorded instead of raised.
+
+        Renewing a credential counts as neither latency nor a failure of the cluster.
+
+        Raises:
+            CredentialsUnavailable: The login failed.
+        """
+        access = self._pool.access
+        for is_last_attempt in (False, True):
+            credential = await access.login.credential()
+            outcome = await self._measure(op, access.authenticate(request, credential), expect)
+            if is_last_attempt or outcome.record.status != 401:
+                break
+            if not access.login.reject(credential):
+                break
+        return outcome
+
+    async def _measure(
+        self, op: str, request: HttpRequest, expect: tuple[int, ...]
+    ) -> RequestOutcome:
         started_at, started = time.time(), time.monotonic()
         rules: list[str] = []
         tries = 0

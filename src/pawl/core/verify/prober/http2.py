@@ -24,6 +24,7 @@ import h2.exceptions
 import h2.settings
 
 from pawl.core.verify.prober.http1 import describe
+from pawl.core.verify.prober.proxy import Proxy
 from pawl.core.verify.prober.transport import (
     MAX_RESPONSE_BYTES,
     AttemptFailed,
@@ -73,6 +74,10 @@ class Http2Connection(asyncio.Protocol):
         self._h2 = h2.connection.H2Connection(
             h2.config.H2Configuration(client_side=True, header_encoding="utf-8")
         )
+        # In a proxy tunnel, data can arrive before `connection_made` is called.
+        self._h2.initiate_connection()
+        self._h2.update_settings({h2.settings.SettingCodes.INITIAL_WINDOW_SIZE: WINDOW})
+        self._h2.increment_flow_control_window(16 * WINDOW)
         self._transport: asyncio.Transport | None = None
         self._streams: dict[int, _Stream] = {}
         self._incoming = bytearray()
@@ -84,7 +89,12 @@ class Http2Connection(asyncio.Protocol):
 
     @classmethod
     async def open(
-        cls, host: str, port: int, context: ssl.SSLContext, server_name: str = ""
+        cls,
+        host: str,
+        port: int,
+        context: ssl.SSLContext,
+        server_name: str = "",
+        proxy: Proxy | None = None,
     ) -> Http2Connection:
         """Open a connection. `context` must offer "h2" through ALPN.
 
@@ -92,14 +102,19 @@ class Http2Connection(asyncio.Protocol):
             DialFailed: The connection failed, or the server does not support HTTP/2.
         """
         loop = asyncio.get_running_loop()
+        connection, name = cls(f"{host}:{port}"), server_name or host
+        transport: asyncio.Transport | None
         try:
-            transport, connection = await loop.create_connection(
-                lambda: cls(f"{host}:{port}"),
-                host,
-                port,
-                ssl=context,
-                server_hostname=server_name or host,
-            )
+            if proxy:
+                tunnel = await proxy.tunnel(host, port)
+                transport = await loop.start_tls(tunnel, connection, context, server_hostname=name)
+                if transport is None:
+                    raise ConnectionResetError
+                connection.connection_made(transport)
+            else:
+                transport, _ = await loop.create_connection(
+                    lambda: connection, host, port, ssl=context, server_hostname=name
+                )
         except (OSError, ssl.SSLError) as error:
             raise DialFailed(describe(error)) from error
         tls = transport.get_extra_info("ssl_object")
@@ -108,14 +123,15 @@ class Http2Connection(asyncio.Protocol):
             raise DialFailed("the server does not support HTTP/2")
         return connection
 
+    def retire(self) -> None:
+        """Stop accepting requests, and close the connection when its streams have finished."""
+        self._on_goaway(self._h2.highest_outbound_stream_id)
+
     # asyncio.Protocol
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)
         self._transport = transport
-        self._h2.initiate_connection()
-        self._h2.update_settings({h2.settings.SettingCodes.INITIAL_WINDOW_SIZE: WINDOW})
-        self._h2.increment_flow_control_window(16 * WINDOW)
         self._flush()
 
     def data_received(self, data: bytes) -> None:
@@ -215,6 +231,7 @@ class Http2Connection(asyncio.Protocol):
             (":authority", self._authority),
             (":path", request.path),
             *request.headers.items(),
+            *request.identity,
         ]
         if request.body:
             headers.append(("content-length", str(len(request.body))))

@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from pawl.core.kubeconfig.credential import CredentialsUnavailable
+
 
 async def every(
     interval: Callable[[], float], work: Callable[[], Coroutine[Any, Any, None]]
@@ -41,8 +43,14 @@ async def restart_on_error(
         try:
             return await work()
         except Exception as error:
-            fault = repr(error)
+            cause = error
+            while isinstance(cause, ExceptionGroup):
+                cause = cause.exceptions[0]
+            if isinstance(cause, CredentialsUnavailable):
+                fault = f"not measured while the prober could not log in: {cause}"
+            else:
+                fault = f"an internal prober error interrupted this measurement: {error!r}"
         if fault != last:
-            on_error(f"an internal prober error interrupted this measurement: {fault}")
+            on_error(fault)
         last = fault
         await asyncio.sleep(1.0)

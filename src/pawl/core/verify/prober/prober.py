@@ -17,12 +17,17 @@ from typing import Any
 import msgspec
 
 from pawl import __version__
+from pawl.core.kubeconfig.context import current_context
+from pawl.core.kubeconfig.credential import Credential, CredentialsUnavailable
+from pawl.core.kubeconfig.login import Login
+from pawl.core.kubeconfig.tls import etcd_context
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.config import Config
 from pawl.core.report.applications import ENDPOINT_PROBE
 from pawl.core.report.evidence import Note, Started, Stopped
-from pawl.core.verify.prober import api, etcd, kubeconfig, services
+from pawl.core.verify.prober import api, etcd, services
+from pawl.core.verify.prober.access import ApiAccess
 from pawl.core.verify.prober.apiclient import ApiClient, Pool
 from pawl.core.verify.prober.control import ControlProbe
 from pawl.core.verify.prober.etcd_writes import WriteProbe
@@ -55,6 +60,7 @@ class Prober:
         load_file: Path,
         holder: str = "",
         *,
+        credential: Credential | None = None,
         unresponsive_seconds: float = UNRESPONSIVE_SECONDS,
     ) -> None:
         """Create a prober. `holder` is the Lease identity of the upgrade process, or "" if none."""
@@ -65,7 +71,8 @@ class Prober:
         self._name = secrets.token_hex(3)
         self._run = f"{int(time.time())}-{self._name}"
         self._deadline = config.probes.timeout
-        access = kubeconfig.load(Path(config.api.kubeconfig), config.api.endpoint)
+        login = Login(current_context(Path(config.api.kubeconfig)), credential)
+        access = ApiAccess(login, config.api.endpoint)
         self._pools = [Pool(access, config.failover_addresses) for _ in range(3)]
         members = () if config.uses_ssh_tunnel else config.etcd_addresses
         self._etcd_hosts = members
@@ -80,7 +87,7 @@ class Prober:
         certificates."""
         etcd = self._config.etcd
         assert etcd is not None  # Otherwise, there are no members.
-        return kubeconfig.etcd_context(Path(etcd.ca), Path(etcd.cert), Path(etcd.key))
+        return etcd_context(Path(etcd.ca), Path(etcd.cert), Path(etcd.key))
 
     def _gateways(self) -> list[Gateway]:
         return [Gateway(m.address, m.port, self._etcd_context) for m in self._etcd_hosts]
@@ -184,9 +191,13 @@ class Prober:
         await writers.delete_keys()
         await _cancel(watchers)
         if ledger.is_only_prober():
-            removed = await api.remove_namespace(helper)
-            if not removed.record.ok:
-                self._note("api", f"namespace pawl-probe was not removed: {removed.record.error}")
+            try:
+                removed = await asyncio.wait_for(api.remove_namespace(helper), 5 * self._deadline)
+                problem = removed.record.error
+            except (CredentialsUnavailable, TimeoutError) as error:
+                problem = str(error) or "the login timed out"
+            if problem:
+                self._note("api", f"namespace pawl-probe was not removed: {problem}")
         for pool in self._pools:
             pool.close()
         self._sink.write(Stopped(at=time.time(), why=self._stop_reason))
@@ -226,13 +237,19 @@ async def _cancel(tasks: list[asyncio.Task[None]]) -> None:
     await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def main(config: Config, out: Path, max_hours: float | None = None, holder: str = "") -> None:
+async def main(
+    config: Config,
+    out: Path,
+    max_hours: float | None = None,
+    holder: str = "",
+    credential: Credential | None = None,
+) -> None:
     """Run the prober until SIGTERM or SIGINT, then verify its etcd writes and exit."""
     if max_hours is not None:
         probes = msgspec.structs.replace(config.probes, max_hours=max_hours)
         config = msgspec.structs.replace(config, probes=probes)
     sink = Sink(out)
-    prober = Prober(config, sink, out.with_name(LOAD_FILE), holder)
+    prober = Prober(config, sink, out.with_name(LOAD_FILE), holder, credential=credential)
     loop = asyncio.get_running_loop()
     for number, name in ((signal.SIGTERM, "stopped"), (signal.SIGINT, "interrupted")):
         loop.add_signal_handler(number, prober.stop, name)

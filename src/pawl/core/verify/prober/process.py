@@ -21,6 +21,8 @@ import anyio.to_thread
 import msgspec
 from msgspec.structs import replace
 
+from pawl.core.kubeconfig.context import current_context
+from pawl.core.kubeconfig.login import Login
 from pawl.core.model.errors import PawlError
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import PolicyConfig
@@ -67,7 +69,9 @@ def running(out_dir: Path) -> Handle | None:
     return handle if _alive(handle) else None
 
 
-def start_detached(argv: list[str], log: Path) -> subprocess.Popen[bytes]:
+def start_detached(
+    argv: list[str], log: Path, stdin: int = subprocess.DEVNULL
+) -> subprocess.Popen[bytes]:
     """Start a command that outlives this process and its terminal.
 
     Its output overwrites the file `log` (mode 0600). Raises `OSError` if it cannot start.
@@ -77,7 +81,7 @@ def start_detached(argv: list[str], log: Path) -> subprocess.Popen[bytes]:
     try:
         return subprocess.Popen(
             argv,
-            stdin=subprocess.DEVNULL,
+            stdin=stdin,
             stdout=out,
             stderr=out,
             start_new_session=True,
@@ -102,6 +106,8 @@ def start(
     """
     if adopted := running(out_dir):
         return adopted
+    # The prober has no terminal, so the first login happens here.
+    credential = anyio.run(Login(current_context(Path(config.api.kubeconfig))).credential)
     out_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     path = next(
@@ -120,12 +126,16 @@ def start(
         str(config_file.resolve()),
         "--out",
         str(path),
+        "--credential-stdin",
     ]
     if max_hours is not None:
         argv += ["--max-hours", str(max_hours)]
     if holder:
         argv += ["--holder", holder]
-    process = start_detached(argv, out_dir / LOG_FILE)
+    process = start_detached(argv, out_dir / LOG_FILE, subprocess.PIPE)
+    assert process.stdin is not None
+    with suppress(BrokenPipeError), process.stdin:  # an early exit is reported below
+        process.stdin.write(msgspec.json.encode(credential) + b"\n")
     handle = Handle(pid=process.pid, started=start_time(process.pid) or 0, file=str(path))
     _save(out_dir / PID_FILE, handle)
     end = time.monotonic() + START_SECONDS

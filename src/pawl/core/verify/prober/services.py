@@ -15,6 +15,7 @@ from urllib.parse import urlsplit, urlunsplit
 
 import msgspec
 
+from pawl.core.kubeconfig.tls import client_context
 from pawl.core.model.endpoints import is_ip
 from pawl.core.model.settings.probes import ServiceProbe
 from pawl.core.report.evidence import Request
@@ -87,7 +88,7 @@ class ServiceProber:
         self._deadline = deadline
         self._turn = 0
         secure = any(urlsplit(u).scheme == "https" for u in probe.urls)
-        self._tls = ssl.create_default_context() if secure else None
+        self._tls = client_context() if secure else None
 
     async def run(self) -> None:
         if self._per_second > 0:

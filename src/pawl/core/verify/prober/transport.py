@@ -29,6 +29,8 @@ class HttpRequest:
     path: str
     body: bytes = b""
     headers: dict[str, str] = field(default_factory=dict)
+    identity: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+    """The authentication and impersonation headers of an API request. Names may repeat."""
 
 
 class AttemptFailed(Exception):

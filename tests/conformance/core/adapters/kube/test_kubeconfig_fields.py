@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import json
-from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +11,7 @@ import pytest
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.model.errors import Unreachable
 from support.fake_api_server import fake_api
+from support.proxy import proxy
 
 pytestmark = pytest.mark.anyio
 ROUTES = {"/version": (200, {"major": "1"}), "/watch": (200, b"{}\n")}
@@ -63,32 +61,6 @@ async def test_impersonation_headers_are_sent(tmp_path: Path) -> None:
         "impersonate-extra-example.com%2fwhy": "an upgrade",
     }
     assert ("impersonate-group", "system:masters") in api.requests[0].all_headers
-
-
-@contextlib.asynccontextmanager
-async def proxy() -> AsyncIterator[tuple[str, list[str]]]:
-    """Run an HTTP CONNECT proxy, and yield its URL and the list of requests that it received."""
-    requests: list[str] = []
-
-    async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.suppress(OSError):
-            while data := await reader.read(1 << 16):
-                writer.write(data)
-        writer.close()
-
-    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        head = (await reader.readuntil(b"\r\n\r\n")).decode()
-        requests.append(head.splitlines()[0])
-        host, _, port = head.split()[1].rpartition(":")
-        upstream = await asyncio.open_connection(host, int(port))
-        writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
-        await asyncio.gather(relay(reader, upstream[1]), relay(upstream[0], writer))
-
-    server = await asyncio.start_server(serve, "127.0.0.1", 0)
-    try:
-        yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", requests
-    finally:
-        server.close()
 
 
 async def test_requests_use_the_proxy_url_of_the_cluster(tmp_path: Path) -> None:
