@@ -73,7 +73,7 @@ class CompatibleCluster:
         )
 
     async def api_facts(self) -> ApiFacts:
-        return ApiFacts(log_readers=(), dynamic_resources=False, proxies=())
+        return ApiFacts(log_readers=(), dynamic_resources=False, proxies=(), legacy_features={})
 
     def scan_source(
         self, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs

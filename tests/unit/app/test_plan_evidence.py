@@ -579,3 +579,20 @@ def test_waiver_file_may_be_missing_but_not_invalid(tmp_path: Path) -> None:
     file.write_text("waivers:\n- {code: PAWL-E001, owner: a, expires: 2027-01-31, reason: b}\n")
     with pytest.raises(ConfigError, match="cannot be waived"):
         waivers.load(file)
+
+
+def blocking_notes(minor: int, **without: str) -> list[int]:
+    """Return the pull requests of the notes that block a stock cluster's upgrade from 1.`minor`."""
+    session = ScriptedSession(cluster(kubernetes=f"1.{minor}.0"))
+    session.api = ApiFacts(log_readers=(), dynamic_resources=False, proxies=(), legacy_features={})
+    result = found(session, Target(kubernetes=f"1.{minor + 1}.99"), **without)
+    return [note.item.prs[0] for note in result.evidence.notes if note.blocks]
+
+
+@pytest.mark.parametrize("minor", range(24, 37))
+def test_stock_cluster_needs_no_acknowledgment(minor: int) -> None:
+    assert blocking_notes(minor) == []
+
+
+def test_note_about_removed_apis_blocks_without_a_scan() -> None:
+    assert blocking_notes(24, scan="skipped") == [108797]

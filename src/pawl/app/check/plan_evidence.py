@@ -139,13 +139,13 @@ class PreflightCollector:
         api = await self.session.api_facts() if items else ApiFacts()
         in_use = uses if "hosts" not in self.skipped_checks else None
         planned = with_planned_runtimes(state, target)
-        notes = evaluate_notes(
-            items, Facts(planned, None, in_use, api), self.knowledge, self._acknowledged()
-        )
         include_notes = "changelog" not in self.skipped_checks
         # must run before the scan, because it needs ConfigMap values
         moves = await self._forecast_drains(state, target)
         scan, scan_unread, kubeadm = await self._scan(state, target)
+        is_scanned = "scan" not in self.skipped_checks and not scan_unread
+        facts = Facts(planned, None, in_use, api, scan=scan if is_scanned else None)
+        notes = evaluate_notes(items, facts, self.knowledge, self._acknowledged())
         addons, addons_unread = await self._inventory(state, target)
         return PlanEvidence(
             uses=uses,

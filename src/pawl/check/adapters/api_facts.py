@@ -1,7 +1,8 @@
 """Reads the cluster facts that are needed to evaluate specific Kubernetes release notes.
 
 The facts are the RBAC subjects that can read kubelet logs, whether Dynamic Resource Allocation is
-in use, and the kube-proxy configuration. A fact is None if it could not be read.
+in use, the kube-proxy configuration, and the users of legacy features. A fact is None if it could
+not be read.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import msgspec
 
 from pawl.check.adapters.inventory.objects import BindingObject, RoleObject
 from pawl.check.adapters.kube_proxy import proxies
+from pawl.check.adapters.legacy_features import legacy_features
 from pawl.check.changelog.facts import ApiFacts
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.drain.inventory.kinds import PATHS
@@ -46,7 +48,12 @@ async def api_facts(client: KubeClient) -> ApiFacts:
     readers, devices, daemons = await asyncio.gather(
         _log_readers(client), _uses_dynamic_resources(client), proxies(client)
     )
-    return ApiFacts(log_readers=readers, dynamic_resources=devices, proxies=daemons)
+    return ApiFacts(
+        log_readers=readers,
+        dynamic_resources=devices,
+        proxies=daemons,
+        legacy_features=await legacy_features(client),
+    )
 
 
 async def _log_readers(client: KubeClient) -> tuple[str, ...] | None:

@@ -16,11 +16,16 @@ MONITORING = "dashboards and alerting rules that use these metrics"
 HARDENING = "security policy, and recommends an optional restriction"
 
 _REVIEWED = {
-    **dict.fromkeys((126465, 129023, 129370, 130720, 135393), DEVELOPERS),
+    **dict.fromkeys((109111, 126465, 129023, 129370, 130720, 135393), DEVELOPERS),
     **dict.fromkeys((131845, 136399, 136483), MONITORING),
     **dict.fromkeys((128971, 139837), HARDENING),
+    109938: "registry mirrors and admission policies, which must allow registry.k8s.io",
+    111119: "clusters with KMS encryption, and requires no action",
+    115331: "custom controllers that assume that a pod with restartPolicy Always never succeeds",
+    120788: "scripts that run `kubeadm upgrade plan --config`, which pawl does not use",
+    121305: "users of kubeadm's admin.conf, which keeps its administrator permissions",
 }
-"""Maps the pull request number of each manually reviewed release note, from Kubernetes 1.32 onward,
+"""Maps the pull request number of each manually reviewed release note, from Kubernetes 1.25 onward,
 to the audience that it concerns."""
 
 _FOR_DEVELOPERS = re.compile(

@@ -24,6 +24,7 @@ the note applies to a cluster."""
 _ENFORCED = {
     **dict.fromkeys((122082, 130161, 133779), "PAWL-U003"),
     **dict.fromkeys((134298, 134744), "PAWL-U009"),
+    **dict.fromkeys((108797, 111973), "PAWL-S001"),
 }
 """Maps the pull request number of a Kubernetes release note to the code of the preflight check that
 detects and locates the problem that the note describes."""
@@ -396,3 +397,58 @@ def token_cache_type(facts: Facts) -> Decision | None:
     if not facts.files_read or facts.flag(name, {"kubelet"}):
         return None
     return _verdict([], f"no kubelet runs with --{name}")
+
+
+def _removed_apis(minor: str) -> Rule:
+    """Return the rule for the note that lists the APIs that a minor version stops serving."""
+
+    def evaluate(facts: Facts) -> Decision | None:
+        if facts.scan is None:
+            return None
+        uses = [
+            f"{found.subject}: {found.message}"
+            for found in facts.scan
+            if found.code in ("PAWL-S001", "PAWL-S010") and found.minor == minor
+        ]
+        return _verdict(uses, f"the scan found no use of an API that {minor} removes")
+
+    return evaluate
+
+
+RULES[108797] = _removed_apis("1.25")
+RULES[111973] = _removed_apis("1.26")
+
+
+def _legacy_feature(name: str, cloud_provider: str = "") -> Rule:
+    """Return the rule for a note about one of `ApiFacts.legacy_features`, and about the in-tree
+    cloud provider that was removed with it, if any."""
+
+    def evaluate(facts: Facts) -> Decision | None:
+        features = facts.api.legacy_features
+        uses = [f"{user} uses {name}" for user in (features or {}).get(name, ())]
+        uses += [
+            f"{flag.component} on {use.host} runs with --cloud-provider={cloud_provider}"
+            for use in facts.in_use or ()
+            for flag in use.flags
+            if cloud_provider and (flag.name, flag.value) == ("cloud-provider", cloud_provider)
+        ]
+        if not uses and (features is None or (cloud_provider and not facts.files_read)):
+            return None
+        flags = f", and no component runs with --cloud-provider={cloud_provider}"
+        return _verdict(uses, f"no object depends on {name}{flags if cloud_provider else ''}")
+
+    return evaluate
+
+
+RULES[111618] = _legacy_feature("flocker")
+RULES[111619] = _legacy_feature("quobyte")
+RULES[111620] = _legacy_feature("storageos")
+RULES[112015] = _legacy_feature("glusterfs")
+RULES[67782] = _legacy_feature("cinder", "openstack")
+RULES[115838] = _legacy_feature("aws-ebs", "aws")
+RULES[116255] = _legacy_feature("IPv6DualStack")
+RULES[118143] = _legacy_feature("cephfs")
+RULES[118303] = RULES[118552] = _legacy_feature("rbd")
+
+# 1.25: KMS encryption changes its cipher.
+RULES[111119] = _removed_flag_rule("kube-apiserver", "encryption-provider-config")

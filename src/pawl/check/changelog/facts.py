@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Finding
 from pawl.core.preflight.host_config.facts import HostUse
 from pawl.core.release_data.queries import parse_feature_gates
 
@@ -30,11 +31,14 @@ class ApiFacts:
         dynamic_resources: Whether any DeviceClass or ResourceSlice exists.
         proxies: The configuration of each kube-proxy DaemonSet in kube-system, represented as a
             host. In kubeadm clusters, the hosts have no kube-proxy configuration files.
+        legacy_features: The objects that use each in-tree volume plugin, such as "rbd", or the
+            feature gate "IPv6DualStack". Volumes that a CSI driver has taken over are omitted.
     """
 
     log_readers: tuple[str, ...] | None = None
     dynamic_resources: bool | None = None
     proxies: tuple[HostUse, ...] | None = None
+    legacy_features: Mapping[str, Sequence[str]] | None = None
 
 
 NO_API_FACTS = ApiFacts()
@@ -52,6 +56,7 @@ class Facts:
             found.
         in_use: The component configuration on each host, or None if it was not read.
         uses_unread: The manifest files that could not be read.
+        scan: The findings of the cluster scan, or None if it was skipped or incomplete.
     """
 
     state: ClusterState | None = None
@@ -59,6 +64,7 @@ class Facts:
     in_use: tuple[HostUse, ...] | None = None
     api: ApiFacts = NO_API_FACTS
     uses_unread: tuple[str, ...] = ()
+    scan: tuple[Finding, ...] | None = None
     _flags: dict[str, list[tuple[str, str]]] = field(
         default_factory=dict, init=False, compare=False
     )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 import pytest
 from msgspec.structs import replace
 
@@ -12,6 +14,7 @@ from pawl.check.changelog.shipped import urgent
 from pawl.core.adapters.documents.trees import from_yaml
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.findings import finding
 from pawl.core.model.release_notes import URGENT, ReleaseNote, Verdict
 from pawl.core.model.version import Version
 from pawl.core.preflight.checks.notes import note_findings
@@ -81,8 +84,13 @@ def facts_of(*changes: tuple[str, dict[str, object]], **of_all: object) -> Facts
                 fields["flags"] = (*use.flags, *fields.get("flags", ()))  # type: ignore[misc]
                 use = replace(use, **fields)
         uses.append(use)
-    api = ApiFacts(log_readers=("Group system:masters",), dynamic_resources=False, proxies=())
-    return Facts(state, None, tuple(uses), api)
+    api = ApiFacts(
+        log_readers=("Group system:masters",),
+        dynamic_resources=False,
+        proxies=(),
+        legacy_features={},
+    )
+    return Facts(state, None, tuple(uses), api, scan=())
 
 
 def flag(text: str, component: str = "kubelet") -> dict[str, object]:
@@ -110,7 +118,21 @@ def variable(value: str) -> dict[str, object]:
     return {"variables": (Variable(component="kube-proxy", name=name, value=value, path="/x"),)}
 
 
+def using(feature: str) -> Facts:
+    return dataclasses.replace(facts_of(), api=ApiFacts(legacy_features={feature: ["Pod a/b"]}))
+
+
+def calling_removed_api(minor: str) -> Facts:
+    return dataclasses.replace(facts_of(), scan=(finding("S001", "a", "b", "c", minor=minor),))
+
+
 APPLIES: list[tuple[int, Facts]] = [
+    (108797, calling_removed_api("1.25")), (111973, calling_removed_api("1.26")),
+    (111618, using("flocker")), (111619, using("quobyte")), (111620, using("storageos")),
+    (112015, using("glusterfs")), (67782, using("cinder")), (115838, using("aws-ebs")),
+    (116255, using("IPv6DualStack")), (118143, using("cephfs")), (118552, using("rbd")),
+    (67782, facts_of(("worker-1", flag("--cloud-provider=openstack")))),
+    (115838, facts_of(("cp-1", flag("--cloud-provider=aws", "kube-controller-manager")))),
     (139956, facts_of(("worker-1", {"selinux": "permissive"}))),
     (138572, facts_of(("cp-2", flag("--runtime-config=scheduling.k8s.io/v1alpha2=true",
                                  "kube-apiserver")))),

@@ -1,0 +1,44 @@
+"""The objects of a cluster decide the release notes of Kubernetes 1.25 to 1.28."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pawl.check.adapters.legacy_features import legacy_features
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.drain.inventory.kinds import PATHS
+from support.fake_api_server import fake_api
+
+pytestmark = pytest.mark.anyio
+
+
+async def test_users_are_found_unless_a_csi_driver_serves_them(tmp_path: Path) -> None:
+    template = {"template": {"spec": {"volumes": [{"name": "rbd", "cephfs": {}}]}}}
+    objects = {
+        "PersistentVolume": [{"spec": {"cinder": {}}}, {"spec": {"awsElasticBlockStore": {}}}],
+        "StorageClass": [{"provisioner": "kubernetes.io/glusterfs"}, {"provisioner": "a.io/rbd"}],
+        "CSIDriver": [{"metadata": {"name": "ebs.csi.aws.com"}}],
+        "CronJob": [{"spec": {"jobTemplate": {"spec": template}}}],
+        "Pod": [{"spec": {"containers": [{"args": ["--feature-gates=IPv6DualStack=true"]}]}}],
+    }
+    named = {"metadata": {"namespace": "shop", "name": "a"}}
+    routes: dict[str, Any] = {
+        path: (200, {"items": [named | item for item in objects.get(kind, ())]})
+        for kind, path in PATHS.items()
+    }
+    async with (
+        fake_api(tmp_path, routes) as (_, path),
+        aclosing(KubeClient(path, "", 60.0)) as client,
+    ):
+        assert await legacy_features(client) == {
+            "cinder": ["PersistentVolume a"],
+            "glusterfs": ["StorageClass a"],
+            "cephfs": ["CronJob shop/a"],
+            "IPv6DualStack": ["Pod shop/a"],
+        }
+        routes[PATHS["Pod"]] = (403, {})
+        assert await legacy_features(client) is None
