@@ -1,4 +1,5 @@
-# Runs `make test` on the oldest and the newest supported Python.
+# Runs `make test` on the oldest and the newest supported Python, and the tests of the
+# workstation's code on macOS. The other tests run host scripts, which require Linux.
 name: pull request
 on:
   pull_request:
@@ -23,3 +24,22 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: make test
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@a26af69be951a213d495a4c3e4e4022e16d87065 # v5.6.0
+        with:
+          python-version: "3.14"
+      - run: python -m pip install '.[schedule,web]' hypothesis pytest pytest-timeout
+      - run: sudo ifconfig lo0 alias 127.0.0.2 # the fake API server's second address
+      - run: >-
+          python -m pytest --timeout 600
+          tests/unit/core/adapters/test_macos.py
+          tests/unit/core/adapters/test_kubeconfig.py
+          tests/unit/core/verify/test_prober_lifecycle.py
+          tests/conformance/core/adapters/kube/test_kubeconfig_fields.py
+          tests/sim/test_demo.py

@@ -22,7 +22,6 @@ from pawl.core.adapters.config import find_config
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.events import Evidence
 from pawl.core.model.outages import Outage
-from pawl.core.verify.prober.process import start_time
 from pawl.simulator.storage import FILE_NAME
 
 PAWL = (sys.executable, "-m", "pawl")
@@ -247,13 +246,6 @@ def test_environment_does_not_select_another_cluster_in_a_demo_directory(
 
 def test_simulated_attributes_exist_in_the_real_session() -> None:
     assert [name for name in SIMULATED_ATTRIBUTES if not hasattr(Session, name)] == []
-
-
-def test_exited_process_is_detected_without_proc(tmp_path: Path) -> None:
-    with subprocess.Popen(["true"]) as exited:
-        pass
-    missing = tmp_path / "proc"
-    assert (start_time(os.getpid(), missing), start_time(exited.pid, missing)) == (0, None)
 
 
 def test_simulated_cluster_is_reported_as_not_rehearsed(sandbox: Path) -> None:

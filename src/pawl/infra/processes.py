@@ -14,6 +14,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any
 
@@ -83,7 +84,8 @@ class DetachedRunner:
             process, started = _start(argv, environment, directory, log), time.monotonic()
             if not await _exits(process, timeout):
                 for number in (signal.SIGINT, signal.SIGKILL):
-                    os.killpg(process.pid, number)
+                    with suppress(PermissionError):  # macOS, if the process has just exited
+                        os.killpg(process.pid, number)
                     if await _exits(process, GRACE_SECONDS):
                         break
                 raise TimeoutError

@@ -21,9 +21,11 @@ if TYPE_CHECKING:
 
 def raise_open_file_limit() -> None:
     """Raise the open file limit to its maximum, since pawl keeps many hosts or journals open."""
-    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    # macOS reports no hard limit, but may reject more than OPEN_MAX (setrlimit(2)).
+    limit = max(soft_limit, 10240) if hard_limit == resource.RLIM_INFINITY else hard_limit
     with contextlib.suppress(OSError, ValueError):
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard_limit))
 
 
 class HostSession(LocalSession):

@@ -75,6 +75,8 @@ def chown_to_sandbox_user(place: str) -> None:
 
 def sandbox_blocker() -> str | None:
     """Return why this machine cannot run a binary in a sandbox, or None if it can."""
+    if platform.system() != "Linux":
+        return f"pawl cannot run Linux binaries on {platform.system()}"
     if platform.machine() not in _SYSTEM_CALLS:
         return f"pawl cannot sandbox binaries on {platform.machine()}"
     if _landlock_version() < 1:

@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import Annotated
 
 import msgspec
+import psutil
 
 from pawl.core.adapters.artifacts.catalog import Platform
 from pawl.core.adapters.files import copy_hashed, flock, remove_tree, sha256_of, write_atomic
@@ -254,7 +255,7 @@ class Cache:
                 continue  # PAWL_CACHE may be shared, so tmp can contain other users' files
             parts = path.name.split("-")
             owner = int(parts[1]) if parts[0] == "stage" and parts[1].isdigit() else 0
-            alive = owner > 0 and Path(f"/proc/{owner}").exists()
+            alive = 0 < owner < 2**31 and psutil.pid_exists(owner)
             try:
                 old = now - path.stat().st_mtime >= PRUNE_GRACE_SECONDS
             except FileNotFoundError:

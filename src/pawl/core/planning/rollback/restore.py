@@ -354,7 +354,8 @@ def script(
         "set -eu",
         f'on() {{ {shlex.join(openssh.command(config.ssh))} "$@"; }}',
         f"member_script() {{ cat <<'END_OF_SCRIPT'\n{MEMBER_SCRIPT}END_OF_SCRIPT\n}}",
-        f"echo {shlex.quote(f'{backup.sha256}  {backup.path}')} | sha256sum --check --quiet",
+        'if command -v shasum >/dev/null; then sum="shasum -a 256"; else sum=sha256sum; fi',
+        f"echo {shlex.quote(f'{backup.sha256}  {backup.path}')} | $sum -c",
     ]
     sudo = [] if config.ssh.user == "root" else ["sudo", "-n", "--"]
     for order in restore_steps(state, versions, [m.host for m in restore.members]):

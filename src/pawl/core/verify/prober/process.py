@@ -44,7 +44,7 @@ TAIL_BYTES = 1 << 16
 
 
 class Handle(msgspec.Struct, frozen=True, kw_only=True):
-    """Identifies a prober process. `started` is its start time in clock ticks since boot."""
+    """Identifies a prober process. `started` is the result of `start_time`."""
 
     pid: int
     started: int
@@ -241,26 +241,32 @@ def _reap(pid: int) -> None:
 
 
 def start_time(pid: int, proc: Path = Path("/proc")) -> int | None:
-    """Return a process's start time in clock ticks since boot (field 22 of /proc/PID/stat).
+    """Return a number that distinguishes a process from later processes with the same PID.
 
-    Returns None if the process has exited or is a zombie. On systems without /proc, such as macOS,
-    every running process has the start time 0.
+    On Linux, this is the start time in clock ticks since boot (field 22 of /proc/PID/stat).
+    Returns None if the process has exited or is a zombie.
     """
+    if not proc.is_dir():
+        return _portable_start_time(pid)
     try:
         fields = (proc / str(pid) / "stat").read_text().rpartition(")")[2].split()
     except OSError:
-        return 0 if not proc.is_dir() and _exists(pid) else None
+        return None
     return None if fields[0] in "ZX" else int(fields[19])
 
 
-def _exists(pid: int) -> bool:
+def _portable_start_time(pid: int) -> int | None:
+    """Return psutil's hash of a process's PID and start time.
+
+    Unlike `create_time()`, the hash does not change when the system clock is adjusted.
+    """
+    import psutil  # not needed on Linux
+
     try:
-        os.kill(pid, 0)
-    except PermissionError:  # it belongs to another user
-        return True
-    except (OSError, OverflowError):
-        return False
-    return True
+        process = psutil.Process(pid)
+        return None if process.status() == psutil.STATUS_ZOMBIE else abs(hash(process))
+    except psutil.NoSuchProcess:
+        return None
 
 
 def _measuring(path: Path) -> bool:

@@ -65,7 +65,7 @@ class Sink:
                     written = os.write(self._file, self._buffer)
                     self._remaining_bytes -= written
                     del self._buffer[:written]
-                os.fdatasync(self._file)
+                os.fsync(self._file)
 
     def close(self) -> None:
         self.flush()

@@ -139,20 +139,23 @@ async def test_prober_process_uses_pawls_login_and_reports_no_outage_without_one
     config = prober_config(api, idle_per_second=10)
     config = replace(config, api=replace(config.api, kubeconfig=str(path)))
     if not is_valid:
-        config = replace(config, probes=replace(config.probes, timeout=2))
+        config = replace(config, probes=replace(config.probes, timeout=5))
     handle = await asyncio.to_thread(process.start, config, tmp_path / "probes")
 
     def records(kind: Any) -> list[Any]:
         return [r for r in parse(handle.path.read_bytes().splitlines()) if isinstance(r, kind)]
 
+    def has_note() -> bool:
+        return any("not measured" in note.text for note in records(Note))
+
     try:
         async with asyncio.timeout(120):
-            while not records(Request if is_valid else Note):
+            while not (records(Request) or has_note()):
                 await asyncio.sleep(0.2)
     finally:
         assert process.stop(handle)
     assert all(request.ok for request in records(Request))
-    assert any("not measured" in note.text for note in records(Note)) != is_valid
+    assert has_note() != is_valid
 
 
 async def test_files_are_merged(api: Api, kubectl: Path, tmp_path: Path) -> None:
