@@ -13,6 +13,20 @@ from pawl.core.model.settings.layout import CONTROL_PLANE
 _MANIFESTS = "/etc/kubernetes/manifests"
 _VOLUMES = {"config": "/etc/kubernetes", "logs": "/var/log/kubernetes"}
 _ENABLED = "/etc/systemd/system/multi-user.target.wants"
+_SHUTDOWN_UNIT = """\
+[Unit]
+After=network.target containerd.service
+Before=kubelet.service
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStop=-/usr/bin/pkill --exact kube-apiserver
+ExecStop=-/usr/bin/pidwait --exact kube-apiserver
+TimeoutStopSec=30
+"""
+"""Replaces the kubelet's graceful node shutdown, which needs systemd-logind. Without either, a
+shutdown kills the API server and breaks its open connections."""
 
 
 def render(seed: Seed, files: Files) -> None:
@@ -21,6 +35,8 @@ def render(seed: Seed, files: Files) -> None:
     control_plane.render(seed, files)
     node.use_mirror(seed, files)
     del files[f"{_ENABLED}/pawl-containers.service"]
+    files.text("/etc/systemd/system/graceful-shutdown.service", _SHUTDOWN_UNIT)
+    files.enable("graceful-shutdown.service")
     path = "/etc/kubernetes/kubelet.json"
     files.text(path, json.dumps(json.loads(files[path].content) | {"staticPodPath": _MANIFESTS}))
     for component in CONTROL_PLANE:

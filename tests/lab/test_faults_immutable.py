@@ -148,7 +148,7 @@ def test_empty_etcd_disk_stops_the_run_and_quorum_holds(
 ) -> None:
     cluster = Cluster(aws.lab, tmp_path)
     member_ids = cluster.member_ids()
-    pawl = aws.initialized_pawl(tmp_path, policy=SHORT_BOOT)
+    pawl = aws.initialized_pawl(tmp_path, policy={"timeouts": {"member_healthy": 40}})
     aws.account.set_versions(OLD, NEW_ETCD)
     pawl.plan("--only", "etcd", "--etcd", NEW_ETCD)
     with Writer(cluster) as writer:
