@@ -17,5 +17,5 @@ mount --bind "$packages" "$below/machine/mnt"
 chroot "$below/machine" sh -ec '
     export DEBIAN_FRONTEND=noninteractive
     files=$(find /mnt -name "cri-tools_*" -o -name "kube*_$1_*")
-    dpkg --force-unsafe-io --install $files
+    dpkg --force-unsafe-io --install /mnt/kubernetes-cni_* $files
     apt-mark hold $(for package in $files; do dpkg-deb --field "$package" Package; done)' sh "$version"

@@ -48,13 +48,15 @@ def build(cache: Path, fetch: Callable[[str, str], Artifact], lab: LabSpec, arch
 
     def fill(draft: Path) -> None:
         crictl = artifacts.get(("crictl", CRICTL))
-        shared = [("crictl", CRICTL, crictl.file("crictl").path)] if crictl else []
         repositories: dict[str, list[packages.Binary]] = {}
         tags = {"pause": {PAUSE}, "coredns/coredns": set()}
         for version in lab.releases:
             files = (*artifacts["kubernetes", version].files, *artifacts["kubeadm", version].files)
             binaries = {file.name: file.path for file in files}
-            repository = repositories.setdefault(version.rpartition(".")[0], [*shared])
+            minor = version.rpartition(".")[0]
+            # Upstream's repositories each have only the cri-tools of their own minor version.
+            cri_tools = [("crictl", f"{minor}.0", crictl.file("crictl").path)] if crictl else []
+            repository = repositories.setdefault(minor, cri_tools)
             repository += [(name, version, binaries[name]) for name in _PACKAGED]
             for name in (*CONTROL_PLANE, "kube-proxy"):
                 tools = registry.network_tools() if name == "kube-proxy" else {}

@@ -1,6 +1,6 @@
 """Build Debian packages of kubelet, kubeadm, kubectl, cri-tools and containerd, and repositories.
 
-Names, versions, files and units match the packages on pkgs.k8s.io
+Names, versions, dependencies, files and units match the packages on pkgs.k8s.io
 (https://github.com/kubernetes/release, cmd/krel/templates/latest). Like there, each minor version
 has its own flat repository.
 """
@@ -10,12 +10,13 @@ from __future__ import annotations
 import hashlib
 import shutil
 import tempfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from email.utils import formatdate
 from pathlib import Path
 
 from lab.shell import run
 from lab.store import write
+from pawl.core.model.version import Minor
 
 Binary = tuple[str, str, Path]
 """The name, version and file of a binary."""
@@ -66,10 +67,8 @@ _FILES: Mapping[str, Mapping[str, str]] = {
     },
     "kubeadm": {"usr/lib/systemd/system/kubelet.service.d/10-kubeadm.conf": _DROP_IN},
 }
-_DEPENDS = {
-    "kubelet": "iptables (>= 1.4.21), conntrack, ethtool, iproute2, mount, socat, util-linux",
-    "kubeadm": "kubelet (>= 1.19.0), kubectl (>= 1.19.0)",
-}
+_CNI = ("kubernetes-cni", "1.4.0")
+"""The name and version of the CNI package. It is empty, because labs use Debian's plugins."""
 _PACKAGED = {"crictl": "cri-tools"}
 """Package names of the binaries whose package is named differently."""
 CONTAINERD = "containerd/deb"
@@ -89,10 +88,24 @@ def revision(version: str) -> str:
 def publish(root: Path, minor: str, binaries: Iterable[Binary]) -> None:
     """Write the repository of a minor version below `root`, with one package per binary."""
     directory = root / repository(minor)
-    entries = (
-        _package(directory, name, version, {name: file}) for name, version, file in sorted(binaries)
-    )
-    _write_index(directory, entries)
+    programs = sorted(binaries)
+    depends = _dependencies(Minor.parse(minor), crictl=any(p[0] == "crictl" for p in programs))
+    entries = [
+        _package(directory, name, version, {name: file}, depends.get(name, ()))
+        for name, version, file in programs
+    ]
+    _write_index(directory, [*entries, _package(directory, *_CNI, {})])
+
+
+def _dependencies(minor: Minor, *, crictl: bool) -> dict[str, list[str]]:
+    """Return the dependencies of each package, without cri-tools for a lab that has no crictl."""
+    cni = f"kubernetes-cni (>= {'1.2.0' if minor >= Minor(1, 28) else '1.1.1'})"
+    system = ["iptables (>= 1.4.21)", "conntrack", "ethtool", "iproute2", "mount", "socat"]
+    kubeadm = ["kubelet (>= 1.19.0)", "kubectl (>= 1.19.0)", cni] if minor < Minor(1, 30) else []
+    if crictl:
+        oldest = max((n for n in (25, 28, 30) if n <= minor.minor), default=minor.minor)
+        kubeadm.append(f"cri-tools (>= 1.{oldest}.0)")
+    return {"kubelet": [*system, "util-linux", cni], "kubeadm": kubeadm}
 
 
 def publish_containerd(root: Path, releases: Mapping[str, Mapping[str, Path]]) -> None:
@@ -111,13 +124,19 @@ def _write_index(directory: Path, entries: Iterable[str]) -> None:
     )
 
 
-def _package(directory: Path, program: str, version: str, binaries: Mapping[str, Path]) -> str:
+def _package(
+    directory: Path,
+    program: str,
+    version: str,
+    binaries: Mapping[str, Path],
+    depends: Sequence[str] = (),
+) -> str:
     """Build the package of a program and return its entry for the Packages index."""
     name = _PACKAGED.get(program, program)
     control = (
         f"Package: {name}\nVersion: {revision(version)}\nArchitecture: {_architecture()}\n"
         "Maintainer: Kubernetes Authors <dev@kubernetes.io>\n"
-        + (f"Depends: {_DEPENDS[name]}\n" if name in _DEPENDS else "")
+        + (f"Depends: {', '.join(depends)}\n" if depends else "")
         + f"Section: net\nPriority: optional\nDescription: {program} {version}, built for a lab\n"
     )
     file = directory / "amd64" / f"{name}_{revision(version)}_{_architecture()}.deb"

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import anyio
 import pytest
+import zstandard
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -88,7 +89,8 @@ HOSTILE: dict[str, tuple[bytes, str]] = {
         ar((HEAD[0], ("data.tar.xz", XZ), HEAD[1])),
         "unexpected archive member",
     ),
-    "packed otherwise": (ar((*HEAD, ("data.tar.zst", XZ))), r"'zst'.*dpkg-deb -Zxz"),
+    "packed otherwise": (ar((*HEAD, ("data.tar.lz4", XZ))), r"'lz4'.*dpkg-deb -Zxz"),
+    "not zstd": (ar((*HEAD, ("data.tar.zst", XZ))), "cannot be unpacked"),
     "cut off": (ar((*HEAD, ("data.tar.xz", XZ)))[:-40], "cannot be unpacked"),
     "a second stream": (ar((*HEAD, ("data.tar.xz", XZ + XZ))), "unexpected data follows"),
     "nothing after control": (ar(HEAD), "truncated"),
@@ -110,6 +112,7 @@ def test_malicious_package_is_rejected_and_leaves_no_files(what: str, tmp_path: 
     "make",
     [
         lambda: package(entry(KUBELET, data=b"\0" * (1 << 22))),
+        lambda: ar((*HEAD, ("data.tar.zst", zstandard.compress(GOOD + b"\0" * (1 << 22))))),
         lambda: package(entry("other", data=b"\0" * (1 << 22)) + GOOD),
         lambda: package(entry("name", tarfile.GNUTYPE_LONGNAME, b"\0" * (1 << 22)) + GOOD),
     ],

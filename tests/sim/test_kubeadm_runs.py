@@ -540,7 +540,7 @@ async def test_run_paused_while_waiting_for_the_package_manager_uncordons_the_no
         world.installing["worker-1"] = "unattended-upgr"
         world.later(300.0, lambda: pause(cluster))
 
-    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", start_package_manager)
+    cluster.world.on("before", "cordon", "worker-1", start_package_manager)
     result = await run_plan(cluster, build_plan(cluster, Target(kubernetes="1.37.0")))
     assert (result.outcome, cluster.world.runs("worker-1", "kubelet")) == ("paused", True)
     assert "worker-1" in {c.target for c in cluster.world.changes if c.verb == "cordon"}
@@ -600,14 +600,16 @@ async def test_moved_pods_are_counted_across_all_attempts_of_a_step() -> None:
 
 
 @virtual
-async def test_binaries_are_staged_on_workers_during_the_add_on_rollout() -> None:
+async def test_patch_release_is_staged_on_workers_during_the_add_on_rollout() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
-    result = await run_plan(cluster, build_plan(cluster, replace(FULL_UPGRADE, etcd="")))
+    result = await run_plan(
+        cluster, build_plan(cluster, replace(FULL_UPGRADE, etcd="", kubernetes="1.36.1"))
+    )
     assert result.outcome == "done", result.why
     order = [(type(e), e.step) for e in cluster.journal.entries if hasattr(e, "step")]
-    staged = order.index((StepDone, "nodes/1.37.0/stage/kubelet/worker-3"))
-    assert staged < order.index((StepDone, "add-ons/1.37.0/kubeadm"))
-    assert order.index((StepStarted, "add-ons/1.37.0/kubeadm")) < staged
+    staged = order.index((StepDone, "nodes/1.36.1/stage/kubelet/worker-3"))
+    assert staged < order.index((StepDone, "add-ons/1.36.1/kubeadm"))
+    assert order.index((StepStarted, "add-ons/1.36.1/kubeadm")) < staged
 
 
 @virtual

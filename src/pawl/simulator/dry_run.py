@@ -50,7 +50,8 @@ def simulate_cluster(
     world.has_balancer = config.load_balancer is not None and bool(state.balancer)
     for row in binaries:
         if row.released:
-            world.releases[row.component, row.version, row.architecture or ""] = row.files
+            key = (row.component, row.version, row.architecture or "")
+            world.releases[key] = world.releases.get(key, {}) | row.files
     for host in state.hosts:
         copy = SimHost(
             name=host.name,

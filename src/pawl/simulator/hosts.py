@@ -11,6 +11,7 @@ from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, at_release
 from pawl.core.model.facts.certificates import YEAR
 from pawl.core.model.facts.cluster import FileChecksums
 from pawl.core.model.facts.images import short_name
+from pawl.core.model.packages import Capability
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import KUBEADM_COREDNS
 from pawl.core.ports.hosts import (
@@ -118,6 +119,11 @@ class SimHosts(SimPort):
     async def file_identity(self, host: str, path: str) -> str:
         _, found = await self.reach(host)
         return found.data_identity if found.disk_has_data else ""
+
+    async def remove_staged(self, host: str, component: str, version: str, epoch: int) -> None:
+        world, found = await self.guarded(host, epoch)
+        if found.staged.get(component, {}).pop(version, None):
+            world.changed("remove-staged", f"{host}/{component} {version}")
 
     async def active_package_manager(self, host: str) -> str:
         world, _ = await self.reach(host)
@@ -230,6 +236,14 @@ class SimRuntime(SimPort):
     async def checksums(self, host: str, component: str, version: str) -> FileChecksums:
         _, found = await self._hosts.reach(host)
         return found.staged.get(component, {}).get(version, {})
+
+    async def packaged_checksums(self, host: str, component: str, version: str) -> FileChecksums:
+        return await self.checksums(host, component, version)
+
+    async def capabilities(
+        self, host: str, package_format: str, names: Collection[str]
+    ) -> tuple[Capability, ...]:
+        return ()  # simulated packages have no dependencies
 
     async def has_image(self, host: str, component: str, version: str) -> bool:
         return (host, component, version) not in self._process.world.lost_images

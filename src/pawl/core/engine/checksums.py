@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterator
 
 import msgspec
 
 from pawl.core.engine.concurrent import gather
+from pawl.core.engine.dependencies import with_dependencies
 from pawl.core.model.actions import (
     BackupEtcd,
     NodeAction,
@@ -17,9 +18,10 @@ from pawl.core.model.actions import (
     UpgradeNode,
 )
 from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
-from pawl.core.model.errors import ArtifactError, Unreachable
+from pawl.core.model.errors import ArtifactError, ArtifactUnavailable, Unreachable
 from pawl.core.model.facts import stacked
 from pawl.core.model.facts.cluster import ClusterState, FileChecksums, Host
+from pawl.core.model.packages import package_files
 from pawl.core.model.plan import Plan
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifacts, ProgressCallback, ignore_progress
@@ -50,12 +52,14 @@ async def collect_checksums(
     present = downgrades | set(_current_releases(plan, state, places))
     packaged = {p for p in present if runtime.delivery(p.component) == "packages"}
     new = (places - downgrades) | packaged
-    rows = await _release_checksums(artifacts, new, state, report)
+    rows = await _release_checksums(
+        artifacts, runtime, new, state, report, packaged - (places - downgrades)
+    )
     found = await _host_checksums(
-        runtime, [p for p in present if not any(r.is_for(p) for r in rows)]
+        runtime.checksums, [p for p in present if not any(r.is_for(p) for r in rows)]
     )
     if runtime.delivery("etcd") == "image":
-        found = [await _with_etcdutl(row, artifacts, state, report) for row in found]
+        found = [await _with_etcdutl(row, artifacts, runtime, state, report) for row in found]
     rows += found
     for place in sorted(present, key=str):
         _require_rollback_checksums(place, rows, hosts[place.host], runtime)
@@ -107,10 +111,10 @@ async def with_rollback_checksums(
     on_host = [
         p for p in places if p.host in hosts and p.version in _versions_on_host(p, hosts[p.host])
     ]
-    rows = await _host_checksums(runtime, on_host)
+    rows = await _host_checksums(runtime.checksums, on_host)
     known = {(r.component, r.version) for r in rows}
     others = {p for p in places if (p.component, p.version) not in known}
-    rows += await _release_checksums(artifacts, others, state)
+    rows += await _release_checksums(artifacts, runtime, others, state)
     return msgspec.structs.replace(plan, binaries=(*plan.binaries, *rows)).with_digest()
 
 
@@ -125,12 +129,17 @@ def _versions_on_host(place: HostComponent, host: Host) -> set[str]:
 
 async def _release_checksums(
     artifacts: Artifacts,
+    runtime: Runtime,
     places: Collection[HostComponent],
     state: ClusterState,
     report: ProgressCallback = ignore_progress,
+    on_hosts: Collection[HostComponent] = (),
 ) -> list[Binaries]:
     """Return the checksums of the binaries in component releases, as the artifact source provides
     them for each host's CPU architecture.
+
+    Args:
+        on_hosts: The places that may use the host's own files if no source has the release.
 
     Raises:
         ArtifactError: The hosts have different architectures, and one host's is unknown.
@@ -157,23 +166,46 @@ async def _release_checksums(
             )
         except ArtifactError as error:
             error.component = component
-            raise
-        files = {f.name: f.sha256 for f in artifact.files}
-        rows.append(
-            Binaries(
-                component=component,
-                version=version,
-                files=files,
-                verified_by=artifact.verified_by,
-                hosts=tuple(sorted(names)) if is_mixed else (),
-                architecture=architecture if is_mixed else msgspec.UNSET,
-            )
+            needed = [HostComponent(host=n, component=component, version=version) for n in names]
+            if not isinstance(error, ArtifactUnavailable) or any(p not in on_hosts for p in needed):
+                raise
+            saved = await _withdrawn_checksums(runtime, needed)
+            if {host for row in saved for host in row.hosts} != names:
+                raise
+            rows += saved
+            continue
+        required = (f for f in artifact.files if not (f.package and f.package.optional))
+        row = Binaries(
+            component=component,
+            version=version,
+            files={f.name: f.sha256 for f in required},
+            verified_by=artifact.verified_by,
+            hosts=tuple(sorted(names)) if is_mixed else (),
+            architecture=architecture if is_mixed else msgspec.UNSET,
         )
+        rows += await with_dependencies(row, artifact, names, state, runtime)
     return rows
 
 
+async def _withdrawn_checksums(runtime: Runtime, places: list[HostComponent]) -> list[Binaries]:
+    """Return the rollback files for packages that no source provides: the files that an earlier run
+    staged on each host, or else the installed binaries."""
+
+    async def read(*place: str) -> FileChecksums:
+        return await runtime.checksums(*place) or await runtime.packaged_checksums(*place)
+
+    return [
+        row if package_files(row.files) else msgspec.structs.replace(row, withdrawn=True)
+        for row in await _host_checksums(read, places)
+    ]
+
+
 async def _with_etcdutl(
-    row: Binaries, artifacts: Artifacts, state: ClusterState, report: ProgressCallback
+    row: Binaries,
+    artifacts: Artifacts,
+    runtime: Runtime,
+    state: ClusterState,
+    report: ProgressCallback,
 ) -> Binaries:
     """Add the checksum of etcdutl from the matching etcd release to the checksums of an etcd
     container image that has no tool for restoring snapshots.
@@ -183,7 +215,7 @@ async def _with_etcdutl(
     if row.component != "etcd" or row.files.keys() & snapshot_tools(Version.parse(row.version)):
         return row
     places = [HostComponent(host=host, component="etcd", version=row.version) for host in row.hosts]
-    released = await _release_checksums(artifacts, places, state, report)
+    released = await _release_checksums(artifacts, runtime, places, state, report)
     etcdutl = {n: sha256 for r in released for n, sha256 in r.files.items() if n == "etcdutl"}
     return msgspec.structs.replace(row, files={**row.files, **etcdutl})
 
@@ -252,11 +284,13 @@ def _running_releases(
                     )
 
 
-async def _host_checksums(runtime: Runtime, places: Collection[HostComponent]) -> list[Binaries]:
+async def _host_checksums(
+    read: Callable[[str, str, str], Awaitable[FileChecksums]], places: Collection[HostComponent]
+) -> list[Binaries]:
     """Hash the binaries on the hosts. Hosts with identical files share one entry."""
 
     async def read_checksums(place: HostComponent) -> FileChecksums:
-        return await runtime.checksums(place.host, place.component, place.version)
+        return await read(place.host, place.component, place.version)
 
     hosts_by_content: dict[tuple[str, str, tuple[tuple[str, str], ...]], list[str]] = defaultdict(
         list

@@ -27,11 +27,15 @@ class Binaries(msgspec.Struct, frozen=True, kw_only=True):
     files: dict[Name, Name]
     hosts: tuple[Name, ...] = ()
     architecture: str | msgspec.UnsetType = msgspec.UNSET
-    """The CPU architecture of these binaries. It is set only if the cluster's hosts have different
-    architectures, and the plan then installs the binaries on the hosts listed in `hosts`."""
+    """The CPU architecture of these binaries. It is set only if the hosts have different
+    architectures or need different dependencies. The plan then installs the files on `hosts`."""
     verified_by: str = ""
     """A description of how the release's binaries were verified when the plan was created. The text
     is only displayed."""
+    missing_dependencies: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The package dependencies that neither the hosts nor the repository provide."""
+    withdrawn: bool | msgspec.UnsetType = msgspec.UNSET
+    """Whether the packages are unavailable, so that a rollback uses the hosts' own binaries."""
 
     @property
     def released(self) -> bool:

@@ -134,3 +134,7 @@ class ArtifactError(PawlError):
 
     component = ""
     """The component whose artifact a plan needed, such as "etcd", or "" if unknown."""
+
+
+class ArtifactUnavailable(ArtifactError):
+    """No source provides an artifact. Unlike a failed verification, this suggests no tampering."""

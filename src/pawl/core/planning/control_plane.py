@@ -47,7 +47,8 @@ from pawl.core.planning.control_plane_nodes import (
 from pawl.core.planning.control_plane_rollback import roll_back_control_plane
 from pawl.core.planning.draft import FINALIZE_APPROVAL, STAGE_DESCRIPTION, Draft
 from pawl.core.planning.kubeadm import plan_config_update
-from pawl.core.preflight import canary, renewal, skew
+from pawl.core.planning.nodes import stage_nodes_early
+from pawl.core.preflight import canary, interrupted, renewal, skew
 from pawl.core.preflight.versions import mixed_direction_blocker, version_of
 
 
@@ -119,7 +120,7 @@ def _hosts_losing_vip(state: ClusterState, target: Version) -> set[str]:
 
 
 def _stage(draft: Draft, target: Version) -> None:
-    """Add the steps that stage the new binaries on the control plane hosts.
+    """Add the steps that stage the new binaries on the control plane hosts and the nodes.
 
     If etcd runs on separate hosts and has a soak, the uploads run during that soak to save time.
     """
@@ -136,6 +137,12 @@ def _stage(draft: Draft, target: Version) -> None:
             for component, fact in sorted(components.items()):
                 if version_of(component, fact, draft.state) != target:
                     draft.stage("control-plane", server.host, component, target, STAGE_DESCRIPTION)
+        if (
+            target == Version.parse(draft.target.kubernetes)
+            and not _any_serves(draft.state, target.minor_line)
+            and not interrupted.out_of_service(draft.state, draft.target)  # end the outage first
+        ):
+            stage_nodes_early(draft, target)
 
 
 def _needs_canary(draft: Draft, target: Version, versions: list[Version]) -> bool:

@@ -17,12 +17,14 @@ from typing import Literal
 from pawl.core.model.actions import (
     ReplaceMachine,
     Soak,
+    StageBinaries,
     UpgradeKubeProxy,
     UpgradeNode,
 )
 from pawl.core.model.actions.checkpoints import FINAL_SOAK, CheckpointCondition
 from pawl.core.model.facts import machines, markers, stacked
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, Node
+from pawl.core.model.plan import Phase
 from pawl.core.model.version import Version, keeps_newer_patch
 from pawl.core.planning import add_ons, api_server_stops, groups, maintenance
 from pawl.core.planning.draft import DRAIN_IMPACT, STAGE_DESCRIPTION, Draft
@@ -168,6 +170,26 @@ def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version) -> Non
         )
 
 
+def stage_nodes_early(draft: Draft, target: Version) -> None:
+    """Stage the nodes' files together with those of the control plane, so that a failed transfer or
+    a rejected flag stops the run before the point of no return."""
+    why = "Stages the node's new binary and checks its flags before the point of no return."
+    for pool in sorted({*map(draft.state.pool_of, draft.state.nodes)}):
+        if draft.includes("nodes") and draft.target.pool in ("", pool):
+            _stage(draft, "control-plane", pool, target, why)
+
+
+def _stage(draft: Draft, phase: Phase, pool: str, target: Version, why: str) -> None:
+    """Add the staging steps of a pool that the plan does not have yet."""
+    planned = {s.action for s in draft.steps if isinstance(s.action, StageBinaries)}
+    for node in sorted(_in_pool(draft, pool), key=lambda n: n.name):
+        for component in ("kubelet", "kube-proxy"):
+            host, current = node.host or node.name, version_of(component, node, draft.state)
+            action = StageBinaries(host=host, component=component, version=str(target))
+            if current is not None and current < target and action not in planned:
+                draft.stage(phase, host, component, target, why)
+
+
 def _in_place(
     draft: Draft, pool: str, target: Version, earlier: tuple[str, ...] | None = None
 ) -> None:
@@ -179,13 +201,7 @@ def _in_place(
     if not todo:
         return
     with draft.parallel(earlier):
-        for node in sorted(_in_pool(draft, pool), key=lambda n: n.name):
-            for component in ("kubelet", "kube-proxy"):
-                current = version_of(component, node, draft.state)
-                if current is not None and current < target:
-                    draft.stage(
-                        "nodes", node.host or node.name, component, target, STAGE_DESCRIPTION
-                    )
+        _stage(draft, "nodes", pool, target, STAGE_DESCRIPTION)
     upgraded = len(_at_target(draft, pool, target))
     if upgraded == 0:
         _upgrade(draft, pool, todo[0], target)

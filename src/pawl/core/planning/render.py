@@ -25,6 +25,7 @@ from pawl.core.model.durations import format_duration
 from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding
+from pawl.core.model.packages import package_files
 from pawl.core.model.plan import API_CLIENTS, Phase, Plan, Step
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.settings.pace import Pace
@@ -268,7 +269,8 @@ def installs(plan: Plan) -> list[str]:
     """Return one line for each release that the plan installs, with its checksums and how they were
     verified."""
     return [
-        f"{b.component} {b.version}{f' for {b.architecture}' if b.architecture else ''}: "
+        f"{b.component} {b.version}{f' for {b.architecture}' if b.architecture else ''}"
+        + (f" on {abbreviate(list(b.hosts))}: " if b.hosts and package_files(b.files) else ": ")
         + ", ".join(
             f"{'' if name == b.component else f'{name} '}{sha256[:12]}…"
             for name, sha256 in sorted(b.files.items())

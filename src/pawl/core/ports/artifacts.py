@@ -13,7 +13,15 @@ from typing import Protocol
 
 import msgspec
 
+from pawl.core.model.packages import PackageInfo
 from pawl.core.model.version import Version
+
+
+class Download(msgspec.Struct, frozen=True):
+    """The URL of a file. If the URL is a .tar.gz archive, `member` is the file's path in it."""
+
+    url: str
+    member: str = ""
 
 
 class ArtifactFile(msgspec.Struct, frozen=True, kw_only=True):
@@ -24,6 +32,8 @@ class ArtifactFile(msgspec.Struct, frozen=True, kw_only=True):
     path: Path
     sha256: str
     size: int
+    download: Download | None = None
+    package: PackageInfo | None = None
 
 
 class Artifact(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,7 +90,7 @@ class Artifacts(Protocol):
         """Return the verified binaries of a component ("kubelet") or bundle ("kubernetes").
 
         With `layout.kind: kubeadm`, the kubelet artifact consists of `kubelet`, `kubeadm` and the
-        Debian packages `kubelet.deb`, `kubeadm.deb` and `kubectl.deb`.
+        Debian packages `kubelet.deb`, `kubeadm.deb` and `kubectl.deb`, with their dependencies.
 
         Args:
             architecture: The hosts' CPU architecture, such as "amd64". Defaults to this machine's.

@@ -17,15 +17,19 @@ from typing import Literal, Protocol
 import msgspec
 
 from pawl.core.model.facts.cluster import FileChecksums
+from pawl.core.model.packages import Capability
+from pawl.core.ports.artifacts import Download
 
 
 class StagedFile(msgspec.Struct, frozen=True, kw_only=True):
     """A release file to place on a host before an upgrade. `path` is a verified local copy, or None
-    if the host already has the file."""
+    if the host already has the file. The host tries `download` before pawl uploads the copy."""
 
     name: str
     path: Path | None
     sha256: str
+    download: Download | None = None
+    size: int = 0
 
 
 class HostRelease(msgspec.Struct, frozen=True, kw_only=True):
@@ -93,6 +97,10 @@ class Hosts(Protocol):
     async def active_package_manager(self, host: str) -> str:
         """Return the name of the process that holds the package manager's lock, or "".
         Read-only."""
+        ...
+
+    async def remove_staged(self, host: str, component: str, version: str, epoch: int) -> None:
+        """Delete the staged files of a component version, unless the host is set to run them."""
         ...
 
     async def restore_snapshot(
@@ -185,6 +193,18 @@ class Runtime(Protocol):
     async def checksums(self, host: str, component: str, version: str) -> FileChecksums:
         """Return the SHA-256 checksums of the files of one component version on a host, or {} if
         there are none. Read-only."""
+        ...
+
+    async def packaged_checksums(self, host: str, component: str, version: str) -> FileChecksums:
+        """Return the checksums of the binaries that a component's packages have installed, or {}
+        if they have another version. Read-only."""
+        ...
+
+    async def capabilities(
+        self, host: str, package_format: str, names: Collection[str]
+    ) -> tuple[Capability, ...]:
+        """Return the versions in which the host's "deb" or "rpm" packages provide these names.
+        Read-only."""
         ...
 
     async def has_image(self, host: str, component: str, version: str) -> bool:

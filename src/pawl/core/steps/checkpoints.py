@@ -43,7 +43,7 @@ from pawl.core.preflight.checks import hosts
 from pawl.core.preflight.drift import is_about_host
 from pawl.core.preflight.pool_sizes import shrunken_pools
 from pawl.core.preflight.root_causes import root_causes
-from pawl.core.steps import binaries, cordons, etcd_health, startup
+from pawl.core.steps import binaries, cleanup, cordons, etcd_health, startup
 from pawl.core.steps.applications import regression_blocker, wait_for_applications
 from pawl.core.steps.backup import refresh_snapshot
 from pawl.core.steps.executors import performs
@@ -387,7 +387,7 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
     return (
         "every component runs the planned version, and all temporary changes are reverted."
         f"{_late_nodes_note(ctx)}{''.join(f' {it}' for it in shrunken_pools(ctx.plan, ctx.state))}"
-    )
+    ) + await cleanup.remove_unneeded(ctx)
 
 
 def _late_nodes_note(ctx: Context) -> str:

@@ -30,7 +30,8 @@ async def stage(ctx: Context, place: HostComponent) -> Host:
     if binaries.is_recorded_as_staged(ctx, place) and await binaries.has_image(ctx, place):
         return host
     pulled = ctx.tools.runtime.delivery(place.component) == "image"
-    is_present = pulled or await binaries.is_staged(ctx, place)
+    withdrawn = any(row.withdrawn and row.is_for(place) for row in ctx.plan.binaries)
+    is_present = pulled or withdrawn or await binaries.is_staged(ctx, place)
     files = _files_on_host(ctx, place) if is_present else await _fetch_files(ctx, place)
     if pulled and place.component == "etcd":
         files = await _with_etcdutl(ctx, place, files)
@@ -147,7 +148,11 @@ async def _fetch_files(ctx: Context, place: HostComponent) -> list[StagedFile]:
             f"artifact source ({artifact.source}) has different files for that version. Create a "
             "new plan."
         )
-    return [StagedFile(name=f.name, path=f.path, sha256=f.sha256) for f in artifact.files]
+    return [
+        StagedFile(name=f.name, path=f.path, sha256=f.sha256, download=f.download, size=f.size)
+        for f in artifact.files
+        if f.name in expected
+    ]
 
 
 async def ensure_staged(ctx: Context, place: HostComponent) -> None:

@@ -32,8 +32,9 @@ import psutil
 from pawl.core.adapters.artifacts.catalog import Platform
 from pawl.core.adapters.files import copy_hashed, flock, remove_tree, sha256_of, write_atomic
 from pawl.core.model.errors import ArtifactError
+from pawl.core.model.packages import PackageInfo
 from pawl.core.model.version import Version
-from pawl.core.ports.artifacts import Artifact, ArtifactFile
+from pawl.core.ports.artifacts import Artifact, ArtifactFile, Download
 
 PRUNE_GRACE_SECONDS = 3600.0
 """Seconds after its last use during which an artifact is never pruned from the cache."""
@@ -43,11 +44,13 @@ _TEMPORARY = re.compile(r"object-[0-9a-f]{16}|stage-\d+-[0-9a-f]{8}")
 files with other names are never deleted."""
 
 
-class CachedFile(msgspec.Struct, frozen=True):
-    """The checksum and size in bytes of one binary in a cache index entry."""
+class CachedFile(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One file in a cache index entry. See `ArtifactFile` for the fields."""
 
     sha256: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
     size: int
+    download: Download | None = None
+    package: PackageInfo | None = None
 
 
 class Entry(
@@ -82,10 +85,16 @@ class EntryUsage:
 
 
 class Cache:
-    """A directory of verified artifacts that several pawl processes can share."""
+    """A directory of verified artifacts that several pawl processes can share.
 
-    def __init__(self, root: Path, *, clock: Callable[[], float] = time.time) -> None:
+    Caches with the same root and another `scope` share their objects, but not their index entries.
+    """
+
+    def __init__(
+        self, root: Path, *, scope: str = "", clock: Callable[[], float] = time.time
+    ) -> None:
         self.root = root
+        self._suffix = f".{scope}.json" if scope else ".json"
         self._clock = clock
         self._objects = root / "objects"
         self._index = root / "index"
@@ -123,9 +132,7 @@ class Cache:
                 target.unlink(missing_ok=True)
                 path.unlink(missing_ok=True)
                 return CacheMiss(f"cached {name} {version} {problem}; discarded")
-            files.append(
-                ArtifactFile(name=name, path=target, sha256=cached.sha256, size=cached.size)
-            )
+            files.append(ArtifactFile(name=name, path=target, **msgspec.structs.asdict(cached)))
         now = self._clock()
         os.utime(path, (now, now))
         return Artifact(
@@ -145,6 +152,8 @@ class Cache:
         files: Mapping[str, Path],
         source: str,
         verified_by: str = "",
+        downloads: Mapping[str, Download] = {},
+        packages: Mapping[str, PackageInfo] = {},
     ) -> Artifact:
         """Copy files into the cache and index them, replacing any existing objects.
 
@@ -171,7 +180,7 @@ class Cache:
             finally:
                 temporary.unlink(missing_ok=True)
             self._mark_verified(target)
-            cached[name] = CachedFile(sha256, size)
+            cached[name] = CachedFile(sha256, size, downloads.get(name), packages.get(name))
         entry = Entry(
             component=component,
             version=str(version),
@@ -203,6 +212,10 @@ class Cache:
                 continue
             listed.append(EntryUsage(path, entry, used, sum(f.size for f in entry.files.values())))
         return tuple(sorted(listed, key=lambda item: (item.used, item.entry.component)))
+
+    def entries_for(self, platform: Platform) -> list[Entry]:
+        """Return the index entries of one platform in this cache's scope."""
+        return [i.entry for i in self.entries() if i.path.name == f"{platform}{self._suffix}"]
 
     def prune(
         self, max_bytes: int, *, grace: float = PRUNE_GRACE_SECONDS
@@ -297,7 +310,7 @@ class Cache:
         return self._objects / sha256[:2] / sha256
 
     def _entry_path(self, component: str, version: str, platform: str) -> Path:
-        return self._index / component / version / f"{platform}.json"
+        return self._index / component / version / f"{platform}{self._suffix}"
 
 
 def _total_bytes(items: list[EntryUsage]) -> int:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import platform
 from dataclasses import dataclass, replace
-from typing import Literal, get_args
+from typing import Literal
 
 from pawl.core.model.architectures import to_goarch
 from pawl.core.model.errors import ArtifactError
@@ -17,9 +17,6 @@ from pawl.core.model.settings.artifacts import PackageFormat
 from pawl.core.model.settings.layout import CONTAINERD, CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version
 from pawl.core.preflight.etcd import WITHOUT_ETCDUTL
-
-PACKAGE_SUFFIXES = tuple(f".{known}" for known in get_args(PackageFormat))
-"""The file name suffixes of operating system packages, such as ".deb"."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,12 +33,13 @@ from pawl.core.adapters.artifacts.transfer import (
     FileMissing,
     Transfer,
     download_client,
+    host_downloads,
 )
 from pawl.core.adapters.artifacts.unreachable import ReachabilityCache
 from pawl.core.adapters.pages import is_secure_url
 from pawl.core.model.errors import ArtifactError, ConfigError
 from pawl.core.model.version import Version
-from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback, ignore_progress
+from pawl.core.ports.artifacts import ArtifactProgress, Download, ProgressCallback, ignore_progress
 from pawl.core.release_data.checksums import published_checksums, published_releases
 
 KUBERNETES_RELEASES = "https://dl.k8s.io"
@@ -111,6 +112,20 @@ class OfficialRelease:
         return known
 
     async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
+        provided = await self._download(request, into, report)
+        base, (archive, folder) = self._bases[request.project], _archive_layout(request)
+        for files in provided.values():
+            files.downloads = host_downloads(
+                {
+                    name: Download(f"{base}/{_binary_path(request, name)}")
+                    if request.project == "kubernetes"
+                    else Download(f"{base}/v{request.version}/{archive}", f"{folder}/{name}")
+                    for name in files
+                }
+            )
+        return provided
+
+    async def _download(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
         base = self._bases.get(request.project, "")
         if not base:
             raise SourceUnavailable(
@@ -147,7 +162,7 @@ class OfficialRelease:
     async def _download_binary(
         self, fetch: Transfer, origin: Transfer, request: Request, name: str, known_sha256: str
     ) -> Files:
-        url_path = f"v{request.version}/bin/{request.platform.os}/{request.platform.arch}/{name}"
+        url_path = _binary_path(request, name)
         if known_sha256:
             target, _ = await fetch.fetch_file(url_path, f"sha256:{known_sha256}")
             return Files({name: target}, RELEASE_DATA)
@@ -199,6 +214,10 @@ async def _upstream_checksum(origin: Transfer, path: str, name: str, request: Re
 
 def _checksum_file(origin: Transfer) -> str:
     return f"the upstream checksum file at {origin.base}"
+
+
+def _binary_path(request: Request, name: str) -> str:
+    return f"v{request.version}/bin/{request.platform.os}/{request.platform.arch}/{name}"
 
 
 def _archive_layout(request: Request) -> tuple[str, str]:

@@ -109,10 +109,11 @@ def artifact_store(
             checksums=checksums,
         )
         packages = Resolver(
-            cache,
+            Cache(root, scope=source.cache_scope()),
             (CACHE, source) if CACHE in config.sources else (source,),
             max_bytes=max_bytes,
             platform=Platform(arch=Platform.here().arch, packages=config.package_format),
+            is_outdated=source.is_outdated,
         )
         artifacts = Packaged(component, packages, artifacts)
     return ArtifactStore(artifacts, resolver, cache, max_bytes, tuple(order))

@@ -11,7 +11,7 @@ source is configured.
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 
 import anyio
@@ -19,7 +19,6 @@ import anyio
 from pawl.core.adapters.artifacts.cache import Cache, CacheMiss
 from pawl.core.adapters.artifacts.catalog import (
     BUNDLES,
-    PACKAGE_SUFFIXES,
     Platform,
     as_released,
     expand,
@@ -28,7 +27,8 @@ from pawl.core.adapters.artifacts.catalog import (
 from pawl.core.adapters.artifacts.identity import check_identity
 from pawl.core.adapters.artifacts.source import Provided, Request, Source, SourceUnavailable
 from pawl.core.adapters.files import lock_with_progress, remove_tree
-from pawl.core.model.errors import ArtifactError
+from pawl.core.model.errors import ArtifactError, ArtifactUnavailable
+from pawl.core.model.packages import PACKAGE_SUFFIXES
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifact, ArtifactProgress, ProgressCallback, ignore_progress
 
@@ -50,6 +50,7 @@ class Resolver:
         order: The sources in order of preference, including the string "cache" once.
         max_bytes: The cache size limit. After a fetch stores new files, the least recently used
             artifacts are removed to meet it.
+        is_outdated: Returns whether a cached artifact must be fetched again.
     """
 
     def __init__(
@@ -59,7 +60,9 @@ class Resolver:
         *,
         max_bytes: int,
         platform: Platform | None = None,
+        is_outdated: Callable[[Request, Artifact], Awaitable[bool]] | None = None,
     ) -> None:
+        self._is_outdated = is_outdated
         self._cache = cache
         self._order = tuple(order)
         self._max_bytes = max_bytes
@@ -103,7 +106,7 @@ class Resolver:
             fetched |= served
             request = request.without(tuple(served))
         if request is not None:
-            raise ArtifactError(
+            raise ArtifactUnavailable(
                 f"no source has {request} for {platform}:\n"
                 + "\n".join(f"  - {r}." for r in reasons or ["no source is configured"])
             )
@@ -120,9 +123,9 @@ class Resolver:
     async def local_versions(self, component: str) -> tuple[Version, ...]:
         names = {c.name for c in expand(component)}
         have: dict[str, set[str]] = {}
-        for item in await anyio.to_thread.run_sync(self._cache.entries):
-            if item.entry.platform == str(self._platform) and self._allows(item.entry.source):
-                have.setdefault(item.entry.version, set()).add(item.entry.component)
+        for entry in await anyio.to_thread.run_sync(self._cache.entries_for, self._platform):
+            if self._allows(entry.source):
+                have.setdefault(entry.version, set()).add(entry.component)
         return tuple(sorted(Version.parse(v) for v, parts in have.items() if names <= parts))
 
     def _allows(self, source: str) -> bool:
@@ -160,6 +163,8 @@ class Resolver:
                     f"the cached {part.name} {request.version} came from {found.source}, which is "
                     "not among the sources (artifacts.sources, or --source)"
                 )
+            elif self._is_outdated and await self._is_outdated(request, found):
+                damage.append(f"the repository has changed since {request} was cached")
             else:
                 served[part.name] = found
         if not served:
@@ -206,6 +211,8 @@ class Resolver:
                 files,
                 f"{source.name} ({source.place})",
                 files.verified_by,
+                files.downloads,
+                files.packages,
             )
         return served
 

@@ -21,8 +21,9 @@ from pathlib import Path
 from typing import Protocol
 
 from pawl.core.adapters.artifacts.catalog import Component, Platform
+from pawl.core.model.packages import PackageInfo
 from pawl.core.model.version import Version
-from pawl.core.ports.artifacts import ProgressCallback
+from pawl.core.ports.artifacts import Download, ProgressCallback
 
 UNVERIFIED_REMEDY = (
     "run `pawl data update`, or put the binaries in a directory with a SHA256SUMS file that lists "
@@ -61,11 +62,13 @@ class Request:
 
 class Files(dict[str, Path]):
     """The paths of one component's files, by file name. `verified_by` describes how the files were
-    verified, and is shown in the plan."""
+    verified, and is shown in the plan. `downloads` and `packages` are also keyed by file name."""
 
     def __init__(self, files: Mapping[str, Path], verified_by: str) -> None:
         super().__init__(files)
         self.verified_by = verified_by
+        self.downloads: dict[str, Download] = {}
+        self.packages: dict[str, PackageInfo] = {}
 
 
 Provided = dict[str, Files]

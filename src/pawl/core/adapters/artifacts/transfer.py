@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -16,7 +17,7 @@ from pawl.core.adapters.artifacts.unreachable import ReachabilityCache
 from pawl.core.adapters.deadlines import root_cause
 from pawl.core.adapters.pages import is_secure_url
 from pawl.core.model.errors import ArtifactError
-from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback
+from pawl.core.ports.artifacts import ArtifactProgress, Download, ProgressCallback
 
 RESPONSE_TIMEOUT_SECONDS = 5.0
 """Seconds to wait for the start of an HTTP response, including DNS lookups and redirects."""
@@ -26,6 +27,7 @@ MAX_FILE = 1 << 30
 """The maximum download size in bytes. The largest upstream archive is about 400 MB."""
 MAX_SMALL = 1 << 16
 """The maximum size in bytes of a signature or certificate. Real ones are under 4 KB."""
+_PUBLIC_URL = re.compile(r"https?://[\w.:/+~%^\[\]-]+", re.ASCII)
 
 
 class FileMissing(SourceUnavailable):
@@ -161,6 +163,11 @@ async def download_client(
         headers={"accept-encoding": "identity"},
     ) as client:
         yield client
+
+
+def host_downloads(downloads: dict[str, Download]) -> dict[str, Download]:
+    """Return the downloads that hosts may try: HTTP URLs without a login or a query string."""
+    return {name: d for name, d in downloads.items() if _PUBLIC_URL.fullmatch(d.url)}
 
 
 def checksum_mismatch(url: str, reason: str) -> ArtifactError:

@@ -40,6 +40,7 @@ A truncated guard would exit with status 0 and appear to succeed. The upload is 
 and synced to disk before it is renamed. An existing copy is verified too.
 """
 _FIND_ETCDUTL = scripts.load("find_etcdutl")
+_REMOVE_STAGED = scripts.load("remove_staged")
 RECEIVE = scripts.load("write", "receive")
 """A script that saves an uploaded file so that only root can read it, because etcd snapshots
 contain Secrets."""
@@ -247,6 +248,10 @@ class SshHosts:
     async def active_package_manager(self, host: str) -> str:
         output = await self.query(host, ["/bin/sh", "-c", INSTALLING])
         return single_line(output.partition("\n")[0])
+
+    async def remove_staged(self, host: str, component: str, version: str, epoch: int) -> None:
+        directory = posixpath.join(self._layout.root, component)
+        await self.guarded(host, epoch, "script", _REMOVE_STAGED, directory, version)
 
     async def restore_snapshot(
         self,

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import bz2
 import hashlib
+import lzma
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
 import anyio
 import pytest
+import zstandard
 
 from lab.artifacts import LAB_ARTIFACTS
 from pawl.core.adapters.artifacts.catalog import Platform
@@ -74,7 +77,9 @@ def test_repository_provides_binaries_and_packages_of_the_newest_revision(
     assert_kubelet_artifact(artifact, place)
     assert artifact.source.startswith(f"packages ({address}")
     # The second fetch uses the cache, so the repository does not need to be reachable.
-    assert fetch(tmp_path, packages=closed_port()) == artifact
+    assert fetch(tmp_path, packages=f"{address}/{{minor}}/") == artifact
+    with pytest.raises(ArtifactError, match="cache: not cached"):
+        fetch(tmp_path, packages=f"{address}/another-repository")
 
 
 @pytest.mark.parametrize("lacks", ["Packages.gz", "Packages", "Release"])
@@ -186,17 +191,18 @@ def test_signing_key_does_not_allow_a_redirect_to_public_http(tmp_path: Path) ->
 class Signer:
     """A signing key in its own GnuPG home directory."""
 
-    def __init__(self, home: Path) -> None:
+    def __init__(self, home: Path, *options: str, expires: str = "never") -> None:
+        self._options = options
         home.mkdir(mode=0o700)
         self._home = home
-        self._gpg("--quick-gen-key", "a test <test@example.org>", "ed25519", "sign", "never")
+        self._gpg("--quick-gen-key", "a test <test@example.org>", "ed25519", "sign", expires)
         self.binary, self.text = home / "key.gpg", home / "key.asc"
         self._gpg("--output", str(self.binary), "--export")
         self._gpg("--output", str(self.text), "--armor", "--export")
 
     def _gpg(self, *arguments: str) -> None:
         argv = ["gpg", "--homedir", str(self._home), "--batch", "--yes", "--passphrase", ""]
-        argv += ["--pinentry-mode", "loopback", *arguments]
+        argv += ["--pinentry-mode", "loopback", *self._options, *arguments]
         subprocess.run(argv, check=True, capture_output=True, timeout=60)
 
     def signs(self, place: Path, *, detached: bool = False, text_mode: bool = False) -> None:
@@ -367,6 +373,69 @@ def test_configured_key_requires_a_signature(
         fetch(tmp_path, packages=str(place), packages_key=str(signers[0].text))
 
 
+def test_cache_does_not_bypass_a_new_or_replaced_key(
+    place: Path, tmp_path: Path, signers: tuple[Signer, Signer]
+) -> None:
+    key = shutil.copy(signers[0].text, tmp_path)
+    fetch(tmp_path, packages=str(place))
+    with pytest.raises(ArtifactError, match="not signed"):
+        fetch(tmp_path, packages=str(place), packages_key=key)
+    signers[0].signs(place)
+    fetch(tmp_path, packages=str(place), packages_key=key)
+    shutil.rmtree(place)
+    shutil.copy(signers[1].text, key)
+    with pytest.raises(ArtifactError, match="cache: not cached"):
+        fetch(tmp_path, packages=str(place), packages_key=key)
+
+
+def test_cache_survives_a_new_revision_but_not_a_replaced_package(
+    place: Path, tmp_path: Path
+) -> None:
+    first = fetch(tmp_path, packages=str(place))
+    newer = publish_packages(place, V, "3.0", ARCH)
+    index(place)
+    assert fetch(tmp_path, packages=str(place)) == first
+    shutil.copy(newer["kubectl"], place / ARCH / f"kubectl_{V}-1.10_{ARCH}.deb")
+    index(place)
+    assert_kubelet_artifact(fetch(tmp_path, packages=str(place)), place, "3.0")
+
+
+@pytest.mark.usefixtures("signers")
+@pytest.mark.parametrize("detached", [False, True])
+def test_expired_key_is_named(
+    place: Path, tmp_path_factory: pytest.TempPathFactory, detached: bool
+) -> None:
+    directory = tmp_path_factory.mktemp("gpg")
+    signer = Signer(
+        directory / "home", "--faked-system-time=20240701T000000!", expires="2024-11-02"
+    )
+    try:
+        signer.signs(place, detached=detached)
+    finally:
+        signer.leaves()
+    with pytest.raises(ArtifactError, match=r"key [0-9A-F]+ in .* has expired.*newest minor"):
+        fetch(directory, packages=str(place), packages_key=str(signer.text))
+
+
+@pytest.mark.parametrize(
+    ("suffix", "compress"),
+    [("xz", lzma.compress), ("zst", zstandard.compress), ("bz2", bz2.compress)],
+)
+def test_index_in_another_compression_is_read(
+    place: Path, tmp_path: Path, suffix: str, compress: Callable[[bytes], bytes]
+) -> None:
+    (place / f"Packages.{suffix}").write_bytes(compress((place / "Packages").read_bytes()))
+    for name in ("Packages", "Packages.gz", "Release"):
+        (place / name).unlink()
+    assert_kubelet_artifact(fetch(tmp_path, packages=str(place)), place)
+
+
+def test_repository_login_is_not_passed_to_hosts(place: Path, tmp_path: Path) -> None:
+    with release_server(place) as address:
+        artifact = fetch(tmp_path, packages=address.replace("//", "//user:secret@"))
+    assert {file.download for file in artifact.files} == {None}
+
+
 def test_configured_key_requires_gpgv(
     place: Path, tmp_path: Path, signers: tuple[Signer, Signer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -377,7 +446,7 @@ def test_configured_key_requires_gpgv(
 
 
 @pytest.mark.skipif(shutil.which("dpkg-deb") is None, reason="needs dpkg-deb")
-@pytest.mark.parametrize("packed", ["xz", "gzip", "none"])
+@pytest.mark.parametrize("packed", ["xz", "gzip", "zstd", "none"])
 def test_packages_built_by_dpkg_are_read(tmp_path: Path, packed: str) -> None:
     directory = tmp_path / "stick"
     directory.mkdir()

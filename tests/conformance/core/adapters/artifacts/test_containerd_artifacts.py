@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import hashlib
 import io
+import os
+import subprocess
 import tarfile
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import anyio
 import pytest
@@ -16,6 +19,7 @@ from pawl.core.adapters.artifacts.download import OfficialRelease
 from pawl.core.adapters.artifacts.factory import artifact_store
 from pawl.core.adapters.artifacts.resolver import Resolver
 from pawl.core.adapters.artifacts.unreachable import ReachabilityCache
+from pawl.core.adapters.hosts.runtimes.transfers import DOWNLOAD
 from pawl.core.model.errors import ArtifactError
 from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.ports.artifacts import Artifact
@@ -64,6 +68,18 @@ def test_archive_is_verified_with_the_upstream_checksum_file(tmp_path: Path, ver
     publish_archive(tmp_path / "origin", version, version)
     files = {f.name: f.sha256 for f in download(tmp_path, "origin", version).files}
     assert files == {name: sha256(binary(name, version)) for name in NAMES}
+
+
+def test_host_downloads_a_binary_from_the_archive(tmp_path: Path) -> None:
+    publish_archive(tmp_path / "origin", "2.1.9", "2.1.9")
+    ctr = download(tmp_path, "origin", "2.1.9").file("ctr")
+    assert ctr.download is not None
+    arguments = [str(tmp_path / "ctr"), ctr.sha256, str(ctr.size), "60", ctr.download.member]
+    with release_server(tmp_path) as address:
+        url = f"{address}{urlsplit(ctr.download.url).path}\n"
+        command = ["sh", "-c", DOWNLOAD, "sh", *arguments]
+        subprocess.run(command, input=url.encode(), env=os.environ | {"no_proxy": "*"}, check=True)
+    assert (tmp_path / "ctr").read_bytes() == binary("ctr", "2.1.9")
 
 
 def test_mirror_cannot_supply_its_own_archive_and_checksum(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 
+from pawl.core.model.packages import version_key
 from pawl.core.model.version import Version
 
 _SUM = re.compile(r" ([0-9a-fA-F]{64}) +\d+ +(\S+)")
@@ -21,7 +22,7 @@ _VERSION = re.compile(r"[A-Za-z0-9.+~:-]{1,80}")
 _REPACKED = re.compile(r"[~+](?:ds|dfsg)[0-9.]*$")
 """Matches the suffix of a release whose source Debian has repacked, as in "1.6.20~ds1"
 (https://wiki.debian.org/DebianMentorsFaq)."""
-_FILE = re.compile(r"([a-z0-9][a-z0-9.+-]*)_([A-Za-z0-9.+~-]{1,80})_([a-z0-9]+)\.deb")
+_FILE = re.compile(r"([a-z0-9][a-z0-9.+-]*)_([A-Za-z0-9.+~:%-]{1,80})_([a-z0-9]+)\.deb")
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,11 +59,16 @@ def valid_until(release: str) -> datetime | None:
     return expiry if expiry.tzinfo else expiry.replace(tzinfo=UTC)
 
 
+def fields_of(paragraph: str) -> dict[str, str]:
+    """Return the fields of a control file or an index entry, including continuation lines."""
+    pairs = re.findall(r"^([A-Za-z0-9-]+):(.*(?:\n[ \t].*)*)", paragraph, re.MULTILINE)
+    return {name: value.strip() for name, value in pairs}
+
+
 def packages_of(index: str) -> Iterator[Package]:
     """Yield the packages of a `Packages` file whose version, path and SHA-256 are valid."""
     for paragraph in re.split(r"\n[ \t]*\n", index):
-        pairs = re.findall(r"^([A-Za-z0-9-]+):(.*)$", paragraph, re.MULTILINE)
-        fields = {name: value.strip() for name, value in pairs}
+        fields = fields_of(paragraph)
         path, sha256 = fields.get("Filename", "").removeprefix("./"), fields.get("SHA256", "")
         usable = _VERSION.fullmatch(fields.get("Version", "")) and _PATH.fullmatch(path)
         if usable and _SHA256.fullmatch(sha256):
@@ -79,28 +85,15 @@ def packages_from_file_names(files: Iterable[str], checksums: dict[str, str]) ->
     """Yield a package for each file name of the form "kubelet_1.37.0-1.1_amd64.deb"."""
     for file in files:
         if match := _FILE.fullmatch(file):
-            yield Package(match[1], match[2], match[3], file, checksums.get(file, ""))
+            version = match[2].replace("%3a", ":")  # apt escapes the epoch's colon
+            yield Package(match[1], version, match[3], file, checksums.get(file, ""))
 
 
 def newest(packages: Iterable[Package], release: Version) -> Package | None:
     """Return the newest package revision of a release, or None if no package matches."""
     matching = [
-        p for p in packages if _REPACKED.sub("", p.version.rpartition("-")[0]) == str(release)
+        p
+        for p in packages
+        if _REPACKED.sub("", p.version.rpartition(":")[2].rpartition("-")[0]) == str(release)
     ]
-    return max(
-        matching, key=lambda p: _revision_sort_key(p.version.rpartition("-")[2]), default=None
-    )
-
-
-def _revision_sort_key(revision: str) -> list[tuple[list[int], int]]:
-    """Return a sort key that orders package revisions as dpkg does.
-
-    Digits compare numerically, "~" sorts before the end of the string, and letters sort before
-    other characters.
-    """
-
-    def weight(sign: str) -> int:
-        return -1 if sign == "~" else ord(sign) + (0 if sign.isalpha() else 256)
-
-    parts = re.findall(r"([^0-9]*)([0-9]*)", revision)
-    return [([*map(weight, text), 0], int(number or 0)) for text, number in parts]
+    return max(matching, key=lambda p: version_key(p.version), default=None)

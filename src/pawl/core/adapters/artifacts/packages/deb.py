@@ -7,22 +7,27 @@ ambiguous package is rejected entirely, because dpkg on a host might interpret i
 
 from __future__ import annotations
 
+import io
+import re
 import tarfile
 from collections.abc import Mapping
 from pathlib import Path
 from typing import IO
 
 from pawl.core.adapters.artifacts.packages import extraction
+from pawl.core.adapters.artifacts.packages.aptindex import fields_of
 from pawl.core.adapters.artifacts.packages.extraction import (
     CHUNK,
     BadPackage,
     MemberValidator,
     Readable,
 )
+from pawl.core.model.packages import PackageInfo, parse_capabilities
 
 _MAGIC = b"!<arch>\n"
 _PARTS = ["debian-binary", "control", "data"]
 _HEADER = 60
+_MAX_CONTROL = 1 << 22
 
 
 def unpack(
@@ -38,8 +43,27 @@ def unpack(
     )
 
 
-def _seek_payload(file: IO[bytes]) -> tuple[str, int]:
-    """Seek to `data.tar` in a .deb, and return its compression ("xz") and size in bytes."""
+def read_info(package: Path) -> PackageInfo:
+    """Return the dependencies in the control file of a .deb package, or raise BadPackage."""
+    with package.open("rb") as file:
+        kind, size = _seek_payload(file, "control")
+        archive = extraction.decompress(kind, file.read(min(size, _MAX_CONTROL)), _MAX_CONTROL)
+    try:
+        with tarfile.open(fileobj=io.BytesIO(archive), mode="r:") as tar:
+            member = next(m for m in tar if m.name.removeprefix("./") == "control")
+    except (*extraction.CORRUPTION_ERRORS, StopIteration) as error:
+        raise BadPackage("it has no valid control file") from error
+    control = archive[member.offset_data :][: member.size].decode(errors="replace")
+    fields = fields_of(re.sub(r"\( *", " (", control))
+    own = f"{fields.get('Package', '')} = {fields.get('Version', '')}"
+    return PackageInfo(
+        provides=parse_capabilities(f"{own}, {fields.get('Provides', '')}"),
+        requires=tuple(filter(None, map(parse_capabilities, fields.get("Depends", "").split(",")))),
+    )
+
+
+def _seek_payload(file: IO[bytes], part: str = "data") -> tuple[str, int]:
+    """Seek to a tar archive in a .deb, and return its compression ("xz") and size in bytes."""
     if file.read(len(_MAGIC)) != _MAGIC:
         raise BadPackage("it is not a Debian package")
     members: list[tuple[str, int, int]] = []
@@ -53,11 +77,11 @@ def _seek_payload(file: IO[bytes]) -> tuple[str, int]:
         file.seek(int(size) + int(size) % 2, 1)
     if len(members) != len(_PARTS):
         raise BadPackage("its archive is truncated")
-    name, start, size_of_data = members[-1]
-    kind = name.removeprefix("data.tar").removeprefix(".")
+    name, start, size_of_data = members[_PARTS.index(part)]
+    kind = name.removeprefix(f"{part}.tar").removeprefix(".")
     if kind not in extraction.COMPRESSIONS:
         raise BadPackage(
-            f"it is compressed with {kind!r}, but pawl supports only xz and gz; repack it on a "
+            f"it is compressed with {kind!r}, which pawl does not support; repack it on a "
             "system with dpkg (dpkg-deb -R OLD.deb DIR; dpkg-deb -Zxz -b DIR NEW.deb)"
         )
     file.seek(start)

@@ -6,7 +6,9 @@ another that extracts the requested files (`Extract`).
 
 from __future__ import annotations
 
+import bz2
 import gzip
+import io
 import lzma
 import struct
 import tarfile
@@ -15,17 +17,20 @@ from collections.abc import Callable, Mapping
 from pathlib import Path, PurePosixPath
 from typing import IO, Protocol, cast
 
+import zstandard
+
 MAX_UNPACKED = 1 << 29
 """The maximum total size in bytes of a package's files. The kubelet package has 60 to 130 MB."""
 MAX_MEMBERS = 10_000
 """The maximum number of files and directories in a package. The kubelet package has about 12."""
 MAX_MEMORY = 1 << 28
-"""The memory limit in bytes for xz decompression. The highest xz preset needs 65 MB."""
-COMPRESSIONS = ("", "xz", "gz")
-"""The compression formats that Python's standard library supports. zstd needs Python 3.14."""
+"""The memory limit in bytes for decompression. The highest xz preset needs 65 MB."""
+COMPRESSIONS = ("gz", "xz", "zst", "bz2", "")
+"""The file name extensions of the supported compression formats."""
 CHUNK = 1 << 20
-_CORRUPTION_ERRORS = (
+CORRUPTION_ERRORS = (
     *(tarfile.TarError, lzma.LZMAError, zlib.error, gzip.BadGzipFile, EOFError),
+    zstandard.ZstdError,
     *(ValueError, RecursionError, struct.error),  # from invalid or truncated headers
 )
 
@@ -58,7 +63,7 @@ def unpack(
     Args:
         targets: The destination of each file, by its path in the package ("usr/bin/kubelet").
         max_bytes: The maximum decompressed size in bytes.
-        max_memory: The memory limit in bytes for xz decompression.
+        max_memory: The memory limit in bytes for decompression.
 
     Raises:
         BadPackage: The package is invalid or unsafe. No extracted files are left behind.
@@ -74,12 +79,22 @@ def unpack(
                 pass  # read to the end, where the checksum is verified
         if missing := sorted(targets.keys() - found):
             raise BadPackage(f"it does not contain {', '.join(missing)}")
-    except _CORRUPTION_ERRORS as error:
+    except CORRUPTION_ERRORS as error:
         _remove(targets)
         raise BadPackage(f"it cannot be unpacked ({error})") from error
     except BaseException:
         _remove(targets)
         raise
+
+
+def decompress(kind: str, data: bytes, max_bytes: int) -> bytes:
+    """Decompress data in one of the `COMPRESSIONS` to at most `max_bytes`, or raise BadPackage."""
+    source = _decompressor(kind, _FileSlice(io.BytesIO(data), len(data)), MAX_MEMORY)
+    plain = _LimitedReader(source, max_bytes)
+    try:
+        return b"".join(iter(lambda: plain.read(CHUNK), b""))
+    except (*CORRUPTION_ERRORS, OSError) as error:
+        raise BadPackage(f"it cannot be unpacked ({error})") from error
 
 
 def _remove(targets: Mapping[str, Path]) -> None:
@@ -160,4 +175,10 @@ class _Xz:
 def _decompressor(kind: str, source: _FileSlice, max_memory: int) -> Readable:
     if kind == "xz":
         return _Xz(source, max_memory)
-    return gzip.GzipFile(fileobj=cast("IO[bytes]", source), mode="rb") if kind else source
+    file = cast("IO[bytes]", source)
+    if kind == "zst":
+        zstd = zstandard.ZstdDecompressor(max_window_size=max_memory)
+        return zstd.stream_reader(file, read_across_frames=True)
+    if kind == "bz2":
+        return bz2.BZ2File(file)
+    return gzip.GzipFile(fileobj=file, mode="rb") if kind else source

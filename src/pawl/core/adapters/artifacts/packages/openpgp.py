@@ -24,6 +24,16 @@ _ARMOR = re.compile(
 _CONTROL_CHARACTER = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|\r(?!\n)")
 _DOCUMENT_SIGNATURE = re.compile(r"^\[GNUPG:\] VALIDSIG (?:\S+ ){8}0[01]\b", re.MULTILINE)
 """Signature classes 0x00 and 0x01 are the only ones that cover a document (RFC 4880, 5.2.1)."""
+_KEY_ERRORS = {
+    "EXPKEYSIG": "the signing key {key} in {keyring} has expired. Replace it with the owner's "
+    "current copy. For pkgs.k8s.io, use Release.key from the repository of the newest minor "
+    "version, because older repositories keep expired copies of the same key",
+    "REVKEYSIG": "the signing key {key} in {keyring} has been revoked. Use a repository that is "
+    "signed with the owner's current key, and add that key to the file",
+    "EXPSIG": "its signature by the key {key} has expired. Update the mirror",
+}
+"""Messages for the gpgv statuses that its log shows as "Good signature" (GnuPG, doc/DETAILS).
+See kubernetes/release#3818 for the expired Kubernetes keys."""
 MAX_LINE = 16_000
 """The maximum length in bytes of a line of signed text. Longer lines are rejected, because GnuPG
 does not hash the part of a text line after about 20,000 bytes."""
@@ -90,7 +100,11 @@ def verify(keyring: Path, signed: bytes, signature: bytes | None, scratch: Path)
         done = run_logged(command, capture_output=True, check=False, timeout=GPGV_TIMEOUT_SECONDS)
     except subprocess.TimeoutExpired as error:
         raise NotSigned(f"gpgv did not finish within {GPGV_TIMEOUT_SECONDS:g} s") from error
-    if not _is_valid(done.stdout.decode(errors="replace")) or not (signature or output.exists()):
+    status = done.stdout.decode(errors="replace")
+    if not _is_valid(status) or not (signature or output.exists()):
+        for keyword, cause in _KEY_ERRORS.items():
+            if key := re.search(rf"^\[GNUPG:\] {keyword} ([0-9A-F]+)", status, re.MULTILINE):
+                raise NotSigned(cause.format(key=key[1], keyring=keyring))
         stderr = "; ".join(done.stderr.decode(errors="replace").splitlines())
         raise NotSigned(
             f"gpgv failed: {stderr or f'exit code {done.returncode}'}; compare the keys in "

@@ -10,12 +10,12 @@ Binaries in the packages are also compared with the upstream checksums that ship
 
 from __future__ import annotations
 
-import gzip
 import hashlib
-import io
 import re
-import zlib
-from collections.abc import Iterable
+import tempfile
+import time
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -23,25 +23,40 @@ from typing import Protocol
 
 import anyio
 import httpx2
+from msgspec.structs import replace
 
 from pawl.core.adapters.artifacts.identity import check_identity
 from pawl.core.adapters.artifacts.local import ChecksumLookup, parse_checksums
-from pawl.core.adapters.artifacts.packages import aptindex, deb, openpgp, rpm, rpmindex
+from pawl.core.adapters.artifacts.packages import (
+    aptindex,
+    deb,
+    dependencies,
+    openpgp,
+    rpm,
+    rpmindex,
+)
 from pawl.core.adapters.artifacts.packages.aptindex import Package
-from pawl.core.adapters.artifacts.packages.extraction import BadPackage
+from pawl.core.adapters.artifacts.packages.extraction import COMPRESSIONS, BadPackage, decompress
 from pawl.core.adapters.artifacts.source import Files, Provided, Request, SourceUnavailable
 from pawl.core.adapters.artifacts.transfer import (
     FileMissing,
     Transfer,
     checksum_mismatch,
     download_client,
+    host_downloads,
 )
 from pawl.core.adapters.artifacts.unreachable import ReachabilityCache
 from pawl.core.adapters.config.semantics import is_private, is_url
 from pawl.core.adapters.files import copy_hashed
 from pawl.core.model.errors import ArtifactError
 from pawl.core.model.settings.layout import CONTAINERD
-from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback
+from pawl.core.ports.artifacts import (
+    Artifact,
+    ArtifactProgress,
+    Download,
+    ProgressCallback,
+    ignore_progress,
+)
 from pawl.core.release_data.checksums import published_checksums
 
 KUBELET = "kubelet"
@@ -52,8 +67,10 @@ ALIASES = {"containerd.io": CONTAINERD}
 EXTRACTED_BINARIES = (KUBELET, "kubeadm", CONTAINERD)
 """The binaries that pawl extracts from Debian or RPM packages, and returns in addition to the
 package files."""
-MAX_INDEX = 1 << 26
-"""The maximum decompressed size of an index file in bytes. A typical index is about 100 KB."""
+RECHECK_SECONDS = 300.0
+"""Seconds for which cached packages are used without comparing them with the index again."""
+MAX_INDEX = 1 << 28
+"""The maximum decompressed size of an index file in bytes. Distributions can exceed 64 MB."""
 _SUITE = re.compile(r"(.+)/(dists/[^/]+/)([^/]+)")
 """Splits the location of a Debian repository that is not flat into its root, the directory of its
 Release file, and its component (https://wiki.debian.org/DebianRepository/Format)."""
@@ -104,6 +121,7 @@ class PackageRepository:
         self._location, self._reachability, self._online = location, reachability, online
         self._key = Path(key).expanduser() if key else None
         self._setting = setting
+        self._checked_until: dict[Request, float] = {}
         self._suite = self._section = ""
         if found := _SUITE.fullmatch(location.rstrip("/")):
             self._location, self._suite, self._section = found.groups()
@@ -112,11 +130,49 @@ class PackageRepository:
     def place(self) -> str:
         return self._location
 
+    def cache_scope(self) -> str:
+        """Return a digest of the settings that determine which packages this source accepts."""
+        key = str(self._key).encode()
+        with suppress(OSError):  # the signature check reports an unreadable key
+            key = b"key:" + self._key.read_bytes() if self._key else b""
+        settings = (self._location.rstrip("/"), self._suite, self._section, key)
+        return hashlib.sha256(repr((settings, self._allows_custom_builds)).encode()).hexdigest()
+
+    async def is_outdated(self, request: Request, cached: Artifact) -> bool:
+        """Return whether the repository has replaced cached packages, or has gained a dependency.
+
+        The cache stays valid if the repository is unavailable, has withdrawn the release or has
+        added a revision, because a run or its rollback may need exactly the cached files.
+
+        Raises:
+            ArtifactError: The index fails verification, for example because the key has expired.
+        """
+        if time.monotonic() < self._checked_until.get(request, 0.0):
+            return False
+        with tempfile.TemporaryDirectory() as scratch, suppress(SourceUnavailable):
+            async with self._open(request, Path(scratch), ignore_progress) as place:
+                available = await self._available(place, request, Path(scratch))
+            for name in PACKAGES[cached.component]:
+                self._select_package(name, available, place, request)
+            if dependencies.has_changed(cached.files, available):
+                return True
+        self._checked_until[request] = time.monotonic() + RECHECK_SECONDS
+        return False
+
     async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
+        async with self._open(request, into, report) as place:
+            provided = await self._fetch_packages(place, request, into, report)
+        self._checked_until[request] = time.monotonic() + RECHECK_SECONDS
+        return provided
+
+    @asynccontextmanager
+    async def _open(
+        self, request: Request, into: Path, report: ProgressCallback
+    ) -> AsyncIterator[_Repository]:
         location = self._location.replace("{minor}", str(request.version.minor_line)).rstrip("/")
         if not is_url(location):
-            local = _LocalRepository(location, into, self._setting)
-            return await self._fetch_packages(local, request, into, report)
+            yield _LocalRepository(location, into, self._setting)
+            return
         if not self._online:
             raise SourceUnavailable(
                 f"{location} was skipped because `download` is not among the sources "
@@ -125,47 +181,58 @@ class PackageRepository:
         if self._reachability.down_since(location) is not None:
             raise SourceUnavailable(f"{location} was skipped because it was recently unreachable")
         async with download_client(_is_protected) as client:
-            place = Transfer(client, self._reachability, location, into, report)
-            return await self._fetch_packages(place, request, into, report)
+            yield Transfer(client, self._reachability, location, into, report)
+
+    async def _available(self, place: _Repository, request: Request, into: Path) -> list[Package]:
+        arch, is_rpm = request.platform.arch, request.platform.packages == "rpm"
+        index = self._rpm_index(place, into) if is_rpm else self._deb_index(place, into, arch)
+        return [p for p in await index if p.architecture in (arch, "all", "noarch")]
 
     async def _fetch_packages(
         self, place: _Repository, request: Request, into: Path, report: ProgressCallback
     ) -> Provided:
-        component, kind, arch = (
-            request.components[0].name,
-            request.platform.packages,
-            request.platform.arch,
-        )
-        is_rpm = kind == "rpm"
-        listed = await (
-            self._rpm_index(place, into) if is_rpm else self._deb_index(place, into, arch)
-        )
-        available = [p for p in listed if p.architecture == arch]
+        component = request.components[0].name
+        available = await self._available(place, request, into)
         chosen = {
             n: self._select_package(n, available, place, request) for n in PACKAGES[component]
         }
-        files: dict[str, Path] = {}
-        unofficial = []
+        files, unofficial = Files({}, self._verified_by(place)), []
         for name, package in chosen.items():
-            expected = f"sha256:{package.sha256}" if package.sha256 else ""
-            path, _ = await place.fetch_file(package.path, expected, f"{package.name}.{kind}")
             binary = into / name
-            try:
-                unpack = partial(rpm.unpack if is_rpm else deb.unpack, path)
-                await anyio.to_thread.run_sync(unpack, {f"usr/bin/{name}": binary})
-            except BadPackage as error:
-                raise ArtifactError(
-                    f"{place.base}/{package.path} was rejected: {error}. Check the origin of the "
-                    f"package, or set {self._setting} to another repository."
-                ) from error
+            await self._add_package(place, package, files, binary)
             check_identity(name, binary, request.version)
             if await self._differs_from_upstream(place, binary, request, report):
                 unofficial.append(name)
-            files[path.name] = path
             if name in EXTRACTED_BINARIES:
                 files[name] = binary
-        caveat = f" (not the upstream build of {', '.join(unofficial)})" if unofficial else ""
-        return {component: Files(files, self._verified_by(place) + caveat)}
+        while dependency := dependencies.next_dependency(files.packages, available):
+            available.remove(dependency)
+            with suppress(FileMissing):  # a partial mirror; the hosts may not need the package
+                await self._add_package(place, dependency, files, None)
+        if unofficial:
+            files.verified_by += f" (not the upstream build of {', '.join(unofficial)})"
+        return {component: files}
+
+    async def _add_package(
+        self, place: _Repository, package: Package, files: Files, binary: Path | None
+    ) -> None:
+        """Fetch a package into `files`, and extract `binary`, which is None for a dependency."""
+        kind, url = package.path.rpartition(".")[2], f"{place.base}/{package.path}"
+        expected = f"sha256:{package.sha256}" if package.sha256 else ""
+        path, _ = await place.fetch_file(package.path, expected, f"{package.name}.{kind}")
+        reader = rpm if kind == "rpm" else deb
+        try:
+            if binary:
+                targets = {f"usr/bin/{binary.name}": binary}
+                await anyio.to_thread.run_sync(reader.unpack, path, targets)
+            files.packages[path.name] = replace(reader.read_info(path), optional=binary is None)
+        except BadPackage as error:
+            raise ArtifactError(
+                f"{url} was rejected: {error}. Check the origin of the package, or set "
+                f"{self._setting} to another repository."
+            ) from error
+        files[path.name] = path
+        files.downloads |= host_downloads({path.name: Download(url)})
 
     def _verified_by(self, place: _Repository) -> str:
         if self._key:
@@ -220,7 +287,7 @@ class PackageRepository:
         """Return the packages that a Debian repository lists, after verifying its index."""
         checksums = await self._release_checksums(place, into)
         directory = f"{self._section}/binary-{arch}/" if self._suite else ""
-        for name in (f"{directory}Packages.gz", f"{directory}Packages"):
+        for name in (f"{directory}Packages.{kind}".rstrip(".") for kind in COMPRESSIONS):
             if checksums and name not in checksums:
                 continue
             try:
@@ -233,7 +300,7 @@ class PackageRepository:
                     f"{place.base}/{self._suite}{name}",
                     f"its SHA-256 is {actual}, but the Release file lists {checksums[name]}",
                 )
-            text = _unzipped(data, f"{place.base}/{name}") if name.endswith(".gz") else data
+            text = _unzipped(data, f"{place.base}/{name}")
             return list(aptindex.packages_of(text.decode(errors="replace")))
         if isinstance(place, _LocalRepository) and not checksums:
             return list(aptindex.packages_from_file_names(*place.files()))
@@ -260,9 +327,9 @@ class PackageRepository:
         except openpgp.NotSigned as error:
             raise ArtifactError(f"cannot verify the repository {place.base}: {error}.") from error
         path, sha256 = rpmindex.primary(index) or ("", "")
-        if not path.endswith(".gz"):
+        if not path:
             raise SourceUnavailable(
-                f"{place.base}/{rpmindex.REPOMD} lists no gzip-compressed package index"
+                f"{place.base}/{rpmindex.REPOMD} lists no package index with a SHA-256 checksum"
             )
         data = await place.read(path, MAX_INDEX)
         if (actual := hashlib.sha256(data).hexdigest()) != sha256:
@@ -356,7 +423,7 @@ class _LocalRepository:
     async def fetch_file(self, relative_path: str, expected: str, name: str) -> tuple[Path, str]:
         source, target = self._directory / relative_path, self._into / name
         if not source.is_file():
-            raise SourceUnavailable(f"{source} does not exist")
+            raise FileMissing(f"{source} does not exist")
         copy = partial(copy_hashed, source, target, mode=0o600)
         sha256, _ = await anyio.to_thread.run_sync(copy)
         if expected not in ("", f"sha256:{sha256}"):
@@ -378,11 +445,8 @@ class _LocalRepository:
 
 
 def _unzipped(data: bytes, url: str) -> bytes:
+    kind = url.rpartition(".")[2]
     try:
-        with gzip.GzipFile(fileobj=io.BytesIO(data)) as file:
-            text = file.read(MAX_INDEX + 1)
-    except (OSError, EOFError, zlib.error) as error:
-        raise SourceUnavailable(f"{url} cannot be unpacked ({error})") from error
-    if len(text) > MAX_INDEX:
-        raise SourceUnavailable(f"{url} unpacks to more than {MAX_INDEX} bytes")
-    return text
+        return decompress(kind, data, MAX_INDEX) if kind in COMPRESSIONS else data
+    except BadPackage as error:
+        raise SourceUnavailable(f"{url} was rejected: {error}") from error

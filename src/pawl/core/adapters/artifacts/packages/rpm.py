@@ -21,13 +21,18 @@ from pawl.core.adapters.artifacts.packages.extraction import (
     MemberValidator,
     Readable,
 )
+from pawl.core.model.packages import Capability, PackageInfo, parse_capabilities
 
 _LEAD, _LEAD_BYTES = b"\xed\xab\xee\xdb", 96
 _HEADER = b"\x8e\xad\xe8\x01"
 _MAX_HEADER = 1 << 24
 _COMPRESSOR = 1125
 """The RPM header tag that names the payload's compressor. The default is gzip."""
-_KINDS = {"gzip": "gz", "xz": "xz"}
+_KINDS = {"gzip": "gz", "xz": "xz", "zstd": "zst", "bzip2": "bz2"}
+_PROVIDES, _REQUIRES = (1047, 1112, 1113), (1049, 1048, 1050)
+"""The header tags of the parallel lists of names, comparison flags and versions."""
+_OPERATORS = {2: "<", 4: ">", 8: "="}
+_INT32, _STRING, _STRINGS = 4, 6, 8
 _CPIO = b"070701"
 _END = "TRAILER!!!"
 
@@ -37,16 +42,39 @@ def unpack(package: Path, targets: Mapping[str, Path]) -> None:
     extraction.unpack(package, targets, _seek_payload, _extract)
 
 
-def _seek_payload(file: IO[bytes]) -> tuple[str, int]:
+def read_info(package: Path) -> PackageInfo:
+    """Return the dependencies in the header of an .rpm package, or raise BadPackage."""
+    try:
+        with package.open("rb") as file:
+            header = _metadata(file)
+        provides, requires = (_capabilities(header, tags) for tags in (_PROVIDES, _REQUIRES))
+    except extraction.CORRUPTION_ERRORS as error:
+        raise BadPackage("its header is damaged") from error
+    return PackageInfo(provides=provides, requires=tuple((c,) for c in requires))
+
+
+def _capabilities(header: Mapping[int, list[str]], tags: tuple[int, ...]) -> tuple[Capability, ...]:
+    found: list[Capability] = []
+    for name, flags, version in zip(*(header.get(tag, []) for tag in tags), strict=True):
+        if not name.startswith("rpmlib("):  # a feature of rpm itself
+            operator = "".join(sign for bit, sign in _OPERATORS.items() if int(flags) & bit)
+            found += parse_capabilities(f"{name} {operator} {version}")
+    return tuple(found)
+
+
+def _metadata(file: IO[bytes]) -> dict[int, list[str]]:
     if file.read(_LEAD_BYTES)[:4] != _LEAD:
         raise BadPackage("it is not an RPM package")
     _header(file)
     file.seek(-file.tell() % 8, os.SEEK_CUR)  # only the signature header is padded
-    compressor = _header(file).get(_COMPRESSOR, "gzip")
+    return _header(file)
+
+
+def _seek_payload(file: IO[bytes]) -> tuple[str, int]:
+    compressor = "".join(_metadata(file).get(_COMPRESSOR, ["gzip"]))
     if compressor not in _KINDS:
         raise BadPackage(
-            f"it is compressed with {compressor!r}, but pawl supports only xz and gzip; repack it "
-            "on a "
+            f"it is compressed with {compressor!r}, which pawl does not support; repack it on a "
             "system with rpm (rpmrebuild, with %_binary_payload w6.xzdio)"
         )
     start = file.tell()
@@ -55,16 +83,20 @@ def _seek_payload(file: IO[bytes]) -> tuple[str, int]:
     return _KINDS[compressor], end - start
 
 
-def _header(file: IO[bytes]) -> dict[int, str]:
-    """Read the next RPM header from the file and return its string values by tag."""
+def _header(file: IO[bytes]) -> dict[int, list[str]]:
+    """Read the next RPM header from the file and return the values that pawl uses, by tag."""
     magic, _, entries, size = struct.unpack(">4s4sII", file.read(16))
     if magic != _HEADER or 16 * entries + size > _MAX_HEADER:
         raise BadPackage("its header is damaged")
     index, store = file.read(16 * entries), file.read(size)
     found = {}
-    for tag, kind, offset, _ in struct.iter_unpack(">IIII", index):
-        if kind == 6:  # a NUL-terminated string
-            found[tag] = store[offset:].partition(b"\0")[0].decode(errors="replace")
+    entries_by_tag = {tag: entry for tag, *entry in struct.iter_unpack(">IIII", index)}
+    for tag in entries_by_tag.keys() & {_COMPRESSOR, *_PROVIDES, *_REQUIRES}:
+        kind, offset, count = entries_by_tag[tag]
+        if kind == _INT32:
+            found[tag] = [str(n) for n in struct.unpack_from(f">{count}I", store, offset)]
+        elif kind in (_STRING, _STRINGS):
+            found[tag] = store[offset:].decode(errors="replace").split("\0", count)[:count]
     return found
 
 

@@ -21,7 +21,7 @@ _PATH = re.compile(r"(?:[A-Za-z0-9][A-Za-z0-9._+~^:-]*/)*[A-Za-z0-9][A-Za-z0-9._
 """Matches a relative path in the repository. No path segment may begin with a dot."""
 _FILE = re.compile(
     r"(?:[0-9a-f]{64}-)?"  # the legacy Google-hosted repository prefixed each file with its hash
-    r"([a-z0-9][a-z0-9.+-]*)-([A-Za-z0-9.+~^]+-[A-Za-z0-9.+~^]+)\.([a-z0-9_]+)\.rpm"
+    r"([a-z0-9][a-z0-9.+-]*)-([A-Za-z0-9.+~^]+-[A-Za-z0-9._+~^]+)\.([a-z0-9_]+)\.rpm"
 )
 
 
@@ -45,10 +45,11 @@ def packages_of(listed: bytes) -> Iterator[Package]:
             continue
         path, sha256 = fields["location"].get("href", ""), (fields["checksum"].text or "").strip()
         arch, version = fields["arch"].text or "", fields["version"]
+        epoch = f"{version.get('epoch') or 0}:".removeprefix("0:")
         if _PATH.fullmatch(path) and path.endswith(".rpm") and _SHA256.fullmatch(sha256):
             yield Package(
                 name=fields["name"].text or "",
-                version=f"{version.get('ver', '')}-{version.get('rel', '')}",
+                version=f"{epoch}{version.get('ver', '')}-{version.get('rel', '')}"[:80],
                 architecture=to_goarch(arch),
                 path=path,
                 sha256=sha256.lower(),

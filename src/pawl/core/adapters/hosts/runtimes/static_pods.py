@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 import posixpath
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 
 from pawl.core.adapters.artifacts.catalog import COMPONENTS
@@ -30,6 +30,7 @@ from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.cluster import FileChecksums
 from pawl.core.model.facts.images import image_of
+from pawl.core.model.packages import Capability
 from pawl.core.model.settings.layout import KUBEADM_FLAGS, KUBELET_CONFIG, LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.ports.hosts import Delivery, HostRelease, StagedFile
@@ -137,6 +138,14 @@ class StaticPods:
             host, component, IN_CONTAINER, *names, seconds=hashing.TIMEOUT_SECONDS
         )
         return hashing.parse_checksums(output)
+
+    async def packaged_checksums(self, host: str, component: str, version: str) -> FileChecksums:
+        return await self._units.packaged_checksums(host, component, version)
+
+    async def capabilities(
+        self, host: str, package_format: str, names: Collection[str]
+    ) -> tuple[Capability, ...]:
+        return await self._units.capabilities(host, package_format, names)
 
     async def has_image(self, host: str, component: str, version: str) -> bool:
         if not self._layout.is_pod(component):

@@ -13,16 +13,18 @@ from __future__ import annotations
 import asyncio
 import posixpath
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 
-from pawl.core.adapters.artifacts.catalog import PACKAGE_SUFFIXES, RELEASED_WITH
+from pawl.core.adapters.artifacts.catalog import RELEASED_WITH
 from pawl.core.adapters.hosts import flagcheck, hashing, scripts
 from pawl.core.adapters.hosts.runtimes import containerd, flagsfile, installable
+from pawl.core.adapters.hosts.runtimes.transfers import Transfers
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.model.binaries import contains_files
 from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import FileChecksums
 from pawl.core.model.facts.flags import name_of
+from pawl.core.model.packages import Capability, package_files, parse_capabilities
 from pawl.core.model.settings.layout import CONTAINERD, LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.text import single_line
@@ -42,11 +44,9 @@ WAIT_FOR_EXIT = scripts.load("wait_for_unit_exit")
 It polls /proc, because each `systemctl` call takes 15 ms of CPU time from the component that is
 shutting down.
 """
-UNPACK = scripts.load("write", "unpack_debs")
-"""A script that extracts binaries from .deb packages and lists the directory.
-
-A binary is skipped if it has no package, or if its package has another format.
-"""
+LIST_CAPABILITIES = scripts.load("list_capabilities")
+PACKAGED_BINARIES = "/usr/bin"
+"""The directory in which packages install their binaries."""
 KILLED = (-1, 124)
 """The exit statuses of a remote command that mean the `timeout` utility killed it.
 
@@ -73,6 +73,7 @@ class Units:
         self._probe_seconds = probe_seconds
         self._layout = layout
         self._timeouts = timeouts
+        self._transfers = Transfers(hosts, timeouts.stage)
 
     def delivery(self, component: str) -> Delivery:
         if component == CONTAINERD:
@@ -88,11 +89,18 @@ class Units:
             return await containerd.binary_path(self._hosts, host)
         return self._layout.binary_path(component)
 
+    async def _replaced_path(self, host: str, component: str, names: Collection[str]) -> str:
+        """Like `_binary_path`, for a release with these file names. A release that was saved
+        without its packages replaces the binaries of the installed packages."""
+        if self.delivery(component) == "packages" and not package_files(names):
+            return posixpath.join(PACKAGED_BINARIES, component)
+        return await self._binary_path(host, component)
+
     async def stage(
         self, host: str, component: str, version: str, files: Sequence[StagedFile], epoch: int
     ) -> None:
         async def upload(directory: str) -> None:
-            await self._upload(host, component, directory, files)
+            await self._upload_files(host, component, directory, files)
             await self._check_dependencies(host, component, version, directory, files)
 
         await self.stage_with(host, component, version, files, epoch, upload)
@@ -142,26 +150,11 @@ class Units:
             await self._hosts.guarded(host, epoch, "remove", upload)
             raise
 
-    async def _upload(
-        self, host: str, component: str, directory: str, files: Sequence[StagedFile]
-    ) -> None:
-        """Upload release files to a new directory on a host. Binaries that the host can extract
-        from the uploaded packages are not uploaded separately."""
-        packages = [f for f in files if f.name.endswith(PACKAGE_SUFFIXES)]
-        others = [f for f in files if f not in packages]
-        if packages:
-            await self._upload_files(host, component, directory, packages)
-            argv = ["/bin/sh", "-c", UNPACK, "sh", directory, *(f.name for f in others)]
-            extracted = (await self._hosts.run(host, argv, seconds=self._timeouts.stage)).split()
-            others = [f for f in others if f.name not in extracted]
-        if others:
-            await self._upload_files(host, component, directory, others)
-
     async def _check_dependencies(
         self, host: str, component: str, version: str, directory: str, files: Sequence[StagedFile]
     ) -> None:
         """Raise `StepFailed` if the packages staged on a host have unmet dependencies."""
-        names = [f.name for f in files if f.name.endswith(PACKAGE_SUFFIXES)]
+        names = package_files(f.name for f in files)
         if not names:
             return
         packages = frozenset(name.rpartition(".")[0] for name in names)
@@ -178,18 +171,13 @@ class Units:
     ) -> None:
         """Upload release files to a new directory on a host. If the host already has them
         installed, copy them from that location instead."""
-        binary = await self._binary_path(host, component)
+        names = [f.name for f in files]
+        binary = await self._replaced_path(host, component, names)
         if binary and all(f.path is None for f in files):
-            names = [f.name for f in files]
             argv = ["/bin/sh", "-c", COPY, "sh", posixpath.dirname(binary), directory, *names]
             await self._hosts.run(host, argv, seconds=self._timeouts.stage)
             return
-        for file in files:
-            if file.path is None:
-                raise StepFailed(
-                    f"{file.name} was already staged on {host}, but has been modified since"
-                )
-            await self._hosts.send(host, file.path, posixpath.join(directory, file.name))
+        await self._transfers.transfer(host, directory, files)
 
     async def checksums(self, host: str, component: str, version: str) -> FileChecksums:
         staged = await self._staged_checksums(host, component, version)
@@ -197,6 +185,17 @@ class Units:
             return staged
         installed_version, installed = await self._installed_release(host, component)
         return staged | installed if installed_version == version else staged
+
+    async def packaged_checksums(self, host: str, component: str, version: str) -> FileChecksums:
+        installed_version, installed = await self._installed_release(host, component)
+        return installed if installed_version == version else {}
+
+    async def capabilities(
+        self, host: str, package_format: str, names: Collection[str]
+    ) -> tuple[Capability, ...]:
+        argv = ["/bin/sh", "-c", LIST_CAPABILITIES, "sh", package_format, *sorted(names)]
+        output = await self._hosts.query(host, argv)
+        return tuple(c for c in parse_capabilities(output.replace("\n", ",")) if c.name in names)
 
     def _directory(self, component: str, version: str) -> str:
         """Return the directory on a host that holds a release's binaries. Raises `StepFailed` if it
@@ -219,7 +218,7 @@ class Units:
         The checksums cover the release's binaries in the same directory. Returns ("", {}) if the
         file does not exist.
         """
-        file = await self._binary_path(host, component)
+        file = await self._replaced_path(host, component, ())
         names = RELEASED_WITH.get(component, (component,))
         argv = ["/bin/sh", "-c", INSPECT_INSTALLED, "sh", file, *names]
         version_output, _, checksums = (
@@ -277,8 +276,10 @@ class Units:
         directory = posixpath.join(self._layout.root, release.component)
         command = ["switch", directory, release.version]
         if self.delivery(release.component) == "packages":
-            return await self._install_packages(host, release, epoch)
-        if file := await self._binary_path(host, release.component):
+            if package_files(release.files):
+                return await self._install_packages(host, release, epoch)
+            command = ["replace", *command[1:], PACKAGED_BINARIES, ""]
+        elif file := await self._binary_path(host, release.component):
             installed_version, _ = await self._installed_release(host, release.component)
             command = ["replace", *command[1:], posixpath.dirname(file), installed_version]
         await self._hosts.guarded(
@@ -290,18 +291,12 @@ class Units:
         )
 
     async def _install_packages(self, host: str, release: HostRelease, epoch: int) -> None:
-        packages = [name for name in sorted(release.files) if name.endswith(PACKAGE_SUFFIXES)]
-        if not packages:
-            raise StepFailed(
-                f"the plan has no package of {release.component} {release.version} for {host}: set "
-                "`artifacts.packages` to a repository that has it, and create a new plan."
-            )
         await self._hosts.guarded(
             host,
             epoch,
             "package",
             self._directory(release.component, release.version),
-            *packages,
+            *package_files(release.files),
             stdin=hashing.format_checksums(release.files),
             timeout=self._timeouts.stage,
         )
@@ -341,7 +336,8 @@ class Units:
                 restart_release.version,
                 self._layout.flags_file(restart_release.component),
             ]
-            command.append(posixpath.dirname(await self._binary_path(host, component)))
+            binary = await self._replaced_path(host, component, restart_release.files)
+            command.append(posixpath.dirname(binary))
         await self._hosts.guarded(host, epoch, *command, stdin=checksums, since=checked_at_uptime)
         end = time.monotonic() + timeout
         while True:
