@@ -16,6 +16,7 @@ from lab import load as traffic
 from lab.demo import demo
 from lab.immutable.account import Account
 from lab.kubeadm.releases import CRICTL_OPTIONAL_SINCE, by_kubeadm, default_etcd
+from lab.kubeadm.vm_node import KUBELET_PATCHES_SINCE
 from lab.labs import open_lab, prefetch
 from lab.machines.addressing import capacity
 from lab.spec import LabRole, LabSpec, Layout, Topology
@@ -105,6 +106,10 @@ def up(
     cri_o: Annotated[
         int, Parameter(help="Use CRI-O, not containerd, on the last N kubeadm control plane nodes.")
     ] = 0,
+    vms: Annotated[
+        tuple[str, ...],
+        Parameter(name="--vm", help="Run this kubeadm node as a virtual machine.", negative=()),
+    ] = (),
     crictl: Annotated[
         bool, Parameter(help="Install crictl on kubeadm nodes. Optional from Kubernetes 1.32.")
     ] = True,
@@ -153,6 +158,13 @@ def up(
     if not 0 <= cri_o <= (control_planes if layout == "kubeadm" else 0):
         problems.append(f"--cri-o {cri_o}: only for control planes of --layout kubeadm")
     kubernetes = resolve("kubernetes", kubernetes)
+    nodes = [f"cp-{n + 1}" for n in range(control_planes - cri_o)]
+    nodes += [f"worker-{n + 1}" for n in range(workers)]
+    problems += [f"--vm {vm}: must be one of {', '.join(nodes)}" for vm in vms if vm not in nodes]
+    if vms and (layout != "kubeadm" or Minor.parse(kubernetes) < KUBELET_PATCHES_SINCE):
+        problems.append(
+            f"--vm requires --layout kubeadm and Kubernetes {KUBELET_PATCHES_SINCE} or newer"
+        )
     needs_crictl = layout != "kubeadm" or cri_o or Minor.parse(kubernetes) < CRICTL_OPTIONAL_SINCE
     if needs_crictl and not crictl:
         problems.append(
@@ -171,6 +183,7 @@ def up(
         etcd_members=etcd_members,
         workers=workers,
         cri_o=cri_o,
+        vms=vms,
         crictl=crictl,
         containerd_target=containerd_to,
         encryption=encryption,
@@ -197,6 +210,7 @@ SETTINGS = (
     "etcd_members",
     "workers",
     "cri_o",
+    "vms",
     "crictl",
     "encryption",
     "scrape",

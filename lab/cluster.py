@@ -12,6 +12,7 @@ import shutil
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -22,11 +23,12 @@ from lab.immutable import account
 from lab.kubeadm import image as node_image
 from lab.kubeadm import kubespray, mirror, node
 from lab.kubeadm.releases import plan_options
-from lab.machines import cgroups, cloudinit, host, image, network
+from lab.machines import cgroups, cloudinit, host, image, network, vm_image
 from lab.machines.addressing import MAX_LABS, capacity
 from lab.machines.machine import LabMachine, forget, new_identity
+from lab.machines.vm import VirtualMachine
 from lab.pki import Pki, ssh_key
-from lab.probe import APPLY, NotReady, Prober, wait
+from lab.probe import APPLY, VM_READY_TIMEOUT, NotReady, Prober, wait
 from lab.progress import LogLine, Progress
 from lab.roles import bare
 from lab.spec import LabRole, LabSpec, MachineSpec, check_name
@@ -85,6 +87,8 @@ class Lab:
             self.dir.read()  # raises Refused if the lab does not exist
             known = ", ".join(m.name for m in self.dir.machines()) or "none"
             raise Refused([f"lab {self.name} has no machine {name!r} (machines: {known})"])
+        if name in self.spec.vms:
+            return VirtualMachine(self.spec, directory, self._cache)
         return LabMachine(self.spec, directory)
 
     def status(self) -> list[MachineStatus]:
@@ -118,6 +122,7 @@ class Lab:
         host.check(
             monitoring=known is not None and known.scrape > 0,
             cri_o=known is not None and known.cri_o > 0,
+            vms=known is not None and bool(known.vms),
         )
         with self.dir.locked(exclusive=True):
             lab = self._load_or_create_spec(requested)
@@ -219,6 +224,8 @@ class Lab:
 
     def _layer(self, m: MachineSpec) -> Path:
         """Return the machine's image."""
+        if m.name in self.spec.vms:
+            return vm_image.build(self._cache)
         return self._image(m.role if m.role == "mirror" else m.layout, m.versions)
 
     def _image(self, kind: str, versions: Mapping[str, str]) -> Path:
@@ -280,6 +287,7 @@ class Lab:
         try:
             etcd = [m for m in machines if m.has_etcd]
             progress.enter("etcd", counted(len(etcd), "member"))
+            _await_vms(prober, etcd)
             for m in etcd:
                 wait(f"a healthy etcd on {m.name}", lambda m=m: prober.etcd_serves(m))  # type: ignore[misc]
                 self._mark_bootstrapped(m)
@@ -308,6 +316,7 @@ class Lab:
         self._await_account(prober, balancer)
         items = workloads.applications()
         self._apply(prober, balancer, items)
+        _await_vms(prober, nodes)
         for m in nodes:
             wait(f"node {m.name}", lambda m=m: _node_ready(prober, balancer, m.name))  # type: ignore[misc]
             wait(f"kube-proxy on {m.name}", lambda m=m: prober.serves(m))  # type: ignore[misc]
@@ -420,7 +429,7 @@ class Lab:
                         LabMachine(lab, directory).attach_new_disk(spec.layout)
                     directory.save(spec)
                 self._publish(lab, self.dir.machines())  # an earlier attempt may have been killed
-            machine = LabMachine(lab, directory)
+            machine = self.machine(name)
             with flock(directory.path / ".lock"):
                 self._boot(machine)
             machine.wait_ssh()
@@ -465,7 +474,7 @@ class Lab:
             directory = self.dir.machine(name)
             if directory.spec_file.exists():
                 with flock(directory.path / ".lock"):
-                    LabMachine(self.spec, directory).shutdown()
+                    self.machine(name).shutdown()
                     network.remove_interface(self.name, name)
                     directory.spec_file.unlink()
             shutil.rmtree(directory.disks, ignore_errors=True)
@@ -512,6 +521,12 @@ class Lab:
             self.dir.remove()
         if not labs(self.dir.path.parent):
             host.restore_limits()
+
+
+def _await_vms(prober: Prober, machines: list[MachineSpec]) -> None:
+    for m in machines:
+        if m.name in prober.lab.vms:
+            wait(f"virtual machine {m.name}", partial(prober.serves, m), VM_READY_TIMEOUT, 2)
 
 
 def _node_ready(prober: Prober, address: str, name: str) -> bool:

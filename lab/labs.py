@@ -29,7 +29,7 @@ def prefetch(lab: LabSpec) -> None:
     Kubernetes is downloaded while the other components are being built. Raises `ArtifactError`, or
     `Refused` if this host cannot run the lab.
     """
-    host.check(monitoring=lab.scrape > 0, cri_o=lab.cri_o > 0)
+    host.check(monitoring=lab.scrape > 0, cri_o=lab.cri_o > 0, vms=bool(lab.vms))
     store = lab_store(keep_go_cache=True)
     needed = [] if lab.layout == "pawl" else mirror.required_artifacts(lab)
     needed += [

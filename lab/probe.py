@@ -18,6 +18,8 @@ from pawl.core.model.errors import PawlError
 READY_TIMEOUT = 300.0
 """Seconds to wait for a lab component to become ready. It takes about ten on an idle host, and
 several times longer under CPU or disk contention."""
+VM_READY_TIMEOUT = 1200.0
+"""Seconds to wait for kubeadm on a virtual machine, whose CPU may be emulated."""
 REQUEST_TIMEOUT = 15.0
 """Timeout in seconds for one request."""
 

@@ -106,6 +106,8 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
     cri_o: int = 0
     """Number of kubeadm control plane nodes, counted from the last, that use CRI-O instead of
     containerd."""
+    vms: tuple[str, ...] = ()
+    """The names of the kubeadm nodes that are QEMU virtual machines instead of containers."""
     crictl: bool = True
     """Whether the nodes of a kubeadm lab have the cri-tools package."""
     encryption: bool = False

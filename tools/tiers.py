@@ -134,6 +134,13 @@ SHARDS = {
         artifacts="cluster",
         newest=False,
     ),
+    "vm": Tier(
+        "The upgrade, reboot and rollback of a QEMU worker with cgroup v2",
+        exclusive_labs=_labs("virtual_machine"),
+        artifacts="cluster",
+        newest=False,
+        covers=("Debian VMs",),
+    ),
     "maintenance": Tier(
         "Hooks, reboots and containerd upgrades",
         exclusive_labs=_labs("node_maintenance"),

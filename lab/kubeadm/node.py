@@ -9,7 +9,7 @@ from typing import Any
 
 import yaml
 
-from lab.kubeadm import crio, packages
+from lab.kubeadm import crio, packages, vm_node
 from lab.kubeadm.releases import PAUSE
 from lab.machines.cloudinit import File, Files, Seed
 from lab.pki import Pki
@@ -135,6 +135,9 @@ def first_boot(
             files.text(_PULL_FILE, yaml.safe_dump_all(init), 0o600)
             waits += f"ExecStartPre={kubeadm} config images pull --config {_PULL_FILE}\n"
             waits += _WAIT.format(seed.address(planes[planes.index(seed.machine) - 1]), 6443)
+    if seed.machine.name in seed.lab.vms:
+        documents[0]["patches"] = {"directory": vm_node.PATCHES}
+        documents[0]["nodeRegistration"]["ignorePreflightErrors"] = ["NumCPU"]
     files.text(_FILE, yaml.safe_dump_all(documents, sort_keys=False), 0o600)
     unit = _UNIT.format(runtime=runtime, waits=waits, kubeadm=kubeadm, verb=verb, file=_FILE)
     files.text("/etc/systemd/system/kubeadm.service", unit + then)

@@ -33,6 +33,12 @@ _MONITORING = {
 
 _CRI_O = {"conmon": "conmon"}
 
+_VMS = {
+    "qemu-system-x86_64": "qemu-system-x86",
+    "mmdebstrap": "mmdebstrap",
+    "mkfs.ext4": "e2fsprogs",
+}
+
 _LIMITS = {
     # Each systemd, kubelet and containerd holds some tens of inotify instances; the kernel's
     # default of 128 for root is used up by four machines.
@@ -46,12 +52,16 @@ _ORIGINAL_LIMITS = Path("/run/pawl-lab-limits")
 """The host's values of the raised limits. Like the raised values, they last until a reboot."""
 
 
-def check(*, monitoring: bool = False, cri_o: bool = False) -> None:
+def check(*, monitoring: bool = False, cri_o: bool = False, vms: bool = False) -> None:
     """Raise `Refused` with a list of all prerequisites that the host is missing."""
     reasons = []
     if os.geteuid() != 0:
         reasons.append("the lab creates namespaces and mounts; run it as root")
     more = (_MONITORING if monitoring else {}) | (_CRI_O if cri_o else {})
+    if vms:
+        more |= _VMS
+        if os.uname().machine != "x86_64":
+            reasons.append("the lab's virtual machines require an x86-64 host")
     for tool, package in (_TOOLS | more).items():
         path = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
         if shutil.which(tool, path=path) is None:

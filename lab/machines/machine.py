@@ -143,12 +143,8 @@ class LabMachine:
         if layout == "pawl":
             (disk / ".disk").touch()
 
-    def boot(self, image: Path) -> None:
-        """Start the supervisor unless the machine runs. Returns when it has forked."""
-        if self.running():
-            return
-        self.kill()
-        spec = self.dir.read()
+    def _command(self, image: Path, spec: MachineSpec) -> list[str]:
+        """Prepare the machine's network, cgroup and disks, and return its supervisor's command."""
         netns = network.ensure_interface(self.lab.name, self.lab.network, spec)
         procs = cgroups.create(self.lab.name, self.name, SHARES.get(spec.role, 1))
         nspawn = [
@@ -170,12 +166,20 @@ class LabMachine:
             *self._binds(spec),
         ]
         script = Path(str(resources.files("lab.machines") / "supervise.sh"))
+        # "slave" propagates the host's unmounts, so that one lab never keeps another's mounts busy.
+        argv = ["unshare", "--mount", "--propagation", "slave", "sh", str(script)]
+        return [*argv, str(image), str(self.dir.path), *map(str, procs), "--", *nspawn]
+
+    def boot(self, image: Path) -> None:
+        """Start the supervisor unless the machine runs. Returns when it has forked."""
+        if self.running():
+            return
+        self.kill()
+        spec = self.dir.read()
+        argv = self._command(image, spec)
         environment = {"PATH": os.environ.get("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")}
         if spec.has_kubelet:
             environment["SYSTEMD_NSPAWN_API_VFS_WRITABLE"] = "yes"
-        # "slave" propagates the host's unmounts, so that one lab never keeps another's mounts busy.
-        argv = ["unshare", "--mount", "--propagation", "slave", "sh", str(script)]
-        argv += [str(image), str(self.dir.path), *map(str, procs), "--", *nspawn]
         with self.dir.console.open("ab") as console:
             supervisor = subprocess.Popen(
                 argv,
@@ -208,7 +212,7 @@ class LabMachine:
                 raise BootFailed(f"{self.name} ended while booting: {self.console_tail()}")
             try:
                 with socket.create_connection((address, 22), timeout=1) as connection:
-                    connection.settimeout(2)
+                    connection.settimeout(30)
                     if connection.recv(4) == b"SSH-":
                         return
             except OSError:
@@ -219,12 +223,17 @@ class LabMachine:
             f"{self.console_tail()}; see {self.dir.console}"
         )
 
-    def shutdown(self) -> None:
-        """Request a clean shutdown from systemd, then kill the machine after at most 60 seconds."""
+    def _request_shutdown(self) -> bool:
+        """Start a clean shutdown, and return whether the machine was running."""
         leader = self.leader()
         if leader is not None:
             # SIGRTMIN+4 starts poweroff.target (systemd(1), "Signals").
             os.kill(leader, signal.SIGRTMIN + 4)
+        return leader is not None
+
+    def shutdown(self) -> None:
+        """Request a clean shutdown from systemd, then kill the machine after at most 60 seconds."""
+        if self._request_shutdown():
             deadline = time.monotonic() + 60
             while cgroups.pids(self.lab.name, self.name) and time.monotonic() < deadline:
                 time.sleep(0.1)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from lab.immutable import static_pods
-from lab.kubeadm import kubespray, node
+from lab.kubeadm import kubespray, node, vm_node
 from lab.machines.cloudinit import Files, Seed, render_host
 from lab.roles import bare, control_plane, etcd, load_balancer, mirror, monitoring, worker
 from lab.spec import MachineSpec
@@ -25,6 +25,8 @@ def render(seed: Seed) -> Files:
     files = Files()
     for part in (render_host, *_parts(seed.machine)):
         part(seed, files)
+    if seed.machine.name in seed.lab.vms:
+        vm_node.render(seed, files)
     return files
 
 

@@ -175,3 +175,16 @@ def test_image_is_found_by_tag_and_each_blob_by_digest(tmp_path: Path) -> None:
     configuration = json.loads(blob(manifest["config"]["digest"]))
     assert configuration["config"]["Entrypoint"] == ["/coredns"]
     assert configuration["rootfs"]["diff_ids"] == [layer["digest"]]
+
+
+@pytest.mark.parametrize("name", ["cp-1", "cp-2", "worker-1"])
+@pytest.mark.parametrize("vm", ["cp-1", "worker-1"])
+def test_only_a_virtual_machine_uses_the_systemd_cgroup_driver(
+    tmp_path: Path, name: str, vm: str
+) -> None:
+    files = machine(name, tmp_path, lab=replace(PLAIN, vms=(vm,)))
+    kubeadm = next(yaml.safe_load_all(files["/etc/kubernetes/kubeadm.yaml"].content))
+    patch = files.get(f"{kubeadm.get('patches', {}).get('directory')}/kubeletconfiguration.yaml")
+    kubelet = patch is not None and yaml.safe_load(patch.content)["cgroupDriver"] == "systemd"
+    containerd = b"SystemdCgroup = true" in files["/etc/containerd/config.toml"].content
+    assert kubelet == containerd == (name == vm)
