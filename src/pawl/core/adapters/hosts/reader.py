@@ -378,8 +378,8 @@ def running_version(layout: LayoutConfig, component: str, executable: str) -> st
 def _offset(clock: str, before: float, after: float) -> float | None:
     """Return the host's clock minus the local clock, in seconds; None if the value is invalid.
 
-    The uncertainty is half of `after - before`. A smaller offset is returned as 0, because it
-    cannot be distinguished from network latency.
+    The host read its clock at some time between `before` and `after`. The result is the smallest
+    offset that explains the value, so that the delay of a slow host or link never counts as skew.
     """
     try:
         remote = float(clock)
@@ -387,6 +387,4 @@ def _offset(clock: str, before: float, after: float) -> float | None:
         return None
     if not math.isfinite(remote):
         return None
-    if before <= remote <= after:
-        return 0.0
-    return round(remote - (before + after) / 2, 3)
+    return round(remote - min(max(remote, before), after), 3)
