@@ -50,6 +50,7 @@ nav:
           - how-to/changing-workers.md
           - how-to/load-balancers.md
           - how-to/kubespray.md
+          - how-to/systemd-units.md
           - how-to/air-gap.md
           - how-to/release-data.md
           - how-to/uninstall.md

@@ -151,6 +151,13 @@ SHARDS = {
         parallel_labs=_labs("upgrade", "kubespray", "chaos+lab+virtual_ip+workloads"),
         covers=("keepalived",),
     ),
+    "hand-written-units": Tier(
+        "`pawl init`, a rollback, an upgrade and a restore with hand-written systemd units",
+        exclusive_labs=_labs("hand_written_units"),
+        covers=("systemd units",),
+        artifacts="cluster",
+        newest=False,
+    ),
     "recovery": Tier(
         "etcd restores and downgrades, and fleet failover",
         exclusive_labs=_labs("two_workers"),

@@ -23,12 +23,7 @@ from pawl.core.model.version import Minor
 from pawl.core.ports.artifacts import Artifact
 
 BIN = "/usr/local/bin"
-BINARIES = {
-    "etcd": BinaryConfig(file=f"{BIN}/etcd", flags="/etc/etcd.env", variable="ETCD_"),
-    "kubelet": BinaryConfig(
-        file=f"{BIN}/kubelet", flags="/etc/kubernetes/kubelet.env", variable="KUBELET_ARGS"
-    ),
-}
+BINARIES = {name: BinaryConfig(file=f"{BIN}/{name}") for name in ("etcd", "kubelet")}
 """The `layout.binaries` setting for a kubespray cluster."""
 _INSTALLED = ("kubelet", "kubeadm", "kubectl", "etcd", "etcdctl", "etcdutl", "crictl")
 _PKI = "/etc/kubernetes/ssl"
@@ -144,7 +139,7 @@ def _kubelet(seed: Seed, files: Files) -> None:
     }
     files.text(_CONFIG, yaml.safe_dump(config, sort_keys=False), 0o600)
     files.text(
-        BINARIES["kubelet"].flags,
+        "/etc/kubernetes/kubelet.env",
         f'KUBE_LOG_LEVEL="--v=2"\nKUBELET_ADDRESS="--node-ip={seed.address()}"\n'
         'KUBELET_ARGS="--bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf \\\n'
         f"--config={_CONFIG} \\\n--kubeconfig=/etc/kubernetes/kubelet.conf \\\n"
@@ -192,7 +187,7 @@ def _etcd(seed: Seed, files: Files) -> None:
     if Minor.parse(seed.machine.versions["etcd"]) < Minor(3, 7):  # 3.7 removed the flag
         settings["EXPERIMENTAL_INITIAL_CORRUPT_CHECK"] = "True"
     lines = "".join(f"ETCD_{key}={value}\n" for key, value in settings.items())
-    files.text(BINARIES["etcd"].flags, f"{lines}ETCDCTL_ENDPOINTS=https://127.0.0.1:2379\n")
+    files.text("/etc/etcd.env", f"{lines}ETCDCTL_ENDPOINTS=https://127.0.0.1:2379\n")
     files.text("/etc/systemd/system/etcd.service", _ETCD)
     files.enable("etcd.service")
 

@@ -22,9 +22,9 @@ HOST = HostConfig(name="w-1", address="198.18.0.1", roles=("worker",))
 NUMBERS = st.sampled_from(["0", "-1", "1e999", "nan", "inf", "9" * 30, "²", "0x10", "1_000", ""])
 KEYS = (
     *("clock", "machine-id", "boot-id", "kernel", "cgroup", "epoch", "disk", "certificate"),
-    *("etcd-data", "staged", "flags", "current", "unit", "end", "file", "process", "variable"),
+    *("etcd-data", "staged", "flags", "current", "unit", "end", "manifest", "process", "variable"),
     *("hostname", "runtime", "selinux", "unread", "got", "member", "hits", "missing"),
-    *("address", "binary", "pod", "haproxy"),
+    *("address", "binary", "pod", "haproxy", "unit-part\tkubelet.service"),
 )
 
 
@@ -44,9 +44,9 @@ outputs = st.lists(
 
 
 def in_use(out: str) -> None:
-    gathered = inuse.UsageCollector("w-1", "FLAGS")
+    gathered = inuse.UsageCollector("w-1")
     gathered.add_output(out)
-    gathered.merge_units()
+    gathered.merge_units([])
     gathered.add_output(out, gathered.pending_files())
     gathered.pending_files()
     gathered.reading()
@@ -94,8 +94,9 @@ POD = f"spec: {{containers: [{{name: etcd, image: etcd, command: {COMMAND}}}]}}"
 MALFORMED = {
     "no base64": "containers\té",
     "deep JSON": f"containers\t{encoded(TEXTS['deep JSON'] * 10)}",
-    "one long word": f"flags\tkubelet\tFLAGS={'a' * 3_000_000}",
-    "variables that multiply": f"file\tfragment\tkubelet\t/k.service\t{encoded(UNIT)}",
+    "one long word": "unit-part\tkubelet.service\tenvironment\t/k\t"
+    + encoded("A=" + "a" * 2_000_000),
+    "variables that multiply": f"unit-part\tkubelet.service\tfragment\t/k.service\t{encoded(UNIT)}",
     "aliases that multiply": f"flags\tetcd\t{POD}",
 }
 

@@ -11,14 +11,15 @@ from pathlib import Path
 import pytest
 
 import pawl
+from pawl.core.adapters.hosts import unit_reader
 
 SOURCE = Path(pawl.__file__).parent
 MARKER = "chosen-by-tenant"
 COMPONENTS = ("kubelet", "etcd", "kube-apiserver", "haproxy", "keepalived")
-UNIT = ("kubelet", "kubelet.service", "{tmp}/flags")
+UNIT = ("kubelet", "kubelet.service")
 ARGUMENTS = {
     "survey.sh": ("/proc",),
-    "facts.sh": ("{tmp}", "{tmp}/epoch", "", "yes", "{tmp}", "", "", *UNIT, ""),
+    "facts.sh": ("{tmp}", "{tmp}/epoch", "", "yes", "{tmp}", "", "", *UNIT, "", ""),
     "inuse.sh": ("first", *UNIT),
     "processes.sh": ("/proc", "400", "0f9c0000-0000-0000-0000-000000000000"),
     "guard.sh": ("{tmp}/epoch", "1", "5", "", "claim"),
@@ -60,7 +61,13 @@ def test_script_ignores_processes_named_like_components(name: str, tmp_path: Pat
     (tmp_path / "systemctl").write_text(SYSTEMCTL)
     (tmp_path / "systemctl").chmod(0o755)
     result = subprocess.run(
-        ["sh", script, *(argument.format(tmp=tmp_path) for argument in ARGUMENTS[name])],
+        [
+            "sh",
+            "-c",
+            unit_reader.FUNCTIONS + script.read_text(),
+            "sh",
+            *(argument.format(tmp=tmp_path) for argument in ARGUMENTS[name]),
+        ],
         env={"PATH": f"{tmp_path}:{os.environ['PATH']}"},
         capture_output=True,
         text=True,

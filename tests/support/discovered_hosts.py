@@ -33,17 +33,16 @@ def pod(component: str, *flags: str) -> SurveyedComponent:
     return SurveyedComponent(component=component, flags=flags)
 
 
-def unit(component: str, start: str = "", file: str = "", *flags: str) -> SurveyedComponent:
+def unit(component: str, start: str = "", *flags: str) -> SurveyedComponent:
     return SurveyedComponent(
         component=component,
         unit=f"{component}.service",
         start=tuple((start or f"/opt/pawl/{component}/current/{component} $FLAGS").split()),
-        files=(file or f"/etc/kubernetes/{component}.env",),
         flags=flags,
     )
 
 
-KUBELET = unit("kubelet", "/usr/bin/kubelet $KUBELET_KUBEADM_ARGS", "/var/lib/kubelet/k.env")
+KUBELET = unit("kubelet", "/usr/bin/kubelet $KUBELET_KUBEADM_ARGS")
 ETCD_POD = pod("etcd", "--data-dir=/var/lib/etcd")
 
 
@@ -100,7 +99,7 @@ def own_layout() -> Survey:
         )
         for n in (1, 2)
     }
-    etcd = unit("etcd", "", "/etc/etcd/etcd.env", "--data-dir=/var/lib/etcd")
+    etcd = unit("etcd", "", "--data-dir=/var/lib/etcd")
     members = {f"10.0.0.3{n}": host(f"etcd-{n}", etcd, address=f"10.0.0.3{n}") for n in (1, 2)}
     worker = host("w-1", unit("kubelet"), unit("kube-proxy"), address="10.0.0.21")
     return cluster(
@@ -113,13 +112,10 @@ def own_layout() -> Survey:
     )
 
 
-KUBESPRAY_ETCD = replace(
-    unit("etcd", "/usr/local/bin/etcd", "/etc/etcd.env"), flags=("--data-dir=/srv",)
-)
+KUBESPRAY_ETCD = replace(unit("etcd", "/usr/local/bin/etcd"), flags=("--data-dir=/srv",))
 KUBESPRAY_KUBELET = unit(
     "kubelet",
     "/usr/local/bin/kubelet $KUBE_LOG_LEVEL $KUBELET_ADDRESS $KUBELET_ARGS",
-    "/etc/kubernetes/kubelet.env",
 )
 
 

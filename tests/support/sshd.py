@@ -46,17 +46,21 @@ show)
 	--*) echo "systemctl: unrecognized option '$2'" >&2; exit 1 ;;
 	'-p ActiveState --') echo "ActiveState=$(state "$5")" ;;
 	'-p MainPID --') grep '^MainPID=' "$here/units" ;;
-	*) cat "$here/units" 2>/dev/null ;;
+	*)
+		cat "$here/units" 2>/dev/null
+		for unit; do [ ! -e "$here/$unit.properties" ] || cat "$here/$unit.properties"; done
+		;;
 	esac
 	;;
 start | stop)
+	for unit; do :; done
 	case $system in
 	running)
 		[ "$1" = start ] && now=active || now=inactive
-		sed -i "/^Id=$4/,/^Active/s/^ActiveState=.*/ActiveState=$now/" "$here/units"
+		sed -i "/^Id=$unit/,/^Active/s/^ActiveState=.*/ActiveState=$now/" "$here/units"
 		;;
-	busy) echo "Failed to $1 $4: Connection timed out" >&2; exit 1 ;;
-	masked) echo "Failed to $1 $4: Unit $4 is masked." >&2; exit 1 ;;
+	busy) echo "Failed to $1 $unit: Connection timed out" >&2; exit 1 ;;
+	masked) echo "Failed to $1 $unit: Unit $unit is masked." >&2; exit 1 ;;
 	*) echo "Transaction is destructive" >&2; exit 1 ;;
 	esac
 	;;
@@ -90,6 +94,19 @@ class Systemd:
                 for name, active in units.items()
             )
         )
+
+    def define(self, component: str, environment: Path | str, arguments: str = "$FLAGS") -> None:
+        """Define a unit that starts the component with `arguments` and one environment file."""
+        unit = self._unit.format(component=component)
+        (self._bin / unit).write_text(f"[Service]\nExecStart=/bin/{component} {arguments}\n")
+        (self._bin / f"{unit}.properties").write_text(
+            f"\nId={unit}\nFragmentPath={self._bin / unit}\n"
+            f"EnvironmentFile={environment} (ignore_errors=yes)\n"
+        )
+
+    def remove_definitions(self) -> None:
+        for file in self._bin.glob("*.properties"):
+            file.unlink()
 
     def runs(self, pid: int) -> None:
         """Report every unit as loaded, with `pid` as its main process."""

@@ -42,8 +42,7 @@ shift 4
 [ "$1" != --no-block ] || shift
 case "$*" in *etcd.service*) ;; *) exit 0 ;; esac
 case $1 in
-show) echo "ExecStart={{ path=etcd ; argv[]=$(cat "$host.command") ; }}"
-	echo "Environment=$(cat "$host.environment")"; exit ;;
+show) echo "FragmentPath=$host.service"; exit ;;
 stop | restart) ;;
 *) exit 0 ;;
 esac
@@ -129,6 +128,9 @@ class Rig:
             command += [f"--config-file={at}/etcd.yml", f"--data-dir={at}/ignored"]
         (at / f"{address}.command").write_text(" ".join(command) + "\n")
         (at / f"{address}.environment").write_text(" ".join(environment) + "\n")
+        (at / f"{address}.service").write_text(
+            f"[Service]\nEnvironment={' '.join(environment)}\nExecStart={' '.join(command)}\n"
+        )
         (at / f"{address}.pid").touch()
 
     def install(self, version: str, *, without: str = "") -> None:

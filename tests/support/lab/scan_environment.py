@@ -24,7 +24,7 @@ import yaml
 from support.binaries import binaries
 from support.pki import Authority
 from support.ports import free_port
-from support.sshd import sshd
+from support.sshd import Systemd, sshd
 
 KUBERNETES, ETCD = "1.36.0", "3.5.33"
 STARTUP_TIMEOUT_SECONDS = 300.0
@@ -188,6 +188,7 @@ class ScanEnvironment:
     def config(self, ssh: Any) -> Path:
         """Write the pawl.yaml for this cluster and return its path."""
         d = self.directory
+        Systemd(ssh).define("kube-apiserver", d / "kube-apiserver.env")
         path = d / "pawl.yaml"
         path.write_text(
             yaml.safe_dump(
@@ -211,7 +212,6 @@ class ScanEnvironment:
                         "timeouts": {"read": 60},
                     },
                     "layout": {
-                        "flags": f"{d}/{{component}}.env",
                         "epoch_file": f"{d}/{{cluster}}.epoch",
                     },
                 }

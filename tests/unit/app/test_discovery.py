@@ -160,28 +160,35 @@ def test_discovers_units_with_custom_paths_and_names() -> None:
     data, _ = written(replace(survey, hosts=hosts))
     assert data["layout"] == {
         "root": "/srv/k8s",
-        "flags_variable": "ARGS",
         "unit": "k8s-{component}.service",
     }
+
+
+def test_discovers_hand_written_units() -> None:
+    def by_hand(p: SurveyedComponent) -> SurveyedComponent:
+        start = ("/bin/ionice", "-c2", f"/opt/bin/{p.component}", "--root-dir", "/srv/kubelet")
+        return replace(p, unit=p.unit.removeprefix("kube-"), start=start)
+
+    survey = own_layout()
+    hosts = {
+        a: replace(h, components=tuple(map(by_hand, h.components))) for a, h in survey.hosts.items()
+    }
+    layout = msgspec.convert(written(replace(survey, hosts=hosts))[0]["layout"], LayoutConfig)
+    for name in ("etcd", *CONTROL, "kubelet"):
+        assert layout.binary_path(name) == f"/opt/bin/{name}"
+    assert layout.unit_of("kube-scheduler") == "scheduler.service"
 
 
 def test_unsupported_units_are_rejected_with_details() -> None:
     survey = own_layout()
     plane = survey.hosts["10.0.0.11"]
-    direct = unit("kube-scheduler", "/usr/local/bin/kube-scheduler --v=2")
+    direct = unit("kube-scheduler", "/bin/sh -c /usr/local/bin/kube-scheduler --v=2")
     hosts = survey.hosts | {"10.0.0.11": replace(plane, components=(*plane.components[:2], direct))}
-    with pytest.raises(Refused, match="starts /usr/local/bin/kube-scheduler, but pawl switches"):
+    with pytest.raises(Refused, match="starts /bin/sh instead"):
         draft_config(replace(survey, hosts=hosts))
 
 
-INSTALLATIONS = {
-    "etcd": {"file": "/usr/local/bin/etcd", "flags": "/etc/etcd.env", "variable": "ETCD_"},
-    "kubelet": {
-        "file": "/usr/local/bin/kubelet",
-        "flags": "/etc/kubernetes/kubelet.env",
-        "variable": "KUBELET_ARGS",
-    },
-}
+INSTALLATIONS = {name: {"file": f"/usr/local/bin/{name}"} for name in ("etcd", "kubelet")}
 
 
 def test_kubespray_has_etcd_and_kubelets_as_plain_files() -> None:
@@ -193,7 +200,7 @@ def test_kubespray_has_etcd_and_kubelets_as_plain_files() -> None:
 
 
 def events(port: int) -> SurveyedComponent:
-    made = unit("etcd", "/usr/local/bin/etcd", "/etc/etcd-events.env")
+    made = unit("etcd", "/usr/local/bin/etcd")
     urls = f"--listen-client-urls=https://10.0.0.11:{port},https://127.0.0.1:{port}"
     return replace(made, unit="etcd-events.service", flags=("--data-dir=/events", urls))
 
@@ -226,20 +233,15 @@ def test_kubesprays_second_etcd_for_events_is_left_alone(first: bool) -> None:
 
 def test_discovers_kubeadm_without_a_package_manager() -> None:
     """The kubeadm docs install the packaged unit file but put the binaries in another directory."""
-    flags = "/var/lib/kubelet/kubeadm-flags.env"
     start = "/usr/local/bin/kubelet $KUBELET_CONFIG_ARGS $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS"
-    plain = replace(unit("kubelet", start), files=(flags, "/etc/default/kubelet"))
+    plain = unit("kubelet", start)
     survey = cluster(STACKED, BALANCER)
     hosts = {
         a: replace(h, components=tuple(plain if p == KUBELET else p for p in h.components))
         for a, h in survey.hosts.items()
     }
     data, _ = written(replace(survey, hosts=hosts))
-    installation = {
-        "file": "/usr/local/bin/kubelet",
-        "flags": flags,
-        "variable": "KUBELET_KUBEADM_ARGS",
-    }
+    installation = INSTALLATIONS["kubelet"]
     assert data["layout"] == {"kind": "kubeadm", "binaries": {"kubelet": installation}}
 
 
@@ -247,8 +249,7 @@ def test_unpackaged_kubelet_is_accepted_unless_it_is_read_only() -> None:
     """On Flatcar, a system extension provides the kubelet in a read-only /usr."""
 
     def seen(*, read_only: bool) -> Survey:
-        flags = "/var/lib/kubelet/kubeadm-flags.env"
-        own = replace(KUBELET, files=(flags,), read_only=read_only)
+        own = replace(KUBELET, read_only=read_only)
         survey = cluster(STACKED, BALANCER)
         hosts = {
             a: replace(
@@ -277,8 +278,8 @@ def test_discovers_kubeadm_with_external_etcd() -> None:
 @pytest.mark.parametrize(
     ("etcd", "message"),
     [
-        (unit("etcd", "/opt/run-etcd", "/etc/e"), "etcd.service.: it starts /opt/run-etcd instead"),
-        (unit("etcd", "/usr/bin/etcd", "/etc/e"), "etcd is installed differently"),
+        (unit("etcd", "/opt/run-etcd"), "etcd.service.: it starts /opt/run-etcd instead"),
+        (unit("etcd", "/usr/bin/etcd"), "etcd is installed differently"),
     ],
 )
 def test_unsupported_etcd_units_with_static_pods_are_rejected(
@@ -294,9 +295,9 @@ def test_unsupported_etcd_units_with_static_pods_are_rejected(
 @pytest.mark.parametrize(
     "etcd",
     [
-        unit("etcd", "/usr/local/bin/etcd --name=a", "/etc/e"),
+        unit("etcd", "/usr/local/bin/etcd --name=a"),
         unit("etcd", "/usr/local/bin/etcd --config-file /etc/etcd.yml"),
-        unit("etcd", "/usr/local/bin/etcd $A $B", "/etc/e"),
+        unit("etcd", "/usr/local/bin/etcd $A $B"),
     ],
 )
 def test_etcd_members_may_take_their_settings_from_different_sources(

@@ -185,8 +185,19 @@ def test_partially_installed_kubelet_is_not_reported_as_installed(machine: Machi
     """The host crashed during the installation, after which apt would reject every operation."""
 
     def reported() -> str:
-        flags = str(machine.at / "kubeadm-flags.env")
-        words = ["/none", "/none", "", "no", "", "", "", "kubelet", "kubelet.service", flags, ""]
+        words = [
+            "/none",
+            "/none",
+            "",
+            "no",
+            "",
+            "",
+            "",
+            "kubelet",
+            "kubelet.service",
+            "",
+            "package",
+        ]
         output = machine.dpkg("sh", "-s", "--", *words, stdin=reader.SCRIPT)
         return next(line for line in output.splitlines() if line.startswith("kubelet-package"))
 

@@ -31,7 +31,11 @@ OLD = "--experimental-initial-corrupt-check"
             (f"{OLD}=true", "--experimental-enable-lease-checkpoint=true"),
         ),
         ("3.7.1", ("--experimental-unheard-of=1",), ("--experimental-unheard-of=1",)),
-        ("3.7.1", (OLD, "--name=a b"), (OLD, "--name=a b")),
+        (
+            "3.7.1",
+            (OLD, "--experimental-distributed-tracing-service-name=a b"),
+            (OLD, "--experimental-distributed-tracing-service-name=a b"),
+        ),
         ("3.6.14", (OLD, "--memory-mlock"), (OLD, "--memory-mlock")),
         (
             "3.5.33",

@@ -26,7 +26,7 @@ def test_plain_file_is_replaced_by_the_snapshot_time_binary(tmp_path: Path) -> N
         path.parent.mkdir(parents=True)
         path.write_text(text)
     state = cluster(members=1)
-    binary_config = BinaryConfig(file=str(file), flags="/etc/etcd.env", variable="ETCD_")
+    binary_config = BinaryConfig(file=str(file))
     layout = LayoutConfig(kind="kubeadm", root=f"{tmp_path}/opt", binaries={"etcd": binary_config})
     backup = Backup(
         step="", path="/b", sha256="0", size=1, revision=1, etcd="3.5.33", verification=""
@@ -34,7 +34,7 @@ def test_plain_file_is_replaced_by_the_snapshot_time_binary(tmp_path: Path) -> N
     versions = {("etcd", m.host): "3.5.33" for m in state.members}
     made = BackupRecord(run="r", at=0.0, backup=backup)
     script = restore.script(state, replace(config(state), layout=layout), made, versions)
-    (line,) = (line for line in script.splitlines() if restore.PLACE[:7] in line)
+    (line,) = (line for line in script.splitlines() if restore.PLACE[:20] in line)
     remote = line.split(" ", 2)[2].removesuffix(" </dev/null")
     subprocess.run(["sh", "-c", 'sh -c "$1"', "sh", _unquoted(remote)], check=True)
     assert (file.read_text(), file.stat().st_mode & 0o777) == ("old", 0o755)
@@ -130,3 +130,23 @@ def _unquoted(word: str) -> str:
     return subprocess.run(
         ["sh", "-c", f"printf %s {word}"], check=True, capture_output=True, text=True
     ).stdout
+
+
+def test_tools_are_restored_together_with_a_plain_binary(tmp_path: Path) -> None:
+    for name in ("3.5.33/etcd", "3.5.33/etcdutl", "3.5.33/etcdctl", "bin/etcd", "bin/etcdutl"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(name)
+    subprocess.run(
+        ["sh", "-ec", restore.PLACE, "sh", "3.5.33", "bin/etcd"], cwd=tmp_path, check=True
+    )
+    assert {p.read_text() for p in tmp_path.glob("bin/*")} == {"3.5.33/etcd", "3.5.33/etcdutl"}
+
+
+@pytest.mark.parametrize(("installed", "status"), [("1.33.4", 0), ("1.33.40", 1)])
+def test_binary_that_was_never_upgraded_needs_no_copy(
+    tmp_path: Path, installed: str, status: int
+) -> None:
+    binary = tmp_path / "kube-scheduler"
+    binary.write_text(f"#!/bin/sh\necho Kubernetes v{installed}\n")
+    binary.chmod(0o755)
+    assert subprocess.call(["sh", "-ec", restore.PLACE, "sh", "/absent/1.33.4", binary]) == status

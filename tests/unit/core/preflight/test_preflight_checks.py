@@ -348,7 +348,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H014", B, host("cp-1", missing={"/pki/sa.key": "kube-apiserver"}), Target(etcd="3.6.14")),
     ("C019", B, pods_in("docker://28.5.1"), TARGET),
     ("C020", B, with_stray_manifest, TARGET),
-    ("C021", B, with_component("cp-1", "kube-apiserver", flags=("--a=b c",)), TARGET),
+    ("C021", B, with_component("cp-1", "kube-apiserver", read_only_flags=True), TARGET),
     (
         "H001",
         B,
@@ -589,11 +589,11 @@ def test_pod_may_always_pull_if_its_digest_does_not_change(
 
 
 def test_flags_that_no_step_writes_may_contain_any_value() -> None:
-    odd = with_component("cp-1", "kube-apiserver", flags=("--a='b'",))()
-    kubelet = with_component("cp-1", "kubelet", flags=("--a='b'",))()
+    odd = with_component("cp-1", "kube-apiserver", read_only_flags=True)()
+    kubelet = with_component("cp-1", "kubelet", read_only_flags=True)()
     single, patch = replace(TARGET, two_step=False), replace(TARGET, kubernetes="1.36.9")
-    pod = edits.installed(odd, "cp-1", "kube-apiserver", pod=True)
-    for state, target in ((odd, single), (odd, patch), (kubelet, TARGET), (pod, TARGET)):
+    quoted = with_component("cp-1", "kube-apiserver", flags=("--a=b c",))()
+    for state, target in ((odd, single), (odd, patch), (kubelet, TARGET), (quoted, TARGET)):
         assert "PAWL-C021" not in found("C021", state, target)
 
 
@@ -627,7 +627,7 @@ def test_shutdown_delay_must_exceed_load_balancer_detection_time(
         config(state), load_balancer=LoadBalancerConfig(kind="health", detection_time=20.0)
     )
     for kind, file in (
-        ("units", "/etc/kubernetes/kube-apiserver.env"),
+        ("units", "kube-apiserver.service"),
         ("kubeadm", "/etc/kubernetes/manifests/kube-apiserver.yaml"),
     ):
         conf = replace(conf, layout=LayoutConfig(kind=kind))

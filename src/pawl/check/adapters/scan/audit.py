@@ -102,7 +102,7 @@ async def read_remote_log(
     """Read the API calls in a host's audit log, including rotated files of the last `days` days."""
     where = f"hosts/{log.host}{log.path}"
     if log.path == UNKNOWN:
-        why = "cannot locate the audit log: the API server's flags were not found (`layout.flags`)"
+        why = "cannot locate the audit log: the API server's flags were not found (`layout.unit`)"
         return (UnavailableSource(where=f"hosts/{log.host}", why=why),)
     if not log.path.startswith("/"):
         problem = "writes its audit log to stdout" if log.path else "has no audit log"

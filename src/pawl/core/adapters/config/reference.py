@@ -67,10 +67,9 @@ pawl: pawl.yaml:
   any command with `sudo` without a password or a terminal, as shown below. The login shell is bash,
   dash, zsh or another `sh`-compatible shell, and its startup files print nothing in non-interactive
   sessions. `pawl config check --hosts` verifies these requirements.
-- **etcd, API servers, controllers and kubelets** are installed in one of three ways: as static pods
-  with a packaged kubelet ([kubeadm](../explanation/kubeadm.md)), as systemd units that run a
-  regular file ([kubespray](../how-to/kubespray.md)), or as systemd units that run the binary
-  through a symlink and read their flags from a file, as shown below.
+- **etcd, API servers, controllers and kubelets** are installed by
+  [kubeadm](../explanation/kubeadm.md) or [Kubespray](../how-to/kubespray.md), or run as
+  [systemd units](../how-to/systemd-units.md).
 - **kube-proxy** has the same requirements if it runs directly on the hosts. kubeadm upgrades its
   own kube-proxy DaemonSet. pawl does not upgrade any other kube-proxy DaemonSet.
 - **etcd members** serve clients over TLS, and you have a client certificate.
@@ -85,17 +84,6 @@ pawl: pawl.yaml:
 ops ALL=(root) NOPASSWD: ALL
 Defaults:ops !requiretty
 ```
-
-```ini
-# /etc/systemd/system/kube-apiserver.service; /opt/pawl/kube-apiserver/current -> 1.36.0
-[Service]
-EnvironmentFile=/etc/kubernetes/kube-apiserver.env
-ExecStart=/opt/pawl/kube-apiserver/current/kube-apiserver $FLAGS
-Restart=always
-TimeoutStopSec=75
-```
-
-You can change the names of these files, the variable and the units in [`layout`](#layout).
 
 The rest of this page is generated from the source code by `pawl config reference`.
 """

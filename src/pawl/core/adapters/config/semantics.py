@@ -188,20 +188,19 @@ def _load_balancer_problems(
 
 
 def _layout_problems(layout: Mapping[str, Any]) -> Iterator[str]:
-    for key in ("flags", "unit"):
-        given = layout.get(key)
-        if isinstance(given, str) and "{component}" not in given:
-            yield (
-                f"layout.{key}: `{given}` is the same for all components; "
-                "include the placeholder `{component}`"
-            )
+    unit = layout.get("unit")
+    if isinstance(unit, str) and "{component}" not in unit:
+        yield (
+            f"layout.unit: `{unit}` is the same for all components; "
+            "include the placeholder `{component}`"
+        )
     epoch = layout.get("epoch_file")
     if isinstance(epoch, str) and "{cluster}" not in epoch:
         yield (
             f"layout.epoch_file: `{epoch}` is the same for all clusters; include the placeholder "
             "`{cluster}`"
         )
-    for key in ("root", "flags", "etcd_flags", "epoch_file"):
+    for key in ("root", "epoch_file"):
         given = layout.get(key)
         if isinstance(given, str) and not given.startswith("/"):
             yield f"layout.{key}: `{given}` is a path on the hosts and must start with /"
@@ -214,13 +213,9 @@ def _binary_problems(where: str, name: str, binary: object) -> Iterator[str]:
         yield f"{where}: unknown component; {spelling_hint(name, COMPONENTS)}"
     if not isinstance(binary, Mapping):
         return
-    for key in ("file", "flags"):
-        given = binary.get(key)
-        if isinstance(given, str) and not given.startswith("/"):
-            yield f"{where}.{key}: `{given}` is a path on the hosts and must start with /"
-    if name != "etcd" and "flags" not in binary:
-        yield f"{where}.flags: is missing; set it to the unit's EnvironmentFile"
     file = binary.get("file")
+    if isinstance(file, str) and not file.startswith("/"):
+        yield f"{where}.file: `{file}` is a path on the hosts and must start with /"
     if isinstance(file, str) and posixpath.basename(file) != name:
         yield f"{where}.file: `{file}` is a different binary; the path must end in /{name}"
 

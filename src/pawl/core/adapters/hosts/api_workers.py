@@ -11,13 +11,14 @@ import re
 from collections import Counter
 from collections.abc import Sequence
 
-from pawl.core.adapters.hosts import scripts
+from pawl.core.adapters.hosts import scripts, unit_reader
+from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.drain.inventory.api_objects import NodePart
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ETCD_POOL
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import ApiWorker, HostConfig
 
-IDENTITY_SCRIPT = scripts.load("node_identity")
+IDENTITY_SCRIPT = scripts.load("unit", "node_identity")
 _NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,252}", re.ASCII)
 _RESERVED_POOLS = (CONTROL_PLANE_POOL, ETCD_POOL)
 
@@ -35,7 +36,9 @@ def api_workers(
 
     # "worker-1" and "worker-1.example" with the same machine ID would both pass on one host.
     claims = Counter(map(identity, nodes))
-    files = tuple(map(layout.flags_file, ("kubelet", "kube-apiserver", "etcd")))
+    files = tuple(
+        layout.manifest_of(c) or layout.unit_of(c) for c in ("kubelet", "kube-apiserver", "etcd")
+    )
     found = []
     for node in sorted(nodes, key=lambda n: n.metadata.name):
         name = node.metadata.name
@@ -64,6 +67,9 @@ def identity_mismatch(worker: ApiWorker, output: str) -> str | None:
     None if it is."""
     facts = [line.partition(" ")[::2] for line in output.splitlines()]
     names = [value.lower() for key, value in facts if key == "name"]
+    with parsing_output_of(worker.name):
+        flags = unit_reader.parse(output, worker.identity_files[0], "kubelet").flags()
+    names += [flag.value.lower() for flag in flags if flag.name == "hostname-override"]
     if ("end", "") not in facts:
         return "its identity could not be read"
     if any(key == "control-plane" for key, _ in facts):

@@ -1,12 +1,13 @@
 # Prints the state of a host as "key<TAB>value..." lines. It uses builtins where possible, because pawl polls
 # it frequently and each fork costs 1 ms. Needs only a POSIX shell, coreutils, sed, find and systemctl.
 # Certificates and other startup inputs are read by startup/read.sh.
-# usage: sh -s -- ROOT EPOCH_FILE DISKS FULL ETCD_MEMBER TASKS IMAGES COMPONENT UNIT FLAGS_FILE BINARY [COMPONENT ...]
-# A component without a UNIT is a static pod, and FLAGS_FILE is its manifest. BINARY is the regular file that
-# the unit starts, or "" if the unit starts a link or a binary from a package.
+# usage: sh -s -- ROOT EPOCH_FILE DISKS FULL ETCD_MEMBER TASKS IMAGES COMPONENT UNIT MANIFEST BINARY [COMPONENT ...] STAMPS (after unit.sh)
+# A static pod has a MANIFEST instead of a UNIT. BINARY is the regular file that the unit starts,
+# "package" for a kubelet from a package, or "" if the unit starts pawl's link.
 # ETCD_MEMBER: etcd's member directory. DISKS: paths separated by colons, "" for none.
 # FULL: yes, or no to omit facts that never change.
 # TASKS and IMAGES: the "tasks" and "in-use" values of the previous poll, so that unchanged containers and images are omitted.
+# STAMPS: the "binary-stamp" values of the binaries whose version is known. `--version` takes 0.1 s of CPU time.
 LC_ALL=C
 export LC_ALL
 emit() { # one write per line, because each write can become an SSH packet
@@ -17,6 +18,7 @@ emit() { # one write per line, because each write can become an SSH packet
 }
 root=$1 epoch=$2 disks=$3 full=$4 etcd_member=$5 known=$6 images=$7
 shift 7
+for stamps; do :; done
 
 first_line() { # KEY FILE DEFAULT
 	line=$3
@@ -69,27 +71,33 @@ IFS=$old_ifs
 
 units='' links='' directories='' pods='' checksums=''
 while [ $# -ge 4 ]; do
-	component=$1 unit=$2 flags=$3 executable=$4
+	component=$1 unit=$2 manifest=$3 executable=$4
 	shift 4
-	[ ! -x "$executable" ] ||
-		emit binary "$component" "$(readlink -f -- "$executable")" "$(timeout 10 "$executable" --version 2>/dev/null </dev/null | head -n 1)"
+	if [ "$executable" != package ] && [ -x "$executable" ]; then
+		stamp=$component.$(stat -L -c %i.%s.%.Z -- "$executable")
+		emit binary-stamp "$component" "$stamp"
+		case " $stamps " in
+		*" $stamp "*) ;;
+		*) emit binary "$component" "$(readlink -f -- "$executable")" "$(timeout 10 "$executable" --version 2>/dev/null </dev/null | head -n 1)" ;;
+		esac
+	fi
 	if [ -n "$unit" ]; then
 		units="$units $unit"
 	else
 		pods="$pods|$component"
-		[ ! -e "$flags" ] || emit placed "$component" "$(stat -c %Z -- "$flags")"
+		[ ! -e "$manifest" ] || emit placed "$component" "$(stat -c %Z -- "$manifest")"
 		next=$epoch.stopped/$component/pod.yaml # the manifest for the next start, saved by guard.sh
-		[ ! -e "$next" ] || [ "$flags" -nt "$next" ] || flags=$next
-		[ -e "$flags" ] || flags=/etc/kubernetes/pawl-restore/$component.yaml # stopped by an etcd restore
+		[ ! -e "$next" ] || [ "$manifest" -nt "$next" ] || manifest=$next
+		[ -e "$manifest" ] || manifest=/etc/kubernetes/pawl-restore/$component.yaml # stopped by an etcd restore
 	fi
-	case $component$flags in
-	kubelet*/kubeadm-flags.env) # workers have no static pods, but their kubelet is from a package too
+	case $executable in
+	package)
 		package=$(dpkg-query -W -f '${db:Status-Status} ${Version}' kubelet 2>/dev/null || rpm -q --qf ' %{VERSION}' kubelet 2>/dev/null)
 		# Ignore an interrupted installation, so that it is repeated. In that case rpm lists two versions.
 		case $package in half-* | unpacked* | config-files* | not-installed* | *' '*' '*) package='' ;; esac
 		# A rollback to binaries that were saved without their package does not change the package database.
 		for saved in "$root"/kubelet/*/kubelet; do
-			if [ -z "$executable" ] && [ -e "$saved" ] && [ ! -e "$saved.deb" ] && [ ! -e "$saved.rpm" ]; then
+			if [ -e "$saved" ] && [ ! -e "$saved.deb" ] && [ ! -e "$saved.rpm" ]; then
 				actual=$(timeout 10 /usr/bin/kubelet --version 2>/dev/null </dev/null)
 				[ "$saved" != "$root/kubelet/${actual#* v}/kubelet" ] || package=" ${actual#* v}"
 			fi
@@ -114,9 +122,9 @@ while [ $# -ge 4 ]; do
 "
 		done <"$root/$component/$version/.checksums"
 	done
-	[ -r "$flags" ] || continue
+	[ -r "$manifest" ] || continue
 	emit flags "$component" ''
-	sed "s/^/flags	$component	/" <"$flags" # `read` would make one system call per byte
+	sed "s/^/flags	$component	/" <"$manifest" # `read` would make one system call per byte
 	echo
 done
 printf '%s' "$checksums"
@@ -156,8 +164,8 @@ fi
 	emit end
 	exit 0
 }
-# shellcheck disable=SC2086
-shown=$(TZ=UTC systemctl show -p Id -p LoadState -p ActiveState -p NRestarts -p StateChangeTimestamp -p ActiveEnterTimestamp -p MainPID -- $units 2>/dev/null) || {
+# shellcheck disable=SC2086,SC2154
+shown=$(TZ=UTC systemctl show $unit_properties -p LoadState -p ActiveState -p NRestarts -p StateChangeTimestamp -p ActiveEnterTimestamp -- $units 2>/dev/null) || {
 	if command -v systemctl >/dev/null; then echo "systemd is not responding"; else echo "systemctl is not installed"; fi >&2
 	exit 0
 }
@@ -173,6 +181,7 @@ esac
 printf '%s\n' "$shown" |
 	{
 		unit_line() {
+			[ "$load" = not-found ] || [ "$id" = containerd.service ] || print_unit "$id" "$block"
 			[ "$load" = loaded ] || return 0
 			exe=
 			[ "${pid:-0}" -gt 0 ] && exe=$(readlink "/proc/$pid/exe")
@@ -187,10 +196,12 @@ printf '%s\n' "$shown" |
 			esac
 			[ "${exe##*/}" != containerd ] || emit binary containerd "$exe" "$(timeout 10 "$exe" --version 2>/dev/null </dev/null | head -n 1)"
 		}
-		id='' load='' active='' restarts='' since='' pid=''
+		id='' load='' active='' restarts='' since='' pid='' block=''
 		while IFS= read -r line; do
+			block="$block$line
+"
 			case $line in
-			'') unit_line; id='' load='' active='' restarts='' since='' pid='' ;;
+			'') unit_line; id='' load='' active='' restarts='' since='' pid='' block='' ;;
 			Id=*) id=${line#*=} ;;
 			LoadState=*) load=${line#*=} ;;
 			ActiveState=*) active=${line#*=} ;;

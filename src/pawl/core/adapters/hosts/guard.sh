@@ -43,10 +43,10 @@ install_file() {
 	flush "$(dirname -- "$1")"
 }
 
-# run_systemctl VERB UNIT: run systemctl. During a shutdown, systemd rejects or ignores requests. That is not a
+# run_systemctl VERB UNIT [OPTION]: run systemctl. During a shutdown, systemd rejects or ignores requests. That is not a
 # failure of the unit, so the caller should retry after the reboot.
 run_systemctl() {
-	output=$(systemctl "$1" --no-block -- "$2" 2>&1) && return
+	output=$(systemctl "$1" --no-block ${3:+"$3"} -- "$2" 2>&1) && return
 	case $(systemctl is-system-running 2>/dev/null) in
 	stopping | offline | unknown | '') fail 75 "the host is shutting down, or systemd is not responding" ;;
 	esac
@@ -191,8 +191,25 @@ save_manifest() {
 	mv -f -- "$saved.new" "$saved"
 }
 
+# save_flags COMPONENT FILE: save the first version of a file that changes during a temporary stop, for `recover`.
+save_flags() {
+	[ -e "$stopped/$1/record" ] && [ -e "$2" ] || return 0
+	saved=$stopped/$1/flags$(readlink -f -- "$2")
+	[ ! -e "$saved" ] || return 0
+	(umask 077 && mkdir -p -- "${saved%/*}" && cp -- "$2" "$stopped/$1/flags.new")
+	mv -- "$stopped/$1/flags.new" "$saved"
+}
+
+# reload UNIT: reload systemd if the unit's files have changed, so that it starts with the flags that pawl has read.
+reload() {
+	case $(systemctl show -p NeedDaemonReload -- "$1" 2>/dev/null) in
+	*NeedDaemonReload=yes*) systemctl daemon-reload || fail 75 "systemctl daemon-reload failed" ;;
+	esac
+}
+
 # start COMPONENT UNIT: start the unit and delete the record that pawl stopped it.
 start() {
+	reload "$2"
 	systemctl reset-failed -- "$2" 2>/dev/null || true
 	run_systemctl start "$2"
 	rm -rf -- "${stopped:?}/$1"
@@ -278,7 +295,9 @@ switch) # DIRECTORY VERSION: verify against the SHA-256 list on stdin, and point
 	verify "$1/$2"
 	link_current "$1" "$2"
 	;;
-write) # FILE OLD NEW: replace FILE with stdin if FILE has the SHA-256 OLD and stdin has the SHA-256 NEW
+write) # FILE OLD NEW [COMPONENT UNIT]: replace FILE with stdin if FILE has the SHA-256 OLD and stdin has the SHA-256 NEW.
+	# The optional arguments name the unit whose flags are in FILE.
+	component=${4-} unit=${5-}
 	[ ! -L "$1" ] || set -- "$(readlink -f -- "$1")" "$2" "$3" # update the target of a link, and keep the link
 	now=absent
 	[ ! -e "$1" ] || now=$(digest "$1")
@@ -291,7 +310,9 @@ write) # FILE OLD NEW: replace FILE with stdin if FILE has the SHA-256 OLD and s
 		rm -f -- "$1.pawl"
 		fail 75 "the upload of $1 was incomplete"
 	fi
+	[ -z "$unit" ] || save_flags "$component" "$1"
 	install_file "$1" "$1.pawl"
+	[ -z "$unit" ] || reload "$unit"
 	;;
 replace) # DIRECTORY VERSION PLACE NOW: like `switch`, for a unit that starts a regular file in PLACE. The installed
 	# binaries, of version NOW ("" for none), are backed up to DIRECTORY/NOW before they are replaced.
@@ -316,17 +337,18 @@ stop) # COMPONENT UNIT [DIRECTORY VERSION FLAGS_FILE PLACE]: request a stop. The
 	if [ $# -gt 2 ]; then
 		mkdir -p -- "$stopped/$1"
 		cat >"$stopped/$1/checksums"
-		[ ! -e "$5" ] || cp -p -- "$5" "$stopped/$1/flags"
 		printf '%s\n' "$epoch" "$boot" "$3" "$4" "$5" "$2" "$6" >"$stopped/$1/record"
+		save_flags "$1" "$5"
 	fi
-	run_systemctl stop "$2"
+	# systemd would also stop each unit with Requires= or PartOf= on this one, and would not start it again.
+	if [ "$1" = containerd ]; then run_systemctl stop "$2"; else run_systemctl stop "$2" --job-mode=ignore-requirements; fi
 	;;
 start) # COMPONENT UNIT
 	start "$1" "$2"
 	;;
 recover) # COMPONENT UNIT: start a stopped unit with its previous version and flags, unless it was already started
 	[ -e "$stopped/$1/record" ] || exit 0
-	{ read -r _; read -r _; read -r directory; read -r version; read -r flags; read -r _; read -r place || place=''; } \
+	{ read -r _; read -r _; read -r directory; read -r version; read -r _; read -r _; read -r place || place=''; } \
 		<"$stopped/$1/record"
 	if [ -z "$directory" ]; then
 		: # the binary was not going to change
@@ -342,11 +364,11 @@ recover) # COMPONENT UNIT: start a stopped unit with its previous version and fl
 			link_current "$directory" "$version"
 		fi
 	fi
-	[ ! -L "$flags" ] || flags=$(readlink -f -- "$flags") # as `write` does
-	if [ -e "$stopped/$1/flags" ] && [ "$(digest "$stopped/$1/flags")" != "$(digest "$flags")" ]; then
-		cp -p -- "$stopped/$1/flags" "$flags.pawl"
+	find "$stopped/$1/flags" -type f -printf '/%P\n' 2>/dev/null | while IFS= read -r flags; do
+		[ "$(digest "$stopped/$1/flags$flags")" != "$(digest "$flags")" ] || continue
+		cp -- "$stopped/$1/flags$flags" "$flags.pawl" # without -p, because systemd detects only a newer mtime
 		install_file "$flags" "$flags.pawl"
-	fi
+	done
 	start "$1" "$2"
 	;;
 save-manifest) # COMPONENT MANIFEST: save a copy of the manifest for editing, without affecting the running pod

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from importlib import resources
 
 from pawl.core.adapters.documents.trees import Unparsable, from_yaml
+from pawl.core.adapters.hosts import unit_reader
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.reader import components_of
 from pawl.core.adapters.hosts.responses import parsing_output_of
@@ -37,7 +38,10 @@ from pawl.core.preflight.host_config.facts import (
 )
 from pawl.core.preflight.host_config.units import Unit, flags_of, merged
 
-SCRIPT = resources.files("pawl.core.adapters.hosts").joinpath("inuse.sh").read_text()
+SCRIPT = (
+    unit_reader.FUNCTIONS
+    + resources.files("pawl.core.adapters.hosts").joinpath("inuse.sh").read_text()
+)
 MAX_CONCURRENT_HOSTS = 16
 """The number of hosts to read concurrently. Each needs two SSH channels and some parsing."""
 MAX_ROUNDS = 4
@@ -81,17 +85,15 @@ class UseReader:
         return tuple(await asyncio.gather(*(read_host(h) for h in nodes)))
 
     async def _host(self, host: HostConfig) -> HostConfigSnapshot:
-        arguments: list[str] = []
-        for component in components_of(host.roles):
-            if component not in _SKIPPED_COMPONENTS:
-                arguments += [
-                    component,
-                    self._layout.unit_of(component),
-                    self._layout.flags_file(component),
-                ]
-        collector = UsageCollector(host.name, self._layout.flags_variable)
-        collector.add_output(await self._run(host.name, "first", arguments))
-        collector.merge_units()
+        units = {
+            component: unit
+            for component in components_of(host.roles)
+            if component not in _SKIPPED_COMPONENTS and (unit := self._layout.unit_of(component))
+        }
+        out = await self._run(host.name, "first", [word for pair in units.items() for word in pair])
+        collector = UsageCollector(host.name)
+        collector.add_output(out)
+        collector.merge_units([unit_reader.parse(out, unit, c) for c, unit in units.items()])
         for _ in range(MAX_ROUNDS):
             if not (requests := collector.pending_files()):
                 break
@@ -129,9 +131,8 @@ class UsageCollector:
     """Collects the flags and configuration files of a host's components from the output lines of
     the script inuse.sh, which may arrive in any order."""
 
-    def __init__(self, host: str, variable: str) -> None:
-        self._host, self._variable = host, variable
-        self._units: dict[str, Unit] = {}
+    def __init__(self, host: str) -> None:
+        self._host = host
         self._flags: list[FlagUse] = []
         self._running: dict[int, tuple[FlagUse, ...]] = {}
         self._variables: list[Variable] = []
@@ -144,7 +145,6 @@ class UsageCollector:
         self._last_id = 0
         self._mounts: dict[str, dict[str, str]] = {}
         self._requested: set[tuple[str, str]] = {("kubelet", STATIC_PODS)}
-        self._environments: set[str] = set()
 
     def add_output(self, out: str, requests: Sequence[FileRequest] = ()) -> None:
         """Parse the output of inuse.sh, and raise Unreachable if it is malformed.
@@ -158,8 +158,8 @@ class UsageCollector:
 
     def _line(self, key: str, values: list[str], requests: Sequence[FileRequest]) -> None:
         match key, values:
-            case "file", [kind, component, path, data]:
-                self._file(kind, component, path, base64.b64decode(data))
+            case "manifest", [path, data]:
+                self._manifest(path, base64.b64decode(data))
             case "process", [component, pid, data]:
                 words = base64.b64decode(data).decode("utf-8", "replace").split("\0")
                 self._running[int(pid)] = flags_of(
@@ -198,14 +198,17 @@ class UsageCollector:
                     source = f"{request.source} ({request.role} of {request.component})"
                     self._unread.append(Unread(source=source, why=reason))
 
-    def merge_units(self) -> None:
+    def merge_units(self, units: Sequence[Unit]) -> None:
         """Merge the flags and environment variables from systemd unit files with those of the
         running processes.
 
         The unit files take precedence. A process contributes only values that the files do not
         explain.
         """
-        for unit in self._units.values():
+        for unit in units:
+            self._unread += [
+                Unread(source=p, why="it cannot be read") for p in unit.unreadable_files
+            ]
             self._flags += unit.flags()
             self._variables += unit.variables()
         self._flags = merged(self._flags, self._running)
@@ -214,33 +217,19 @@ class UsageCollector:
             v for v in self._variables if v.line or (v.component, v.name, v.value) not in defined
         ]
 
-    def _file(self, kind: str, component: str, path: str, data: bytes) -> None:
-        text = data.decode("utf-8", "replace")
-        if kind == "manifest":
-            # The kubelet skips a file that it cannot parse. That matters only for a component.
-            essential = posixpath.splitext(posixpath.basename(path))[0] in COMPONENTS
-            unread = len(self._unread)
-            trees = self._trees(path, data)
-            if not essential:
-                del self._unread[unread:]
-            for node in trees:
-                self._references += documents.api_references(node, path)
-                for found in static_pod.components(node, path):
-                    self._flags += found.flags
-                    self._variables += found.variables
-                    self._mounts[found.name] = found.mounts
-            return
-        unit = self._units.setdefault(component, Unit(component))
-        if kind == "fragment":
-            unit.fragment(text, path)
-        elif path not in self._environments:
-            # The layout's flags file is usually also an EnvironmentFile of the unit.
-            self._environments.add(path)
-            if kind == "flags" and not unit.flags():
-                # The unit was not found or starts the component indirectly, so use the flags file
-                # that pawl would write.
-                unit.fragment(f"[Service]\nExecStart={component} ${self._variable}\n", path)
-            unit.environment(text, path)
+    def _manifest(self, path: str, data: bytes) -> None:
+        # The kubelet skips a file that it cannot parse. That matters only for a component.
+        essential = posixpath.splitext(posixpath.basename(path))[0] in COMPONENTS
+        unread = len(self._unread)
+        trees = self._trees(path, data)
+        if not essential:
+            del self._unread[unread:]
+        for node in trees:
+            self._references += documents.api_references(node, path)
+            for found in static_pod.components(node, path):
+                self._flags += found.flags
+                self._variables += found.variables
+                self._mounts[found.name] = found.mounts
 
     def pending_files(self) -> list[FileRequest]:
         """Return the files that a host's flags and configuration files refer to, and that have not

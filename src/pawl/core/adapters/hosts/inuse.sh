@@ -1,7 +1,7 @@
 # Prints the startup configuration of a host's Kubernetes components as "key<TAB>value..." lines, with files
 # in base64. Changes nothing. For files that contain secrets, only the kinds and provider names leave the
 # host. For process environments, only KUBE_ variables that are not secrets do.
-# usage: sh -s -- first COMPONENT UNIT FLAGS_FILE [COMPONENT UNIT FLAGS_FILE]...
+# usage: sh -s -- first [COMPONENT UNIT]... (after unit.sh)
 #        sh -s -- files MODE PATH [MODE PATH]...
 # MODE: plain, secret, directory (of drop-ins), manifests (a directory of static pods)
 # Containers are never inspected and processes are never matched by name, because any pod can fake both.
@@ -15,11 +15,6 @@ read_error() { # PATH: prints the reason why the file cannot be read, or nothing
 	[ -r "$1" ] || { echo "permission denied"; return; }
 	[ "$(wc -c <"$1")" -le $largest ] || echo "it is larger than $largest bytes"
 }
-emit_file() { # KIND NAME PATH: prints a file if it exists
-	[ -e "$3" ] || return 0
-	why=$(read_error "$3")
-	if [ -n "$why" ]; then emit unread "$3" "$why"; else emit file "$1" "$2" "$3" "$(base64 <"$3" | tr -d '\n')"; fi
-}
 
 manifests() { # DIRECTORY
 	for manifest in "$1"/*; do
@@ -28,7 +23,8 @@ manifests() { # DIRECTORY
 		[ ! -r "$manifest" ] || grep -Iq containers -- "$manifest" || continue
 		[ ! -r "$manifest" ] || [ "$(wc -c <"$manifest")" -le $largest ] ||
 			grep -Eq '(^|")kind"?: *"?Pod("| *$)' -- "$manifest" || continue
-		emit_file manifest - "$manifest"
+		why=$(read_error "$manifest")
+		if [ -n "$why" ]; then emit unread "$manifest" "$why"; else emit manifest "$manifest" "$(base64 -w0 <"$manifest")"; fi
 	done
 	[ ! -d "$1" ] || [ -r "$1" ] || emit unread "$1" "permission denied"
 }
@@ -61,27 +57,13 @@ first() {
 	*) if [ -e /sys/fs/selinux/enforce ]; then emit unread /sys/fs/selinux/enforce "it cannot be read"; else emit selinux disabled; fi ;;
 	esac
 	manifests /etc/kubernetes/manifests
-	while [ $# -ge 3 ]; do
-		component=$1 unit=$2 flags=$3
-		shift 3
-		systemctl show -p LoadState -p FragmentPath -p DropInPaths -p EnvironmentFiles -p MainPID -p ControlGroup -- "$unit" 2>/dev/null | {
-			main=0 group=''
-			while IFS= read -r line; do
-				case $line in
-				LoadState=*) [ "$line" = LoadState=loaded ] || break ;;
-				MainPID=*) main=${line#*=} ;;
-				ControlGroup=*) group=${line#*=} ;;
-				FragmentPath=?*) emit_file fragment "$component" "${line#*=}" ;;
-				DropInPaths=?*) for path in ${line#*=}; do emit_file fragment "$component" "$path"; done ;;
-				EnvironmentFiles=?* | EnvironmentFile=?*) # older systemd uses the singular
-					path=${line#*=}
-					emit_file environment "$component" "${path%% (*}"
-					;;
-				esac
-			done
-			[ "$main" = 0 ] || running "$component" "$main" "$group"
-		}
-		emit_file flags "$component" "$flags"
+	while [ $# -ge 2 ]; do
+		# shellcheck disable=SC2086,SC2154
+		shown=$(systemctl show $unit_properties -- "$2" 2>/dev/null </dev/null)
+		print_unit "$2" "$shown"
+		main=$(printf '%s\n' "$shown" | sed -n 's/^MainPID=//p')
+		[ "${main:-0}" = 0 ] || running "$1" "$main" "$(printf '%s\n' "$shown" | sed -n 's/^ControlGroup=//p')"
+		shift 2
 	done
 	emit end
 }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import posixpath
+import re
 import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
@@ -14,11 +15,11 @@ from typing import Any
 
 import msgspec
 
-from pawl.core.adapters.hosts import hashing
+from pawl.core.adapters.hosts import hashing, unit_reader
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.etcd_settings import EtcdSettingsReader
 from pawl.core.adapters.hosts.responses import parsing_output_of
-from pawl.core.adapters.hosts.runtimes import flagsfile, pods
+from pawl.core.adapters.hosts.runtimes import pods
 from pawl.core.adapters.hosts.startup import inspection
 from pawl.core.model.architectures import to_goarch
 from pawl.core.model.errors import InspectionFailed
@@ -42,6 +43,7 @@ from pawl.core.model.version import parse_reported_version, printed_version
 
 SCRIPT = (
     pods.CRICTL_PRELUDE
+    + unit_reader.FUNCTIONS
     + resources.files("pawl.core.adapters.hosts").joinpath("facts.sh").read_text()
 )
 _NODE = (*WORKER, "kubectl")
@@ -99,6 +101,8 @@ class HostReader:
         self._pods: dict[str, dict[str, str]] = {}
         """The container and image data (`_POD_KEYS`) that each host last reported, which is reused
         when a poll omits it as unchanged."""
+        self._binaries: dict[str, dict[str, str]] = {}
+        """The result of `_binary_lines` for the last poll of each host."""
 
     async def read(self, host: HostConfig, known: Host | None = None) -> Host:
         """Read the current state of a host and its components.
@@ -117,9 +121,10 @@ class HostReader:
         settings = known.component("etcd").settings if known and brief else None
         if "etcd" in host.roles and not brief:
             settings = await self._etcd.read(host.name, self._layout)
+        binaries = self._binaries.get(host.name, {}) if brief else {}
         result, before, responded_at = await self._connections.query_timed(
             host.name,
-            ["/bin/sh", "-s", "--", *self._arguments(host, brief, settings)],
+            ["/bin/sh", "-s", "--", *self._arguments(host, brief, settings), " ".join(binaries)],
             timeout=self._timeout,
             stdin=SCRIPT,
             clock=self._clock,
@@ -130,7 +135,8 @@ class HostReader:
                 f"{host.name} accepted the SSH connection, but the inspection script failed "
                 f"(exit status {result.code}): {result.error_line[-300:]}"
             )
-        out = self._with_pods(host.name, result.out)
+        binaries = self._binaries[host.name] = _binary_lines(result.out, binaries)
+        out = "\n".join([*binaries.values(), self._with_pods(host.name, result.out)])
         with parsing_output_of(
             host.name
         ):  # parse in a thread, so that Lease renewal is never blocked
@@ -175,13 +181,21 @@ class HostReader:
         arguments += [member, known.get("tasks", ""), known.get("in-use", "")]
         components = components_of(host.roles)
         for component in (*components, CONTAINERD) if "kubelet" in components else components:
+            is_package = component == "kubelet" and self._layout.kubelet == "packages"
             arguments += [
                 component,
                 self._layout.unit_of(component),
-                self._layout.flags_file(component),
-                self._layout.binary_path(component),
+                self._layout.manifest_of(component),
+                "package" if is_package else self._layout.binary_path(component),
             ]
         return arguments
+
+
+def _binary_lines(out: str, known: Mapping[str, str]) -> dict[str, str]:
+    """Return the line with each binary's version, by the binary's inode, size and ctime. facts.sh
+    omits the lines that are `known`. A binary that printed no version is queried again."""
+    pairs = re.findall(r"^binary-stamp\t\S+\t([\w.-]{1,99})\n(binary\t.*\S$)?", out, re.MULTILINE)
+    return {stamp: line or known[stamp] for stamp, line in pairs if line or stamp in known}
 
 
 def _with_etcd_settings(host: Host, settings: EtcdSettings | None) -> Host:
@@ -282,11 +296,14 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         if layout.is_pod(component):
             fields[component] |= pods.facts_of(component, host.node_name, content, placed, seen)
             fields[component]["stopped_by_pawl"] = component in stopped and component not in placed
-        else:
-            variable = layout.variable_of(component)
-            fields[component]["flags"] = flagsfile.parse(content, variable)
-            if flagsfile.is_prefix(variable):
-                fields[component]["by_environment"] = True
+    for name, component in component_of.items():
+        if (definition := unit_reader.parse(out, name, component)).flags_file:
+            fields[component] |= {
+                "flags": definition.managed_flags(),
+                "flags_file": single_line(definition.flags_file),
+                "by_environment": definition.by_environment,
+                "read_only_flags": not definition.is_editable,
+            }
     for component, (path, version) in binaries.items():
         runs = version if executables.get(component) == path else ""
         fields[component] |= {"selected_version": version, "running_version": runs}

@@ -19,8 +19,6 @@ from pawl.core.model.facts.survey import SurveyedComponent, SurveyedHost
 
 SCRIPT = resources.files("pawl.core.adapters.hosts").joinpath("survey.sh").read_text()
 _START = re.compile(r"^ExecStart=\{[^;\n]*; argv\[\]=(.*?) ; ", re.MULTILINE)
-_FILE = re.compile(r"^EnvironmentFiles?=(.*?) \(ignore_errors=\w+\)$", re.MULTILINE)
-"""Matches a unit's environment files. Older systemd (RHEL 7, Ubuntu 18.04) uses the singular."""
 
 
 async def survey(
@@ -74,7 +72,6 @@ def _parse_lines(out: str) -> SurveyedHost:
                         component=component,
                         unit=unit,
                         start=tuple(start[1].split()) if start else (),
-                        files=tuple(_FILE.findall(properties)),
                         flags=normalize(_text(words).splitlines()[1:]),
                     ),
                 )

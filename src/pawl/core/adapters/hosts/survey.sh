@@ -56,6 +56,8 @@ services "$1" |
 		executable=$(readlink -- "$process/exe") || continue
 		executable=${executable%' (deleted)'}
 		component=${executable##*/}
+		component=${component%%-v[0-9]*} # the unit may start a link to a file such as etcd-v3.5.9
+		component=${component%%-[0-9]*}
 		case $component in
 		etcd | kube-apiserver | kube-controller-manager | kube-scheduler | kube-proxy | kubelet | cloud-controller-manager | haproxy | keepalived) ;;
 		*) continue ;;
@@ -72,7 +74,7 @@ services "$1" |
 			continue
 		fi
 		emit binary "$component" "$unit" "$(printf '%s\n' "$words" | encode)" \
-			"$(systemctl show -p ExecStart -p EnvironmentFiles -- "$unit" | encode)"
+			"$(systemctl show -p ExecStart -- "$unit" | encode)"
 		[ -w "${executable%/*}" ] || emit read-only "$component"
 		if [ "$component" = kubelet ]; then
 			dpkg-query -S "$executable" >/dev/null 2>&1 || rpm -qf "$executable" >/dev/null 2>&1 || emit unpackaged yes

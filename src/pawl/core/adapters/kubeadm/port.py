@@ -137,7 +137,7 @@ class LiveKubeadm:
 
     async def _config_file(self, host: str, part: KubeadmPart, version: str) -> str:
         node = (await self._hosts.connections.inventory.find(host)).node_name
-        manifest = await self._hosts.read_file(host, self._layout.flags_file("kube-apiserver"))
+        manifest = await self._hosts.read_file(host, self._layout.manifest_of("kube-apiserver"))
         in_use = Manifest(manifest, "kube-apiserver").flags if manifest else ()
         port = flags.value_of(in_use, "--secure-port") or ""
         endpoint = {  # kubeadm replaces an empty value with its default

@@ -229,6 +229,8 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
             the files were never verified or have changed since.
         binary_sha256: The SHA-256 checksum of the running binary, if it was requested.
         flags: The flags that pawl can edit. For etcd, `settings` covers all sources.
+        flags_file: The file of a systemd unit to which pawl adds flags.
+        read_only_flags: Whether pawl cannot edit the unit's flags, as with a wrapper script.
         state: The process state; "" for a component that is never started, such as kubectl.
         restarts: The number of restarts after a crash.
         since: The time at which the component entered `state`.
@@ -248,6 +250,8 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
     staged: dict[str, FileChecksums] = {}
     binary_sha256: str = ""
     flags: tuple[str, ...] = ()
+    flags_file: str = ""
+    read_only_flags: bool = False
     state: ProcessState = ""
     restarts: int = 0
     since: float = 0.0

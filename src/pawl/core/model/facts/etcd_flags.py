@@ -73,12 +73,13 @@ _URLS = (
 def for_version(version: str, in_use: tuple[str, ...]) -> tuple[str, ...]:
     """Return the flags translated to the names that this etcd version accepts.
 
-    The flags are returned unchanged if any of them cannot be written safely to a systemd unit.
+    The flags are returned unchanged if a renamed flag cannot be written safely to a systemd unit.
     """
     minor = minor_of(version)
-    if minor is None or minor == TRANSITION_MINOR or not all(map(is_safe_for_systemd, in_use)):
+    if minor is None or minor == TRANSITION_MINOR:
         return in_use
-    return with_new_names(in_use) if minor > TRANSITION_MINOR else _with_old_names(in_use)
+    renamed = with_new_names(in_use) if minor > TRANSITION_MINOR else _with_old_names(in_use)
+    return renamed if all(f in in_use or is_safe_for_systemd(f) for f in renamed) else in_use
 
 
 def with_new_names(in_use: tuple[str, ...]) -> tuple[str, ...]:
@@ -146,7 +147,7 @@ def with_all_members(members: Sequence[EtcdMember], in_use: tuple[str, ...]) -> 
     if (
         not known
         or not missing_from_initial_cluster(in_use, members)
-        or not all(map(is_safe_for_systemd, in_use))
+        or not all(is_safe_for_systemd(entry) for m in members for entry in _entries(m))
     ):
         return in_use
     initial_cluster = ",".join(entry for m in members for entry in sorted(_entries(m)))
@@ -174,6 +175,8 @@ def next_start(
         etcd: The member's installation. If another of its sources defines the initial cluster,
             those flags are left alone, because etcd rejects a setting that is given twice.
     """
+    if etcd and etcd.read_only_flags:
+        return in_use
     renamed = for_version(version, in_use)
     if etcd and any(
         s.name in (INITIAL_CLUSTER, INITIAL_CLUSTER_STATE) for s in etcd.fixed_settings

@@ -25,7 +25,7 @@ LISTS = frozenset(
 """The repeatable flags that pawl reads: their values are combined if the flag appears several times
 (pflag's StringSlice and the map flags of k8s.io/component-base). For all other flags, the last
 occurrence wins."""
-_PLAIN = re.compile(r"[^\s\"'\\$`]+")
+_PLAIN = re.compile(r"[^\s\"'\\$%`]+")
 
 
 def normalize(arguments: Iterable[str]) -> tuple[str, ...]:
@@ -45,8 +45,8 @@ def is_safe_for_systemd(flag: str) -> bool:
     """Return whether a flag can be stored in an environment variable of a systemd unit and still
     reach the process unchanged.
 
-    systemd splits at whitespace and interprets quotes, backslashes and $, so pawl never writes a
-    flag that contains them.
+    systemd splits at whitespace and interprets quotes, backslashes, $ and %, so pawl never writes
+    a flag that contains them.
     """
     return bool(_PLAIN.fullmatch(flag))
 

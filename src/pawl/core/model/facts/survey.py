@@ -37,7 +37,6 @@ class SurveyedComponent(Fact, frozen=True, kw_only=True):
 
     Attributes:
         start: The arguments of the unit's ExecStart.
-        files: The unit's environment files.
         flags: The flags in use.
         read_only: Whether the binary is on a read-only file system.
         settings: For etcd, its settings from all sources.
@@ -46,7 +45,6 @@ class SurveyedComponent(Fact, frozen=True, kw_only=True):
     component: str
     unit: str = ""
     start: tuple[str, ...] = ()
-    files: tuple[str, ...] = ()
     flags: tuple[str, ...] = ()
     read_only: bool = False
     settings: EtcdSettings | None = None

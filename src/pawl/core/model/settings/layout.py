@@ -7,7 +7,6 @@ from typing import Literal
 import msgspec
 from msgspec import field
 
-from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.settings.section import Section
 
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
@@ -32,8 +31,6 @@ and kubectl (`binaries`), or from the packages of all three (`packages`)."""
 
 KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
 """The kubelet configuration file that kubeadm writes (10-kubeadm.conf)."""
-KUBEADM_FLAGS = (kubeadm_flags.FILE, "KUBELET_KUBEADM_ARGS")
-"""The file and the variable in which kubeadm stores the kubelet's flags."""
 
 
 class Capabilities(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,18 +71,11 @@ _CAPABILITIES = {
 
 
 class BinaryConfig(Section, frozen=True, kw_only=True):
-    """A component whose systemd unit runs a binary at a fixed path, such as /usr/local/bin/etcd
-    with kubespray. pawl replaces the binary with an atomic rename and keeps the old one under
-    `layout.root`."""
+    """A component whose systemd unit runs a binary at a fixed path, such as /usr/local/bin/etcd.
+    pawl replaces the binary with an atomic rename and keeps the old one under `layout.root`."""
 
     file: str
     """Path to the binary. The file name must match the component name."""
-    flags: str = ""
-    """The unit's EnvironmentFile, which holds the flags. The setting is optional for etcd. If it is
-    unset, pawl reads etcd's settings but never edits them."""
-    variable: str = "FLAGS"
-    """Variable in the EnvironmentFile that holds the flags. If each flag has its own variable, set
-    this to their common prefix, such as `ETCD_` for ETCD_NAME."""
     unit: str = ""
     """Name of the component's systemd unit, if it differs from `layout.unit`."""
 
@@ -95,7 +85,7 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
     name."""
 
     kind: Literal["units", "kubeadm"] = "units"
-    """`units`: each component is a systemd unit, with binaries under `root` and flags in a file.
+    """`units`: each component is a systemd unit (see docs/how-to/systemd-units.md).
     `kubeadm`: etcd and the control plane are static pods, and the kubelet is installed from a
     package (see docs/explanation/kubeadm.md)."""
     manifests: str = "/etc/kubernetes/manifests"
@@ -103,17 +93,11 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
     root: str = "/opt/pawl"
     """Installation directory. Binaries are stored in ROOT/COMPONENT/VERSION, next to a `current`
     symlink. With `kind: kubeadm`, pawl stores verified artifacts here."""
-    flags: str = "/etc/kubernetes/{component}.env"
-    """File that holds a component's flags."""
-    etcd_flags: str = "/etc/etcd/etcd.env"
-    """File that holds etcd's flags."""
-    flags_variable: str = "FLAGS"
-    """Variable in the flags file that holds the flags."""
     unit: str = "{component}.service"
     """Name of a component's systemd unit."""
     binaries: dict[str, BinaryConfig] = field(default_factory=dict)
-    """Overrides, by component name, for components that are installed differently from the rest of
-    the layout. See docs/how-to/kubespray.md."""
+    """The components, by name, whose systemd unit runs a binary at a fixed path instead of a
+    package or the symlink under `root`."""
     epoch_file: str = "/var/lib/pawl/{cluster}.epoch"
     """File in which a host stores the highest fencing epoch that it has accepted (see
     docs/explanation/concepts.md). `{cluster}` expands to the cluster name, because two clusters can
@@ -147,25 +131,9 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
         binary = self.binaries.get(component)
         return binary.file if binary else ""
 
-    def flags_file(self, component: str) -> str:
-        """Return the file that holds a component's flags, which is the manifest for a static
-        pod. Return "" for containerd, whose configuration pawl never edits."""
-        if component == CONTAINERD:
-            return ""
-        if binary := self.binaries.get(component):
-            return binary.flags
-        if self.is_pod(component):
-            return f"{self.manifests}/{component}.yaml"
-        if self.kind == "kubeadm" and component == "kubelet":
-            return KUBEADM_FLAGS[0]
-        return self.etcd_flags if component == "etcd" else self.flags.format(component=component)
-
-    def variable_of(self, component: str) -> str:
-        """Return the variable, or variable prefix, that holds the component's flags."""
-        if binary := self.binaries.get(component):
-            return binary.variable
-        kubeadm = self.kind == "kubeadm" and component == "kubelet"
-        return KUBEADM_FLAGS[1] if kubeadm else self.flags_variable
+    def manifest_of(self, component: str) -> str:
+        """Return the path of the component's static pod manifest, or "" for a systemd unit."""
+        return f"{self.manifests}/{component}.yaml" if self.is_pod(component) else ""
 
     def unit_of(self, component: str) -> str:
         """Return the component's systemd unit, or "" for a static pod."""

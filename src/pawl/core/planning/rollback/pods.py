@@ -44,7 +44,7 @@ def command(
     layout: LayoutConfig,
 ) -> list[str]:
     """Return the command line that stops a static pod, changes its image, or starts it."""
-    manifest = layout.flags_file(component)
+    manifest = layout.manifest_of(component)
     arguments = ["sh", manifest, ASIDE, component]
     match operation:
         case "stop":

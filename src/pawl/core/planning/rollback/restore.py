@@ -53,8 +53,14 @@ UPLOAD = (
 )
 """A script that writes an uploaded snapshot to the file $1. It flushes each block, because one
 large flush would stall an etcd member on the same disk."""
-PLACE = 'cp -- "$1" "$2.pawl"; chmod 0755 "$2.pawl"; mv -f -- "$2.pawl" "$2"'
-"""A script that atomically replaces the binary $2, which may be running, with the file $1."""
+PLACE = (
+    '[ -e "$1/${2##*/}" ] || { "$2" --version | tr -d v | grep -qFw -- "${1##*/}" && exit; '
+    'echo "$1/${2##*/} does not exist" >&2; exit 1; }; '
+    'for file in "$1"/*; do to=${2%/*}/${file##*/}; [ -e "$to" ] || [ "$to" = "$2" ] || continue; '
+    'cp -- "$file" "$to.pawl"; chmod 0755 "$to.pawl"; mv -f -- "$to.pawl" "$to"; done'
+)
+"""A script that atomically replaces the binary $2, and tools such as etcdutl next to it, with the
+files in the version directory $1. A binary that was never upgraded has no such directory."""
 
 
 class RestoreStep(msgspec.Struct, frozen=True, kw_only=True):
@@ -287,8 +293,7 @@ def commands(
             yield Command(argv=["sh", "-c", 'systemctl reset-failed "$1" || :', "sh", unit])
             yield Command(argv=["systemctl", "--no-block", "restart", unit])
         case "select" if file := layout.binary_path(order.component):
-            binary = f"{root}/{order.version}/{order.component}"
-            yield Command(argv=["sh", "-ec", PLACE, "sh", binary, file])
+            yield Command(argv=["sh", "-ec", PLACE, "sh", f"{root}/{order.version}", file])
         case "select":
             yield Command(argv=["ln", "-sfn", order.version, f"{root}/current"])
         case "prepare" | "activate":

@@ -221,9 +221,9 @@ def alpha(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check(C021="a flag cannot be rewritten safely")
+@check(C021="the flags of a systemd unit cannot be edited")
 def writable(facts: Facts) -> Iterator[Finding]:
-    """Report flags that systemd would split or expand when pawl rewrites a unit's flags.
+    """Report control plane units whose flags pawl cannot edit.
 
     pawl rewrites the flags to add and remove `--emulated-version`.
     """
@@ -232,18 +232,18 @@ def writable(facts: Facts) -> Iterator[Finding]:
         return
     minor = Version.parse(facts.target.kubernetes).minor_line
     emulates = facts.target.two_step and minor > max(span[0], EMULATION_FLOOR)
-    for server in facts.state.api_servers:
-        installed = facts.state.installed(server.host, "kube-apiserver")
-        unsafe = next((f for f in installed.flags if not flags.is_safe_for_systemd(f)), "")
-        if unsafe and not installed.pod and (emulates or flags.emulated_minor(installed.flags)):
+    servers = [(server.host, "kube-apiserver") for server in facts.state.api_servers]
+    for host, component in (*servers, *((c.host, c.component) for c in facts.state.controllers)):
+        installed = facts.state.installed(host, component)
+        if installed.read_only_flags and (emulates or flags.emulated_minor(installed.flags)):
             yield finding(
                 "C021",
-                f"kube-apiserver on {server.host}",
-                f"has the flag {unsafe!r}, which systemd would split or expand when pawl "
-                f"rewrites the flags to set {flags.EMULATED_VERSION}.",
-                "Move the setting to a configuration file, or use --single-step, which "
-                "changes no flags but has no safe rollback.",
-                where=facts.flags_at(server.host, "kube-apiserver"),
+                f"{component} on {host}",
+                "is started by a script or from a file that is not valid UTF-8, so pawl cannot "
+                f"set {flags.EMULATED_VERSION}.",
+                "Make ExecStart run the binary directly and save the file as UTF-8, or use "
+                "--single-step, which changes no flags but has no safe rollback.",
+                where=facts.flags_at(host, component),
             )
 
 

@@ -262,7 +262,7 @@ def dropped(facts: Facts) -> Iterator[Finding]:
         installed = host.component("etcd")
         migrated = etcd_flags.for_version(facts.target.etcd, installed.flags)
         for flag, row in etcd.dropped_flags(installed.flags, target):
-            if not host.group and flag not in migrated:
+            if not (host.group or installed.read_only_flags) and flag not in migrated:
                 (replacement,) = etcd_flags.for_version(facts.target.etcd, (flag,))
                 yield finding(
                     "E012",
@@ -276,7 +276,7 @@ def dropped(facts: Facts) -> Iterator[Finding]:
                 continue
             name, _, value = flag.partition("=")
             source: Source = "environment" if installed.by_environment else "flag"
-            file = facts.config.layout.flags_file("etcd")
+            file = facts.flags_file(host.name, "etcd")
             setting = Setting(name=name, value=value, source=source, where=file)
             yield from _refused(host.name, installed, setting, row, etcd.remedy(flag, row, target))
         effective = installed.etcd_settings.effective.values()

@@ -67,7 +67,12 @@ class Facts:
         """
         if (found := self.state.host(host)) and not found.ssh:
             return host
-        return f"{host}:{self.config.layout.flags_file(component)}"
+        return f"{host}:{self.flags_file(host, component)}"
+
+    def flags_file(self, host: str, component: str) -> str:
+        """Return the file that holds a component's flags, or its unit if the file is unknown."""
+        layout, installed = self.config.layout, self.state.installed(host, component)
+        return layout.manifest_of(component) or installed.flags_file or layout.unit_of(component)
 
     @property
     def ssh_hosts(self) -> tuple[Host, ...]:

@@ -11,11 +11,17 @@ import msgspec
 from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting, Source
 from pawl.core.model.facts.flags import MAX_COMMAND_LENGTH
 from pawl.core.model.yaml_node import Node
+from pawl.core.preflight.host_config.facts import FlagUse
 from pawl.core.preflight.host_config.static_pod import mounts_of, to_host_path
-from pawl.core.preflight.host_config.units import component_of, flags_of
+from pawl.core.preflight.host_config.units import (
+    ETCD_PREFIX,
+    Unit,
+    component_of,
+    etcd_flag_name,
+    flags_of,
+)
 
 _EMPTY_NODE = Node(None, 0)
-_PREFIX = "ETCD_"
 _SECRET = re.compile(r"password|secret")
 _TLS_SECTIONS = {"client-transport-security": "--", "peer-transport-security": "--peer-"}
 """The TLS sections of etcd's configuration file, with the prefix of the equivalent flags.
@@ -60,38 +66,23 @@ def pod_launch(manifest: Node, path: str) -> Launch:
         return Launch()
     container = candidates[0]
     environment: dict[str, tuple[str, str]] = {}
-    reference = r"(?<!\$)\$\((\w+)\)"
     for item in (container.get("env") or _EMPTY_NODE).items():
         if item.get("valueFrom") is None:
-            value = _expand(reference, item.text("value"), environment)
+            value = _expand(item.text("value"), environment)
             environment[item.text("name")] = value, path
-    words = [(_expand(reference, word, environment), path) for word in _command(container)]
+    words = [((_expand(word, environment), 0), path) for word in _command(container)]
     return Launch(
-        settings=(*_flags(words), *_variables(environment)),
+        settings=(*_flags(flags_of("etcd", words)), *_variables(environment)),
         directory=container.text("workingDir") or "/",
         mounts=mounts_of(manifest, container),
     )
 
 
-def unit_launch(
-    unit: str, command: Sequence[str], environment: Environment, directory: str
-) -> Launch:
-    """Return the etcd launch configuration of a systemd unit.
-
-    Args:
-        unit: The name of the unit.
-        command: The arguments of ExecStart, with variables not yet expanded.
-        environment: The variables from Environment and EnvironmentFile.
-        directory: The working directory, or "" if unknown.
-    """
-    words: list[tuple[str, str]] = []
-    for word in command:
-        if match := re.fullmatch(r"\$(\w+)", word):
-            value, where = environment.get(match[1], ("", unit))
-            words += [(part.strip("\"'"), where) for part in value.split()]
-        else:
-            words.append((_expand(r"\$\{(\w+)\}", word, environment), unit))
-    return Launch(settings=(*_flags(words), *_variables(environment)), directory=directory)
+def unit_launch(unit: Unit) -> Launch:
+    """Return the etcd launch configuration of a systemd unit."""
+    environment = {v.name: (v.value, v.path) for v in unit.all_variables()}
+    directory = unit.directives.get("WorkingDirectory", [""])[-1].lstrip("-") or "/"
+    return Launch(settings=(*_flags(unit.flags()), *_variables(environment)), directory=directory)
 
 
 def file_settings(document: Node, path: str) -> tuple[Setting, ...]:
@@ -132,10 +123,10 @@ def _command(container: Node) -> list[str]:
     return [item.value for part in parts for item in part.items() if isinstance(item.value, str)]
 
 
-def _expand(pattern: str, text: str, environment: Environment) -> str:
+def _expand(text: str, environment: Environment) -> str:
     """Expand references to environment variables in the text. The length of the result is capped,
     because references can be nested."""
-    pieces = re.split(pattern, text)
+    pieces = re.split(r"(?<!\$)\$\((\w+)\)", text)
     expanded = ""
     for index, piece in enumerate(pieces):
         expanded += environment.get(piece, ("", ""))[0] if index % 2 else piece
@@ -144,17 +135,16 @@ def _expand(pattern: str, text: str, environment: Environment) -> str:
     return expanded[:MAX_COMMAND_LENGTH]
 
 
-def _flags(words: Sequence[tuple[str, str]]) -> Iterator[Setting]:
-    for use in flags_of("etcd", [((word, 0), where) for word, where in words]):
+def _flags(flags: Sequence[FlagUse]) -> Iterator[Setting]:
+    for use in flags:
         name, _, value = use.flag.partition("=")
         yield _setting(name, value, "flag", use.path)
 
 
 def _variables(environment: Environment) -> Iterator[Setting]:
     for variable, (value, where) in environment.items():
-        if variable.startswith(_PREFIX):
-            name = "--" + variable.removeprefix(_PREFIX).lower().replace("_", "-")
-            yield _setting(name, value, "environment", where)
+        if variable.startswith(ETCD_PREFIX):
+            yield _setting(etcd_flag_name(variable), value, "environment", where)
 
 
 def _setting(name: str, value: str, source: Source, where: str) -> Setting:

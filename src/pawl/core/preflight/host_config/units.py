@@ -8,13 +8,21 @@ whitespace, `${NAME}` is not, and the last assignment to a variable wins.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from bisect import bisect
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import dropwhile
 
 from pawl.core.model.facts import flags as flag_facts
 from pawl.core.model.settings.layout import COMPONENTS
+from pawl.core.preflight.host_config import systemd_syntax
 from pawl.core.preflight.host_config.facts import FlagUse, Variable
+from pawl.core.preflight.host_config.systemd_syntax import Text, Word
 
-_VARIABLE = re.compile(r"^\$\{?(\w+)\}?$")
+ETCD_PREFIX = "ETCD_"
+"""etcd reads each flag from a variable with this prefix (pkg/flags/flag.go, `SetFlagsFromEnv`)."""
+MAX_UNIT_LENGTH = 1 << 17
+"""The limit in characters for all files of a unit together. Real units have a few thousand."""
+_VARIABLE = re.compile(r"\$(\w+)")
 _NAME = re.compile(r"^[A-Za-z_]\w*$")
 _NOT_A_BINARY = re.compile(r"^--?\w|/(?:lib|log|run|etc)/[\w-]+$")
 
@@ -23,73 +31,214 @@ Token = tuple[str, int]
 
 
 class Unit:
-    """The merged configuration of a systemd unit. Add its files in the order systemd reads them."""
+    """The merged configuration of a systemd unit. Add its files in the order systemd reads them.
 
-    def __init__(self, component: str) -> None:
+    The methods raise `ValueError` if the files or the expanded command line are too long.
+
+    Attributes:
+        files: The content of the unit file, the drop-ins and the environment files, by path.
+        environment_files: The paths in `files` that are environment files.
+        directives: The values of each directive in the [Service] section.
+        properties: The unit's state from `systemctl show`, such as MainPID.
+        required_files: The environment files without which the unit does not start.
+        unreadable_files: The unit's files that exist but could not be read.
+    """
+
+    def __init__(self, component: str, specifiers: Mapping[str, str] | None = None) -> None:
         self.component = component
-        self._command: list[tuple[Token, str]] = []
-        self._assigned: dict[str, tuple[list[Token], str]] = {}
+        self.files: dict[str, str] = {}
+        self.environment_files: set[str] = set()
+        self.directives: dict[str, list[str]] = {}
+        self.properties: dict[str, str] = {}
+        self.required_files: list[str] = []
+        self.unreadable_files: list[str] = []
+        self._specifiers = specifiers or {}
+        self._length = 0
+        self._newlines: dict[str, list[int]] = {}
+        self._command: list[Word] = []
+        self._assigned: dict[str, Word] = {}
+        self._arguments: list[tuple[str, Word]] | None = None
 
     def fragment(self, text: str, path: str) -> None:
         """Add the settings from a systemd unit file or drop-in file."""
         section = ""
-        for directive, words in _assignments(text, _words):
-            if directive.startswith("["):
-                section = directive
-            elif section != "[Service]":
+        for line in systemd_syntax.logical_lines(self._add_file(text, path)):
+            key, equals, _ = line.value.partition("=")
+            name, value = key.strip(), line[len(key) + 1 :]
+            if name.startswith("["):
+                section = name
+            if section != "[Service]" or not equals:
                 continue
-            elif directive == "ExecStart":
+            self.directives.setdefault(name, []).append(self._resolve(value).strip())
+            if name == "ExecStart":
+                self._command = systemd_syntax.words(value)
+            elif name == "Environment":
+                words = systemd_syntax.words(value)
                 if not words:
-                    self._command.clear()
-                self._command += [(w, path) for w in words]
-            elif directive == "Environment":
-                for word, line in words:
-                    name, _, value = word.partition("=")
-                    self._assign(name, [(v, line) for v in _split(value)], path)
+                    self._assigned.clear()
+                elif len(words) == 1:  # deleting only the word would reset all variables
+                    start = len(key) + 1 + len(words[0].separator.value)
+                    rest = (line[:start], line[start + len(words[0].raw.value) :])
+                    words = [Word(words[0].text, words[0].raw, systemd_syntax.join(path, rest))]
+                self._assign(words)
 
     def environment(self, text: str, path: str) -> None:
         """Add the variables from a file that the systemd unit references with EnvironmentFile."""
-        for name, words in _assignments(text, _split):
-            self._assign(name, words, path)
+        self.environment_files.add(path)
+        self._assign(list(systemd_syntax.assignments(self._add_file(text, path))))
 
-    def _assign(self, name: str, words: list[Token], path: str) -> None:
-        if _NAME.match(name):
-            self._assigned[name] = (words, path)
+    def with_file(self, path: str, text: str) -> Unit:
+        """Return the unit as it would be with different content in one of its files."""
+        unit = Unit(self.component, self._specifiers)
+        for name, content in (self.files | {path: text}).items():
+            (unit.environment if name in self.environment_files else unit.fragment)(content, name)
+        return unit
 
     def flags(self) -> tuple[FlagUse, ...]:
-        """Return the component's flags in command-line order.
+        """Return the component's flags in command-line order."""
+        if not self._starts_binary():
+            words = [((text, self._line(w)), w.raw.path) for text, w in self._expanded()]
+            return flags_of(self.component, words)
+        return tuple(
+            FlagUse(component=self.component, flag=flag, path=word.raw.path, line=self._line(word))
+            for flag, (word, *_) in self._flag_words()
+        )
 
-        Raises:
-            ValueError: Variable expansion makes the command line exceed the length limit.
-        """
-        found: list[tuple[Token, str]] = []
-        length = 0
-        for (word, line), path in self._command:
-            variable = _VARIABLE.match(word)
-            words, source_path = (
-                self._assigned.get(variable[1], ([], path)) if variable else ([(word, line)], path)
-            )
-            length += sum(len(w) + 1 for w, _ in words)
-            if length > flag_facts.MAX_COMMAND_LENGTH:
-                raise ValueError(
-                    f"the command line of {self.component} is too long "
-                    f"(at least {length:,} characters)"
-                )
-            found += [(w, source_path) for w in words]
-        return flags_of(self.component, found)
+    def all_variables(self) -> Iterator[Variable]:
+        """Yield every environment variable of the unit, including secrets."""
+        for name, word in self._assigned.items():
+            value, path, line = self._resolve(self._value(name)), word.raw.path, self._line(word)
+            yield Variable(component=self.component, name=name, value=value, path=path, line=line)
 
     def variables(self) -> tuple[Variable, ...]:
-        return tuple(
-            Variable(
-                component=self.component,
-                name=name,
-                value=" ".join(w for w, _ in words),
-                path=path,
-                line=words[0][1] if words else 0,
-            )
-            for name, (words, path) in self._assigned.items()
-            if is_behavior_variable(name)
-        )
+        return tuple(v for v in self.all_variables() if is_behavior_variable(v.name))
+
+    @property
+    def by_environment(self) -> bool:
+        """Whether this is an etcd member that has `ETCD_*` variables instead of flags."""
+        return self.component == "etcd" and not self.flags() and bool(self._etcd_variables())
+
+    @property
+    def is_editable(self) -> bool:
+        """Whether pawl can edit the flags. A script may ignore its arguments, and a file that is
+        not valid UTF-8 cannot be written back intact."""
+        is_direct = self._starts_binary() or self.by_environment
+        return is_direct and "\ufffd" not in self.files[self.flags_file]
+
+    @property
+    def flags_file(self) -> str:
+        """The file to which pawl adds new flags, or "" if the unit has no command."""
+        return self.last_word().raw.path if self._command or self.by_environment else ""
+
+    def managed_flags(self) -> tuple[str, ...]:
+        """Return the command-line flags or, if `by_environment`, the variables as `--a=b`."""
+        if self.by_environment:
+            return tuple(flag for flag, _ in self._etcd_variables())
+        return tuple(use.flag for use in self.flags())
+
+    def managed_words(self) -> list[tuple[str, list[Word]]]:
+        """Return each managed flag of an editable unit with the words that define it."""
+        return self._etcd_variables() if self.by_environment else self._flag_words()
+
+    def last_word(self) -> Word:
+        """Return the word after which a new flag belongs.
+
+        It is inside a variable only if that is the unit's single argument, because a unit with
+        several variables often shares some of them with other components.
+        """
+        if self.by_environment:
+            return [w for name, w in self._assigned.items() if name.startswith(ETCD_PREFIX)][-1]
+        arguments = self._expanded()
+        return arguments[-1][1] if len(self._command) == 2 <= len(arguments) else self._command[-1]
+
+    def _add_file(self, text: str, path: str) -> Text:
+        self._length += len(text)
+        if self._length > MAX_UNIT_LENGTH:
+            raise ValueError(f"the unit files of {self.component} are too large")
+        self.files[path], self._arguments = text, None
+        self._newlines[path] = [match.start() for match in re.finditer("\n", text)]
+        return Text.of_file(text, path)
+
+    def _assign(self, words: Sequence[Word]) -> None:
+        for word in words:
+            name, equals, _ = word.text.value.partition("=")
+            if equals and _NAME.match(name := name.strip()):
+                self._assigned.pop(name, None)  # the last entry has the highest precedence
+                self._assigned[name] = word
+
+    def _value(self, name: str) -> Text:
+        text = self._assigned[name].text if name in self._assigned else Text("", "", ())
+        return text[text.value.find("=") + 1 :]
+
+    def _line(self, word: Word) -> int:
+        return bisect(self._newlines[word.raw.path], word.raw.spans[0][0]) + 1
+
+    def _resolve(self, text: Text) -> str:
+        """Expand specifiers such as %H, which have no meaning in an environment file."""
+        if text.path in self.environment_files:
+            return text.value
+        return re.sub(r"%(.)", lambda m: self._specifiers.get(m[1], m[0])[:255], text.value)
+
+    def _expanded(self) -> list[tuple[str, Word]]:
+        """Return each argument of the process, with the word that defines it."""
+        if self._arguments is not None:
+            return self._arguments
+        length = 0
+
+        def lookup(name: str) -> Text:
+            nonlocal length
+            value = self._value(name)
+            length += len(self._resolve(value))
+            if length > flag_facts.MAX_COMMAND_LENGTH:
+                raise ValueError(f"the command line of {self.component} is too long")
+            return value
+
+        def expand(match: re.Match[str]) -> str:
+            return self._resolve(lookup(match[1])) if match[1] else "$"
+
+        found: list[tuple[str, Word]] = []
+        for word in self._command:
+            if variable := _VARIABLE.fullmatch(word.text.value):
+                words = systemd_syntax.words(lookup(variable[1]), is_variable=True)
+                found += [(self._resolve(w.text), w) for w in words]
+            else:
+                found.append((re.sub(r"\$\$|\$\{(\w+)\}", expand, self._resolve(word.text)), word))
+        if found:  # the prefixes of the executable, such as "-" to ignore its exit status
+            found[0] = (found[0][0].lstrip("@-:+!"), found[0][1])
+        self._arguments = found
+        return found
+
+    def _is_binary(self, argument: str) -> bool:
+        is_path = " " not in argument and not _NOT_A_BINARY.search(argument)
+        return is_path and argument.rpartition("/")[2] == self.component
+
+    def _starts_binary(self) -> bool:
+        """Return whether ExecStart names the binary, possibly after a command such as `nice`."""
+        return any(self._is_binary(text) for text, _ in self._expanded())
+
+    def _flag_words(self) -> list[tuple[str, list[Word]]]:
+        found: list[tuple[str, list[Word]]] = []
+        for text, word in dropwhile(lambda pair: not self._is_binary(pair[0]), self._expanded()):
+            (flag,) = flag_facts.normalize([text])
+            if flag == "--":
+                break
+            if flag.startswith("--"):
+                found.append((flag, [word]))
+            elif found and "=" not in found[-1][0]:
+                found[-1] = (f"{found[-1][0]}={text}", [*found[-1][1], word])
+        return found
+
+    def _etcd_variables(self) -> list[tuple[str, list[Word]]]:
+        return [
+            (f"{etcd_flag_name(name)}={value}", [word])
+            for name, word in self._assigned.items()
+            if name.startswith(ETCD_PREFIX) and (value := self._resolve(self._value(name)))
+        ]
+
+
+def etcd_flag_name(variable: str) -> str:
+    """Return the flag that an etcd variable sets, such as --data-dir for ETCD_DATA_DIR."""
+    return "--" + variable.removeprefix(ETCD_PREFIX).lower().replace("_", "-")
 
 
 def is_behavior_variable(name: str) -> bool:
@@ -138,51 +287,6 @@ def component_of(words: Sequence[str]) -> str:
         if name in COMPONENTS and not _NOT_A_BINARY.search(argument):
             return name
     return ""
-
-
-def _assignments(text: str, split: Callable[[str], list[str]]) -> Iterator[tuple[str, list[Token]]]:
-    """Parse a systemd unit or environment file, and yield (name, words of the value) for each
-    assignment. A section header is yielded with no words, as in ("[Service]", [])."""
-    name, words = "", list[Token]()
-    for number, line, continues in _lines(text):
-        if not name:
-            if line.startswith("["):
-                yield line, []
-                continue
-            head, equals, value = line.partition("=")
-            if not equals:
-                continue
-            name, line = head.strip(), value
-        words += [(w, number) for w in split(line)]
-        if not continues:
-            yield name, words
-            name, words = "", []
-    if name:
-        yield name, words
-
-
-def _lines(text: str) -> Iterator[tuple[int, str, bool]]:
-    """Yield each line of a systemd unit or environment file as (line number, text, whether it
-    continues on the next line), skipping comments."""
-    continues = False
-    for number, raw in enumerate(text.splitlines(), 1):
-        line = raw.strip()
-        if (not line and not continues) or line.startswith(("#", ";")):
-            continue  # a comment between continued lines is skipped, as systemd does
-        continues = line.endswith("\\")
-        yield number, line.removesuffix("\\").strip(), continues
-
-
-def _words(text: str) -> list[str]:
-    try:
-        return flag_facts.split(text)
-    except ValueError:  # a quote that closes on a later line
-        return text.replace('"', " ").replace("'", " ").split()
-
-
-def _split(value: str) -> list[str]:
-    """Return the words of a variable's value, without an outer pair of quotes."""
-    return [w for word in _words(value) for w in word.split()]
 
 
 def merged(files: Sequence[FlagUse], running: Mapping[int, Sequence[FlagUse]]) -> list[FlagUse]:

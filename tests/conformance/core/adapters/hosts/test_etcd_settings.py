@@ -58,12 +58,12 @@ async def pod(directory: Path, mounts: dict[str, str], **container: Any) -> Etcd
     return settings
 
 
-async def unit(directory: Path, command: str, file: str, *properties: str) -> EtcdSettings:
+async def unit(directory: Path, command: str, file: str, *directives: str) -> EtcdSettings:
     (directory / "default").write_text(file)
+    (directory / "unit").write_text("\n".join(["[Service]", f"ExecStart={command}", *directives]))
     lines = [
-        f"ExecStart={{ path=/usr/bin/etcd ; argv[]={command} ; ignore_errors=no }}",
+        f"FragmentPath={directory}/unit",
         f"EnvironmentFiles={directory}/defaul* (ignore_errors=yes)",
-        *properties,
     ]
     systemctl = directory / "systemctl"
     systemctl.write_text("#!/bin/sh\ncat <<'END'\n" + "\n".join(lines) + "\nEND\n")
@@ -154,7 +154,6 @@ async def test_debian_unit_takes_settings_from_variables(tmp_path: Path) -> None
         component="etcd",
         unit="etcd.service",
         start=tuple(command.split()),
-        files=(f"{tmp_path}/default",),
         settings=settings,
     )
     binaries = (binary, SurveyedComponent(component="kube-apiserver"))
@@ -162,7 +161,7 @@ async def test_debian_unit_takes_settings_from_variables(tmp_path: Path) -> None
     layout, reasons = detect_layout(
         [DiscoveredHost(name="a", address="a", roles=("control-plane", "etcd"), surveyed=host)]
     )
-    assert (layout["binaries"]["etcd"]["variable"], reasons) == ("ETCD_", [])
+    assert (layout["binaries"]["etcd"], reasons) == ({"file": "/usr/bin/etcd"}, [])
 
 
 async def test_default_data_directory_is_in_the_working_directory(tmp_path: Path) -> None:
@@ -188,3 +187,8 @@ async def test_upgrade_never_writes_a_flag_that_a_variable_sets(tmp_path: Path) 
     assert (
         etcd_flags.next_start("3.6.15", members, flags, state.installed("etcd-1", "etcd")) == flags
     )
+
+
+async def test_specifiers_are_expanded(tmp_path: Path) -> None:
+    settings = await unit(tmp_path, "/bin/etcd --data-dir=%S/%p", "", "Environment=ETCD_NAME=%H")
+    assert (settings.value("--name"), settings.data_dir) == (os.uname().nodename, "/var/lib/etcd")

@@ -38,12 +38,15 @@ async def connections(server: SshConfig) -> AsyncIterator[Connections]:
     await created.aclose()
 
 
+@pytest.fixture(autouse=True)
+def units(server: SshConfig, tmp_path: Path) -> None:
+    for component in ("kubelet", "kube-proxy", "kube-apiserver"):
+        Systemd(server).define(component, tmp_path / f"{component}.env")
+
+
 def layout(base: Path) -> LayoutConfig:
     return LayoutConfig(
         root=f"{base}/opt",
-        flags=f"{base}/{{component}}.env",
-        # No unit has this name, so only the flags file is read.
-        unit="pawl-test-{component}.service",
         epoch_file=f"{base}/epoch",
     )
 

@@ -119,7 +119,7 @@ async def test_units_static_pods_and_haproxy_are_detected(
     assert events.flags == ("--listen-client-urls=https://a:2383", "--data-dir=/e")
     assert (etcd.unit, etcd.flag("--data-dir")) == ("etcd.service", "/d")
     assert etcd.start == ("/opt/pawl/etcd/current/etcd", "$FLAGS")
-    assert etcd.files == ("/etc/etcd/etcd.env", "/etc/etcd/old.env")
+
     scheduler = seen.component("kube-scheduler")
     assert scheduler
     assert (scheduler.unit, scheduler.flags) == ("", ("--leader-elect",))

@@ -20,7 +20,7 @@ from pawl.core.adapters.hosts import Connections, HostReader, Inventory, SshHost
 from pawl.core.adapters.hosts.ssh import GUARD, INSTALL
 from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
 from pawl.core.model.settings.access import SshConfig
-from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.layout import BinaryConfig, LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.ports.hosts import HostRelease, OutOfServiceRecord, StagedFile
@@ -51,8 +51,6 @@ def layout() -> Iterator[LayoutConfig]:
     with tempfile.TemporaryDirectory(dir=memory if memory.is_dir() else None) as base:
         yield LayoutConfig(
             root=f"{base}/opt",
-            flags=f"{base}/etc/{{component}}.env",
-            etcd_flags=f"{base}/etc/etcd.env",
             epoch_file=f"{base}/var/epoch",
         )
 
@@ -72,6 +70,17 @@ def hosts(connections: Connections, layout: LayoutConfig) -> SshHosts:
 @pytest.fixture
 def runtime(hosts: SshHosts, layout: LayoutConfig) -> Units:
     return Units(hosts, layout, TimeoutConfig())
+
+
+@pytest.fixture
+def flags_file(server: SshConfig, layout: LayoutConfig) -> Iterator[Path]:
+    """Yield the environment file of etcd's unit."""
+    file = Path(layout.root).with_name("etc") / "etcd.env"
+    file.parent.mkdir()
+    file.write_text("FLAGS=--name=initial\n")
+    Systemd(server).define("etcd", file)
+    yield file
+    Systemd(server).remove_definitions()
 
 
 def staged(path: Path, content: bytes) -> StagedFile:
@@ -176,6 +185,7 @@ async def stopped_by_pawl(connections: Connections, layout: LayoutConfig) -> boo
 
 
 async def test_component_left_stopped_by_a_runner_restarts_with_its_previous_release(
+    flags_file: Path,
     hosts: SshHosts,
     runtime: Units,
     connections: Connections,
@@ -200,7 +210,7 @@ async def test_component_left_stopped_by_a_runner_restarts_with_its_previous_rel
     await runtime.recover("h1", "etcd", 8)
     assert not await stopped_by_pawl(connections, layout)
     assert os.readlink(f"{layout.root}/etcd/current") == old.version
-    assert Path(layout.etcd_flags).read_text() == "FLAGS=--name=a\n"
+    assert flags_file.read_text() == "FLAGS=--name=a\n"
     assert await hosts.claim("h1", 8) == ()
     await runtime.switch("h1", new, 8)
     await runtime.recover("h1", "etcd", 8)
@@ -272,7 +282,7 @@ async def test_server_drained_in_a_cloud_load_balancer_is_reported_to_the_next_r
 
 
 async def test_fenced_runner_changes_nothing(
-    runtime: Units, layout: LayoutConfig, tmp_path: Path
+    flags_file: Path, runtime: Units, layout: LayoutConfig, tmp_path: Path
 ) -> None:
     file = staged(tmp_path / "etcd", b"binary")
     await runtime.stage("h1", "etcd", "3.5.33", [file], 2)
@@ -287,7 +297,7 @@ async def test_fenced_runner_changes_nothing(
         with pytest.raises(Fenced):
             await attempt
     assert os.listdir(f"{layout.root}/etcd") == ["3.5.33"]
-    assert Path(layout.etcd_flags).read_text() == "FLAGS=--name=a\n"
+    assert flags_file.read_text() == "FLAGS=--name=a\n"
 
 
 async def test_staging_verifies_on_the_host_and_is_idempotent(
@@ -441,25 +451,26 @@ async def test_modified_guard_script_is_reinstalled(
     assert guard.read_text() == GUARD
 
 
-async def test_flags_keep_mode_and_other_lines(runtime: Units, layout: LayoutConfig) -> None:
-    file = Path(layout.flags_file("kube-apiserver"))
-    file.parent.mkdir(parents=True)
+async def test_flags_keep_mode_and_other_lines(
+    flags_file: Path, runtime: Units, layout: LayoutConfig
+) -> None:
+    file = flags_file
     file.write_text("# ours\nFLAGS=--v=2 \\\n  --secure-port=6443\nHTTPS_PROXY=x\n")
     file.chmod(0o640)
-    await runtime.set_flags("h1", "kube-apiserver", ["--v=2", "--emulated-version=1.36"], 1)
-    assert file.read_text() == "# ours\nFLAGS=--v=2 --emulated-version=1.36\nHTTPS_PROXY=x\n"
+    await runtime.set_flags("h1", "etcd", ["--v=2", "--emulated-version=1.36"], 1)
+    assert file.read_text() == "# ours\nFLAGS=--v=2 \\\n  --emulated-version=1.36\nHTTPS_PROXY=x\n"
     assert file.stat().st_mode & 0o777 == 0o640
     with pytest.raises(StepFailed, match="whitespace"):
-        await runtime.set_flags("h1", "kube-apiserver", ["--a=b c"], 1)
+        await runtime.set_flags("h1", "etcd", ["--a=b c"], 1)
 
 
 async def test_concurrent_edit_is_not_overwritten(
-    hosts: SshHosts, runtime: Units, layout: LayoutConfig
+    flags_file: Path, hosts: SshHosts, runtime: Units, layout: LayoutConfig
 ) -> None:
     await runtime.set_flags("h1", "etcd", ["--name=a"], 1)
     with pytest.raises(Temporary, match="modified by another process"):
-        await hosts.write_file("h1", layout.etcd_flags, "FLAGS=--old\n", "FLAGS=--new\n", 1)
-    assert Path(layout.etcd_flags).read_text() == "FLAGS=--name=a\n"
+        await hosts.write_file("h1", str(flags_file), "FLAGS=--old\n", "FLAGS=--new\n", 1)
+    assert flags_file.read_text() == "FLAGS=--name=a\n"
 
 
 def digest(text: str) -> str:
@@ -468,18 +479,18 @@ def digest(text: str) -> str:
 
 @pytest.mark.parametrize("arrived", ["", "FLAGS=--na"])
 async def test_incomplete_upload_does_not_replace_the_file(
-    hosts: SshHosts, runtime: Units, layout: LayoutConfig, arrived: str
+    flags_file: Path, hosts: SshHosts, runtime: Units, layout: LayoutConfig, arrived: str
 ) -> None:
     """pawl or the network can fail after the command starts and before its input arrives."""
     await runtime.set_flags("h1", "etcd", ["--name=a"], 1)
     before, after = "FLAGS=--name=a\n", "FLAGS=--name=b\n"
-    args = (layout.etcd_flags, digest(before), digest(after))
+    args = (str(flags_file), digest(before), digest(after))
     with pytest.raises(Temporary, match="was incomplete"):
         await hosts.guarded("h1", 1, "write", *args, stdin=arrived)
-    assert Path(layout.etcd_flags).read_text() == before
-    assert os.listdir(Path(layout.etcd_flags).parent) == ["etcd.env"]
+    assert flags_file.read_text() == before
+    assert os.listdir(flags_file.parent) == ["etcd.env"]
     await hosts.guarded("h1", 1, "write", *args, stdin=after)
-    assert Path(layout.etcd_flags).read_text() == after
+    assert flags_file.read_text() == after
 
 
 async def test_write_preserves_a_symlink(hosts: SshHosts, tmp_path: Path) -> None:
@@ -579,11 +590,18 @@ async def test_timeout_raises_unreachable_and_the_next_call_succeeds(
 
 
 async def test_host_facts_are_read_and_static_facts_are_cached(
-    hosts: SshHosts, runtime: Units, connections: Connections, layout: LayoutConfig, tmp_path: Path
+    flags_file: Path,
+    hosts: SshHosts,
+    runtime: Units,
+    connections: Connections,
+    layout: LayoutConfig,
+    tmp_path: Path,
 ) -> None:
     await runtime.stage("h1", "etcd", "3.5.33", [staged(tmp_path / "etcd", b"e")], 4)
     await runtime.switch("h1", release("etcd", "3.5.33", b"e"), 4)
-    await runtime.set_flags("h1", "etcd", ["--name=a", f"--cert-file={tmp_path}/etcd.crt"], 4)
+    await runtime.set_flags(
+        "h1", "etcd", ["--name=a", f"--cert-file={tmp_path}/etcd.crt", f"--data-dir={tmp_path}"], 4
+    )
     created = shutil.which("openssl")
     if created:
         subprocess.run(
@@ -640,6 +658,21 @@ def systemd(server: SshConfig) -> Iterator[Systemd]:
     created = Systemd(server)
     yield created
     created.set_state("running")
+
+
+async def test_polls_run_a_binary_again_only_after_it_changes(
+    connections: Connections, layout: LayoutConfig, tmp_path: Path
+) -> None:
+    binary = tmp_path / "etcd"
+    layout = msgspec.structs.replace(layout, binaries={"etcd": BinaryConfig(file=str(binary))})
+    reader, host = HostReader(connections, layout, "/none", 60.0), None
+    for version in ("3.5.33", "3.6.14"):
+        binary.write_text(f"#!/bin/sh\necho etcd Version: {version} | tee -a $0.calls\n")
+        binary.chmod(0o755)
+        for _ in range(2):
+            host = await reader.read(H1, host)
+            assert host.component("etcd").selected_version == version
+    assert len((tmp_path / "etcd.calls").read_text().splitlines()) == 2
 
 
 async def test_unit_states_are_read_from_systemd(

@@ -27,7 +27,7 @@ def test_api_endpoint_is_read_from_the_kubelet_kubeconfig(tmp_path: Path) -> Non
         'KUBELET_ARGS="--bootstrap-kubeconfig=/nowhere \\\n'
         f'--root-dir=/nowhere \\\n--kubeconfig={kubeconfig}\\\n\t--v=2 \\\n "\n'
     )
-    binary_config = BinaryConfig(file="/nowhere/kubelet", flags=str(flags), variable="KUBELET_ARGS")
+    binary_config = BinaryConfig(file="/nowhere/kubelet")
     layout = LayoutConfig(
         kind="kubeadm", binaries={"kubelet": binary_config}, epoch_file=f"{tmp_path}/epoch"
     )
@@ -36,6 +36,7 @@ def test_api_endpoint_is_read_from_the_kubelet_kubeconfig(tmp_path: Path) -> Non
     async def run() -> None:
         with sshd(tmp_path) as ssh:
             Systemd(ssh).set_state("running", kubelet="active")
+            Systemd(ssh).define("kubelet", flags, "$KUBELET_ARGS")
             connections = Connections(ssh, Inventory([host]))
             reader = HostReader(connections, layout, "/nonexistent", 30.0)
             try:

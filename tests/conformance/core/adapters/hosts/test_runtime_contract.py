@@ -29,7 +29,7 @@ from pawl.simulator.virtual import run_virtual
 from support.fake_kubelet import kubelet
 from support.sshd import SSHD, Systemd, sshd
 
-RUNTIMES = ("simulated", "units", "units_of_other_names", "plain_files", "static_pods")
+RUNTIMES = ("simulated", "units", "hand_written_units", "plain_files", "static_pods")
 OLD, NEW = "3.5.33", "3.6.14"
 FAKE_BINARY = "#!/bin/sh\necho etcd Version: {}\n"
 
@@ -71,28 +71,29 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshConfig]:
         yield config
 
 
-def over_ssh(server: SshConfig, unit: str, *, plain: bool = False) -> Callable[[Test], None]:
+def over_ssh(server: SshConfig, unit: str, arguments: str = "$FLAGS") -> Callable[[Test], None]:
     """Run tests against systemd units with the given name, in a temporary directory.
 
-    With `plain`, etcd is a plain file with one environment variable per flag, as in kubespray.
+    With other `arguments`, etcd is a plain file. With none, it has one variable for each flag.
     """
     h1 = HostConfig(name="h1", address="127.0.0.1", roles=("etcd",))
 
     async def run(test: Test, base: str) -> None:
         layout = LayoutConfig(
             root=f"{base}/opt",
-            etcd_flags=f"{base}/etcd.env",
             epoch_file=f"{base}/var/epoch",
             unit=unit,
         )
-        if plain:
+        Path(base, "etcd.env").write_text("" if arguments else "ETCD_NAME=initial\n")
+        if arguments == "$FLAGS":
+            Path(base, "etcd.env").write_text("FLAGS=--name=initial\n")
+        Systemd(server, unit).define("etcd", f"{base}/etcd.env", arguments)
+        if arguments != "$FLAGS":
             binary = Path(base, "bin/etcd")
             binary.parent.mkdir()
             binary.write_text(FAKE_BINARY.format(OLD))
             binary.chmod(0o755)
-            binary_config = BinaryConfig(
-                file=str(binary), flags=f"{base}/etcd.env", variable="ETCD_"
-            )
+            binary_config = BinaryConfig(file=str(binary))
             layout = msgspec.structs.replace(layout, binaries={"etcd": binary_config})
         connections = Connections(server, Inventory([h1]))
         hosts = SshHosts(connections, layout, TimeoutConfig())
@@ -123,13 +124,13 @@ def units(server: SshConfig) -> Callable[[Test], None]:
 
 
 @pytest.fixture
-def units_of_other_names(server: SshConfig) -> Callable[[Test], None]:
-    return over_ssh(server, "k8s-{component}.service")
+def hand_written_units(server: SshConfig) -> Callable[[Test], None]:
+    return over_ssh(server, "k8s-{component}.service", "\\\n  --name initial")
 
 
 @pytest.fixture
 def plain_files(server: SshConfig) -> Callable[[Test], None]:
-    return over_ssh(server, "{component}.service", plain=True)
+    return over_ssh(server, "{component}.service", "")
 
 
 @pytest.fixture

@@ -158,7 +158,10 @@ class Machine:
             )
             files.add(ran.stdout)
             for row in ran.stdout.splitlines()[:-1]:
-                self.transcript += base64.b64decode(row.split("\t")[3]).decode()
+                mode, _, kind, data, value = row.split("\t")
+                if mode == "unit-part":
+                    data = "" if kind in ("property", "specifier") else value
+                self.transcript += base64.b64decode(data).decode()
             self.transcript += ran.stdout + ran.stderr
 
     def state(self) -> ClusterState:

@@ -14,7 +14,7 @@ from pawl.core.adapters.hosts import Connections, Inventory
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import ApiWorker
-from support.sshd import MOUNT_POINT, SSHD, sshd
+from support.sshd import MOUNT_POINT, SSHD, Systemd, sshd
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),
@@ -38,7 +38,7 @@ def local_worker(**changes: object) -> ApiWorker:
         roles=("worker",),
         machine_id=next((f.read_text().strip() for f in files if f.exists()), ""),
         is_ambiguous=False,
-        identity_files=(f"{MOUNT_POINT}/kubelet.env", f"{MOUNT_POINT}/kube-apiserver.yaml"),
+        identity_files=("kubelet.service", "etcd.service", f"{MOUNT_POINT}/kube-apiserver.yaml"),
     )
     return replace(worker, **changes)
 
@@ -58,6 +58,7 @@ async def test_host_that_confirms_the_nodes_identity_is_used(
     ssh: SshConfig, tmp_path: Path, changes: dict[str, str]
 ) -> None:
     (tmp_path / "kubelet.env").write_text('ARGS="--v=2 --hostname-override=renamed --x=1"\n')
+    Systemd(ssh).define("kubelet", tmp_path / "kubelet.env", "$ARGS")
     await touch(ssh, local_worker(**changes))
     assert (tmp_path / "changed").exists()
 
@@ -78,3 +79,9 @@ async def test_no_command_runs_on_a_host_that_is_not_the_node(
     with pytest.raises(Unreachable, match=error):
         await touch(ssh, local_worker(**changes))
     assert not (tmp_path / "changed").exists()
+
+
+async def test_host_with_an_etcd_unit_is_not_a_worker(ssh: SshConfig) -> None:
+    Systemd(ssh).set_state("running", etcd="active")
+    with pytest.raises(Unreachable, match="runs an API server or etcd"):
+        await touch(ssh, local_worker())

@@ -27,11 +27,10 @@ from pawl.core.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
 from pawl.core.adapters.hosts.runtimes.units import Units
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.model.errors import StepFailed, Temporary
-from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.cluster import FileChecksums
 from pawl.core.model.facts.images import image_of
 from pawl.core.model.packages import Capability
-from pawl.core.model.settings.layout import KUBEADM_FLAGS, KUBELET_CONFIG, LayoutConfig
+from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.ports.hosts import Delivery, HostRelease, StagedFile
 
@@ -166,9 +165,6 @@ class StaticPods:
     async def flag_errors(
         self, host: str, component: str, version: str, flags: Sequence[str]
     ) -> tuple[str, ...]:
-        if self._layout.variable_of(component) == KUBEADM_FLAGS[1]:
-            # The unit passes --config; kubeadm-flags.env does not include it.
-            flags = (*kubeadm_flags.left(flags, version), f"--config={KUBELET_CONFIG}")
         output = await self._units.flag_errors(host, component, version, flags)
         if self._layout.is_pod(component):  # the pod's file paths exist only in its container
             return tuple(filter(None, map(flagcheck.strip_environment_errors, output)))
@@ -228,7 +224,7 @@ class StaticPods:
             )
             return
         path, previous_version = (
-            self._layout.flags_file(component),
+            self._layout.manifest_of(component),
             restart_release.version if restart_release else "",
         )
         await self._hosts.guarded(
@@ -256,7 +252,7 @@ class StaticPods:
         await self._restore_manifest(host, component, epoch, "before")
 
     async def _restore_manifest(self, host: str, component: str, epoch: int, which: str) -> None:
-        path = self._layout.flags_file(component)
+        path = self._layout.manifest_of(component)
         if text := await self._hosts.read_file(host, self._saved_manifest_path(component, which)):
             await self._require_verified_image(host, Manifest(text, component))
         ended = self._exited_at.pop((host, component), 0.0)
@@ -310,7 +306,7 @@ class StaticPods:
         copy if there is one, and otherwise the active manifest."""
         for path in (
             self._saved_manifest_path(component, "pod"),
-            self._layout.flags_file(component),
+            self._layout.manifest_of(component),
         ):
             if text := await self._hosts.read_file(host, path):
                 return Manifest(text, component)
@@ -325,7 +321,7 @@ class StaticPods:
         """Save the manifest for the pod's next start, without modifying the active manifest."""
         component = before.component
         await self._hosts.guarded(
-            host, epoch, "save-manifest", component, self._layout.flags_file(component)
+            host, epoch, "save-manifest", component, self._layout.manifest_of(component)
         )
         if after.text != before.text:
             staged_path = self._saved_manifest_path(component, "pod")

@@ -2,26 +2,27 @@
 Implements the `Runtime` interface.
 
 Each version has its own directory under `layout.root`. The `current` link points to the version
-that the unit starts, and an environment file contains the flags (docs/reference/configuration.md,
-"layout"). If the unit starts a regular file instead (`layout.binaries`), pawl replaces that file
-and saves the previous binary in a version directory. It does the same for containerd. Components
-that come from packages are installed with the host's package manager.
+that the unit starts. If the unit starts a regular file instead (`layout.binaries`), pawl replaces
+that file and saves the previous binary in a version directory. It does the same for containerd.
+Components that come from packages are installed with the host's package manager.
 """
 
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import posixpath
 import time
 from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from pawl.core.adapters.artifacts.catalog import RELEASED_WITH
-from pawl.core.adapters.hosts import flagcheck, hashing, scripts
-from pawl.core.adapters.hosts.runtimes import containerd, flagsfile, installable
+from pawl.core.adapters.hosts import flagcheck, hashing, scripts, unit_reader
+from pawl.core.adapters.hosts.runtimes import containerd, installable
 from pawl.core.adapters.hosts.runtimes.transfers import Transfers
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.model.binaries import contains_files
 from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
+from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.cluster import FileChecksums
 from pawl.core.model.facts.flags import name_of
 from pawl.core.model.packages import Capability, package_files, parse_capabilities
@@ -30,6 +31,8 @@ from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.text import single_line
 from pawl.core.model.version import printed_version
 from pawl.core.ports.hosts import Delivery, HostRelease, StagedFile
+from pawl.core.preflight.host_config import unit_edits
+from pawl.core.preflight.host_config.units import Unit
 
 POLL_SECONDS = 0.1
 PROBE_SECONDS = 60.0
@@ -249,11 +252,16 @@ class Units:
             )
         argv = ["env", "-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/nonexistent"]
         stop_flags, given = flagcheck.probe_of(component, flags).stop_flags, flags
-        if flagsfile.is_prefix(variable := self._layout.variable_of(component)):
+        unit = await self._read_unit(host, component)
+        if self._layout.supports.kubeadm_phases:  # the upgrade removes kubeadm's obsolete flags
+            written = {use.flag for use in unit.flags() if use.path == kubeadm_flags.FILE}
+            obsolete = written.difference(kubeadm_flags.left(written, version))
+            given = [flag for flag in flags if flag not in obsolete]
+        if unit.by_environment:
             # etcd exits immediately if a setting is passed as both a flag and an environment
             # variable.
             others = [f for f in flags if name_of(f) not in map(name_of, stop_flags)]
-            argv, given = [*argv, *flagsfile.to_assignments(variable, others)], ()
+            argv, given = [*argv, *map(unit_edits.to_assignment, others)], ()
         argv += ["timeout", "-s", "KILL", str(int(self._probe_seconds))]
         argv += [binary, *given, *stop_flags]
         result = await self._hosts.connections.run(host, argv, timeout=self._probe_seconds + 5)
@@ -304,13 +312,21 @@ class Units:
     async def set_flags(
         self, host: str, component: str, flags: Sequence[str], epoch: int, grace: int = 0
     ) -> None:
-        path = self._layout.flags_file(component)
-        text = await self._hosts.read_file(host, path)
-        new_text = flagsfile.rewrite(text or "", self._layout.variable_of(component), flags)
-        if new_text == text:
+        unit = await self._read_unit(host, component)
+        changes = unit_edits.with_flags(unit, flags)
+        if not changes:
             await self._hosts.claim(host, epoch)
-            return
-        await self._hosts.write_file(host, path, text, new_text, epoch)
+        for path, text in changes.items():
+            old, new = (hashlib.sha256(t.encode()).hexdigest() for t in (unit.files[path], text))
+            command = ["write", path, old, new, component, self._layout.unit_of(component)]
+            await self._hosts.guarded(host, epoch, *command, stdin=text, timeout=START_SECONDS)
+
+    async def _read_unit(self, host: str, component: str) -> Unit:
+        """Return a component's systemd unit, which is empty for a static pod."""
+        if not (name := self._layout.unit_of(component)):
+            return Unit(component)
+        connections, seconds = self._hosts.connections, self._hosts.call_seconds
+        return await unit_reader.read(connections, host, name, component, seconds)
 
     async def stop(
         self,
@@ -334,7 +350,7 @@ class Units:
             command += [
                 directory if restart_release.files else "",
                 restart_release.version,
-                self._layout.flags_file(restart_release.component),
+                kubeadm_flags.FILE if component == "kubelet" else "",
             ]
             binary = await self._replaced_path(host, component, restart_release.files)
             command.append(posixpath.dirname(binary))

@@ -1,13 +1,14 @@
 # Prints the facts that identify the node on this host, one per line, without changing anything.
-# usage: sh -c SCRIPT sh KUBELET_FLAGS_FILE CONTROL_PLANE_FILE...
+# usage: sh -c SCRIPT sh KUBELET_UNIT CONTROL_PLANE_MANIFEST_OR_UNIT... (after unit.sh)
 printf 'machine-id %s\n' "$(cat /etc/machine-id 2>/dev/null || cat /var/lib/dbus/machine-id 2>/dev/null)"
 printf 'name %s\n' "$(cat /proc/sys/kernel/hostname)"
-# The files are read instead of the process, because the kubelet is stopped during its upgrade.
-cat -- "$1" /etc/default/kubelet /etc/sysconfig/kubelet /etc/systemd/system/kubelet.service \
-	/etc/systemd/system/kubelet.service.d/*.conf 2>/dev/null |
-	sed -n 's/^[^#]*--hostname-override[= ]["'"'"']*\([A-Za-z0-9.-]*\).*/name \1/p'
+# The unit is read instead of the process, because the kubelet is stopped during its upgrade.
+print_unit "$1"
 shift
-for file in "$@"; do
-	if [ -e "$file" ]; then printf 'control-plane %s\n' "$file"; fi
+for service; do
+	case $service in
+	/*) [ -e "$service" ] ;;
+	*) { systemctl is-enabled -- "$service"; systemctl is-active -- "$service"; } 2>/dev/null | grep -qxE 'enabled|active' ;;
+	esac && printf 'control-plane %s\n' "$service"
 done
 echo end

@@ -9,9 +9,14 @@ from importlib import resources
 from typing import Literal
 
 from pawl.core.adapters.documents.trees import Unparsable, from_yaml
+from pawl.core.adapters.hosts import unit_reader
 from pawl.core.model.yaml_node import Node
+from pawl.core.preflight.host_config.units import Unit
 
-SCRIPT = resources.files("pawl.core.adapters.hosts.startup").joinpath("read.sh").read_text()
+SCRIPT = (
+    unit_reader.FUNCTIONS
+    + resources.files("pawl.core.adapters.hosts.startup").joinpath("read.sh").read_text()
+)
 EMPTY = Node(None, 0)
 _MAX_REQUESTS = 300
 """The maximum number of files to read per command. A control plane node needs about 40."""
@@ -70,6 +75,7 @@ class Files:
     def __init__(self) -> None:
         self._files: dict[tuple[str, str], File] = {}
         self._pending: dict[tuple[str, str], None] = {}
+        self._unit_rows: dict[str, list[str]] = {}
 
     def get(self, mode: Mode, path: str) -> File:
         """Return a host's file from the cache, or queue it to be read. Its status is "unknown" if
@@ -81,6 +87,12 @@ class Files:
         if literal and (mode == "unit" or path.startswith("/")):
             self._pending[mode, path] = None
         return File(path)
+
+    def unit(self, name: str, component: str) -> Unit | None:
+        """Return a component's systemd unit, or queue it to be read and return None."""
+        self.get("unit", name)
+        rows = self._unit_rows.get(name)
+        return unit_reader.parse("\n".join(rows), name, component) if rows else None
 
     def take_requests(self) -> list[str]:
         """Return the command-line arguments that make the script `read.sh` read the queued files
@@ -94,5 +106,7 @@ class Files:
         """Parse the output of `read.sh` and cache the files that it reports."""
         for row in output.split("\n"):
             match row.split("\t"):
+                case ["unit-part", name, *_]:
+                    self._unit_rows.setdefault(name, []).append(row)
                 case [mode, path, status, data, key]:
                     self._files[mode, path] = File(path, status, base64.b64decode(data), key)

@@ -134,7 +134,7 @@ def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
 
 
 def _launch(inspector: Inspector, installed: Installed, layout: LayoutConfig) -> Launch:
-    where = layout.flags_file(installed.component)
+    where = layout.manifest_of(installed.component) or installed.flags_file
     if installed.pod:
         manifest = inspector.files.get("text", where)
         if manifest.status == "missing":  # pawl has stopped the pod; see guard.sh
@@ -147,12 +147,7 @@ def _launch(inspector: Inspector, installed: Installed, layout: LayoutConfig) ->
         inspector.mounts = None
         flags = (f"{name}={path}" for name, path in installed.settings.files.items())
         return from_flags(installed.component, flags, where)
-    if installed.pod:
-        return launch
-    unit = layout.unit_of(installed.component)
-    if inspector.files.get("unit", unit).status == "unknown":
-        return Launch(())
-    return of_unit(inspector, unit) or from_flags(installed.component, installed.flags, where)
+    return launch if installed.pod else of_unit(inspector, layout.unit_of(installed.component))
 
 
 def _check_rewrite(inspector: Inspector, file: File) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import posixpath
-import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 
@@ -13,8 +12,6 @@ from pawl.core.preflight.host_config import static_pod
 from pawl.core.preflight.host_config.facts import FlagUse
 from pawl.core.preflight.host_config.units import Unit, flags_of
 
-_PRE_START = re.compile(r"^[ \t]*ExecStartPre\s*=.*", re.MULTILINE)
-_COMMENT = re.compile(r"^[ \t]*[#;].*\n", re.MULTILINE)
 _MUST_EXIST = ("File", "Directory", "Socket")
 """The hostPath volume types whose path must already exist, because the kubelet does not create
 it."""
@@ -74,46 +71,23 @@ def of_pod(inspector: Inspector, manifest: File) -> Launch:
     return Launch(())
 
 
-def of_unit(inspector: Inspector, name: str) -> Launch | None:
-    """Return a systemd unit's startup flags, or None if they cannot be determined."""
-    files, component = inspector.files, inspector.component
-    properties: dict[str, list[str]] = {}
-    for row in files.get("unit", name).text.splitlines():
-        key, _, value = row.partition("=")
-        properties.setdefault(key.removesuffix("s"), []).extend([value] if value else [])
-    # systemd applies drop-ins in the order of their file names, and environment files last.
-    drop_ins = {
-        posixpath.basename(p): p for v in properties.get("DropInPath", ()) for p in v.split()
-    }
-    unit, pre_start = Unit(component), []
-    for path in (*properties.get("FragmentPath", ()), *(drop_ins[n] for n in sorted(drop_ins))):
-        # Join continuation lines first, because a quoted Environment value can span them.
-        text = _COMMENT.sub("", files.get("text", path).text).replace("\\\n", " ")
-        unit.fragment(text, path)
-        pre_start += _PRE_START.findall(text)
-    for value in properties.get("EnvironmentFile", ()):
-        path = value.partition(" (")[0]
-        if "*" in path:
-            return _of_process(inspector, properties, pre_start)
-        required = value.endswith("(ignore_errors=no)")
-        file = inspector.read("text", path) if required else files.get("text", path)
-        unit.environment(file.text, path)
-    flags = unit.flags()
-    if not flags:  # a wrapper script adds them
-        return _of_process(inspector, properties, pre_start)
-    return Launch(flags, "\n".join(pre_start))
+def of_unit(inspector: Inspector, name: str) -> Launch:
+    """Return a systemd unit's startup flags. Also check that its environment files exist."""
+    unit = inspector.files.unit(name, inspector.component)
+    if unit is None:
+        return Launch(())
+    for path in unit.required_files:
+        inspector.read("path", path)
+    flags = unit.flags() or _process_flags(inspector, unit)  # a wrapper script may add them
+    return Launch(flags, "\n".join(unit.directives.get("ExecStartPre", ())))
 
 
-def _of_process(
-    inspector: Inspector, properties: dict[str, list[str]], pre_start: list[str]
-) -> Launch | None:
-    """Return the flags of a unit's main process, or None if that process is not the component."""
-    pid = next(iter(properties.get("MainPID", ())), "0")
+def _process_flags(inspector: Inspector, unit: Unit) -> tuple[FlagUse, ...]:
+    """Return the flags of a unit's main process, or () if that process is not the component."""
+    pid = unit.properties.get("MainPID", "0")
     if not pid.isdigit() or pid == "0":
-        return None
+        return ()
     words = inspector.files.get("text", f"/proc/{pid}/cmdline").text.split("\0")
-    if posixpath.basename(words[0]) != inspector.component:
-        return None
-    where = next(iter(properties.get("FragmentPath", ())), "")
-    flags = flags_of(inspector.component, [((word, 0), where) for word in words if word])
-    return Launch(flags, "\n".join(pre_start))
+    if posixpath.basename(words[0]) != unit.component:
+        return ()
+    return flags_of(unit.component, [((word, 0), unit.flags_file) for word in words if word])

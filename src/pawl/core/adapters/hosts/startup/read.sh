@@ -12,7 +12,7 @@
 #   pem        the certificates; KEY is none, truncated, present, or the public key in base64
 #   drop-ins   the names of a directory's *.conf files, and a text line for each
 #   manifests  the names of the files that the kubelet may run as pods, and a text line for each
-#   unit       the properties of a systemd unit, and a text line for each of its files
+#   unit       the definition of a systemd unit, in the format of unit.sh
 LC_ALL=C
 export LC_ALL
 largest=1048576
@@ -136,24 +136,6 @@ listing() { # MODE NAME: reads paths from standard input
 	emit "$1" "$2" ok "$(printf '%s' "$paths" | base64 -w0)"
 }
 
-unit() { # UNIT
-	properties=$(systemctl show -p FragmentPath -p DropInPaths -p EnvironmentFiles -p MainPID -- "$1" 2>/dev/null)
-	# Installing a package reloads systemd, which activates drop-ins that it has not loaded yet.
-	for path in "/etc/systemd/system/$1.d"/*.conf; do
-		[ ! -e "$path" ] || properties="$properties${newline}DropInPaths=$path"
-	done
-	emit unit "$1" ok "$(printf '%s' "$properties" | base64 -w0)"
-	printf '%s\n' "$properties" | while IFS= read -r line; do
-		case $line in
-		FragmentPath=?* | DropInPaths=?*) for path in ${line#*=}; do text "$path"; done ;;
-		EnvironmentFiles=?* | EnvironmentFile=?*)
-			path=${line#*=}
-			text "${path%% (*}"
-			;;
-		esac
-	done
-}
-
 while [ $# -ge 2 ]; do
 	mode=$1 name=$2
 	shift 2
@@ -161,7 +143,7 @@ while [ $# -ge 2 ]; do
 	text) text "$name" ;;
 	pem) ! readable pem "$name" || pem "$name" "$(cat <"$name")" ;;
 	yaml) ! readable yaml "$name" || yaml "$name" ;;
-	unit) unit "$name" ;;
+	unit) print_unit "$name" ;;
 	path | drop-ins | manifests)
 		if [ ! -e "$name" ]; then
 			emit "$mode" "$name" missing
