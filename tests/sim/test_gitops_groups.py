@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from pawl.app.check import waivers
 from pawl.app.gitops import versions_file
 from pawl.app.gitops.applying import apply_merged
+from pawl.app.gitops.history import unfinished_run
 from pawl.app.gitops.promotion import promote, revert
 from pawl.app.gitops.proposing import propose
-from pawl.app.rollback import find_rollback, run_rollback
 from pawl.core.model.errors import ConfigError, Refused
 from pawl.core.report.proposal import render_comment
 from pawl.infra.git import Git
@@ -22,8 +22,9 @@ from pawl.simulator.cluster import SimSession
 from pawl.simulator.world import World
 from support.groups import SKEW_WAIVER
 from support.sim.gitops import Repo
+from support.sim.group_runs import target_for
 from support.sim.groups import assert_settled, grouped
-from support.sim.harness import Crash, versions, virtual
+from support.sim.harness import Crash, build_plan, run_plan, versions, virtual
 
 pytestmark = pytest.mark.system
 OLD = {"kubernetes_version": "v1.36.0", "etcd_version": "v3.5.33"}
@@ -152,14 +153,79 @@ async def test_failed_canary_leaves_the_worker_template_and_can_be_reverted(tmp_
     dev.groups["control-plane"].boots = False
     assert await dev.job() == "failed"
     assert dev.groups["default"].version == "1.36.0"
-    dev.repo.commit("Revert", dev=OLD)
-    with pytest.raises(Refused, match="pawl rollback"):
+    dev.repo.commit("another version", dev=MINOR)
+    with pytest.raises(Refused, match="is unfinished"):
         await dev.job()
-    found = await find_rollback(dev.session())
-    assert found.selected.plan
-    assert (await run_rollback(dev.session(), found.run, found.selected.plan, by="ana")).done
+    dev.repo.git("reset", "-q", "--hard", "HEAD^")
+    reverted = await revert(dev.session(), dev.git, "dev", dev)
+    assert reverted.change
+    dev.repo.git("merge", "-q", reverted.change.branch)
+    assert "**rolls back**" in render_comment(await propose(dev.session(), "dev", dev))
+    assert [await dev.job(), await dev.job()] == ["done", ""]
     assert dev.groups["control-plane"].version == "1.36.0"
     assert_settled(dev.cluster)
+
+
+@pytest.mark.parametrize(
+    ("merged", "stays", "running"),
+    [
+        (PATCH | {"etcd_version": "v3.6.14"}, "etcd", ["3.6.14", "1.36.0", "1.36.0"]),
+        (OLD | {"kubernetes_version": "v1.37.0"}, "kubernetes", ["3.5.33", "1.37.0", "1.36.0"]),
+    ],
+)
+@virtual
+async def test_revert_during_a_run_rolls_back_what_it_can(
+    tmp_path: Path, merged: dict[str, str], stays: str, running: list[str]
+) -> None:
+    dev = Environment(tmp_path)
+    workers, message = dev.groups["default"], f"{stays} cannot be rolled back"
+    dev.repo.commit("upgrade", dev=merged)
+    dev.cluster.world.on("after", "retire", "worker-1", lambda _: setattr(workers, "boots", False))
+    assert await dev.job() == "failed"
+    workers.boots = True
+    dev.repo.commit("Revert", dev=OLD)
+    assert message in render_comment(await propose(dev.session(), "dev", dev))
+    with pytest.raises(Refused, match=f"(?s){message}.*has rolled back the other changes"):
+        await dev.job()
+    assert (dev.running(), workers.version) == (running, "1.36.0")
+    assert_settled(dev.cluster)
+
+
+@virtual
+async def test_revert_keeps_a_run_that_cannot_be_rolled_back(tmp_path: Path) -> None:
+    dev = Environment(tmp_path)
+    group, minor = dev.groups["control-plane"], OLD | {"kubernetes_version": "v1.37.0"}
+    dev.repo.commit("upgrade", dev=minor)
+    for host in group.revisions:
+        dev.cluster.world.on(
+            "after", "retire", host, lambda _: setattr(group, "boots", group.launches < 2)
+        )
+    assert await dev.job() == "failed"
+    dev.repo.commit("Revert", dev=OLD)
+    with pytest.raises(Refused, match="is unchanged"):
+        await dev.job()
+    assert unfinished_run(dev.cluster.journal)
+
+
+@virtual
+async def test_revert_aborts_a_run_that_has_changed_nothing(tmp_path: Path) -> None:
+    dev = Environment(tmp_path)
+    dev.repo.commit("upgrade", dev=PATCH)
+    dev.cluster.world.etcd.corrupt.add("etcd-2")
+    assert await dev.job() == "failed"
+    dev.cluster.world.etcd.corrupt.clear()
+    dev.repo.commit("Revert", dev=OLD)
+    assert await dev.job() == ""
+    assert not unfinished_run(dev.cluster.journal)
+
+
+@virtual
+async def test_scheduled_job_does_not_roll_back_a_manual_run(tmp_path: Path) -> None:
+    dev = Environment(tmp_path)
+    dev.groups["control-plane"].boots = False
+    await run_plan(dev.cluster, build_plan(dev.cluster, target_for("control-plane")))
+    with pytest.raises(Refused, match="is unfinished"):
+        await dev.job()
 
 
 @virtual

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.errors import Fenced, Refused, StepFailed
 from pawl.core.model.facts.groups import GroupProblem, GroupRole
+from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.simulator.cluster import SimCluster, SimLock
 from pawl.simulator.journal import MemoryJournal
@@ -54,6 +55,8 @@ async def test_failed_canary_is_removed_and_resumes_after_a_fix(
     assert ended.outcome == "failed"
     assert message in ended.why
     assert ended.why.splitlines()[-1].startswith("Next: Fix the template")
+    assert "The template for 1.36.1 is still published" in ended.why
+    assert "To return to 1.36.0, run `pawl rollback run-1`." in ended.why
     assert {*group.revisions} == old
     assert not old & {
         *changes(cluster, "cordon"),
@@ -182,22 +185,27 @@ async def test_template_change_stops_the_run(role: GroupRole, effect: str, nth: 
     assert_settled(cluster)
 
 
-@pytest.mark.parametrize("role", ALL_ROLES)
+@pytest.mark.parametrize(
+    ("role", "effect"), [*((role, "retire-machine") for role in ALL_ROLES), ("worker", "surge")]
+)
 @virtual
-async def test_suspended_process_deletes_no_second_machine(role: GroupRole) -> None:
+async def test_suspended_process_adds_and_deletes_no_machine(role: GroupRole, effect: str) -> None:
     cluster, frozen = grouped(role), asyncio.Event()
     plan, first = build_plan(cluster, target_for(role)), cluster.session("first")
-    hook = At("before", "retire-machine", lambda: (first.process.freeze(), frozen.set()))
+    hook = At("before", effect, lambda: (first.process.freeze(), frozen.set()))
     suspended = asyncio.create_task(
         run_plan(cluster, plan, session=first, holder="first", hook=hook, lock=SimLock())
     )
     await frozen.wait()
     cluster.journal = MemoryJournal()
     await complete(cluster, plan)
+    launched = changes(cluster, "add-machine")
     first.process.thaw()
     with pytest.raises(Fenced):
         await suspended
-    assert len(changes(cluster, "remove-machine")) == 3
+    assert changes(cluster, "add-machine") == launched
+    # Without the journal, the second process reverts the recorded surge before it starts over.
+    assert len(changes(cluster, "remove-machine")) == 3 + (effect == "surge")
     assert_settled(cluster)
 
 
@@ -394,3 +402,66 @@ async def test_unsafe_change_after_planning_deletes_no_member() -> None:
     ended = await run_plan(cluster, build_plan(cluster, target_for("etcd")), hook=hook)
     assert "It destroys a disk." in ended.why
     assert changes(cluster, "remove-machine") == []
+
+
+@pytest.mark.parametrize(
+    ("role", "shrink", "outcome"),
+    [("worker", False, "failed"), ("worker", True, "done"), ("control-plane", True, "failed")],
+)
+@virtual
+async def test_final_check_reports_a_group_that_has_lost_a_machine(
+    role: GroupRole, shrink: bool, outcome: str
+) -> None:
+    cluster = grouped(role, workloads=False)
+    plan, world = build_plan(cluster, target_for(role)), cluster.world
+    (group,) = world.groups.values()
+
+    def lose() -> None:
+        name, group.has_capacity = max(group.revisions), False
+        group.terminate(world, name, shrink=shrink)
+        world.nodes.pop(name, None)
+        world.balancer.pop(name, None)
+
+    ended = await run_plan(cluster, plan, hook=At("after", "restore-group", lose))
+    assert ended.outcome == outcome, ended.why
+    if outcome == "done":
+        assert "has shrunk from 3 to 2" in str(list(cluster.journal.events(ended.run)))
+        return
+    assert "has only 2 of 3 machines" in ended.why
+    group.size, group.has_capacity = 3, True
+    group.fill(world)
+    resume(cluster)
+    await complete(cluster, plan)
+
+
+@pytest.mark.parametrize(
+    ("canary", "replaced", "message"),
+    [("old", 0, "which is 1.36.0 on cp-1"), ("new", 1, "Pin the image by digest")],
+)
+@virtual
+async def test_image_that_contradicts_its_tag_stops_the_run(
+    canary: str, replaced: int, message: str
+) -> None:
+    cluster = grouped("control-plane")
+    plan, group = (
+        build_plan(cluster, target_for("control-plane")),
+        cluster.world.groups["control-plane"],
+    )
+    cluster.world.hosts["cp-1"].image_id, group.image_id = "api@sha256:old", f"api@sha256:{canary}"
+    hook = At("after", "surge", lambda: setattr(group, "image_id", "api@sha256:moved"))
+    ended = await run_plan(cluster, plan, hook=hook)
+    assert message in ended.why
+    assert [*group.revisions.values()].count(group.revision) == replaced
+    assert_settled(cluster)
+
+
+@virtual
+async def test_publish_command_that_changes_the_workers_early_stops_the_run() -> None:
+    """kubernetes/kops#17191."""
+    cluster = grouped("control-plane", "worker")
+    cluster.world.on(
+        "after", "publish", "control-plane", lambda w: w.groups["default"].publish(w, "1.37.0")
+    )
+    ended = await run_plan(cluster, build_plan(cluster, Target(kubernetes="1.37.0")))
+    assert "also changed the template of default" in ended.why
+    assert changes(cluster, "add-machine") == []

@@ -16,6 +16,7 @@ from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.planning.rollback.paths import available_rollbacks
+from pawl.core.report.report import etcd_rounds
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.dry_run import simulate_run
 from pawl.simulator.journal import MemoryJournal
@@ -244,3 +245,10 @@ async def test_only_the_control_plane_canary_can_be_rolled_back(replaced: int, p
     assert changes(cluster, "publish") == ["control-plane 1.37.0", "control-plane 1.36.0"]
     assert versions(cluster)["kube-apiserver"] == {"1.36.0"}
     assert_settled(cluster)
+
+
+@virtual
+async def test_report_expects_a_leader_change_for_each_round_of_replacements() -> None:
+    cluster = grouped("etcd", etcd_version="3.4.37")
+    plan = build_plan(cluster, target_for("etcd"))
+    assert etcd_rounds(plan) == sum(s.id.endswith("/publish") for s in plan.steps) > 1

@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 import shlex
 from collections.abc import Mapping
 from typing import Annotated
 
-import anyio
 import msgspec
 
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.names import Name, OptionalName
 from pawl.core.model.settings.groups import CommandGroupConfig, GroupConfig
+from pawl.core.ports.groups import LeaseCheck
+from pawl.infra.group_cache import GroupCache
 from pawl.infra.group_commands import GroupCommands
-
-CACHE_SECONDS = 2.0
-"""Seconds for which the output of the `list` command is reused."""
 
 
 class _ListedMachine(msgspec.Struct, forbid_unknown_fields=True):
@@ -47,16 +44,10 @@ class CommandDriver:
         self, group: GroupConfig, config: CommandGroupConfig, commands: GroupCommands
     ) -> None:
         self._group, self._config, self._commands = group, config, commands
-        self._lock = asyncio.Lock()
-        self._cache: Group | None = None
-        self._expires_at = 0.0
+        self._cache = GroupCache()
 
     async def describe(self, *, fresh: bool = False) -> Group:
-        async with self._lock:
-            if fresh or self._cache is None or anyio.current_time() >= self._expires_at:
-                self._cache = self._parse(await self._commands.read(self._config.list))
-                self._expires_at = anyio.current_time() + CACHE_SECONDS
-            return self._cache
+        return await self._cache.get(self._read, fresh=fresh)
 
     async def publish(self, version: str) -> None:
         await self._commands.publish(version)
@@ -68,7 +59,9 @@ class CommandDriver:
     async def restore(self, settings: Mapping[str, str]) -> None:
         return
 
-    async def surge(self, size: int) -> None:
+    async def surge(self, size: int, check_lease: LeaseCheck) -> None:
+        await self._commands.wait()
+        await check_lease()
         await self._commands.change(self._config.surge, size=str(size))
         await self.describe(fresh=True)
 
@@ -84,7 +77,8 @@ class CommandDriver:
     async def console_output(self, machine_id: str) -> str:
         return ""
 
-    def _parse(self, text: str) -> Group:
+    async def _read(self) -> Group:
+        text = await self._commands.read(self._config.list)
         try:
             listing = msgspec.json.decode(text, type=_Listing)
         except msgspec.DecodeError as error:

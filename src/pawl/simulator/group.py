@@ -37,6 +37,7 @@ class SimGroup:
     boots: bool = True
     has_capacity: bool = True
     installs: str = ""
+    image_id: str = ""
     has_ssh: bool = False
     reports_disks: bool = True
     launches: int = 0
@@ -93,6 +94,7 @@ class SimGroup:
             group=self.name,
             up=False,
             machine_id=machine_id,
+            image_id=self.image_id,
         )
         for component in self.components:
             host.install(component, self.installs or self.version)

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.groups import Group
+from pawl.core.ports.groups import LeaseCheck
 from pawl.simulator.group import SimGroup
 from pawl.simulator.process import API, PawlProcess, SimPort
 from pawl.simulator.world import World
@@ -39,8 +40,9 @@ class SimGroupDriver(SimPort):
         _, group = await self._call()
         group.settings = dict(settings)
 
-    async def surge(self, size: int) -> None:
+    async def surge(self, size: int, check_lease: LeaseCheck) -> None:
         world, group = await self._call()
+        await check_lease()
         if size < len(group.revisions):
             world.violations.append(f"group {group.name} had to choose a machine to delete")
         group.size = size

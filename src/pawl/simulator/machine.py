@@ -94,6 +94,8 @@ class SimHost:
     certificates: dict[str, float] = field(default_factory=dict)
     """The expiry of each kubeadm-managed certificate as Unix time, by file."""
     disk_has_data: bool = True
+    image_id: str = ""
+    """The image ID in the mirror pod of a group's API server; "" if it has no mirror pod."""
     data_identity: str = "12.1700000000"
     disk_free: int = 50_000_000_000
     booted: float = 0.0

@@ -97,6 +97,8 @@ def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> C
 def _host(world: World, name: str, clock_offset: float) -> Host:
     host = world.hosts[name]
     if host.group:
+        version = host.current.get("kube-apiserver", "")
+        pod = Installed(component="kube-apiserver", running_version=version, image_id=host.image_id)
         return Host(
             name=name,
             address=host.address,
@@ -104,6 +106,7 @@ def _host(world: World, name: str, clock_offset: float) -> Host:
             pool=host.pool,
             group=host.group,
             ssh=False,
+            installed=(pod,) if host.image_id else (),
         )
     if not host.up:
         return Host(name=name, address=host.address, roles=host.roles, pool=host.pool)

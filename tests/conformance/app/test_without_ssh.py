@@ -79,7 +79,9 @@ async def populate(api: Api) -> None:
             }
             for component, containers in CONTAINERS.items():  # A worker's pods must be ignored.
                 image, pod_name = f"example.test/{component}:v{OLD}", f"{component}-{name}"
-                statuses = [{"name": c["name"], "ready": True} for c in containers]
+                statuses = [
+                    {"name": c["name"], "ready": True, "imageID": "i@sha256:1"} for c in containers
+                ]
                 pod = {
                     "metadata": {
                         "name": pod_name,
@@ -122,6 +124,9 @@ def test_init_status_and_plan_need_only_a_kubeconfig(api: Api, tmp_path: Path) -
         ["--v=2", REMOVED_GATE],
         ["--bind-address=127.0.0.1"],
     ]
+    server, scheduler = state["hosts"][0]["installed"]
+    assert (server["image_id"], scheduler["has_unknown_flags"]) == ("i@sha256:1", True)
+    assert [c["where"] for c in state["hosts"][0]["certificates"]] == [api.url]
     assert "Not checked: etcd" in pawl(tmp_path, "status")
     refusal = pawl(tmp_path, "plan", "--to", NEW, code=2)
     for expected in ("PAWL-H050", "PAWL-U001", "PAWL-H052", "Not checked: kubelet configuration"):

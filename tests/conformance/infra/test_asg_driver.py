@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from anyio.lowlevel import checkpoint
 
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.infra.aws.discovery import Discovery, discover
@@ -53,7 +54,7 @@ async def test_forged_input_cannot_terminate_other_instances(account: Account) -
     with pytest.raises(StepFailed, match="are invalid"):
         await driver.restore({"max_size": "-1"})
     with pytest.raises(Temporary):
-        await driver.surge(2)
+        await driver.surge(2, checkpoint)
     assert [account.group("api"), account.group("web")] == before
 
 

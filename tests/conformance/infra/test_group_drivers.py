@@ -12,7 +12,9 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from anyio.lowlevel import checkpoint
 
+from pawl.core.model.errors import Fenced
 from pawl.core.model.names import Name
 from pawl.core.model.settings.groups import CommandGroupConfig, GroupConfig
 from pawl.core.ports.groups import GroupDriver
@@ -25,6 +27,10 @@ from support.terraform_module import NEW, OLD, applied_module
 pytestmark = pytest.mark.anyio
 Connect = Callable[[], GroupDriver]
 SURGING = ("asg-numbered", "asg-latest", "asg-mixed", "command")
+
+
+async def lose_lease() -> None:
+    raise Fenced("another process has taken over")
 
 
 def command_group(directory: Path) -> Connect:
@@ -92,10 +98,13 @@ async def test_surge_is_idempotent_and_leaves_no_trace(connect: Connect) -> None
     await connect().publish(NEW)
     before = await connect().describe()
     assert before.can_surge
+    with pytest.raises(Fenced):
+        await connect().surge(4, lose_lease)
+    assert await connect().describe() == before
     old = before.machines[1]
     for _ in range(2):
         await connect().hold()
-        await connect().surge(4)
+        await connect().surge(4, checkpoint)
     surged = await connect().describe()
     assert (surged.size, sorted(m.outdated for m in surged.active)) == (4, [False, *[True] * 3])
     await connect().restore(before.settings)  # as when a run is paused

@@ -1,4 +1,4 @@
-"""Which real Terraform plans pawl would apply. tests/support_plans.py generates the plans."""
+"""Which real Terraform plans pawl would apply. support/terraform_plans.py generates them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from pawl.core.model.settings.machines import HostConfig
 from pawl.infra.terraform.machines import with_machines
 from pawl.infra.terraform.plan import parse_plan
-from pawl.infra.terraform.policy import apply_blockers, completion_blockers
+from pawl.infra.terraform.policy import apply_blockers, completion_blockers, publish_blockers
 from support.terraform_plans import CASES, PLANS, plan_file, rejection_reasons, with_members
 
 
@@ -277,3 +277,17 @@ def test_interrupted_apply_is_completed_when_the_attachment_uses_a_self_link() -
         if change["actions"] == ["create"]:
             change["after"]["instance_id"] = "link/" + change["after"]["instance_id"]
     assert not completion_blockers(with_members(json.dumps(plan)), "etcd-1")
+
+
+def test_publish_may_not_change_the_template_of_another_role() -> None:
+    group = {"name": "web", "launch_template": [{"id": "lt-1", "version": "$Latest"}]}
+    changes = {
+        "aws_autoscaling_group": {"actions": ["no-op"], "before": group, "after": group},
+        "aws_launch_template": {"actions": ["update"], "before": {"id": "lt-1"}, "after": {}},
+    }
+    resources = [
+        {"address": f"{k}.web", "type": k, "name": "web", "change": c} for k, c in changes.items()
+    ]
+    plan = parse_plan(json.dumps({"format_version": "1.2", "resource_changes": resources}))
+    assert publish_blockers(plan, ["api"]) == ()
+    assert "aws_autoscaling_group.web would change too" in publish_blockers(plan, ["web"])[0]

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 from pawl.core.ports.groups import GroupDriver
 from pawl.infra.aws.driver import AsgDriver, ProblemSource
 from pawl.infra.command_driver import CommandDriver
-from pawl.infra.group_commands import GroupCommands
 from pawl.infra.terraform_cli.command import Terraform
 from pawl.infra.terraform_cli.driver import TerraformDriver
+from pawl.infra.terraform_cli.publish import CheckedCommands
 
 if TYPE_CHECKING:
     from pawl.app.session.hosts import HostSession
@@ -25,7 +25,9 @@ def create_drivers(session: HostSession) -> dict[str, GroupDriver]:
     sources: list[ProblemSource] = []
     for group in sorted(config.groups, key=lambda g: bool(g.asg)):  # `sources` must be complete
         work_dir = session.state_dir / "groups" / group.name
-        commands = GroupCommands(group, session.path.resolve().parent, work_dir, environment)
+        commands = CheckedCommands(
+            group, session.path.resolve().parent, work_dir, environment, config
+        )
         if group.terraform:
             terraform = Terraform(group.terraform, work_dir)
             driver = TerraformDriver(group, group.terraform, terraform, commands)

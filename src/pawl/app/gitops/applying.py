@@ -3,7 +3,8 @@
 The CI job can be killed and restarted at any time. It resumes from the cluster's current state, and
 does nothing if the commit is already applied. pawl refuses a commit that is not on the protected
 branch or has been superseded. It also refuses a merge if an operator has aborted or rolled back its
-run, or has upgraded the cluster to newer versions outside of Git.
+run, or has upgraded the cluster to newer versions outside of Git. A merge that reverts the versions
+of an unfinished run rolls that run back.
 """
 
 from __future__ import annotations
@@ -16,15 +17,20 @@ from pawl.app.cluster import Cluster
 from pawl.app.execution import StopListener, no_stop_listener
 from pawl.app.gitops import history, versions_file
 from pawl.app.gitops.desired_plan import out_of_band_upgrade_errors, plan_for_versions
+from pawl.app.gitops.reverting import plan_revert
 from pawl.app.gitops.terraform_changes import apply_terraform
 from pawl.app.operator_commands import approve
 from pawl.app.progress import SILENT, Progress, RunResult
 from pawl.app.rehearse import rehearse
+from pawl.app.rollback import run_rollback
 from pawl.app.run import run
 from pawl.core.decision.rehearsal_policy import needs_rehearsal
+from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
+from pawl.core.model.events import Aborted
 from pawl.core.model.plan import Plan
 from pawl.core.model.rehearsal import ACCEPT_FAILURE, Rehearsal, Verdict
+from pawl.core.ports.lock import check_free
 from pawl.core.report.rehearsal import rows as rehearsal_rows
 from pawl.infra.ports.infrastructure import Infrastructure
 from pawl.infra.ports.repository import Commit, Repository
@@ -71,8 +77,6 @@ async def apply_merged(
     merge = next(iter(repository.changes(file)), repository.head())
     desired = versions_file.parse(repository.text(file) or "", str(file))
     versions_file.require_group_versions(desired, cluster.config.groups, str(file))
-    if conflicts := history.conflicting_run_errors(journal, desired):
-        raise Refused(conflicts)
     unfinished = history.unfinished_run(journal)
     is_applied = True
     if infrastructure is not None:
@@ -80,6 +84,8 @@ async def apply_merged(
         await infrastructure.prepare()  # also when resuming, since the checkout may be new
         for module in infrastructure.modules():
             require_merged(repository, module, branch)
+    revert = await plan_revert(cluster, desired)
+    if infrastructure is not None:
         is_applied = await apply_terraform(
             cluster, infrastructure, before_rollout=True, resuming=bool(unfinished)
         )
@@ -102,9 +108,37 @@ async def apply_merged(
         approve(cluster, plan, "plan", *names, by=actor, why=f"merge {merge.id}", commit=merge.id)
         return await execute(plan)
 
-    result = await execute(unfinished) if unfinished else None
-    if result is None or (result.done and history.is_rollback(journal, unfinished)):
-        result = await upgrade()
+    result = None
+    if revert:
+        check_free(cluster.lock)
+    if revert and revert.plan:
+        journal.save_plan(revert.plan)
+        result = await run_rollback(
+            cluster,
+            unfinished,
+            revert.plan,
+            by=actor,
+            progress=progress,
+            stop_listener=stop_listener,
+            probe=probe,
+        )
+        if result.done and revert.irreversible:
+            outcome = (
+                f"Run {result.run} has rolled back the other changes. Merge the versions that etcd "
+                f"and the API servers now run, or see `pawl rollback {unfinished}`."
+            )
+            raise Refused([*revert.irreversible, outcome])
+    elif revert:
+        now, epoch = cluster.clock.now(), read_run_state(journal, unfinished).epoch
+        why = f"Merge {merge.id[:12]} reverted its versions."
+        journal.append(Aborted(at=now, run=unfinished, epoch=epoch, why=why, by=actor))
+        aborted = await execute(unfinished)
+        if history.unfinished_run(journal):
+            return aborted
+    elif unfinished:
+        result = await execute(unfinished)
+    if result is None or (result.done and history.is_rollback(journal, result.run)):
+        result = await upgrade() or result
     if infrastructure is None or is_applied or (result is not None and not result.done):
         return result
     await apply_terraform(cluster, infrastructure, before_rollout=False)

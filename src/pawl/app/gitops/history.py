@@ -42,6 +42,25 @@ def conflicting_run_errors(journal: Journal, desired: DesiredVersions) -> tuple[
     )
 
 
+def reverted_products(journal: Journal, run: str, desired: DesiredVersions) -> set[str]:
+    """Return the products whose desired version is the one from before a run.
+
+    The result is empty if a product has any third version. It is also empty if no merge started the
+    run, because a scheduled job must not undo a manual upgrade.
+    """
+    plan = journal.plan(read_run_state(journal, run).plan)
+    approvals = (e for e in journal.events(APPROVALS) if isinstance(e, Approved))
+    if not any(e.commit and e.digest == plan.digest for e in approvals):
+        return set()
+    components = {"etcd": ("etcd",), "kubernetes": ("kube-apiserver", "kubelet")}
+    changed = dict(versions_file.pinned_releases(desired).items() - plan.releases.items())
+    is_revert = all(
+        any(version in plan.source.versions.get(c, ()) for c in components[product])
+        for product, version in changed.items()
+    )
+    return changed.keys() & plan.releases.keys() if is_revert else set()
+
+
 def cancellation_reason(journal: Journal, merge: Commit) -> str | None:
     """Describe how the upgrade that a Git merge started was aborted or rolled back. Return None if
     it was neither.

@@ -11,9 +11,10 @@ from pathlib import Path
 import msgspec
 
 from pawl.app.cluster import Cluster
-from pawl.app.gitops import history, versions_file
+from pawl.app.gitops import versions_file
 from pawl.app.gitops.desired_plan import plan_for_versions
 from pawl.app.gitops.promotion_checks import AcceptedFailures, format_evidence, require_promotable
+from pawl.app.gitops.reverting import plan_revert
 from pawl.app.gitops.versions_file import DesiredVersions
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Plan
@@ -37,11 +38,12 @@ class RevertResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of preparing a revert to the previously committed versions (`before`).
 
     `downgrade_plans` holds a downgrade plan for each product that can be reverted. `blockers` holds
-    the reasons why each of the other products cannot.
+    the reasons why each of the other products cannot. The plan is None if an unfinished run has not
+    changed the product yet.
     """
 
     before: DesiredVersions
-    downgrade_plans: dict[str, Plan]
+    downgrade_plans: dict[str, Plan | None]
     blockers: dict[str, tuple[str, ...]]
     change: ProposedChange | None
 
@@ -93,11 +95,8 @@ async def revert(
     A product that cannot be downgraded keeps its current version.
 
     Raises:
-        Refused: The versions have never changed, or a run is unfinished. Use `pawl rollback` for an
-            unfinished run.
+        Refused: The versions have never changed.
     """
-    if run := history.unfinished_run(cluster.journal):
-        raise Refused([f"run {run} is unfinished. To roll it back: pawl rollback {run}"])
     if infrastructure is not None:
         await infrastructure.prepare()
     file = Path(cluster.config.gitops.versions)
@@ -107,11 +106,17 @@ async def revert(
     changed = {
         p: v for p, v in versions_file.pinned_releases(previous).items() if current.get(p) != v
     }
-    downgrade_plans: dict[str, Plan] = {}
+    downgrade_plans: dict[str, Plan | None] = {}
     blockers: dict[str, tuple[str, ...]] = {}
-    for product, version in changed.items():
+    for product, version in sorted(changed.items(), reverse=True):  # A rollback ends with etcd.
         try:
-            downgrade_plans[product] = await plan_for_versions(cluster, {product: version})
+            reverted = {p: changed[p] for p in (*downgrade_plans, product)}
+            if (rollback := await plan_revert(cluster, current | reverted)) is None:
+                downgrade_plans[product] = await plan_for_versions(cluster, {product: version})
+            elif rollback.irreversible:
+                blockers[product] = rollback.irreversible
+            else:
+                downgrade_plans[product] = rollback.plan
         except Refused as refused:
             blockers[product] = refused.reasons
     if not downgrade_plans:

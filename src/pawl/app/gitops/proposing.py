@@ -7,10 +7,10 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from pawl.app.cluster import Cluster
-from pawl.app.gitops import history, terraform_changes, versions_file
+from pawl.app.gitops import terraform_changes, versions_file
 from pawl.app.gitops.desired_plan import out_of_band_upgrade_errors, plan_for_versions
+from pawl.app.gitops.reverting import plan_revert
 from pawl.core.model.errors import PawlError, Refused
-from pawl.core.model.findings import Finding
 from pawl.core.report.proposal import Proposal
 from pawl.infra.ports.infrastructure import Infrastructure
 from pawl.infra.ports.repository import Repository
@@ -40,16 +40,21 @@ async def propose(
             affects_groups=found.affects_groups,
             policy_violations=(found.mismatch,) if found.mismatch else found.violations,
         )
-    blockers: tuple[Finding, ...] = ()
-    plan, refused = None, history.conflicting_run_errors(cluster.journal, desired)
-    if not refused:
-        try:
-            plan = await plan_for_versions(cluster, desired)
-            if repository is not None and len(plan.steps) > 1:
-                refused = out_of_band_upgrade_errors(repository, file, desired, plan)
-        except Refused as error:
-            refused, blockers = error.reasons, error.blockers
-    return replace(proposal, plan=plan, refused=refused, blockers=blockers)
+    try:
+        if revert := await plan_revert(cluster, desired):
+            return replace(
+                proposal,
+                plan=revert.plan,
+                reverted_run=revert.run,
+                irreversible=revert.irreversible,
+            )
+        plan = await plan_for_versions(cluster, desired)
+    except Refused as error:
+        return replace(proposal, refused=error.reasons, blockers=error.blockers)
+    if repository is not None and len(plan.steps) > 1:
+        refused = out_of_band_upgrade_errors(repository, file, desired, plan)
+        proposal = replace(proposal, refused=refused)
+    return replace(proposal, plan=plan)
 
 
 def describe_checkout(repository: Repository, *folders: Path) -> str:

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable
 
 from pawl.check.changelog.advisories import audience
-from pawl.check.changelog.decisions import decide, enforcing_check
+from pawl.check.changelog.decisions import RULES, decide, enforcing_check
 from pawl.check.changelog.facts import Facts, Use
 from pawl.check.changelog.note_mentions import Mentions, extract_mentions, retiring_apis
 from pawl.core.model.release_notes import (
@@ -169,7 +169,15 @@ def _review_reason(
 
     Return None if everything that the note mentions was checked, so that the note can be dismissed.
     """
+    no_ssh = any(use.from_api for use in facts.in_use or ())
     if item.category in (*URGENT, "security", "breaking"):
+        if not RULES.keys().isdisjoint(item.prs):
+            return (
+                "pawl cannot check this note without SSH, because the API does not show kubelet "
+                "flags or host files; check your machine template"
+                if no_ssh
+                else "pawl could not read the settings that decide this note; review it manually"
+            )
         return "pawl has no rule for this note; review it manually"
     if mentions.others:
         return f"the note mentions names that pawl cannot check: {', '.join(mentions.others[:5])}"
@@ -181,9 +189,13 @@ def _review_reason(
         return f"objects were not checked for {', '.join(sorted(gone))} (use --manifests)"
     if gone and facts.uses_unread:
         return f"{len(facts.uses_unread)} of the manifests could not be read"
-    if (mentions.flags or mentions.gates) and not facts.files_read:
+    is_read = facts.flags_read if mentions.flags else facts.settings_read
+    if (mentions.flags or mentions.gates) and not is_read(
+        *_affected_components(mentions, knowledge)
+    ):
+        hint = "no SSH access" if no_ssh else "use --config"
         return (
-            "the host configuration was not fully read (use --config), so these settings were "
+            f"the host configuration was not fully read ({hint}), so these settings were "
             "not checked: "
             + ", ".join([f"--{f}" for f in sorted(mentions.flags)] + sorted(mentions.gates))
         )

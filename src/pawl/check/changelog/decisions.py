@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from pawl.check.changelog.facts import Facts
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.release_notes import ReleaseNote, Verdict
+from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.preflight.host_config.facts import HostUse, place
 
 Decision = tuple[Verdict, tuple[str, ...]]
@@ -114,7 +115,7 @@ def _off_by_default(api: str) -> Rule:
 
     def evaluate(facts: Facts) -> Decision | None:
         servers = [u for u in facts.in_use or () if "kube-apiserver" in u.components]
-        if not facts.files_read or not servers:
+        if not facts.flags_read("kube-apiserver") or not servers:
             return None
         words = ("api/all", "api/alpha", api)
         on = [
@@ -150,7 +151,7 @@ def event_record_qps(facts: Facts) -> Decision | None:
     Other values keep their meaning.
     """
     kubelets = list(_kubelets(facts))
-    if not facts.files_read or not kubelets:
+    if not facts.settings_read("kubelet") or not kubelets:
         return None
     zero = [
         f"kubelet on {u.host} sets --event-qps to 0: {place(u.host, f.path, f.line)}"
@@ -181,7 +182,9 @@ def kubelet_logs(facts: Facts) -> Decision | None:
         for subject in facts.api.log_readers
         if subject not in TRUSTED
     ]
-    if not others and (not facts.files_read or not _only_rbac(facts)):
+    if not others and (
+        not facts.settings_read("kube-apiserver", "kubelet") or not _only_rbac(facts)
+    ):
         return None
     known = ", ".join(w for w in facts.api.log_readers if w in TRUSTED)
     allowed = f"{known} and " if known else ""
@@ -207,7 +210,7 @@ def _only_rbac(facts: Facts) -> bool:
 
 def _removed_flag_rule(component: str, flag: str) -> Rule:
     def evaluate(facts: Facts) -> Decision | None:
-        if not facts.files_read:
+        if not facts.flags_read(component):
             return None
         return _verdict(facts.flag(flag, {component}), f"no {component} runs with --{flag}")
 
@@ -263,7 +266,7 @@ def _opt_in(gate: str) -> Rule:
     if a feature gate that is off by default is set."""
 
     def evaluate(facts: Facts) -> Decision | None:
-        if not facts.files_read:
+        if not facts.settings_read(*CONTROL_PLANE, "kubelet"):
             return None
         return _verdict(
             facts.gate(gate), f"no component sets the feature gate {gate}, which is off by default"
@@ -363,7 +366,7 @@ def one_ca_for_clients_and_proxy(facts: Facts) -> Decision | None:
         for host, flags in unrestricted.items()
         if flags["requestheader-client-ca-file"] == flags.get("client-ca-file")
     ]
-    if not shared_ca and (unrestricted or not facts.files_read):
+    if not shared_ca and (unrestricted or not facts.flags_read("kube-apiserver")):
         return None
     return _verdict(
         shared_ca, "every API server with a front proxy CA sets --requestheader-allowed-names"
@@ -374,7 +377,7 @@ def one_ca_for_clients_and_proxy(facts: Facts) -> Decision | None:
 def audit_logs_are_deleted(facts: Facts) -> Decision | None:
     """Decide whether the cluster is affected by the Kubernetes 1.36 release note that audit logs
     are kept for 366 days or 100 files by default."""
-    if not facts.files_read:
+    if not facts.flags_read("kube-apiserver"):
         return None
     evidence = [
         f"kube-apiserver on {host} writes {flags['audit-log-path']} without "

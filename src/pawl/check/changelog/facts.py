@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding
+from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.preflight.host_config.facts import HostUse
 from pawl.core.release_data.queries import parse_feature_gates
 
@@ -142,6 +143,31 @@ class Facts:
             if role in host.roles
         )
         return hosts and self.nodes_read and all(n.host in read for n in self.state.nodes)
+
+    def settings_read(self, *components: str) -> bool:
+        """Return whether the feature gates and other effective settings of these components were
+        read on every host. Without SSH, they come from mirror pods, DaemonSets and /configz."""
+        if self.files_read:
+            return True
+        if self.state is None or not self.nodes_read or not components:
+            return False
+        uses = (u for u in self.in_use or () if not u.unread)
+        read = {(u.host, c) for u in uses for c in u.components if c not in u.partly_read}
+        servers = [h.name for h in self.state.hosts if "control-plane" in h.roles]
+        nodes = [n.host for n in self.state.nodes]
+
+        def is_read(component: str) -> bool:
+            if component == "kube-proxy" and self.api.proxies:
+                return not self.unread_components([component])
+            hosts = servers if component in CONTROL_PLANE else nodes
+            return bool(hosts) and all((host, component) in read for host in hosts)
+
+        return all(map(is_read, components))
+
+    def flags_read(self, *components: str) -> bool:
+        """Return whether the command lines of these components were read on every host. /configz
+        does not show a kubelet's flags."""
+        return self.files_read if "kubelet" in components else self.settings_read(*components)
 
     @property
     def nodes_read(self) -> bool:

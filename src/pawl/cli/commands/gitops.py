@@ -68,7 +68,12 @@ async def plan(environment: Environment, /, *, rehearse: Annotated[bool, SWITCH]
             preview, commit=describe_checkout(session.repository, folder, *terraform_dirs)
         )
         is_wanted = (rehearse or session.config.policy.require_rehearsal) and not preview.refused
-        if is_wanted and preview.plan and control_plane_hops(preview.plan):
+        if (
+            is_wanted
+            and preview.plan
+            and not preview.reverted_run
+            and control_plane_hops(preview.plan)
+        ):
             result = await rehearse_command.rehearse_with_progress(
                 session, preview.plan, keep=False
             )
@@ -194,8 +199,8 @@ async def revert_(environment: Environment, /) -> int:
         )
         branch = session.config.gitops.branch
     for product, downgrade in result.downgrade_plans.items():
-        wall = format_duration(predict.wall_seconds(downgrade.steps))
-        steps = len(downgrade.steps)
+        planned = downgrade.steps if downgrade else ()
+        steps, wall = len(planned), format_duration(predict.wall_seconds(planned))
         summary = f"{steps} steps, about {wall}" if steps > 1 else "it still runs that version"
         print(f"{product} can be reverted to {result.before[product]}: {summary}")
     for product, reasons in result.blockers.items():

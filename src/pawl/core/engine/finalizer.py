@@ -49,6 +49,9 @@ class RunFinalizer:
                     self._plan, self._record.view(), self._cluster.state, ctx.tools.config
                 )
                 why = _with_notes(why, advice)
+            if outcome in ("failed", "paused", "aborted") and not self._plan.is_rollback:
+                view = self._record.view()
+                why = _with_notes(why, *paths.published_template_notes(self._plan, view, ctx.state))
             if outcome not in run_state.ENDED and not self._plan.is_rollback:
                 ctx.evidence(paths.EVIDENCE, ctx.rollback_advice())
         why = _with_notes(why, *await self._executor.delete_test_pods(ctx))

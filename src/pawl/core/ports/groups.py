@@ -9,10 +9,13 @@ Every method raises `Unreachable` or `Temporary` for a failure that a retry can 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
 
 from pawl.core.model.facts.groups import Group
+
+LeaseCheck = Callable[[], Awaitable[None]]
+"""Raises an error unless this pawl process still holds the Lease."""
 
 
 class GroupDriver(Protocol):
@@ -44,11 +47,14 @@ class GroupDriver(Protocol):
         """
         ...
 
-    async def surge(self, size: int) -> None:
+    async def surge(self, size: int, check_lease: LeaseCheck) -> None:
         """Set the desired number of machines, and raise the group's maximum size if necessary.
 
         This need not wait for a launch. pawl lowers the size only to cancel a launch that produced
         no machine, so `size` is never less than the number of active machines.
+
+        Unlike a deletion, a size is not harmless after a takeover. The driver therefore calls
+        `check_lease` immediately before each request that changes the group.
         """
         ...
 

@@ -21,7 +21,8 @@ def access_gaps(
     by_api = [h for h in hosts if h.name not in over_ssh]
     for name, why, affected in (
         (
-            "disk space, clocks, certificates, cgroup version, binary checksums and audit logs",
+            "disk space, clocks, certificate files, cgroup version, binary checksums and "
+            "audit logs",
             "not managed over SSH",
             hosts,
         ),

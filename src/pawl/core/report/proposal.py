@@ -34,7 +34,8 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
         commit: The commit from which the files were read, or "" if they are not in a commit.
         desired_versions: The desired version of each component.
         plan: The upgrade plan, or None if pawl rejects the upgrade.
-        blockers: The findings behind those reasons.
+        reverted_run: The unfinished run that the merge ends, if any. `plan` is then its rollback.
+        irreversible: The changes of that run that cannot be rolled back.
         refused: The reasons why pawl rejects the upgrade.
         blockers: The findings behind those reasons.
         applied: The changes in the Terraform plan.
@@ -47,6 +48,8 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     commit: str = ""
     desired_versions: dict[str, str]
     plan: Plan | None = None
+    reverted_run: str = ""
+    irreversible: tuple[str, ...] = ()
     refused: tuple[str, ...] = ()
     blockers: tuple[Finding, ...] = ()
     applied: tuple[str, ...] = ()
@@ -78,6 +81,11 @@ def _lines(p: Proposal) -> Iterator[str]:
         yield ""
         yield "See docs/how-to/terraform.md for the policy and how to acknowledge a change."
         yield ""
+    if p.reverted_run:
+        verb = "rolls back" if p.plan else "aborts"
+        yield f"Merging **{verb}** the unfinished run {code(p.reverted_run)}."
+        yield ""
+        yield from (f"**Warning:** {markdown(reason)}\n" for reason in p.irreversible)
     if p.refused:
         yield "**Do not merge.** pawl refuses to run this:"
         yield ""

@@ -15,6 +15,7 @@ from typing import Literal
 import msgspec
 
 from pawl.core.model import actions
+from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.actions.etcd_member import EtcdMemberAction
 from pawl.core.model.events import (
     AnyEvent,
@@ -222,7 +223,7 @@ def build(
     figures = evaluate_indicators(
         measured,
         unreverted_changes=sum(r.reverted_at is None for r in changes),
-        etcd_rounds=_etcd_rounds(plan),
+        etcd_rounds=etcd_rounds(plan),
     )
     gates = _metric_evaluation(events)
     failed = gates.why if gates and gates.verdict == "fail" else ""
@@ -298,9 +299,13 @@ def _rollback_note(events: Sequence[AnyEvent]) -> list[str]:
     ]
 
 
-def _etcd_rounds(plan: Plan) -> int:
+def etcd_rounds(plan: Plan) -> int:
     """Return the highest number of times that the plan restarts an etcd member, or at least 1."""
-    upgrades = Counter(s.action.host for s in plan.steps if isinstance(s.action, EtcdMemberAction))
+    upgrades = Counter(
+        a.host
+        for a in (step.action for step in plan.steps)
+        if isinstance(a, EtcdMemberAction) or (isinstance(a, ReplaceMachine) and a.role == "etcd")
+    )
     return max(1, plan.restarts.get("etcd", 0), *upgrades.values())
 
 

@@ -41,7 +41,7 @@ from pawl.core.ports.observer import StatePart
 from pawl.core.preflight import checks, interrupted, invariants, skew
 from pawl.core.preflight.checks import hosts
 from pawl.core.preflight.drift import is_about_host
-from pawl.core.preflight.pool_sizes import shrunken_pools
+from pawl.core.preflight.pool_sizes import missing_machines_blocker, shrunken_pools
 from pawl.core.preflight.root_causes import root_causes
 from pawl.core.steps import binaries, cleanup, cordons, etcd_health, startup
 from pawl.core.steps.applications import regression_blocker, wait_for_applications
@@ -380,6 +380,7 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
 
     if reason := await ctx.poll(blocker, TRANSIENT_SECONDS, CHECK_INTERVAL_SECONDS):
         raise StepFailed(reason)
+    await _require_machines(ctx)
     if await wait_for_applications(ctx):
         await ctx.observe_all()
     await etcd_health.compare_hashes(ctx, only_ready=True)
@@ -388,6 +389,22 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
         "every component runs the planned version, and all temporary changes are reverted."
         f"{_late_nodes_note(ctx)}{''.join(f' {it}' for it in shrunken_pools(ctx.plan, ctx.state))}"
     ) + await cleanup.remove_unneeded(ctx)
+
+
+async def _require_machines(ctx: Context) -> None:
+    """Wait until the groups have replaced the machines that they lost during the run."""
+
+    async def blocker() -> str | None:
+        ctx.safe_point()
+        return missing_machines_blocker(ctx.plan, await ctx.observe())
+
+    if missing_machines_blocker(ctx.plan, ctx.state) and (
+        reason := await ctx.poll(blocker, ctx.timeouts.machine_ready, CHECK_INTERVAL_SECONDS)
+    ):
+        raise StepFailed(
+            f"{reason} Check its size and its failed launches, then run `pawl resume`. If the "
+            "smaller size is intended, run `pawl abort`, which keeps the upgrade."
+        )
 
 
 def _late_nodes_note(ctx: Context) -> str:

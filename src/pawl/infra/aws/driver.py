@@ -5,7 +5,6 @@ The driver stores nothing in AWS, because tools such as kOps delete unknown tags
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
@@ -14,12 +13,12 @@ import anyio
 from pawl.core.model.errors import PawlError, StepFailed, Temporary
 from pawl.core.model.facts.groups import Group, GroupProblem, Machine
 from pawl.core.model.settings.groups import GroupConfig
+from pawl.core.ports.groups import LeaseCheck
 from pawl.infra.aws import groups, problems
 from pawl.infra.aws.api import Aws, AwsError
 from pawl.infra.aws.groups import AutoScalingGroup
+from pawl.infra.group_cache import GroupCache
 
-CACHE_SECONDS = 2.0
-"""Seconds for which a group's description is reused, to stay below the AWS request limits."""
 CONSISTENCY_SECONDS = 30
 """Maximum seconds to wait for a change to become visible in the AWS API."""
 INTERFERING_PROCESSES = ("AZRebalance", "AlarmNotification", "InstanceRefresh", "ScheduledActions")
@@ -49,24 +48,18 @@ class AsgDriver:
         self._config, self._aws, self._publish = config, aws, publish
         self._balancer, self._problem_sources = balancer, problem_sources
         self._name = {"AutoScalingGroupName": config.asg}
-        self._lock = asyncio.Lock()
-        self._cache: Group | None = None
-        self._expires_at = 0.0
+        self._cache = GroupCache()
         self._addresses: dict[str, str] = {}
         self._contents: dict[groups.Template, str] = {}
         self._lasting_problems: list[GroupProblem] | None = None
         """The problems that are too expensive to check at every poll."""
 
     async def describe(self, *, fresh: bool = False) -> Group:
-        async with self._lock:
-            if fresh or self._cache is None or anyio.current_time() >= self._expires_at:
-                self._cache = await self._observe(fresh=fresh)
-                self._expires_at = anyio.current_time() + CACHE_SECONDS
-            return self._cache
+        return await self._cache.get(lambda: self._observe(fresh=fresh), fresh=fresh)
 
     async def publish(self, version: str) -> None:
         await self._publish(version)
-        await self._clear_cache()
+        await self._cache.clear()
 
     async def hold(self) -> None:
         group = await self._read()
@@ -93,13 +86,15 @@ class AsgDriver:
             )
         await self._wait_until(lambda g: g.max_size <= max_size and not processes & g.suspended)
 
-    async def surge(self, size: int) -> None:
+    async def surge(self, size: int, check_lease: LeaseCheck) -> None:
         group = await self._read()
         if size < group.desired and size < sum(not i.is_leaving for i in group.instances):
-            await self._clear_cache()  # AWS would choose an instance and terminate it
+            await self._cache.clear()  # AWS would choose an instance and terminate it
             raise Temporary(f"The group {group.name} has just launched an instance.", 1.0)
         if size > group.max_size:
+            await check_lease()
             await self._set_max_size(size)
+        await check_lease()
         await self._aws("autoscaling", "set_desired_capacity", **self._name, DesiredCapacity=size)
         await self._wait_until(lambda g: g.desired == size)
 
@@ -188,10 +183,6 @@ class AsgDriver:
     async def _set_max_size(self, size: int) -> None:
         await self._aws("autoscaling", "update_auto_scaling_group", **self._name, MaxSize=size)
 
-    async def _clear_cache(self) -> None:
-        async with self._lock:
-            self._cache = None
-
     async def _wait_until(self, is_visible: Callable[[AutoScalingGroup], bool]) -> None:
         """Wait until AWS reports a change, so that the next size is not based on stale data."""
         try:
@@ -201,5 +192,5 @@ class AsgDriver:
                         return
                 await anyio.sleep(1.0)
         finally:
-            await self._clear_cache()
+            await self._cache.clear()
         raise Temporary(f"AWS does not report the change to the group {self._config.asg} yet.", 5.0)

@@ -71,6 +71,20 @@ def apply_blockers(plan: TerraformPlan, *, before_rollout: bool = False) -> tupl
     return tuple(dict.fromkeys([*_incomplete(plan), *_violations(plan, None, expected)]))
 
 
+def publish_blockers(plan: TerraformPlan, other_asgs: Sequence[str]) -> tuple[str, ...]:
+    """Return the reasons why a plan that publishes a group's template must not be applied. The plan
+    may be targeted. `other_asgs` names the Auto Scaling groups whose templates must not change."""
+    changed = {r.change.old_value("id") for r in plan.changes if r.type == "aws_launch_template"}
+    early = [
+        f"the template of {r.address} would change too. Limit the command with `-target`"
+        for r in plan.resource_changes
+        if r.type == "aws_autoscaling_group" and r.change.old_value("name") in other_asgs
+        if not changed.isdisjoint(texts(r.change.before))
+        or {"launch_template", "launch_configuration"} & {*_changed_attributes(r.change)}
+    ]
+    return (*apply_blockers(replace(plan, complete=True)), *early)
+
+
 def rollout_changes(plan: TerraformPlan) -> list[Resource]:
     """Return the changes to the outdated machines of groups and to their attachments."""
     return [

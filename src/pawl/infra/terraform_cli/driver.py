@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.groups import Group, GroupProblem
 from pawl.core.model.settings.groups import GroupConfig, TerraformGroupConfig
+from pawl.core.ports.groups import LeaseCheck
 from pawl.infra.group_commands import GroupCommands
 from pawl.infra.terraform import groups, policy
 from pawl.infra.terraform.configuration import block_address
@@ -59,7 +60,7 @@ class TerraformDriver:
     async def restore(self, settings: Mapping[str, str]) -> None:
         return
 
-    async def surge(self, size: int) -> None:
+    async def surge(self, size: int, check_lease: LeaseCheck) -> None:
         raise StepFailed(f"pawl cannot resize the group {self._group.name}: Terraform manages it.")
 
     async def retire(self, machine_id: str, name: str, *, shrink: bool) -> None:

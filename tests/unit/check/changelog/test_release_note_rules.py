@@ -332,3 +332,21 @@ def test_static_pod_note_applies_when_a_manifest_references_an_api_object(
 )
 def test_title_is_the_first_informative_line(text: str, title: str) -> None:
     assert unreviewed(text).title == title
+
+
+def test_mirror_pods_and_configz_decide_notes_without_ssh() -> None:
+    by_pr = {pr: note for note in notes("1.30.0", "1.37.0") for pr in note.prs}
+    runtime_config, event_qps, kubelet_flag = by_pr[138572], by_pr[117119], by_pr[122082]
+    facts = facts_of(from_api=True)
+    for note in (runtime_config, event_qps):
+        assert evaluate_note(note, facts, TABLES)[0] == "does not apply"
+    verdict, (reason,) = evaluate_note(kubelet_flag, facts, TABLES)
+    assert verdict == "needs review"
+    assert "the API does not show kubelet flags" in reason
+
+    enabled = facts_of(("cp-1", flag("--runtime-config=api/all", "kube-apiserver")), from_api=True)
+    assert evaluate_note(runtime_config, enabled, TABLES)[0] == "applies"
+    hidden = facts_of(("cp-1", {"partly_read": ("kube-apiserver",)}), from_api=True)
+    assert decide(runtime_config, hidden) is None
+    no_configz = Facts(facts.state, None, tuple(u for u in facts.in_use if u.host != "worker-1"))
+    assert decide(event_qps, no_configz) is None

@@ -23,10 +23,12 @@ from pawl.core.adapters.bounded import (
 )
 from pawl.core.adapters.deadlines import describe_request_failure, http_timeout
 from pawl.core.adapters.etcd import grpc_hash
+from pawl.core.adapters.served_certificate import served_certificate
 from pawl.core.adapters.transports import TransportFactory, default_transport, keepalive_transport
 from pawl.core.kubeconfig.tls import etcd_context
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts import compaction
+from pawl.core.model.facts.cluster import Certificate
 from pawl.core.model.settings.access import EtcdConfig
 
 S = TypeVar("S", bound=msgspec.Struct)
@@ -245,6 +247,9 @@ class Gateway:
             return compaction.hashed_revision(response.text)
         except ValueError as error:
             raise Unreachable(f"etcd at {url} returned metrics that pawl cannot parse") from error
+
+    async def certificate(self, url: str) -> Certificate | None:
+        return await served_certificate(self._client, url, self._timeout)
 
     async def versions(self, url: str) -> Versions:
         response = await self._request("GET", f"{url}/version", None, self._timeout)

@@ -21,7 +21,7 @@ from pawl.core.adapters.etcd.gateway import (
 )
 from pawl.core.adapters.etcd.members import client_url, hosts_of
 from pawl.core.model.errors import PawlError
-from pawl.core.model.facts.cluster import EtcdMember, Unread
+from pawl.core.model.facts.cluster import Certificate, EtcdMember, Unread
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.version import parse_reported_version
 
@@ -88,6 +88,10 @@ class EtcdReader:
                     )
                 )
         return tuple(sorted(members, key=lambda m: (m.name, m.member_id))), tuple(unread)
+
+    async def certificate(self, member: EtcdMember) -> Certificate | None:
+        """Return the certificate that a member presents, or None if it does not respond."""
+        return await self._gateway.certificate(member.client_url)
 
     async def _read_endpoint(self, host: HostConfig, url: str) -> _EndpointResult:
         status, versions, read, listing, alarms = await asyncio.gather(

@@ -36,6 +36,8 @@ from pawl.core.kubeconfig.credential import CredentialsUnavailable
 from pawl.core.kubeconfig.files import kubeconfig_error
 from pawl.core.kubeconfig.login import Login
 from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.adapters.served_certificate import served_certificate
+from pawl.core.model.facts.cluster import Certificate
 
 T = TypeVar("T")
 JSON = "application/json"
@@ -171,6 +173,11 @@ class KubeClient:
         if self.gathered.open and params and "limit" in params:
             return await self.gathered.page(path, params, accept, fetch)
         return await fetch(accept)
+
+    async def certificate(self, base: str) -> Certificate | None:
+        """Return the certificate that one API server presents, or None if it does not respond."""
+        extensions = self._tls_extensions(f"{base}/")
+        return await served_certificate(self._client, base, self.timeout, extensions=extensions)
 
     async def text(self, path: str, base: str) -> tuple[int, str]:
         """Return a response's status and body, even for errors such as a 500 from /readyz."""

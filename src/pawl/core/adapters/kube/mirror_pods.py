@@ -13,8 +13,9 @@ from msgspec import field
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.drain.inventory.api_common import ApiStruct, MetaPart
 from pawl.core.model.facts.cluster import Installed
-from pawl.core.model.facts.images import version_of
+from pawl.core.model.facts.images import digest_of, version_of
 from pawl.core.model.settings.layout import STATIC_PODS
+from pawl.core.model.text import single_line
 from pawl.core.preflight.host_config.units import component_of, flags_of
 
 PODS = "/api/v1/namespaces/kube-system/pods"
@@ -53,6 +54,7 @@ class _ContainerStatus(ApiStruct, frozen=True):
     name: str = ""
     ready: bool = False
     restart_count: int = 0
+    image_id: str = field(name="imageID", default="")
 
 
 class _Status(ApiStruct, frozen=True):
@@ -93,11 +95,15 @@ async def static_pods_on(client: KubeClient, node: str) -> tuple[Installed, ...]
 def _installed(component: str, pod: _Pod, container: _Container) -> Installed:
     statuses = (s for s in pod.status.container_statuses if s.name == container.name)
     status, version = next(statuses, _ContainerStatus()), version_of(container.image)
+    flags = _flags(component, container, pod.status.host_ip)
+    words = " ".join((*container.command, *container.args))
     return Installed(
         component=component,
         running_version=version,
         selected_version=version,
-        flags=_flags(component, container, pod.status.host_ip),
+        flags=tuple(flag for flag in flags if not _REFERENCE.search(flag)),
+        has_unknown_flags=" $" in words or any("$" in flag for flag in flags),
+        image_id="" if digest_of(container.image) else single_line(status.image_id),
         state="up" if status.ready else "starting",
         restarts=status.restart_count,
         pod=True,
@@ -107,16 +113,15 @@ def _installed(component: str, pod: _Pod, container: _Container) -> Installed:
 
 
 def _flags(component: str, container: _Container, address: str) -> tuple[str, ...]:
-    """Return a container's flags with the node's address filled in. Flags that refer to other
-    environment variables are omitted, because their values are unknown or may be secret."""
+    """Return a container's flags with the node's address filled in. Other environment variables
+    stay unexpanded, because their values are unknown or may be secret."""
     values = {
         variable.name: address
         for variable in container.env
         if address and variable.value_from.field_ref.field_path in ("status.hostIP", "status.podIP")
     }
     words = [((word, 0), "") for word in (*container.command, *container.args)]
-    expanded = (
+    return tuple(
         _REFERENCE.sub(lambda found: values.get(found[1], found[0]), use.flag)
         for use in flags_of(component, words)
     )
-    return tuple(flag for flag in expanded if not _REFERENCE.search(flag))

@@ -87,7 +87,10 @@ async def _read_node(client: KubeClient, node: str, host: HostConfig) -> HostUse
         for flag in pod.flags
     )
     documents = await _kubelet_configuration(client, node)
-    return HostUse(host=host.name, from_api=True, flags=flags, documents=documents)
+    partly_read = tuple(pod.component for pod in pods if pod.has_unknown_flags)
+    return HostUse(
+        host=host.name, from_api=True, partly_read=partly_read, flags=flags, documents=documents
+    )
 
 
 async def _kubelet_configuration(client: KubeClient, node: str) -> tuple[Document, ...]:

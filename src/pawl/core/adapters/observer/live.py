@@ -129,6 +129,8 @@ class LiveObserver:
         hosts = await self._with_node_facts(hosts, kube, failures)
         if not self._config.api.direct:
             apis = await self._indirect_api_servers(hosts, failures)
+        if known is None:
+            hosts = tuple([await self._with_served_certificates(h, members, apis) for h in hosts])
         unavailable_apis = await self._read_source(
             "APIServices",
             _unchanged(()) if kube.unread else read_unavailable_apis(self._client),
@@ -274,6 +276,19 @@ class LiveObserver:
         if all(h.ssh for h in hosts) or any(u.source == "nodes" for u in kube.unread):
             return hosts
         return await without_ssh.with_node_facts(self._client, hosts, kube.nodes, failures)
+
+    async def _with_served_certificates(
+        self, host: Host, members: Sequence[EtcdMember], apis: Sequence[ApiServer]
+    ) -> Host:
+        """Add the certificates of its API server and etcd member to a host without SSH."""
+        if host.ssh:
+            return host
+        urls = (a.url for a in apis if a.host == host.name and a.url and a.ready)
+        found = [await self._client.certificate(url) for url in urls]
+        if self._etcd is not None:
+            own = (m for m in members if m.host == host.name and m.healthy)
+            found += [await self._etcd.certificate(member) for member in own]
+        return msgspec.structs.replace(host, certificates=tuple(filter(None, found)))
 
     async def _read_balancer(self, failures: list[Unread]) -> tuple[BalancerMember, ...]:
         if self._balancer is None:

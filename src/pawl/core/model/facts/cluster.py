@@ -185,7 +185,7 @@ class Certificate(Fact, frozen=True, kw_only=True):
     """A certificate that a component on a host uses.
 
     Attributes:
-        where: The file on the host that contains it.
+        where: The file on the host that contains it, or the URL that serves it.
         not_after: The end of its validity.
         not_before: The start of its validity; 0 if unknown.
         component: The component that uses it; "" if unknown.
@@ -238,6 +238,8 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
         pod: Whether the component is a static pod.
         grace: The `terminationGracePeriodSeconds` of a static pod, if its manifest sets it.
         pulls: How the image is referenced, if the manifest has `imagePullPolicy: Always`.
+        image_id: The `imageID` of a mirror pod, unless its manifest pins the image by digest.
+        has_unknown_flags: Whether a mirror pod's flags depend on unknown environment variables.
         by_environment: Whether each flag is passed as an environment variable. The binary then
             ignores unknown flags.
         packaged: For containerd, whether its binary is in /usr/bin, where packages install it.
@@ -259,6 +261,8 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
     pod: bool = False
     grace: float | None = None
     pulls: Literal["", "tag", "digest"] = ""
+    image_id: str = ""
+    has_unknown_flags: bool = False
     by_environment: bool = False
     packaged: bool = False
     logs: str = ""

@@ -13,7 +13,7 @@ from itertools import takewhile
 import msgspec
 from msgspec.structs import replace
 
-from pawl.core.model.actions import BackupEtcd, PublishTemplate
+from pawl.core.model.actions import BackupEtcd, PublishTemplate, ReplaceMachine
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, RollbackPath, Step
 from pawl.core.model.run_state import RunState
@@ -162,6 +162,33 @@ def rollback_advice(plan: Plan, view: RunState, state: ClusterState) -> str:
             "commands."
         )
     return f"A rollback is available: {how} Review it with `pawl rollback`; add --yes to run it."
+
+
+def published_template_notes(plan: Plan, view: RunState, state: ClusterState) -> Iterator[str]:
+    """Yield a warning for each group whose rollout has stopped after its template was published."""
+    pending = (s.action for s in plan.steps if not view.step(s.id).done)
+    unfinished = {(a.group, a.target) for a in pending if isinstance(a, ReplaceMachine)}
+    for step in plan.steps:
+        action, progress = step.action, view.step(step.id)
+        if (
+            not isinstance(action, PublishTemplate)
+            or (action.group, action.target) not in unfinished
+        ):
+            continue
+        if not (progress.done or (progress.attempts and action.command)):
+            continue
+        rollback = rollback_of(action, state)
+        if not action.changes_version:
+            remedy = _PREVIOUS_IMAGE.description
+        elif rollback and rollback.closed:
+            remedy = f"Do not revert it, because the cluster can no longer run {action.source}."
+        else:
+            first = "" if action.command else "revert the template and "
+            remedy = f"To return to {action.source}, {first}run `pawl rollback {view.run}`."
+        yield (
+            f"The template for {action.target} {'is still' if progress.done else 'may be'} "
+            f"published, so group {action.group} uses it for every new machine. {remedy}"
+        )
 
 
 def steps_to_undo(

@@ -88,11 +88,14 @@ def certificates(facts: Facts) -> Iterator[Finding]:
                 Subject("certificate", c.where, host=host.name, part=c.subject),
                 f"({c.subject}) {when}",
                 _renewal_remedy(c, host, now),
-                warn=c.expiry != "fatal" or not restarts(host, c.component),
+                # Without SSH, replacing the machine may be the only way to renew it.
+                warn=c.expiry != "fatal" or not host.ssh or not restarts(host, c.component),
             )
 
 
 def _renewal_remedy(certificate: Certificate, host: Host, now: float) -> str:
+    if not host.ssh:
+        return "Renew it in the template, unless each new machine gets a new certificate."
     identity = host.kubelet_identity
     if identity and certificate.where == identity.certificate_file and certificate.not_after < now:
         return (

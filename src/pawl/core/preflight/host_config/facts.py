@@ -100,6 +100,8 @@ class HostUse(Fact, frozen=True, kw_only=True):
     host: str
     from_api: bool = False
     """Whether only the static pods' flags and the kubelet's configuration were available."""
+    partly_read: tuple[str, ...] = ()
+    """The static pods whose flags depend on environment variables that pawl could not read."""
     flags: tuple[FlagUse, ...] = ()
     documents: tuple[Document, ...] = ()
     variables: tuple[Variable, ...] = ()

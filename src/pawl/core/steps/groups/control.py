@@ -67,7 +67,7 @@ class GroupControl:
     async def _resize(self, size: int) -> None:
         try:
             async with self._ctx.effect("surge", f"{self.name} to {size}", on_host=False):
-                await self.driver.surge(size)
+                await self.driver.surge(size, lambda: self._ctx.fence.check(on_host=False))
         except StepFailed as error:
             if not isinstance(error, Temporary):
                 await self._store(lambda p: replace(p, requested_size=0))

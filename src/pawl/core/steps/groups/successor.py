@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 from msgspec.structs import replace
 
 from pawl.core.engine.context import Context
@@ -80,6 +82,27 @@ def _mismatch(action: ReplaceMachine, new: Machine, state: ClusterState) -> str 
     return None
 
 
+def image_mismatch(state: ClusterState, host: str) -> str | None:
+    """Return how the images of a new machine's static pods contradict their tags, or None.
+
+    Machines from one template must run the same image, and different versions must not.
+    """
+    group = machines.group_of(state, host)
+    for other, name in product(group.active if group else (), CONTROL_PLANE):
+        new, known = state.installed(host, name), state.installed(other.name, name)
+        if not (new.image_id and known.image_id and new.version and known.version):
+            continue
+        source, _, digest = new.image_id.rpartition("@")
+        known_source, _, known_digest = known.image_id.rpartition("@")
+        subject = f"{name} {new.version} on the new machine {host} runs the image {digest}"
+        if digest == known_digest and release_prefix(new.version) != release_prefix(known.version):
+            return f"{subject}, which is {known.version} on {other.name}."
+        is_same_tag = (source, new.version) == (known_source, known.version)
+        if is_same_tag and digest != known_digest and not other.outdated:
+            return f"{subject}, but {other.name} runs {known_digest}. Pin the image by digest."
+    return None
+
+
 async def wait_until_healthy(
     ctx: Context, action: ReplaceMachine, control: GroupControl
 ) -> Machine:
@@ -100,7 +123,11 @@ async def wait_until_healthy(
             ctx.for_action(replace(action, successor=new.name))  # Alerts about it are expected.
             if failure := (disk and await disk.failure(new)) or _mismatch(action, new, state):
                 raise BadMachine(failure)
-            if not (reason := unhealthy_reason(action.role, new.name, state)):
+            checks_images = action.role == "control-plane" and not ctx.is_reverting
+            image = image_mismatch(state, new.name) if checks_images else None
+            if image and not new.keeps_name:  # The mirror pods of a reused node name linger.
+                raise BadMachine(image)
+            if not (reason := unhealthy_reason(action.role, new.name, state) or image):
                 return new
         if ctx.now() >= deadline:
             raise BadMachine(f"{reason} pawl waited for {ctx.timeouts.machine_ready:.0f} s.")

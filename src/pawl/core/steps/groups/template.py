@@ -48,6 +48,7 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
     if action.role == "worker" and (span is None or span[0] < Minor.parse(action.target)):
         raise Temporary(f"not every API server is new enough for kubelet {action.target}.", 5.0)
     before = await control.driver.describe()
+    others = await _other_revisions(ctx, action)
     if action.command:
         await control.restore()  # The command may change the same settings.
         async with ctx.effect("publish", f"{name} {action.target}", on_host=False):
@@ -58,6 +59,12 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
             f"group {name} lost {abbreviate(lost)} while its template was published. Check that "
             "the publish command neither resizes the group nor replaces machines, then run "
             "`pawl resume`."
+        )
+    if changed := dict((await _other_revisions(ctx, action)).items() - others.items()):
+        raise StepFailed(
+            f"the publish command of group {name} also changed the template of "
+            f"{abbreviate(sorted(changed))}, whose new machines could violate the version skew "
+            "policy. Restore that template, limit the command to one role, then run `pawl resume`."
         )
     _require_no_blocker(group)
     old = machines.remaining(await ctx.observe(), group, action.source, action.target)
@@ -73,6 +80,18 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
         raise Interrupted(why)
     ctx.reach(REVISION, group.revision)
     return group
+
+
+async def _other_revisions(ctx: Context, action: PublishTemplate) -> dict[str, str]:
+    """Return the revisions that a command must not change while it publishes a new minor version.
+    They belong to the groups of other roles that launch machines by themselves."""
+    if not action.command or Minor.parse(action.source) == Minor.parse(action.target):
+        return {}
+    return {
+        g.name: (await ctx.tools.groups[g.name].describe(fresh=True)).revision
+        for g in ctx.tools.config.groups
+        if g.role not in (action.role, "etcd") and g.driver != "terraform"
+    }
 
 
 def require_published(ctx: Context, action: GroupAction, group: Group) -> None:

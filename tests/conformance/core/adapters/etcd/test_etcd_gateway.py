@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
+from cryptography import x509
 
 from pawl.check.adapters.scan import storage_versions
 from pawl.check.scan.facts import ScannedCount, UnavailableSource, UnreadableObjects
@@ -189,6 +190,13 @@ async def test_unresponsive_member_is_reported_and_the_others_are_read(
     assert all(victim in u.source for u in unread)
     assert unread
     assert all(m.healthy for m in read if m.host != victim)
+
+
+async def test_served_certificate_is_read(gateway: Gateway, cluster: Cluster) -> None:
+    found = await gateway.certificate((await members(gateway, cluster))[0].client_url)
+    issued = x509.load_pem_x509_certificate(cluster.crt.read_bytes())
+    assert found
+    assert found.not_after == issued.not_valid_after_utc.timestamp()
 
 
 async def test_member_that_founds_a_cluster_on_an_empty_disk_is_foreign(
