@@ -149,7 +149,8 @@ class Facts:
         read on every host. Without SSH, they come from mirror pods, DaemonSets and /configz."""
         if self.files_read:
             return True
-        if self.state is None or not self.nodes_read or not components:
+        has_api_hosts = any(u.from_api for u in self.in_use or ())
+        if self.state is None or not (has_api_hosts and self.nodes_read and components):
             return False
         uses = (u for u in self.in_use or () if not u.unread)
         read = {(u.host, c) for u in uses for c in u.components if c not in u.partly_read}

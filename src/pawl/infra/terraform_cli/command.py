@@ -10,6 +10,7 @@ import re
 import tempfile
 from collections.abc import Mapping
 from fnmatch import fnmatchcase
+from itertools import pairwise
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -44,6 +45,9 @@ files, such as a Terraform module."""
 MAX_ERROR_CHARACTERS = 900
 """Maximum number of characters of a Terraform error to include in a message."""
 
+_VARIABLE_MISMATCH = "Mismatch between input and plan variable value"
+"""OpenTofu's error if a saved plan overrides a variable of terraform.tfvars, and the apply does not
+repeat that option. Older releases reject the option instead."""
 _TERMINAL_FORMATTING = re.compile(r"\x1b\[[0-9;]*m|[│╷╵]")
 
 
@@ -69,6 +73,8 @@ class Terraform:
         self._work_dir, self._grace = work_dir, grace
         self._acknowledged = config.acknowledged
         self.applies = DetachedRunner(work_dir / "apply.log")
+        self._variables: list[str] = []
+        """The `-var` and `-var-file` options of the most recent plan."""
         self._saved: tuple[int, Path] | None = None
         """The locked file descriptor and the path of the most recently saved Terraform plan."""
 
@@ -109,6 +115,11 @@ class Terraform:
         self._work_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
         self.discard()
         file = self._new_plan_file()
+        self._variables = [
+            word
+            for previous, word in pairwise(("", *self._var_files, *arguments))
+            if word.startswith(("-var", "--var")) or previous.lstrip("-") in ("var", "var-file")
+        ]
         lock = f"-lock-timeout={LOCK_SECONDS}s" if save else "-lock=false"
         try:
             await self._run(
@@ -151,9 +162,11 @@ class Terraform:
     async def apply(self) -> None:
         """Apply the saved plan. Once started, the apply continues even if this process exits."""
         flags = ("-input=false", "-no-color", f"-lock-timeout={LOCK_SECONDS}s")
-        argv = (*self._command, "apply", *flags, str(self._plan_file))
+        argv, file = (*self._command, "apply", *flags), str(self._plan_file)
         saved, self._saved = self._saved, None  # Terraform needs the file even if pawl exits
-        code = await self.applies.run(argv, self._environment)
+        code = await self.applies.run((*argv, file), self._environment)
+        if code and _VARIABLE_MISMATCH in self.applies.log.read_text(errors="replace"):
+            code = await self.applies.run((*argv, *self._variables, file), self._environment)
         self._saved = saved
         self.discard()
         if code:

@@ -30,13 +30,13 @@ from pawl.core.adapters.kube.list_cache import ListCache
 from pawl.core.adapters.kube.objects import Failure, IgnoredResponse, Page
 from pawl.core.adapters.kube.transport import KubeTransport
 from pawl.core.adapters.kube.watch_cache import WatchCache
+from pawl.core.adapters.served_certificate import served_certificate
 from pawl.core.adapters.transports import TransportFactory, default_transport
 from pawl.core.kubeconfig.context import current_context
 from pawl.core.kubeconfig.credential import CredentialsUnavailable
 from pawl.core.kubeconfig.files import kubeconfig_error
 from pawl.core.kubeconfig.login import Login
 from pawl.core.model.errors import StepFailed, Unreachable
-from pawl.core.adapters.served_certificate import served_certificate
 from pawl.core.model.facts.cluster import Certificate
 
 T = TypeVar("T")
