@@ -154,7 +154,7 @@ class Node:
 
     async def reported_version(self) -> str:
         words = ["/opt/pawl", "/none", "", "no", "", "", "", "kubelet", "kubelet.service"]
-        argv = ["sh", "-c", reader.SCRIPT, "sh", *words, "/none/kubeadm-flags.env", ""]
+        argv = ["sh", "-c", reader.SCRIPT, "sh", *words, "", "package"]
         output = await self.hosts.run("h1", argv)
         return output.partition("kubelet-package\t")[2].split()[0].removesuffix("-1")
 
