@@ -207,12 +207,26 @@ reload() {
 	esac
 }
 
+# save_dependents COMPONENT UNIT: record the running units that systemd stops together with UNIT (Requires=, BindsTo= and
+# PartOf=), because it does not start them again.
+save_dependents() {
+	for dependent in $(systemctl show -p RequiredBy -p BoundBy -p ConsistsOf -- "$2" 2>/dev/null | sed -n 's/^\(RequiredBy\|BoundBy\|ConsistsOf\)=//p'); do
+		case $(systemctl is-active -- "$dependent") in active | activating) ;; *) continue ;; esac
+		! grep -qsxF -- "$boot $dependent" "$epoch_file.dependents.$1" || continue
+		printf '%s\n' "$boot $dependent" >>"$epoch_file.dependents.$1"
+		save_dependents "$1" "$dependent"
+	done
+}
+
 # start COMPONENT UNIT: start the unit and delete the record that pawl stopped it.
 start() {
 	reload "$2"
 	systemctl reset-failed -- "$2" 2>/dev/null || true
 	run_systemctl start "$2"
-	rm -rf -- "${stopped:?}/$1"
+	[ ! -e "$epoch_file.dependents.$1" ] || while read -r since dependent; do
+		[ "$since" != "$boot" ] || systemctl start --no-block -- "$dependent" </dev/null || true # it may have been removed
+	done <"$epoch_file.dependents.$1"
+	rm -rf -- "${stopped:?}/$1" "$epoch_file.dependents.$1"
 }
 
 case $epoch in '' | *[!0-9]*) fail 64 "the epoch must be a number" ;; esac
@@ -340,8 +354,9 @@ stop) # COMPONENT UNIT [DIRECTORY VERSION FLAGS_FILE PLACE]: request a stop. The
 		printf '%s\n' "$epoch" "$boot" "$3" "$4" "$5" "$2" "$6" >"$stopped/$1/record"
 		save_flags "$1" "$5"
 	fi
-	# systemd would also stop each unit with Requires= or PartOf= on this one, and would not start it again.
-	if [ "$1" = containerd ]; then run_systemctl stop "$2"; else run_systemctl stop "$2" --job-mode=ignore-requirements; fi
+	save_dependents "$1" "$2"
+	# An API server with Requires=etcd.service has not been drained, and keeps running with the other members.
+	if [ "$1" = etcd ]; then run_systemctl stop "$2" --job-mode=ignore-requirements; else run_systemctl stop "$2"; fi
 	;;
 start) # COMPONENT UNIT
 	start "$1" "$2"

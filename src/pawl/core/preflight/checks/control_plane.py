@@ -235,7 +235,8 @@ def writable(facts: Facts) -> Iterator[Finding]:
     servers = [(server.host, "kube-apiserver") for server in facts.state.api_servers]
     for host, component in (*servers, *((c.host, c.component) for c in facts.state.controllers)):
         installed = facts.state.installed(host, component)
-        if installed.read_only_flags and (emulates or flags.emulated_minor(installed.flags)):
+        adds_flag = emulates and component == "kube-apiserver"
+        if installed.read_only_flags and (adds_flag or flags.emulated_minor(installed.flags)):
             yield finding(
                 "C021",
                 f"{component} on {host}",

@@ -675,6 +675,21 @@ async def test_polls_run_a_binary_again_only_after_it_changes(
     assert len((tmp_path / "etcd.calls").read_text().splitlines()) == 2
 
 
+async def test_running_units_that_require_a_component_start_with_it(
+    runtime: Units, hosts: SshHosts, server: SshConfig, systemd: Systemd
+) -> None:
+    properties = Path(server.key).parent / "sshd-bin/kubelet.service.properties"
+    properties.write_text("RequiredBy=used.service unused.service\n")
+    systemd.set_state("running", kubelet="active", used="active", unused="inactive")
+    await runtime.stop("h1", "kubelet", 60, 1)
+    systemd.set_state("running", kubelet="inactive", used="inactive", unused="inactive")
+    await runtime.stop("h1", "kubelet", 60, 1)  # a retry must not lose the record
+    properties.unlink()
+    await runtime.start("h1", "kubelet", 1)
+    for unit, state in (("used", "active\n"), ("unused", "inactive\n")):
+        assert await hosts.query("h1", ["systemctl", "is-active", "--", unit]) == state
+
+
 async def test_unit_states_are_read_from_systemd(
     connections: Connections, layout: LayoutConfig, systemd: Systemd
 ) -> None:
