@@ -185,7 +185,7 @@ class Certificate(Fact, frozen=True, kw_only=True):
     """A certificate that a component on a host uses.
 
     Attributes:
-        where: The file on the host that contains it.
+        where: The file on the host that contains it, or the URL that serves it.
         not_after: The end of its validity.
         not_before: The start of its validity; 0 if unknown.
         component: The component that uses it; "" if unknown.
@@ -229,6 +229,8 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
             the files were never verified or have changed since.
         binary_sha256: The SHA-256 checksum of the running binary, if it was requested.
         flags: The flags that pawl can edit. For etcd, `settings` covers all sources.
+        flags_file: The file of a systemd unit to which pawl adds flags.
+        read_only_flags: Whether pawl cannot edit the unit's flags, as with a wrapper script.
         state: The process state; "" for a component that is never started, such as kubectl.
         restarts: The number of restarts after a crash.
         since: The time at which the component entered `state`.
@@ -236,6 +238,8 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
         pod: Whether the component is a static pod.
         grace: The `terminationGracePeriodSeconds` of a static pod, if its manifest sets it.
         pulls: How the image is referenced, if the manifest has `imagePullPolicy: Always`.
+        image_id: The `imageID` of a mirror pod, unless its manifest pins the image by digest.
+        has_unknown_flags: Whether a mirror pod's flags depend on unknown environment variables.
         by_environment: Whether each flag is passed as an environment variable. The binary then
             ignores unknown flags.
         packaged: For containerd, whether its binary is in /usr/bin, where packages install it.
@@ -248,6 +252,8 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
     staged: dict[str, FileChecksums] = {}
     binary_sha256: str = ""
     flags: tuple[str, ...] = ()
+    flags_file: str = ""
+    read_only_flags: bool = False
     state: ProcessState = ""
     restarts: int = 0
     since: float = 0.0
@@ -255,6 +261,8 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
     pod: bool = False
     grace: float | None = None
     pulls: Literal["", "tag", "digest"] = ""
+    image_id: str = ""
+    has_unknown_flags: bool = False
     by_environment: bool = False
     packaged: bool = False
     logs: str = ""
