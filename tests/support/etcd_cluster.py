@@ -51,6 +51,7 @@ class Cluster:
                 "--unsafe-no-fsync",
                 *tls,
                 *flags,
+                *flags,
             ],
             stderr=(self.directory / f"{host.name}.log").open("ab"),
         )

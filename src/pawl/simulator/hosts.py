@@ -10,6 +10,7 @@ from pawl.core.model.errors import ArtifactError, StepFailed, Temporary
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, at_release
 from pawl.core.model.facts.certificates import YEAR
 from pawl.core.model.facts.cluster import FileChecksums
+from pawl.core.model.facts.etcd_settings import EtcdSettings
 from pawl.core.model.facts.images import short_name
 from pawl.core.model.packages import Capability
 from pawl.core.model.version import Minor
@@ -128,6 +129,11 @@ class SimHosts(SimPort):
     async def active_package_manager(self, host: str) -> str:
         world, _ = await self.reach(host)
         return world.installing.get(host, "")
+
+    async def has_v2_data(
+        self, host: str, etcd: EtcdSettings, etcdutl_checksums: Collection[str]
+    ) -> bool:
+        return self._world.hosts[host].has_v2_requests
 
     async def restore_snapshot(
         self,

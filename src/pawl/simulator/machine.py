@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from pawl.core.model.errors import Fenced
 from pawl.core.model.facts.cluster import FileChecksums, ProcessState
+from pawl.core.model.facts.startup import BootProblem
 from pawl.core.ports.hosts import PlanStatus
 
 START_SECONDS = {
@@ -70,7 +71,10 @@ class SimHost:
     machine_id: str = ""
     group: str = ""
     boot_id: str = ""
-    awaits_reboot: bool = False
+    awaits_reboot: bool | None = False
+    boot_problems: tuple[BootProblem, ...] = ()
+    has_v2_requests: bool = False
+    """Whether the write-ahead log of the host's etcd member contains v2 requests."""
     rebooting: bool = False
     """Whether a reboot that pawl requested is in progress."""
     hostname: str = ""

@@ -120,6 +120,7 @@ def _host(world: World, name: str, clock_offset: float) -> Host:
         machine_id=host.machine_id,
         boot_id=host.boot_id,
         awaits_reboot=host.awaits_reboot,
+        boot_problems=host.boot_problems,
         hostname=host.hostname,
         epoch=host.epochs.get(world.epoch_file, 0),
         installed=tuple(

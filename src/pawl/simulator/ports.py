@@ -87,7 +87,11 @@ class SimObserver(SimPort):
                 return host
             lasts = known[host.name]
             return msgspec.structs.replace(
-                host, disk_free=lasts.disk_free, certificates=lasts.certificates
+                host,
+                disk_free=lasts.disk_free,
+                certificates=lasts.certificates,
+                awaits_reboot=lasts.awaits_reboot and host.awaits_reboot,
+                boot_problems=lasts.boot_problems,
             )
 
         previous_controllers = {(c.component, c.host): c for c in state.controllers}

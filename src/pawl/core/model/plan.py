@@ -122,7 +122,9 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
 
     def reboots(self, host: Host) -> bool:
         """Return whether the requested reboot applies to a host in its current state."""
-        return self.reboot == "always" or (self.reboot == "if-required" and host.awaits_reboot)
+        return self.reboot == "always" or (
+            self.reboot == "if-required" and bool(host.awaits_reboot)
+        )
 
     @property
     def command(self) -> str:

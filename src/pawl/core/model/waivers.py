@@ -25,6 +25,8 @@ WAIVABLE_EXCEPTIONS = (
     "PAWL-H019",
     "PAWL-H023",
     "PAWL-H025",
+    "PAWL-H060",
+    "PAWL-H061",
     "PAWL-C010",
     "PAWL-G008",
     "PAWL-W000",

@@ -19,6 +19,7 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
+from pawl.core.preflight.checks.etcd_store import USER_AUTHENTICATION
 from pawl.core.model import waivers as waiver_model
 from pawl.core.model.actions import PointOfNoReturn, Preflight, VerifyUpgrade
 from pawl.core.model.binaries import Binaries
@@ -114,9 +115,9 @@ def plan(
     )
     findings, used = waiver_model.apply(checks.run(facts), tuple(waivers), iso_date(state.taken_at))
     blockers = [f for f in findings if f.is_blocking]
-    for code in (waiver_model.UNSUPPORTED_VERSION, waiver_model.UNKNOWN_TARGET):
+    for code in (waiver_model.UNSUPPORTED_VERSION, waiver_model.UNKNOWN_TARGET, USER_AUTHENTICATION):
         if unsupported := [f for f in blockers if f.code == code]:
-            # Other findings are incomplete for such a version.
+            # Other findings are incomplete for such a cluster.
             raise Refused([f.sentence() for f in unsupported], unsupported)
     known = evidence or PlanEvidence()
     skipped = (*known.skipped_checks, *access_gaps(state, config, known.uses))

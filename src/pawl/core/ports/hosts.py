@@ -20,6 +20,8 @@ from pawl.core.model.facts.cluster import FileChecksums
 from pawl.core.model.packages import Capability
 from pawl.core.ports.artifacts import Download
 
+from pawl.core.model.facts.etcd_settings import EtcdSettings
+
 
 class StagedFile(msgspec.Struct, frozen=True, kw_only=True):
     """A release file to place on a host before an upgrade. `path` is a verified local copy, or None
@@ -101,6 +103,13 @@ class Hosts(Protocol):
 
     async def remove_staged(self, host: str, component: str, version: str, epoch: int) -> None:
         """Delete the staged files of a component version, unless the host is set to run them."""
+        ...
+
+    async def has_v2_data(
+        self, host: str, etcd: EtcdSettings, etcdutl_checksums: Collection[str]
+    ) -> bool:
+        """Return whether a staged etcdutl with one of the checksums finds v2 data that would stop
+        etcd 3.6 from starting. The member may be running."""
         ...
 
     async def restore_snapshot(

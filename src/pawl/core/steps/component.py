@@ -129,7 +129,7 @@ class Upgrade:
             await staging.ensure_staged(ctx, self._place(action.target))
             if can_roll_back and self._changes_binary():
                 await staging.ensure_staged(ctx, self._place(action.source))
-            await startup.require_restartable(ctx, self._host_name)
+            await startup.require_restartable(ctx, self._host_name, restarted=(self._name,))
             if ctx.tools.runtime.delivery(self._name) == "packages":
                 await wait_for_package_manager(ctx, self._host_name)
         except Temporary:

@@ -17,7 +17,7 @@ from pawl.core.model.facts import etcd_flags, stacked
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Minor, minor_of
 from pawl.core.preflight import drift
-from pawl.core.steps import api_server, component, etcd_health, static_pods
+from pawl.core.steps import api_server, component, etcd_health, static_pods, v2_store
 from pawl.core.steps.executors import performs
 
 
@@ -58,6 +58,7 @@ async def _restart(ctx: Context, action: UpgradeEtcdMember, with_api_server: boo
 
     while await member.needs_stop():
         await member.prepare(can_roll_back=not rollback_blocker(ctx.state))
+        await v2_store.require_empty(ctx, host, action.target)
         if with_api_server:
             await _stop_api_server(ctx, host)
         await etcd_health.prepare_stop(ctx, host, upgraded_hosts(ctx.state, action.target))

@@ -21,6 +21,7 @@ from pawl.core.model.actions.maintenance import BOOT_ID
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.settings.layout import CONTAINERD
+from pawl.core.preflight.checks.boot import unknown_reboot_status
 from pawl.core.steps import (
     component,
     container_runtime,
@@ -62,12 +63,12 @@ async def restart_host(ctx: Context, action: NodeAction) -> None:
 async def _restart(ctx: Context, action: NodeAction, change: UpgradeContainerd | None) -> None:
     name, work = action.on(ctx.state), action.maintenance
     host = await wait_for_host(ctx, name)
-    reboots = _needs_reboot(ctx, action, host)
+    reboots = await _needs_reboot(ctx, action, host)
     runtime = change if change and container_runtime.is_pending(ctx, change) else None
 
     if runtime or reboots or (work.restart and not ctx.has_reached(STOPPED)):
         ctx.safe_point()
-        await _require_restartable(ctx, action, host)
+        await _require_restartable(ctx, action, host, reboots=reboots)
         if runtime:
             await container_runtime.prepare(ctx, runtime)
         if work.components:
@@ -92,12 +93,23 @@ async def _restart(ctx: Context, action: NodeAction, change: UpgradeContainerd |
             await wait_for_daemonsets(ctx, action.node)
 
 
-def _needs_reboot(ctx: Context, action: NodeAction, host: Host) -> bool:
+async def _needs_reboot(ctx: Context, action: NodeAction, host: Host) -> bool:
     """Return whether the host still has to reboot in this step."""
     if (previous := ctx.milestone(BOOT_ID)) is not None:
         return host.boot_id == previous
     policy = action.maintenance.reboot
-    return policy == "always" or (policy == "if-required" and host.awaits_reboot)
+    if policy != "if-required":
+        return policy == "always"
+    # A hook may have installed updates, and an ordinary poll does not check for them.
+    found = (await ctx.observe(host.name, parts=frozenset({"startup"}))).host(host.name)
+    host = found if found and found.reachable else await wait_for_host(ctx, host.name)
+    if host.awaits_reboot is None:
+        unknown = unknown_reboot_status(host)
+        if not any(
+            (f.code, f.subject) == (unknown.code, unknown.subject) for f in ctx.plan.findings
+        ):
+            raise StepFailed(f"{unknown.sentence()} After the fix, run `pawl resume`.")
+    return bool(host.awaits_reboot)
 
 
 async def _require_still_drained(ctx: Context, action: NodeAction) -> None:
@@ -112,11 +124,14 @@ async def _require_still_drained(ctx: Context, action: NodeAction) -> None:
         raise
 
 
-async def _require_restartable(ctx: Context, action: NodeAction, host: Host) -> None:
+async def _require_restartable(
+    ctx: Context, action: NodeAction, host: Host, *, reboots: bool
+) -> None:
     """Fail if the host would not return as it is now. A hook may have changed it since the drain
     began."""
     await component.wait_for_package_manager(ctx, host.name)
-    await startup.require_restartable(ctx, host.name)
+    restarted = (CONTAINERD, "kubelet") if action.maintenance.containerd else ()
+    await startup.require_restartable(ctx, host.name, restarted=restarted, reboots=reboots)
     kubelet = host.component("kubelet")
     if kubelet.selected_version not in ("", kubelet.version, getattr(action, "target", "")):
         raise StepFailed(

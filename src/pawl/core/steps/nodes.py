@@ -135,7 +135,9 @@ async def drain_and_maintain(ctx: Context, action: NodeAction, *, required: bool
     """Drain the node, run its hooks, and restart its host if the step requires that. See
     `cordon_and_drain` for `required` and the errors."""
     if not ctx.has_reached(DRAINED):
-        await startup.require_restartable(ctx, action.on(ctx.state))
+        # A hook may repair the boot configuration, which is checked again after the hooks.
+        reboots = action.maintenance.reboot == "always" and not action.maintenance.hooks
+        await startup.require_restartable(ctx, action.on(ctx.state), reboots=reboots)
     await drain_with_hooks(ctx, action, required=required)
     # The newer kubelet may not work with the older containerd, so a rollback reverts it first.
     reverts_runtime = ctx.plan.is_rollback and action.maintenance.containerd

@@ -16,7 +16,7 @@ from pawl.core.model.facts.cluster import Host
 from pawl.core.model.settings.layout import CONTAINERD, WORKER
 from pawl.core.model.version import Version
 from pawl.core.ports.hosts import StagedFile
-from pawl.core.steps import binaries
+from pawl.core.steps import binaries, v2_store
 from pawl.core.steps.executors import perform, performs
 from pawl.core.steps.reachability import wait_for_host
 
@@ -46,6 +46,7 @@ async def stage_binaries(action: StageBinaries, ctx: Context) -> str:
     host = await stage(ctx, place)
     in_use = host.component(action.component).flags
     if action.component == "etcd":
+        await v2_store.require_empty(ctx, action.host, action.version)
         in_use = etcd_flags.for_validation(
             action.version, ctx.state.members, host.component("etcd")
         )
@@ -87,6 +88,8 @@ async def stage_ahead(ctx: Context) -> str:
         return await perform(action, ctx)
     (place,) = action.installs(ctx.state)
     await _stage_rollback(ctx, await stage(ctx, place), place)
+    if action.component == "etcd":
+        await v2_store.require_empty(ctx, action.host, action.version)
     return f"{action.component} {action.version} is staged on {action.host}."
 
 

@@ -2,18 +2,27 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.findings import Finding
+from pawl.core.preflight.checks.boot import boot_blockers
 from pawl.core.preflight.checks.hosts import disk_blockers
 from pawl.core.preflight.checks.startup import restart_blockers
 from pawl.core.steps.reachability import wait_for_host
 
 
-async def require_restartable(ctx: Context, *names: str) -> None:
+async def require_restartable(
+    ctx: Context, *names: str, restarted: Collection[str] = (), reboots: bool = False
+) -> None:
     """Read the hosts again, and fail if a component there would not start after a stop.
 
     The plan may be days old. Waived findings do not count, and a rollback checks only disk space.
+
+    Args:
+        restarted: The components that are about to restart.
+        reboots: Whether the hosts are about to reboot.
 
     Raises:
         StepFailed: With every blocker. Nothing has been stopped on these hosts.
@@ -25,6 +34,7 @@ async def require_restartable(ctx: Context, *names: str) -> None:
         current = host if host.reachable else await wait_for_host(ctx, host.name)
         found += disk_blockers(current, ctx.state, plan.target, config)
         if not plan.is_rollback:
+            found += boot_blockers(current, ctx.state, restarted, reboots=reboots)
             found += restart_blockers(current, ctx.state, plan.target, config)
     waived = {(f.code, f.subject) for f in plan.findings if f.waived}
     if blockers := [f.sentence() for f in found if (f.code, f.subject) not in waived]:

@@ -111,8 +111,3 @@ def test_leader_is_matched_by_hostname_only_if_it_is_unique(other: str, leads: l
     hosts = [replace(host, installed=parsed_host(LayoutConfig()).installed) for host in hosts]
     read = controllers_of(hosts, {"kube-scheduler": f"{OWN}_7c"})
     assert [c.leader for c in read if c.component == "kube-scheduler"] == leads
-
-
-def test_pending_reboot_is_detected() -> None:
-    for out, awaits in (("awaits-reboot\tyes\nend", True), ("end", False)):
-        assert parse(CP, out, LayoutConfig(), 1.0, 2.0).awaits_reboot is awaits

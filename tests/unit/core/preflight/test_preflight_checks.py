@@ -30,6 +30,7 @@ from pawl.core.model.facts.cluster import (
 from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting
 from pawl.core.model.facts.startup import (
     ApiServerTrust,
+    BootProblem,
     KubeletIdentity,
     ProblemKind,
     StartupProblem,
@@ -56,6 +57,7 @@ from support.paths import ROOT
 
 TARGET = Target(kubernetes="1.37.0", etcd="3.6.14")
 
+MASKED = BootProblem("unit-file", "kubelet.service", "is masked", component="kubelet")
 CNI = "kube-system/DaemonSet/cni"
 
 
@@ -346,7 +348,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("C018", W, cluster, TARGET),
     ("H014", B, host("cp-1", missing={"/etc/kubernetes/admin.conf": "kubeadm"}), TARGET),
     ("H014", B, host("cp-1", missing={"/pki/sa.key": "kube-apiserver"}), Target(etcd="3.6.14")),
-    ("C019", B, pods_in("docker://28.5.1"), TARGET),
+    ("C019", B, pods_in("isulad://2.1.5"), TARGET),
     ("C020", B, with_stray_manifest, TARGET),
     ("C021", B, with_component("cp-1", "kube-apiserver", read_only_flags=True), TARGET),
     (
@@ -402,6 +404,11 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H033", W, cluster_with(add_ons=(FROZEN_PROXY,)), TARGET),
     ("H030", W, host("worker-1", missing_tools=("crictl",)), TARGET),
     ("C022", W, cluster_with(add_ons=(NEWER_COREDNS,)), TARGET),
+    ("H060", B, host("worker-1", boot_problems=(MASKED,)), TARGET),
+    ("H061", B, host("worker-1", awaits_reboot=None), Target(reboot="if-required")),
+    ("H061", W, host("worker-1", awaits_reboot=None), replace(TARGET, reboot="if-required")),
+    ("E040", B, host("etcd-1", has_v2_data=True), TARGET),
+    ("E041", B, cluster_with(unread=(Unread(source="etcd", why="", cause="etcd-auth"),)), TARGET),
     ("H015", W, host("worker-1", awaits_reboot=True), TARGET),
     ("H009", B, with_component("etcd-1", "etcd", state="failed"), TARGET),
     ("H011", B, with_component("etcd-1", "etcd", binary_sha256="f" * 64), TARGET),
@@ -566,7 +573,7 @@ def test_control_plane_kubelet_may_use_the_local_api_server() -> None:
 
 
 def test_static_pods_may_run_in_containerd_and_in_cri_o() -> None:
-    for runtime in ("containerd://2.1.4", "cri-o://1.34.2"):
+    for runtime in ("containerd://2.1.4", "cri-o://1.34.2", "docker://28.5.1"):
         assert "PAWL-C019" not in found("C019", pods_in(runtime)(), TARGET)
 
 

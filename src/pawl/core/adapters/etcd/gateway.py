@@ -137,6 +137,9 @@ _LINE = msgspec.json.Decoder(_Line)
 BUSY = (408, 499, 503, 504)
 """HTTP statuses of the gRPC codes Canceled, Unavailable and DeadlineExceeded, which etcd returns
 for "no leader", "leader changed" and "request timed out" (api/v3rpc/rpctypes/error.go)."""
+_USER_REQUIRED = ("user name is empty", "CommonName of client", "etcdserver: permission denied")
+"""Parts of the errors that etcd returns only if user authentication is enabled
+(api/v3rpc/rpctypes/error.go and server/embed/serve.go)."""
 
 
 def hex_id(number: int) -> str:
@@ -341,6 +344,9 @@ class Gateway:
             text = f"HTTP {response.status_code}"
             if response.status_code == 404:  # etcd 3.4 disables it if it has a configuration file
                 text += "; check that etcd runs with `enable-grpc-gateway: true`"
+        if any(marker in response.text for marker in _USER_REQUIRED):
+            message = f"etcd at {url} has user authentication enabled (`etcdctl auth enable`)"
+            raise EtcdUserRequired(message, text, response.status_code)
         kind = EtcdBusy if response.status_code in BUSY else EtcdRefused
         raise kind(f"etcd at {url} returned an error: {text}", text, response.status_code)
 
@@ -363,6 +369,10 @@ class EtcdRefused(StepFailed):
         self.text = text
         self.status = status
         super().__init__(message)
+
+
+class EtcdUserRequired(EtcdRefused):
+    """etcd rejected the request because user authentication is enabled."""
 
 
 class EtcdBusy(EtcdRefused, Unreachable):

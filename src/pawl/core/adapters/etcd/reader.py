@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from pawl.core.adapters.deadlines import root_cause
 from pawl.core.adapters.etcd.gateway import (
+    EtcdUserRequired,
     Gateway,
     MemberEntry,
     MemberList,
@@ -45,6 +46,9 @@ class EtcdReader:
         if not endpoints:
             return (), ()
         results = await asyncio.gather(*(self._read_endpoint(h, u) for h, u in endpoints))
+        if any(result.requires_user for result in results):
+            why = "user authentication is enabled (`etcdctl auth enable`)"
+            return (), (Unread(source="etcd member list", why=why, cause="etcd-auth"),)
         unread = [u for a in results for u in a.unread]
         votes = Counter(a.cluster_id for a in results if a.cluster_id)
         cluster_id = max(votes, key=votes.__getitem__, default=0)
@@ -131,6 +135,7 @@ class EtcdReader:
             if isinstance(alarms, BaseException)
             else tuple((a.member, a.alarm) for a in alarms.alarms),
             unread=unread,
+            requires_user=isinstance(read, EtcdUserRequired),
         )
 
 
@@ -147,6 +152,7 @@ class _EndpointResult:
     listing: MemberList | None
     alarms: tuple[tuple[int, str], ...]
     unread: tuple[Unread, ...]
+    requires_user: bool
 
     @property
     def cluster_id(self) -> int:

@@ -1,6 +1,7 @@
 # Makes `crictl` usable in the script that follows. If crictl is not installed (the kubeadm package no longer
 # depends on it), a shell function provides the subcommands that pawl uses, through containerd's own `ctr`.
 # Sets $cri_client to "crictl", "ctr", or "" if the container runtime cannot be queried.
+# Sets $other_runtime to "cri-o" or "docker", or to "" for containerd.
 
 # kubespray installs crictl in directories that sudo does not search on every distribution.
 PATH=$PATH:/usr/local/bin:/opt/bin
@@ -18,9 +19,23 @@ named=${named%[\"\']}
 		export CONTAINER_RUNTIME_ENDPOINT="unix://$socket" IMAGE_SERVICE_ENDPOINT="unix://$socket"
 done
 
+other_runtime=''
+[ ! -S /run/crio/crio.sock ] || other_runtime=cri-o
+# Docker runs its own containerd, and cri-dockerd often remains after a migration, so the kubelet's endpoint decides.
+if [ -S /run/cri-dockerd.sock ]; then
+	endpoint=$(grep -Ehos '^[^#]*(container-runtime-endpoint[= ]|containerRuntimeEndpoint: *)[^ ]*' \
+		/etc/default/kubelet /etc/sysconfig/kubelet /etc/kubernetes/kubelet.env /etc/kubernetes/kubelet-config.yaml \
+		/var/lib/kubelet/kubeadm-flags.env /var/lib/kubelet/config.yaml | head -n 1)
+	case ${endpoint:-$named} in *cri-dockerd.sock*)
+		other_runtime=docker socket=unix:///run/cri-dockerd.sock
+		export CONTAINER_RUNTIME_ENDPOINT="$socket" IMAGE_SERVICE_ENDPOINT="$socket"
+		;;
+	esac
+fi
+
 if command -v crictl >/dev/null; then
 	cri_client=crictl
-elif command -v ctr >/dev/null && [ -S "$containerd_socket" ] && [ ! -S /run/crio/crio.sock ]; then
+elif command -v ctr >/dev/null && [ -S "$containerd_socket" ] && [ -z "$other_runtime" ]; then
 	cri_client=ctr
 else
 	cri_client=''

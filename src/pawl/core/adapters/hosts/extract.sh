@@ -9,9 +9,19 @@ if [ -n "$pull" ] || ! id=$(identity "$image"); then
 	crictl pull "$image" >/dev/null || true
 	id=$(identity "$image")
 fi
-store=$(crictl imagefsinfo)
+store=''
+[ "${other_runtime-}" = docker ] || store=$(crictl imagefsinfo)
 images=$(printf '%s\n' "$store" | sed -n 's/.*"\(\/[^"]*-images\)".*/\1/p' | head -n 1)
-if [ -n "$images" ]; then
+if [ "${other_runtime-}" = docker ]; then
+	# Exporting a container that never starts works with every storage driver.
+	scratch=$(mktemp -d /var/tmp/pawl-image-XXXXXXXX)
+	container=${scratch##*/} layers=$scratch/root
+	trap 'docker rm --volumes "$container" >/dev/null 2>&1 || true; rm -rf -- "$scratch"' EXIT
+	docker create --name "$container" --network none --entrypoint /nonexistent -- "$id" >/dev/null
+	mkdir -- "$layers"
+	{ docker export "$container" && : >"$scratch/complete"; } | tar -x --no-same-owner --ignore-zeros -C "$layers"
+	[ -e "$scratch/complete" ] || exit 74
+elif [ -n "$images" ]; then
 	# CRI-O (containers/storage) keeps each layer in a directory. The image refers to its top layer, which lists the
 	# lower layers.
 	top=$(tr '{' '\n' <"$images/images.json" | sed -n "s/^\"id\":\"${id#sha256:}\",.*\"layer\":\"\([0-9a-f]*\)\".*/\1/p")

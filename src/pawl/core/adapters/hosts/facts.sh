@@ -27,7 +27,7 @@ first_line() { # KEY FILE DEFAULT
 }
 
 is_replacing_containerd() { # pawl has stopped the kubelet, and containerd is down
-	[ -n "$kubelet_stopped" ] && [ ! -S /run/crio/crio.sock ] &&
+	[ -n "$kubelet_stopped" ] && [ -z "${other_runtime-}" ] &&
 		[ "$(systemctl is-active -- containerd.service 2>/dev/null </dev/null)" != active ]
 }
 
@@ -38,14 +38,13 @@ for tool in base64 find flock grep sed sha256sum stat timeout; do
 	command -v "$tool" >/dev/null || emit missing-tool "$tool"
 done
 [ -n "${cri_client-}" ] || emit missing-tool crictl # see crictl.sh
-[ ! -S "${containerd_socket-}" ] || [ -S /run/crio/crio.sock ] || command -v ctr >/dev/null || emit missing-tool ctr
+[ ! -S "${containerd_socket-}" ] || [ -n "${other_runtime-}" ] || command -v ctr >/dev/null || emit missing-tool ctr
 
 first_line machine-id /etc/machine-id ''
 first_line boot-id /proc/sys/kernel/random/boot_id ''
 boot=$line
 first_line hostname /proc/sys/kernel/hostname ''
 first_line kernel /proc/sys/kernel/osrelease ''
-[ ! -e /run/reboot-required ] || emit awaits-reboot yes # Debian and Ubuntu: a new kernel or library
 [ "$full" = no ] || emit architecture "$(uname -m)"
 if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
 	emit cgroup 2
@@ -135,9 +134,9 @@ printf '%s' "$checksums"
 	\( -type f -printf 'stamp\t%p\t%s.%C@\n' \)
 if [ -n "$pods" ]; then
 	# containerd keeps a directory for each running container, so crictl is skipped while that set is unchanged and
-	# containerd has had time to update its status. CRI-O is always queried, even if the host used containerd before.
+	# containerd has had time to update its status. Other runtimes are always queried.
 	tasks=''
-	[ -S /run/crio/crio.sock ] || tasks=$(stat -c %.Y /run/containerd/io.containerd.runtime.v2.task/k8s.io 2>/dev/null)
+	[ -n "${other_runtime-}" ] || tasks=$(stat -c %.Y /run/containerd/io.containerd.runtime.v2.task/k8s.io 2>/dev/null)
 	if [ -n "$tasks" ] && [ "$((${now%.*} - ${tasks%.*}))" -le 10 ]; then
 		tasks=''
 		# ctr has no status to update, and listing its containers is ten times cheaper than describing them.
@@ -190,7 +189,7 @@ printf '%s\n' "$shown" |
 			case $exe in
 			*/containerd) [ "$full" = yes ] || return 0 ;; # the running binary is on disk, and pawl knows its version
 			*)
-				[ -n "$exe" ] || [ ! -S /run/crio/crio.sock ] || return 0 # this host uses CRI-O
+				[ -n "$exe" ] || [ -z "${other_runtime-}" ] || return 0
 				exe=$(readlink -f -- "$(systemctl show -p ExecStart -- "$id" | sed -n 's/^[^{]*{ path=\([^ ]*\) .*/\1/p')")
 				;;
 			esac

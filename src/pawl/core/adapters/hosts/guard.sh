@@ -30,11 +30,20 @@ flush() { sync -- "$@" 2>/dev/null || sync; }
 # Prefer openssl because it is faster; see hashing.py.
 digest() { { openssl dgst -sha256 -r 2>/dev/null || sha256sum; } <"$1" | cut -d' ' -f1; }
 
-# install_file DESTINATION TEMPORARY: replace a file atomically, keeping its owner and mode.
+# copy_label OLD NEW: give NEW the SELinux label of OLD, if it has one. A new file inherits the label of its directory,
+# with which a service would start in the wrong domain. `restorecon` would lose a label that was set manually.
+copy_label() {
+	label=$(stat -L -c %C -- "$1" 2>/dev/null) || return 0
+	[ "$label" = "$(stat -c %C -- "$2" 2>/dev/null)" ] || chcon -h -- "$label" "$2" || ! selinuxenabled 2>/dev/null ||
+		fail 74 "cannot set the SELinux label $label on $2"
+}
+
+# install_file DESTINATION TEMPORARY: replace a file atomically, keeping its owner, mode and SELinux label.
 install_file() {
 	if [ -e "$1" ]; then
 		chown --reference="$1" "$2"
 		chmod --reference="$1" "$2"
+		copy_label "$1" "$2"
 	else
 		chmod 0644 "$2"
 	fi
@@ -98,8 +107,11 @@ install_binary() {
 	new=${2%/*}/.${2##*/}.pawl
 	cp -- "$1" "$new"
 	chmod 0755 -- "$new"
+	copy_label "$2" "$new"
+	is_new=$([ -e "$2" ] || echo yes)
 	flush "$new"
 	mv -f -- "$new" "$2"
+	[ -z "$is_new" ] || restorecon -- "$2" 2>/dev/null || true
 	flush "${2%/*}"
 }
 
@@ -186,7 +198,7 @@ save_manifest() {
 	saved=$stopped/$1/pod.yaml
 	[ ! -e "$saved" ] || [ "$2" -nt "$saved" ] || return 0
 	(umask 077 && mkdir -p -- "${saved%/*}")
-	cp -p -- "$2" "$saved.new"
+	cp --preserve=all -- "$2" "$saved.new"
 	flush "$saved.new"
 	mv -f -- "$saved.new" "$saved"
 }
@@ -294,6 +306,7 @@ commit) # UPLOADED FINAL: verify an upload against the SHA-256 list on stdin, sy
 		flush "$uploaded"/*
 		if [ -d "$final" ]; then
 			# The version already exists (a repair), so replace its files one by one.
+			for file in "$uploaded"/*; do copy_label "$final/${file##*/}" "$file"; done
 			find "$uploaded" -mindepth 1 -exec mv -f -t "$final" -- {} +
 			rm -rf -- "$uploaded"
 			printf '%s\n' "$checksums" | verify "$final"
@@ -306,6 +319,8 @@ commit) # UPLOADED FINAL: verify an upload against the SHA-256 list on stdin, sy
 	fi
 	;;
 switch) # DIRECTORY VERSION: verify against the SHA-256 list on stdin, and point DIRECTORY/current to VERSION
+	reject_link "$1/$2"
+	for file in "$1/$2"/*; do copy_label "$1/current/${file##*/}" "$file"; done # first, because it changes the ctime
 	verify "$1/$2"
 	link_current "$1" "$2"
 	;;
@@ -393,7 +408,7 @@ stop-pod) # COMPONENT MANIFEST VERSION: remove a static pod's manifest, so that 
 	# waits for that. Two copies are kept for `start-pod`: the desired manifest, and the previous one for recovery.
 	if [ -e "$2" ]; then
 		save_manifest "$1" "$2"
-		cp -p -- "$stopped/$1/pod.yaml" "$stopped/$1/before.yaml"
+		cp --preserve=all -- "$stopped/$1/pod.yaml" "$stopped/$1/before.yaml"
 		[ -z "$3" ] || printf '%s\n' "$epoch" "$boot" '' "$3" "$2" '' >"$stopped/$1/record"
 		flush "$stopped/$1"/*
 		rm -f -- "$2"
@@ -406,7 +421,7 @@ start-pod) # COMPONENT MANIFEST pod|before: restore the desired (pod) or previou
 	if [ ! -e "$2" ]; then
 		[ -e "$stopped/$1/$3.yaml" ] || fail 74 "$2 does not exist, and there is no saved copy"
 		new=$(dirname -- "$2")/.$1.pawl # the kubelet ignores dot files
-		cp -p -- "$stopped/$1/$3.yaml" "$new"
+		cp --preserve=all -- "$stopped/$1/$3.yaml" "$new"
 		flush "$new"
 		mv -f -- "$new" "$2"
 		flush "$(dirname -- "$2")"
@@ -426,7 +441,7 @@ address) # leave|join NAME SERVICE: make this host release a virtual IP address,
 		/*)
 			if [ -e "$3" ]; then
 				(umask 077 && mkdir -p -- "${aside%/*}")
-				cp -p -- "$3" "$aside"
+				cp --preserve=all -- "$3" "$aside"
 				flush "$aside"
 				rm -f -- "$3"
 			fi
@@ -439,7 +454,7 @@ address) # leave|join NAME SERVICE: make this host release a virtual IP address,
 			if [ ! -e "$3" ]; then
 				[ -e "$aside" ] || fail 74 "$3 does not exist, and there is no saved copy"
 				new=${3%/*}/.${3##*/}.pawl # the kubelet ignores dot files
-				cp -p -- "$aside" "$new"
+				cp --preserve=all -- "$aside" "$new"
 				flush "$new"
 				mv -f -- "$new" "$3"
 			fi

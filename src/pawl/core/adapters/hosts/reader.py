@@ -69,7 +69,7 @@ prints "tasks", the timestamp that it uses to detect container changes."""
 MAX_FACTS_BYTES = 4 << 20
 """The size limit in bytes for the output of the host inspection script. The list of container
 images on a control plane node is the largest part."""
-DISKS = ("/", "/var/lib/kubelet", "/var/lib/containerd", "/var/lib/containers")
+DISKS = ("/", "/var/lib/kubelet", "/var/lib/containerd", "/var/lib/containers", "/var/lib/docker")
 
 
 def components_of(roles: Sequence[Role]) -> tuple[str, ...]:
@@ -155,6 +155,9 @@ class HostReader:
             api_server_urls=known.api_server_urls,
             manifests=known.manifests,
             startup_problems=known.startup_problems,
+            awaits_reboot=known.awaits_reboot,
+            boot_problems=known.boot_problems,
+            has_v2_data=known.has_v2_data,
             kubelet_identity=known.kubelet_identity,
             api_server_trust=known.api_server_trust,
             audit_log=known.audit_log,
@@ -339,7 +342,6 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         clock_offset=_offset(clock, before, after),
         cgroup_version=_parse_int(single.get("cgroup", "")),
         kernel=single.get("kernel", ""),
-        awaits_reboot="awaits-reboot" in single,
         architecture=to_goarch(single_line(single.get("architecture", ""))),
     )
 

@@ -20,10 +20,11 @@ from pathlib import Path
 
 import anyio
 
-from pawl.core.adapters.hosts import hashing, scripts
+from pawl.core.adapters.hosts import hashing, scripts, v2_store
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.remote_output import RemoteResult
 from pawl.core.model.errors import CheckExpired, Fenced, StepFailed, Temporary, Unreachable
+from pawl.core.model.facts.etcd_settings import EtcdSettings
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.text import single_line
@@ -252,6 +253,14 @@ class SshHosts:
     async def remove_staged(self, host: str, component: str, version: str, epoch: int) -> None:
         directory = posixpath.join(self._layout.root, component)
         await self.guarded(host, epoch, "script", _REMOVE_STAGED, directory, version)
+
+    async def has_v2_data(
+        self, host: str, etcd: EtcdSettings, etcdutl_checksums: Collection[str]
+    ) -> bool:
+        if not (etcd.snap_dir and etcd.wal_dir):
+            return False  # PAWL-E029 or PAWL-E030 reports the unknown data directory.
+        argv = v2_store.command(posixpath.join(self._layout.root, "etcd"), etcdutl_checksums, etcd)
+        return v2_store.reports_data(await self.run(host, argv, seconds=self._timeouts.stage), etcd)
 
     async def restore_snapshot(
         self,

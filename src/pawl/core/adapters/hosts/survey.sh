@@ -42,7 +42,9 @@ services() { # PROC
 }
 
 emit hostname "$(cat /proc/sys/kernel/hostname)"
-for address in $(hostname -I 2>/dev/null); do emit address "$address"; done
+for address in $(hostname -I 2>/dev/null || ip -o address show scope global | sed 's,.* inet6\{0,1\} \([^ /]*\).*,\1,'); do
+	emit address "$address" # minimal Red Hat and SUSE systems have no `hostname -I`
+done
 ! command -v socat >/dev/null || emit socat yes
 ! rpm -q kubelet >/dev/null 2>&1 || emit rpm yes
 manifests=/etc/kubernetes/manifests

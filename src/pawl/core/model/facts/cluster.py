@@ -16,7 +16,12 @@ from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting, Source
 from pawl.core.model.facts.fact import Fact
 from pawl.core.model.facts.groups import Group, GroupProgress
 from pawl.core.model.facts.indexed import Indexed, indexed
-from pawl.core.model.facts.startup import ApiServerTrust, KubeletIdentity, StartupProblem
+from pawl.core.model.facts.startup import (
+    ApiServerTrust,
+    BootProblem,
+    KubeletIdentity,
+    StartupProblem,
+)
 from pawl.core.model.facts.workloads import AddOn, ApiService, DisruptionBudget, Workload
 from pawl.core.model.text import single_line
 from pawl.core.model.version import release_prefix
@@ -32,7 +37,7 @@ class Unread(Fact, frozen=True, kw_only=True, omit_defaults=True):
 
     source: str
     why: str
-    cause: Literal["", "inspection", "no-binary"] = ""
+    cause: Literal["", "inspection", "etcd-auth", "no-binary"] = ""
     path: str = ""
 
     def __post_init__(self) -> None:
@@ -322,6 +327,9 @@ class Host(Fact, frozen=True, kw_only=True):
         manifests: The files in the kubelet's manifest directory, by the static pod they define.
         missing: Missing files, each mapped to the component (or kubeadm) that needs it to start.
         startup_problems: All other reasons why a component's next start would fail.
+        awaits_reboot: Whether an update requires a reboot; None if the host does not report that.
+        boot_problems: The reasons why the host would not return to service after a reboot.
+        has_v2_data: Whether the newest snapshot of etcd's v2 store contains user data.
     """
 
     name: str
@@ -349,7 +357,9 @@ class Host(Fact, frozen=True, kw_only=True):
     clock_offset: float | None = None
     cgroup_version: int | None = None
     kernel: str = ""
-    awaits_reboot: bool = False
+    awaits_reboot: bool | None = False
+    boot_problems: tuple[BootProblem, ...] = ()
+    has_v2_data: bool = False
     certificates: tuple[Certificate, ...] = ()
     startup_problems: tuple[StartupProblem, ...] = ()
     kubelet_identity: KubeletIdentity | None = None

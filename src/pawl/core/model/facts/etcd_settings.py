@@ -86,6 +86,11 @@ class EtcdSettings(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         names = {s.name for s in self.given if s.source == "flag"}
         return tuple(s for s in self.given if s.source == "environment" and s.name in names)
 
+    @property
+    def skips_v2_check(self) -> bool:
+        """Return whether etcd is configured to ignore user data in the v2 store's snapshot."""
+        return self.value("--v2-deprecation") == "write-only-skip-check"
+
     def directories(self, default: str) -> tuple[str, ...]:
         """Return the paths where etcd stores data: its data directory (`default` if that is
         unknown) and any storage that is mounted elsewhere."""

@@ -5,6 +5,9 @@ from __future__ import annotations
 from typing import Literal
 
 import msgspec
+from msgspec.structs import force_setattr
+
+from pawl.core.model.text import single_line
 
 ProblemKind = Literal[
     "missing",
@@ -34,6 +37,46 @@ class StartupProblem(msgspec.Struct, frozen=True, kw_only=True):
     path: str
     detail: str
     warning: str = ""
+
+
+BootProblemKind = Literal[
+    "swap",
+    "disabled",
+    "unit-file",
+    "firewall",
+    "config",
+    "initramfs",
+    "selinux",
+    "module",
+    "sysctl",
+    "hostname",
+    "device",
+    "mount",
+]
+
+
+class BootProblem(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A stored setting that would keep a host from returning to service after a reboot.
+
+    Attributes:
+        source: The file, mount point or systemd unit that needs a change.
+        detail: The observed condition, as part of a sentence.
+        runtime: If set, the problem affects only a node that uses this container runtime.
+        component: If set, a restart of this component fails too, even without a reboot.
+        warning: Whether the host may work despite the problem.
+    """
+
+    kind: BootProblemKind
+    source: str
+    detail: str
+    runtime: str = ""
+    component: str = ""
+    warning: bool = False
+
+    def __post_init__(self) -> None:
+        """Escape control characters, because the text comes from a host."""
+        for name in ("source", "detail"):
+            force_setattr(self, name, single_line(getattr(self, name)))
 
 
 class Authority(msgspec.Struct, frozen=True, kw_only=True):

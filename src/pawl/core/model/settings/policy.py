@@ -186,7 +186,7 @@ class PolicyConfig(Section, frozen=True, kw_only=True):
     versions, each point of no return needs its own approval."""
     reboot: RebootPolicy = "never"
     """Whether a node reboots while pawl has drained it. `if-required` reboots the node if
-    /run/reboot-required exists after its `after_drain` hooks. `--reboot` overrides this setting."""
+    a reboot is pending after its `after_drain` hooks. `--reboot` overrides this setting."""
     require_rehearsal: bool = False
     """Whether a plan that upgrades the control plane must pass `pawl rehearse` before it can be
     approved or started. See docs/how-to/rehearse.md."""

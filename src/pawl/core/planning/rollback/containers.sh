@@ -1,5 +1,8 @@
 # Defines `list COMPONENT` and `stop ID...` for containers, with crictl or else ctr.
 PATH=$PATH:/usr/local/bin:/opt/bin
+if test -S /run/cri-dockerd.sock && docker ps -q --filter label=io.kubernetes.pod.name | grep -q .; then
+	export CONTAINER_RUNTIME_ENDPOINT=unix:///run/cri-dockerd.sock IMAGE_SERVICE_ENDPOINT=unix:///run/cri-dockerd.sock
+fi
 list() {
 	if command -v crictl >/dev/null; then
 		crictl ps -q --label io.kubernetes.pod.namespace=kube-system --label "io.kubernetes.container.name=$1"

@@ -33,10 +33,11 @@ snapshot_tool() {
 	fi
 }
 
-copy_owner() { # CURRENT RESTORED
+copy_attributes() { # CURRENT RESTORED
 	reference=$1
 	[ -e "$reference" ] || reference=${1%/*}
 	chown -R --reference="$reference" -- "$2"
+	chcon -R --reference="$reference" -- "$2" 2>/dev/null || true # fails without an SELinux label
 }
 
 restore() {
@@ -50,8 +51,8 @@ restore() {
 		rm -rf -- "$staged"
 		[ -z "$wal" ] || { rm -rf -- "$staged_wal" && set -- "$@" "--wal-dir=$staged_wal"; }
 		snapshot_tool restore "$snapshot" "--data-dir=$staged" "$@" >&2
-		copy_owner "$member" "$staged"
-		[ -z "$wal" ] || copy_owner "$wal" "$staged_wal"
+		copy_attributes "$member" "$staged"
+		[ -z "$wal" ] || copy_attributes "$wal" "$staged_wal"
 		sync
 	fi
 	snapshot_tool status "$snapshot" --write-out=json

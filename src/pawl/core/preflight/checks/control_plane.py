@@ -374,16 +374,16 @@ def manifests(facts: Facts) -> Iterator[Finding]:
                 )
 
 
-@check(C019="static pods use a runtime other than containerd or CRI-O")
+@check(C019="static pods use a runtime other than containerd, CRI-O or Docker")
 def runtimes(facts: Facts) -> Iterator[Finding]:
     """Report static pods whose images pawl cannot verify against the plan before they start.
 
-    Verification uses core/adapters/hosts/extract.sh, which supports only containerd and CRI-O.
+    Verification uses core/adapters/hosts/extract.sh, which supports only these runtimes.
     """
     if not facts.touches_control_plane and not facts.touches_etcd:
         return
     for node in facts.state.nodes:
-        known = not node.runtime or node.runtime.startswith(("containerd:", "cri-o:"))
+        known = not node.runtime or node.runtime.startswith(("containerd:", "cri-o:", "docker:"))
         if (
             not known
             and facts.has_ssh(node.host)
@@ -393,7 +393,7 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
                 "C019",
                 f"node {node.name}",
                 f"runs its static pods in {node.runtime.replace('://', ' ')}. pawl can inspect "
-                "images only in containerd and CRI-O, so it could not verify the new images.",
+                "images only in containerd, CRI-O and Docker, so it could not verify new images.",
                 "Upgrade with `kubeadm upgrade`. You can still use pawl scan, lint and inventory.",
             )
 

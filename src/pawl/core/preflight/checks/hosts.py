@@ -24,6 +24,8 @@ FREE_DISK_PER_ETCD_DATABASE = 3.0
 def complete(facts: Facts) -> Iterator[Finding]:
     """Report data sources that could not be read, because a plan needs the complete state."""
     for u in interrupted.unexplained(facts.state, facts.target):
+        if u.cause == "etcd-auth":
+            continue  # E041 reports it
         yield finding(
             "H001",
             Subject(*u.source.rsplit(" ", 1)),

@@ -61,7 +61,7 @@ def runtime_client(facts: Facts) -> Iterator[Finding]:
         yield finding(
             "H030",
             f"host {host.name}",
-            f"has no crictl and no containerd socket for ctr, so pawl cannot {effect}.",
+            f"has no crictl, and ctr cannot query its runtime, so pawl cannot {effect}.",
             "Install crictl (the cri-tools package).",
             warn=not static_pods or node.runtime.startswith("containerd:"),
         )

@@ -18,7 +18,8 @@ from pawl.core.model.plural import counted
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import WORKER
 from pawl.core.preflight import renewal
-from pawl.core.preflight.checks.etcd import setting_sources
+from pawl.core.preflight.checks.etcd import data_directory, setting_sources
+from pawl.core.preflight.checks.etcd_store import v2_store
 from pawl.core.preflight.checks.facts import Facts, check
 
 _DAY = 86_400.0
@@ -346,5 +347,5 @@ def restart_blockers(
     )
     checks = [files, certificates, node_names, mutual_trust, host_requirements, manifest_edits]
     if "etcd" not in down:
-        checks.append(setting_sources)
+        checks += [setting_sources, data_directory, v2_store]
     return tuple(f for each in checks for f in each(facts) if f.severity is Severity.BLOCKER)

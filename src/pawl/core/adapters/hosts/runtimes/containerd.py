@@ -99,7 +99,7 @@ def compare_dumps(installed: str, staged: str, version: str) -> Iterator[str]:
     `installed` and `staged` are the outputs of `containerd config dump` from the two binaries. The
     messages contain no values of registry settings, because those include passwords.
     """
-    old, new = _cri_settings(installed), _cri_settings(staged)
+    old, new = cri_settings(installed), cri_settings(staged)
     if lost := [
         single_line(".".join(path))
         for path, value in old.items()
@@ -125,7 +125,7 @@ def compare_dumps(installed: str, staged: str, version: str) -> Iterator[str]:
             yield f"containerd 2.0 removed {name}. Use io.containerd.runc.v2 and overlayfs."
 
 
-def _cri_settings(dump: str) -> Settings:
+def cri_settings(dump: str) -> Settings:
     """Return the CRI settings that a containerd uses, from its `config dump` output."""
     settings = dict(_leaves(tomllib.loads(dump)))
     # containerd 2.x may print the tables of 1.x too, but it does not use them.

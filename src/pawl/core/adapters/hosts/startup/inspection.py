@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.adapters.hosts.runtimes.manifest import Manifest, ManifestError
-from pawl.core.adapters.hosts.startup import kubelet, trust
+from pawl.core.adapters.hosts.startup import boot, kubelet, stored, trust
 from pawl.core.adapters.hosts.startup.credentials import Inspector, certificate_facts, relative_to
 from pawl.core.adapters.hosts.startup.files import EMPTY, SCRIPT, File, Files
 from pawl.core.adapters.hosts.startup.launch import Launch, from_flags, of_pod, of_unit
@@ -64,10 +64,11 @@ async def read(connections: Connections, host: Host, layout: LayoutConfig, timeo
         Unreachable: The host did not respond, or its output is malformed.
     """
     files, output, result = Files(), "", host
+    state = await stored.read(connections, host, layout, timeout)
     for _ in range(_MAX_ROUNDS):
         with parsing_output_of(host.name):
             files.add(output)
-            result = await asyncio.to_thread(inspect, host, layout, files)
+            result = await asyncio.to_thread(inspect, host, layout, files, state)
         if not (requests := files.take_requests()):
             break
         argv = ["/bin/sh", "-s", "--", *requests]
@@ -84,9 +85,13 @@ async def read(connections: Connections, host: Host, layout: LayoutConfig, timeo
     return result
 
 
-def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
+def inspect(
+    host: Host, layout: LayoutConfig, files: Files, state: stored.StoredState | None = None
+) -> Host:
     """Check the startup files that have been read from a host so far, and return the host's state
-    with the results. Any other files that the check needs are queued to be read."""
+    with the results. Any other files that the check needs are queued to be read. The host's boot
+    configuration is checked too if `state` is given."""
+    settings = None
     inspectors, identity, api_trust, audit_log = [], None, None, None
     has_pods = any(installed.pod for installed in host.installed)
     for installed in host.installed:
@@ -101,6 +106,7 @@ def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
         if installed.component == "kubelet":
             manifests = layout.manifests if has_pods else ""
             identity = kubelet.inspect(inspector, launch, host.hostname, manifests)
+            settings = kubelet.Settings(inspector, launch) if identity else None
         else:
             _check_flags(inspector, launch)
         if installed.component == "kube-apiserver":
@@ -115,7 +121,7 @@ def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
         inspectors[-1].kubeconfig(ADMIN_KUBECONFIG)
     problems = dict.fromkeys(problem for each in inspectors for problem in each.problems)
     missing = [p for p in problems if p.kind == "missing" and not p.warning]
-    return replace(
+    host = replace(
         host,
         certificates=certificate_facts(inspectors),
         api_server_urls={
@@ -130,6 +136,15 @@ def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
         kubelet_identity=identity,
         api_server_trust=api_trust,
         audit_log=audit_log,
+    )
+    if state is None:
+        return host
+    settings = settings if settings and settings.complete else None
+    return replace(
+        host,
+        awaits_reboot={"yes": True, "no": False}.get(state.text("pending-reboot")),
+        boot_problems=boot.problems(state, host, layout, files, settings),
+        has_v2_data=bool(state.text("v2-store")),
     )
 
 

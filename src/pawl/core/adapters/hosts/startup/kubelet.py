@@ -21,7 +21,7 @@ from pawl.core.model.facts.startup import KubeletIdentity
 from pawl.core.model.text import single_line
 
 _NODE_USER = "system:node:"
-_KERNEL_DEFAULTS = {
+KERNEL_DEFAULTS = {
     "vm.overcommit_memory": "1",
     "vm.panic_on_oom": "0",
     "kernel.panic": "10",
@@ -75,6 +75,20 @@ class Settings:
                 return Value(node.value if isinstance(node.value, str) else default, file.path)
         flags = self.launch.get("kubeconfig") or Value()
         return Value(default, self.launch.text("config") or flags.where)
+
+    @property
+    def forbids_swap(self) -> bool:
+        is_set = self.get("fail-swap-on", "failSwapOn", "true").enabled
+        return is_set and "swapoff" not in self.launch.pre_start
+
+    @property
+    def protects_kernel_defaults(self) -> bool:
+        is_set = self.get("protect-kernel-defaults", "protectKernelDefaults").enabled
+        return is_set and "sysctl" not in self.launch.pre_start
+
+    @property
+    def root_dir(self) -> str:
+        return self.launch.text("root-dir") or "/var/lib/kubelet"
 
     def path(self, flag: str, field: str) -> str:
         """Return a kubelet setting that holds a path. A path in a configuration file can be
@@ -187,7 +201,7 @@ def _check_self_signed_pair(inspector: Inspector, stem: str) -> None:
 
 def _check_swap(inspector: Inspector, settings: Settings) -> None:
     setting = settings.get("fail-swap-on", "failSwapOn", "true")
-    if not setting.enabled or "swapoff" in settings.launch.pre_start:
+    if not settings.forbids_swap:
         return
     rows = inspector.files.get("text", "/proc/swaps").text.strip().splitlines()[1:]
     if devices := ", ".join(row.split()[0] for row in rows if row.strip()):
@@ -196,10 +210,10 @@ def _check_swap(inspector: Inspector, settings: Settings) -> None:
 
 def _check_kernel_defaults(inspector: Inspector, settings: Settings) -> None:
     setting = settings.get("protect-kernel-defaults", "protectKernelDefaults")
-    if not setting.enabled or "sysctl" in settings.launch.pre_start:
+    if not settings.protects_kernel_defaults:
         return
     different = []
-    for name, required in _KERNEL_DEFAULTS.items():
+    for name, required in KERNEL_DEFAULTS.items():
         actual = inspector.files.get("text", f"/proc/sys/{name.replace('.', '/')}").text.strip()
         if actual not in ("", required):
             different.append(f"{name} is {actual} instead of {required}")
@@ -210,11 +224,10 @@ def _check_kernel_defaults(inspector: Inspector, settings: Settings) -> None:
 
 def _check_checkpoints(inspector: Inspector, settings: Settings) -> None:
     """Report a CPU or memory manager policy that differs from the kubelet's saved state."""
-    root = settings.launch.text("root-dir") or "/var/lib/kubelet"
     for manager in ("cpu", "memory"):
         name, field = f"{manager}_manager_state", f"{manager}ManagerPolicy"
         policy = settings.get(f"{manager}-manager-policy", field).text or "none"
-        state = inspector.files.get("text", posixpath.join(root, name))
+        state = inspector.files.get("text", posixpath.join(settings.root_dir, name))
         saved = _POLICY.search(state.text)
         if saved and saved[1].lower() != policy.lower() and name not in settings.launch.pre_start:
             detail = f"{field} is {policy}, but the state file was written for {saved[1]}"

@@ -1,0 +1,54 @@
+"""Checks of the state that etcd stores besides Kubernetes' keys: the v2 store and its users."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pawl.core.model.facts.cluster import Installed
+from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.version import Minor, minor_of
+from pawl.core.preflight.checks.facts import Facts, check
+
+USER_AUTHENTICATION = "PAWL-E041"
+_V2_STORE_REMOVED = Minor(3, 6)
+"""The first etcd that exits if the v2 store has user data (etcd-io/etcd#20351)."""
+
+
+def drops_v2_store(etcd: Installed, version: str) -> bool:
+    """Return whether upgrading an etcd member to `version` ends its support for v2 data."""
+    current, target = minor_of(etcd.version), minor_of(version)
+    return bool(current and target and current < _V2_STORE_REMOVED <= target)
+
+
+def v2_data_finding(host: str) -> Finding:
+    return finding(
+        "E040",
+        Subject("etcd", host=host),
+        "has user data in its v2 store, so etcd 3.6 would not start.",
+        "Delete the v2 keys, users and roles with `ETCDCTL_API=2 etcdctl` (this needs "
+        "--enable-v2), and wait for each member's next Raft snapshot (--snapshot-count). To "
+        "postpone the etcd upgrade, plan with `--etcd keep`.",
+    )
+
+
+@check(E040="etcd's v2 store contains user data")
+def v2_store(facts: Facts) -> Iterator[Finding]:
+    for host in (h for h in facts.state.hosts if h.has_v2_data and facts.touches_etcd):
+        etcd = host.component("etcd")
+        if drops_v2_store(etcd, facts.target.etcd) and not etcd.etcd_settings.skips_v2_check:
+            yield v2_data_finding(host.name)
+
+
+@check(E041="etcd's user authentication is enabled")
+def authentication(facts: Facts) -> Iterator[Finding]:
+    """Report `etcdctl auth enable`. etcd's JSON gateway does not accept a certificate as a user,
+    and etcd supports no rolling upgrade from 3.4 with authentication (its 3.5 upgrade guide)."""
+    if any(unread.cause == "etcd-auth" for unread in facts.state.unread):
+        yield finding(
+            "E041",
+            "etcd",
+            "has user authentication enabled, so pawl cannot check its health or take a snapshot.",
+            "Run `etcdctl auth disable` before the upgrade and `etcdctl auth enable` after it. "
+            "Users and roles are kept, but in between every client that passes etcd's TLS checks "
+            "has full access.",
+        )
