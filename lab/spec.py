@@ -103,6 +103,8 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
     control_planes: int = 3
     etcd_members: int = 3
     workers: int = 3
+    docker: str = ""
+    """A directory with docker, dockerd and cri-dockerd, for the kubeadm control plane nodes."""
     cri_o: int = 0
     """Number of kubeadm control plane nodes, counted from the last, that use CRI-O instead of
     containerd."""

@@ -120,6 +120,13 @@ SHARDS = {
         covers=("CRI-O",),
         artifacts="runtimes",
     ),
+    "docker": Tier(
+        "A one-node kubeadm upgrade with Docker Engine and cri-dockerd",
+        exclusive_labs=_labs("docker"),
+        artifacts="cluster",
+        newest=False,
+        covers=("Docker Engine",),
+    ),
     "ecosystem": Tier(
         "A kubeadm upgrade with flannel, Traefik, CloudNativePG, metrics-server and Argo CD",
         exclusive_labs=_labs("ecosystem"),

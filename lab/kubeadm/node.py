@@ -9,13 +9,13 @@ from typing import Any
 
 import yaml
 
-from lab.kubeadm import crio, packages, vm_node
+from lab.kubeadm import crio, docker, packages, vm_node
 from lab.kubeadm.releases import PAUSE
 from lab.machines.cloudinit import File, Files, Seed
 from lab.pki import Pki
 from lab.probe import APPLY, Prober, wait
 from lab.roles import control_plane, worker
-from lab.spec import LabSpec, MachineSpec
+from lab.spec import LabSpec
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import WATCH_TERMINATION_SINCE
 from pawl.core.preflight.graceful_stop import DELAY, WATCHES
@@ -86,7 +86,9 @@ def host(seed: Seed, files: Files) -> None:
     use_mirror(seed, files)
     if "cri-o" in seed.machine.versions:
         crio.render(seed, files, _REGISTRIES)
-    runtime, socket = _runtime(seed.machine)
+    runtime, socket = _runtime(seed)
+    if runtime == docker.UNIT:
+        docker.render(seed, files, _REGISTRIES)
     files.text("/etc/crictl.yaml", f"runtime-endpoint: {socket}\n")
     files.text("/etc/cni/net.d/10-lab.conflist", json.dumps(worker.cni(seed), indent=1))
     hosts = files["/etc/hosts"].content.decode()
@@ -125,7 +127,7 @@ def first_boot(
     """
     planes = [m for m in seed.machines if m.role == "control-plane"]
     waits = _WAIT.format(seed.lab.network.mirror, 80)
-    runtime, _ = _runtime(seed.machine)
+    runtime, _ = _runtime(seed)
     if seed.machine == planes[0]:
         verb, documents = "init", init
     else:
@@ -143,9 +145,11 @@ def first_boot(
     files.text("/etc/systemd/system/kubeadm.service", unit + then)
 
 
-def _runtime(machine: MachineSpec) -> tuple[str, str]:
+def _runtime(seed: Seed) -> tuple[str, str]:
     """Return the systemd unit and the socket of the machine's container runtime."""
-    if "cri-o" in machine.versions:
+    if seed.lab.docker and seed.machine.role == "control-plane":
+        return docker.UNIT, docker.SOCKET
+    if "cri-o" in seed.machine.versions:
         return "crio.service", crio.SOCKET
     return "containerd.service", worker.SOCKET
 
@@ -157,7 +161,7 @@ def _token(seed: Seed) -> str:
 def _registration(seed: Seed) -> dict[str, Any]:
     return {
         "name": seed.machine.name,
-        "criSocket": _runtime(seed.machine)[1],
+        "criSocket": _runtime(seed)[1],
         "kubeletExtraArgs": _flags(
             seed, {"node-ip": seed.address(), "node-labels": f"pawl.dev/pool={seed.machine.pool}"}
         ),

@@ -51,7 +51,6 @@ class Cluster:
                 "--unsafe-no-fsync",
                 *tls,
                 *flags,
-                *flags,
             ],
             stderr=(self.directory / f"{host.name}.log").open("ab"),
         )

@@ -133,7 +133,8 @@ class SimHosts(SimPort):
     async def has_v2_data(
         self, host: str, etcd: EtcdSettings, etcdutl_checksums: Collection[str]
     ) -> bool:
-        return self._world.hosts[host].has_v2_requests
+        _, found = await self.reach(host)
+        return found.has_v2_requests
 
     async def restore_snapshot(
         self,

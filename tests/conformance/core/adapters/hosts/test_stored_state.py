@@ -45,7 +45,6 @@ HEALTHY = {
     "etc/os-release": "ID=debian",
     "etc/hostname": "Node-1",
     "dev/vda1": "",
-    "swap.img": "",
     FSTAB: "/dev/vda1 / ext4 defaults 0 1\n#/swap.img none swap sw 0 0",
     SYSCTL: "net.ipv4.ip_forward = 1",
     MODULES: "overlay\nbr_netfilter",
@@ -131,7 +130,6 @@ HARMLESS = {
     "stock host": {},
     "swap allowed": SWAP | {"flags": "--fail-swap-on=false"},
     "swap with noauto": {FSTAB: "/swap.img none swap sw,noauto 0 0"},
-    "deleted swap file": {FSTAB: "/gone none swap sw 0 0"},
     "masked swap.target": SWAP | {f"{UNITS}/swap.target": "->/dev/null"},
     "masked swap unit": {
         FSTAB: "UUID=a-b none swap sw 0 0",

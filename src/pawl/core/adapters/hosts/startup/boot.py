@@ -158,10 +158,8 @@ def _swap(stored: StoredState, kubelet: Settings) -> Iterator[BootProblem]:
     }
     if "swap.target" not in masked:
         for entry in (entry for entry in _fstab(stored) if entry.type == "swap"):
-            # A swap device, such as an encrypted one, may be created at boot.
-            is_file = entry.source.startswith("/") and not entry.source.startswith("/dev/")
-            is_deleted = is_file and entry.device == "absent"
-            if not is_deleted and _unit_name(entry.source, "swap") not in masked:
+            # A missing swap file or device counts too, because it may be created at boot.
+            if _unit_name(entry.source, "swap") not in masked:
                 sources[entry.source] = "/etc/fstab"
         zram = {text.replace(" ", ""): path for path, text in stored.settings("zram")}
         is_unused = "zram-size=0" in zram or any(text.startswith("mount-point") for text in zram)

@@ -45,7 +45,8 @@ async def test_host_is_checked_again_after_its_hooks(
     assert ("PAWL-H060" if problems else "PAWL-H061") in repr(await run_plan(cluster, plan))
     assert host.boot_id == boot_id
     host.boot_problems, host.awaits_reboot = (), True
-    assert (await resume(cluster, plan)).outcome == "done"
+    resume(cluster)
+    assert (await run_plan(cluster, plan)).outcome == "done"
     assert host.boot_id != boot_id
 
 
