@@ -19,7 +19,6 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from pawl.core.preflight.checks.etcd_store import USER_AUTHENTICATION
 from pawl.core.model import waivers as waiver_model
 from pawl.core.model.actions import PointOfNoReturn, Preflight, VerifyUpgrade
 from pawl.core.model.binaries import Binaries
@@ -49,6 +48,7 @@ from pawl.core.planning.rollback.paths import with_rollback_paths
 from pawl.core.preflight import checks, interrupted, skew
 from pawl.core.preflight.access_gaps import access_gaps
 from pawl.core.preflight.checks.access import NO_UPGRADE_METHOD
+from pawl.core.preflight.checks.etcd_store import USER_AUTHENTICATION
 from pawl.core.preflight.excluded_workers import exclude, workers_of
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.preflight.pool_sizes import pool_sizes
@@ -115,7 +115,11 @@ def plan(
     )
     findings, used = waiver_model.apply(checks.run(facts), tuple(waivers), iso_date(state.taken_at))
     blockers = [f for f in findings if f.is_blocking]
-    for code in (waiver_model.UNSUPPORTED_VERSION, waiver_model.UNKNOWN_TARGET, USER_AUTHENTICATION):
+    for code in (
+        waiver_model.UNSUPPORTED_VERSION,
+        waiver_model.UNKNOWN_TARGET,
+        USER_AUTHENTICATION,
+    ):
         if unsupported := [f for f in blockers if f.code == code]:
             # Other findings are incomplete for such a cluster.
             raise Refused([f.sentence() for f in unsupported], unsupported)

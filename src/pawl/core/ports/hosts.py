@@ -17,10 +17,9 @@ from typing import Literal, Protocol
 import msgspec
 
 from pawl.core.model.facts.cluster import FileChecksums
+from pawl.core.model.facts.etcd_settings import EtcdSettings
 from pawl.core.model.packages import Capability
 from pawl.core.ports.artifacts import Download
-
-from pawl.core.model.facts.etcd_settings import EtcdSettings
 
 
 class StagedFile(msgspec.Struct, frozen=True, kw_only=True):
