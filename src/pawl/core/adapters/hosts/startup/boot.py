@@ -213,8 +213,9 @@ def _missing_devices(stored: StoredState) -> Iterator[BootProblem]:
     """Report the entries of /etc/fstab that would send the boot to emergency mode."""
     absent = [e for e in _fstab(stored) if e.device == "absent" and e.type != "swap"]
     is_lookup_unreliable = any(entry.target == "/" for entry in absent)
+    masked = stored.names("masked")
     for entry in absent:
-        is_masked = _unit_name(entry.target, "mount") in stored.names("masked")
+        is_masked = _unit_name(entry.target, "mount") in masked
         if entry.need == "required" and entry.target != "/" and not is_masked:
             detail = f"the device {entry.source} for {entry.target} does not exist"
             yield BootProblem("device", "/etc/fstab", detail, warning=is_lookup_unreliable)

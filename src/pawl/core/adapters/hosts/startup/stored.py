@@ -26,6 +26,8 @@ _OTHER_UNITS = (
     *("ssh.socket", "docker.socket", "cri-docker.socket", "cri-dockerd.socket"),
 )
 _MAX_OUTPUT = 2 << 20
+_MAX_LINES = 2000
+"""The limit for each section, which bounds the time that malicious output can take to check."""
 
 
 class StoredState:
@@ -42,7 +44,7 @@ class StoredState:
         return self._sections.get(section, "")
 
     def lines(self, section: str) -> list[str]:
-        return self.text(section).splitlines()
+        return self.text(section).splitlines()[:_MAX_LINES]
 
     def names(self, section: str) -> set[str]:
         """Return the file names in a section that lists paths."""
@@ -52,7 +54,7 @@ class StoredState:
         """Return the properties of the systemd units, by unit name."""
         blocks = (
             dict(line.partition("=")[::2] for line in block.splitlines())
-            for block in self.text("units").split("\n\n")
+            for block in "\n".join(self.lines("units")).split("\n\n")
         )
         return {block["Id"]: block for block in blocks if "Id" in block}
 

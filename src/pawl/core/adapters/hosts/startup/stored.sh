@@ -115,7 +115,7 @@ containerd_config() {
 	# A container gets its kernel settings, mounts and hostname from outside.
 	if [ ! -e run/systemd/container ]; then
 		section fstab && fstab
-		section mounts && grep -Ev '^([^ ]* ){4}(/(run|proc|sys|dev)/|[^ ]*/pods/)' proc/self/mountinfo
+		section mounts && grep -Ev '^([^ ]* ){4}(/(run|proc|sys|dev)/|[^ ]*/pods/)| - overlay ' proc/self/mountinfo
 		section scripted && scripted
 		section masked && find etc/systemd etc/sysctl.d etc/modules-load.d -maxdepth 2 \( -lname /dev/null -o -type f -empty \)
 		section enabled
