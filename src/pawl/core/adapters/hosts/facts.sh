@@ -95,10 +95,10 @@ while [ $# -ge 4 ]; do
 		# Ignore an interrupted installation, so that it is repeated. In that case rpm lists two versions.
 		case $package in half-* | unpacked* | config-files* | not-installed* | *' '*' '*) package='' ;; esac
 		# A rollback to binaries that were saved without their package does not change the package database.
-		for saved in "$root"/kubelet/*/kubelet; do
-			if [ -e "$saved" ] && [ ! -e "$saved.deb" ] && [ ! -e "$saved.rpm" ]; then
+		for saved in "$root"/kubelet/*/.saved; do
+			if [ -e "$saved" ]; then
 				actual=$(timeout 10 /usr/bin/kubelet --version 2>/dev/null </dev/null)
-				[ "$saved" != "$root/kubelet/${actual#* v}/kubelet" ] || package=" ${actual#* v}"
+				[ "$saved" != "$root/kubelet/${actual#* v}/.saved" ] || package=" ${actual#* v}"
 			fi
 		done
 		emit kubelet-package "${package#* }"

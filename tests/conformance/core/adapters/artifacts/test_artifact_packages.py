@@ -102,6 +102,8 @@ def test_directory_of_packages_needs_no_index(place: Path, tmp_path: Path) -> No
     for path in place.rglob(f"*_{V}-*_{ARCH}.deb"):
         shutil.copy(path, directory)
     assert_kubelet_artifact(fetch(tmp_path, packages=str(directory)), place)
+    shutil.copy(*(directory / f"kubectl_{V}-{r}_{ARCH}.deb" for r in ("1.9", "1.10")))
+    assert_kubelet_artifact(fetch(tmp_path, packages=str(directory)), directory)
     (directory / "SHA256SUMS").write_text(f"{'0' * 64}  kubelet_{V}-1.10_{ARCH}.deb\n")
     shutil.rmtree(tmp_path / "cache")
     with pytest.raises(ArtifactError, match="SHA-256"):

@@ -10,6 +10,7 @@ Binaries in the packages are also compared with the upstream checksums that ship
 
 from __future__ import annotations
 
+import dataclasses
 import hashlib
 import re
 import tempfile
@@ -47,7 +48,7 @@ from pawl.core.adapters.artifacts.transfer import (
 )
 from pawl.core.adapters.artifacts.unreachable import ReachabilityCache
 from pawl.core.adapters.config.semantics import is_private, is_url
-from pawl.core.adapters.files import copy_hashed
+from pawl.core.adapters.files import copy_hashed, sha256_of
 from pawl.core.model.errors import ArtifactError
 from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.ports.artifacts import (
@@ -153,7 +154,11 @@ class PackageRepository:
             async with self._open(request, Path(scratch), ignore_progress) as place:
                 available = await self._available(place, request, Path(scratch))
             for name in PACKAGES[cached.component]:
-                self._select_package(name, available, place, request)
+                package = self._select_package(name, available, place, request)
+                if not package.sha256:  # a directory without an index
+                    file = Path(place.base, package.path)
+                    sha256 = await anyio.to_thread.run_sync(sha256_of, file)
+                    available.append(dataclasses.replace(package, sha256=sha256))
             if dependencies.has_changed(cached.files, available):
                 return True
         self._checked_until[request] = time.monotonic() + RECHECK_SECONDS
