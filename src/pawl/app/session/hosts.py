@@ -68,10 +68,12 @@ class HostSession(LocalSession):
     @cached_property
     def connections(self) -> Connections:
         from pawl.core.adapters.hosts import Connections
+        from pawl.core.adapters.hosts.sudo import read_password
 
         raise_open_file_limit()
-        timeouts = self.config.policy.timeouts
-        connections = Connections(self.config.ssh, self.inventory, timeouts=timeouts)
+        ssh, timeouts = self.config.ssh, self.config.policy.timeouts
+        password = read_password(ssh, self.config.cluster) if ssh else ""
+        connections = Connections(ssh, self.inventory, timeouts=timeouts, sudo_password=password)
         self._stack.push_async_callback(connections.aclose)
         return connections
 

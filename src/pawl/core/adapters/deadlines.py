@@ -20,10 +20,10 @@ cluster by this timeout.
 def http_timeout(seconds: float) -> httpx2.Timeout:
     """Return HTTP timeouts that allow `seconds` for each phase of a request, but less for
     connecting."""
-    return httpx2.Timeout(seconds, connect=_connect_seconds(seconds))
+    return httpx2.Timeout(seconds, connect=connect_seconds(seconds))
 
 
-def _connect_seconds(seconds: float) -> float:
+def connect_seconds(seconds: float) -> float:
     """Return the connect timeout, which grows if `policy.timeouts.read` exceeds its default."""
     return min(seconds, max(CONNECT_SECONDS, seconds / 5))
 
@@ -36,7 +36,7 @@ def describe_request_failure(url: str, error: Exception, seconds: float) -> str:
     """
     server = "/".join(url.split("/", 3)[:3])
     if isinstance(error, httpx2.ConnectTimeout):
-        limit = _connect_seconds(seconds)
+        limit = connect_seconds(seconds)
         return f"{server} did not accept a connection within {limit:g} s (see {READ_SETTING})"
     if isinstance(error, httpx2.TimeoutException):
         return f"{url} did not respond within {seconds:g} s (see {READ_SETTING})"

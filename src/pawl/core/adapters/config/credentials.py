@@ -7,6 +7,7 @@ configuration error, instead of failing later while pawl reads the cluster.
 
 from __future__ import annotations
 
+import os
 import ssl
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -54,10 +55,10 @@ def _ssh_key_problems(path: Path) -> Iterator[str]:
     try:
         asyncssh.read_private_key(path)
     except asyncssh.KeyEncryptionError:
-        yield _passphrase_problem(path)
+        yield from _passphrase_problems(path)
     except asyncssh.KeyImportError as error:
         if "assphrase" in str(error):
-            yield _passphrase_problem(path)
+            yield from _passphrase_problems(path)
         else:
             yield (
                 f"ssh.key: {path} is not an SSH private key ({error}); specify the private key, "
@@ -67,11 +68,12 @@ def _ssh_key_problems(path: Path) -> Iterator[str]:
         yield f"ssh.key: {path} cannot be read: {error.strerror}"
 
 
-def _passphrase_problem(path: Path) -> str:
-    return (
-        f"ssh.key: {path} is protected by a passphrase, which pawl cannot prompt for when a run "
-        "resumes; use a dedicated key without a passphrase (`ssh-keygen -t ed25519 -N ''`)"
-    )
+def _passphrase_problems(path: Path) -> Iterator[str]:
+    if not os.environ.get("SSH_AUTH_SOCK"):
+        yield (
+            f"ssh.key: {path} is protected by a passphrase, and no SSH agent is running; start "
+            f"ssh-agent and run `ssh-add {path}`"
+        )
 
 
 def _known_hosts_problems(path: Path) -> Iterator[str]:

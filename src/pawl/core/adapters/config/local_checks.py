@@ -48,6 +48,8 @@ def _file_problems(data: Mapping[str, Any], base: Path) -> Iterator[str]:
 
 
 def _dns_problems(data: Mapping[str, Any]) -> Iterator[str]:
+    if section(data, "ssh").get("forward"):  # The far end of the tunnel resolves the names.
+        return
     for index, host in enumerate(as_list(data.get("hosts"))):
         address = host.get("address") if isinstance(host, Mapping) else None
         if isinstance(address, str) and not _is_resolvable(address):

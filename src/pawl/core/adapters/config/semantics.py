@@ -21,7 +21,7 @@ import msgspec
 from pawl.core.adapters.config.structure import convert, local_paths, spelling_hint
 from pawl.core.model.actions import KINDS
 from pawl.core.model.dates import is_iso_date
-from pawl.core.model.endpoints import is_ip
+from pawl.core.model.endpoints import is_host, is_ip
 from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.settings.add_ons import VERSION, AddOnConfig
 from pawl.core.model.settings.artifacts import SOURCES
@@ -58,7 +58,7 @@ def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:
         *_store_problems(data.get("store")),
         *_host_problems(hosts),
         *_missing_file_problems(data, base),
-        *_ssh_problems(section(data, "ssh")),
+        *_ssh_problems(section(data, "ssh"), hosts),
         *_api_problems(section(data, "api")),
         *_load_balancer_problems(data, hosts),
         *_layout_problems(section(data, "layout")),
@@ -132,9 +132,15 @@ def _missing_file_problems(data: Mapping[str, Any], base: Path) -> Iterator[str]
             yield f"{place}: no file at {path}; correct the path"
 
 
-def _ssh_problems(ssh: Mapping[str, Any]) -> Iterator[str]:
-    if ssh and not (ssh.get("key") or ssh.get("agent") or ssh.get("config")):
-        yield "ssh.key: is missing; specify a private key, or set `agent: true`"
+def _ssh_problems(ssh: Mapping[str, Any], hosts: list[Mapping[str, Any]]) -> Iterator[str]:
+    users = {"ssh.user": ssh.get("user")}
+    for index, host in enumerate(hosts):
+        users[f"hosts[{index}].ssh_user"] = host.get("ssh_user")
+        if (alias := host.get("ssh_host")) and not is_host(str(alias)):
+            yield f"hosts[{index}].ssh_host: `{alias}` is not an alias, host name or IP address"
+    for place, user in users.items():
+        if user and not re.fullmatch(r"\w[\w.@+\\-]*", str(user)):
+            yield f"{place}: `{user}` is not a valid user name"
     jump = ssh.get("jump")
     if isinstance(jump, str) and jump and not (is_endpoint(jump) or is_endpoint(f"{jump}:22")):
         yield f"ssh.jump: `{jump}` is not a valid host; expected USER@HOST:PORT"

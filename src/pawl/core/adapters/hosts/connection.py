@@ -1,6 +1,6 @@
 """Run commands as root over one persistent SSH connection per host.
 
-An SSH user other than root needs passwordless `sudo`. pawl checks this once when it connects, so
+An SSH user other than root needs `sudo`. pawl checks this once when it connects, so
 that individual commands do not have to.
 
 Each command that changes a host gets its own SSH session and `sudo` call, so that the host logs it.
@@ -17,11 +17,11 @@ import asyncio
 import contextlib
 import shlex
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
+from functools import partial
 from typing import BinaryIO
-from weakref import WeakKeyDictionary
 
 import asyncssh
 
@@ -29,29 +29,26 @@ from pawl.core.adapters.call_log import READ, describe_command, logged
 from pawl.core.adapters.deadlines import SSH_SETTING, root_cause
 from pawl.core.adapters.hosts.api_workers import IDENTITY_SCRIPT, identity_mismatch
 from pawl.core.adapters.hosts.inventory import Inventory
-from pawl.core.adapters.hosts.login import DEFAULT_TIMEOUTS, jump_host, log_in
+from pawl.core.adapters.hosts.login import DEFAULT_TIMEOUTS, Logins, SharedLogin
 from pawl.core.adapters.hosts.persistent_shell import PersistentShell, ShellExited
 from pawl.core.adapters.hosts.remote_output import (
     CHUNK_BYTES,
+    MAX_SESSION_RETRIES,
+    SESSION_RETRY_SECONDS,
     RemoteResult,
     decode,
     read_output,
+    run_as_user,
     run_in_shell,
 )
-from pawl.core.model.errors import InspectionFailed, Unreachable
+from pawl.core.adapters.hosts.sudo import Sudo
+from pawl.core.adapters.hosts.tunnels import Tunnels
+from pawl.core.model.errors import Unreachable
 from pawl.core.model.settings.access import SshConfig
-from pawl.core.model.settings.machines import ApiWorker, UnlistedHost
+from pawl.core.model.settings.machines import ApiWorker
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.text import single_line
 
-SESSION_RETRY_SECONDS = 0.05
-"""Seconds between attempts to open an SSH session on a host that is at its session limit."""
-MAX_SESSION_RETRIES = 40
-"""The maximum number of retries to open an SSH session while no other command is running.
-
-sshd keeps counting a session for a moment after it ends. With `MaxSessions 1`, it rejected every
-third consecutive command.
-"""
 SESSION_LIMIT_BACKOFF_SECONDS = 60.0
 """Seconds for which pawl does not keep an idle shell open on a host after it hit sshd's MaxSessions
 limit."""
@@ -59,10 +56,6 @@ QUOTING_PROBE = "\\'\n!$x"
 """Characters that non-POSIX shells misinterpret inside quotes, used to test the login shell."""
 MAX_OUTPUT_BYTES = 256 << 20
 """The output limit of one command. The largest, a busy node's connection list, is tens of MB."""
-
-
-Forwards = dict[tuple[str, int], int]
-"""The local port of each SSH port forward, by remote address and port."""
 
 
 class Connections:
@@ -79,43 +72,27 @@ class Connections:
         inventory: Inventory,
         max_bytes: int = MAX_OUTPUT_BYTES,
         timeouts: TimeoutConfig = DEFAULT_TIMEOUTS,
+        sudo_password: str = "",
     ) -> None:
-        self._settings = ssh
+        self.logins = Logins(ssh, timeouts)
+        self.tunnels = Tunnels(self.logins, inventory)
+        self.sudo = Sudo(sudo_password)
         self._max_bytes = max_bytes
         self._timeouts = timeouts
         self.inventory = inventory
-        self._open: dict[str, asyncssh.SSHClientConnection] = {}
+        self._open = defaultdict[str, SharedLogin](SharedLogin)
         self._idle_shells: dict[str, PersistentShell] = {}
         self._session_limited_until: dict[str, float] = {}
         """For each host that hit sshd's MaxSessions limit, the monotonic time until which pawl does
         not keep an idle shell open there."""
-        self._jump: asyncssh.SSHClientConnection | None = None
         self._users: Counter[asyncssh.SSHClientConnection] = Counter()
-        self._locks: dict[str, asyncio.Lock] = {}
-        self._ports: WeakKeyDictionary[asyncssh.SSHClientConnection, Forwards] = WeakKeyDictionary()
-
-    @property
-    def _ssh(self) -> SshConfig:
-        if self._settings is None:
-            raise Unreachable("this operation requires SSH, but pawl.yaml has no `ssh` section")
-        return self._settings
-
-    def _as_root(self, argv: Sequence[str]) -> str:
-        """Return the command line for the login shell, with sudo if needed.
-
-        The command uses `exec`, so that SSH reports a fatal signal as a signal. Some shells would
-        otherwise convert it to an exit code.
-        """
-        sudo = () if self._ssh.user == "root" else ("sudo", "-n", "--")
-        return shlex.join(("exec", *sudo, *argv))
 
     @asynccontextmanager
     async def _use(self, name: str, timeout: float) -> AsyncIterator[asyncssh.SSHClientConnection]:
         """Yield the host's connection, and raise `Unreachable` if the block exceeds `timeout`."""
-        connection: asyncssh.SSHClientConnection | None = None
+        connection = await self._open[name].get(partial(self._connect, name))
         try:
             async with asyncio.timeout(timeout):
-                connection = await self._connect_or_raise(name)
                 with self._track_use(name, connection):
                     yield connection
         except TimeoutError:
@@ -134,21 +111,12 @@ class Connections:
 
     def _setting(self, timeout: float) -> str:
         """Return a reference to the setting that has this value, if any."""
-        return f" (see {SSH_SETTING})" if timeout == self._timeouts.ssh else ""
-
-    async def _connect_or_raise(self, name: str) -> asyncssh.SSHClientConnection:
-        """Return the host's SSH connection, or raise `Unreachable` with troubleshooting advice."""
-        try:
-            return await self._connection(name)
-        except asyncssh.PermissionDenied as error:
-            raise Unreachable(
-                f"{name} refused {self._ssh.user} with {self._ssh.key or 'the available keys'}: "
-                f"{error}; specify another user (ssh.user, --ssh-user), or add the public key to "
-                "this user's authorized_keys"
-            ) from error
-        except (OSError, asyncssh.Error) as error:
-            reason = root_cause(error)
-            raise Unreachable(f"host {name} cannot be reached over SSH: {reason}") from error
+        settings = {
+            self._timeouts.stage: "stage",
+            self._timeouts.read: "read",
+            self._timeouts.ssh: "ssh",
+        }
+        return f" (see `policy.timeouts.{settings[timeout]}`)" if timeout in settings else ""
 
     async def run(
         self,
@@ -162,7 +130,7 @@ class Connections:
 
         Args:
             name: The host's name.
-            timeout: Seconds for the whole call, including the time to connect.
+            timeout: Seconds for the command. A login has its own timeouts.
             stdin: The command's input. An open file is streamed in chunks.
 
         Raises:
@@ -197,29 +165,6 @@ class Connections:
                     "outcome of the command is unknown"
                 )
             return RemoteResult(code=process.exit_status, out=out, err=err)
-
-    async def forward(self, address: str, port: int, timeout: float) -> int:
-        """Forward a local port to a remote address and port over SSH, and return the local port.
-
-        The tunnel goes through the host that has the address, or else through the jump host.
-        Returns 0 if there is neither.
-        """
-        hosts = (h for h in self.inventory.listed() if not isinstance(h, UnlistedHost))
-        name = next((h.name for h in hosts if h.address == address), "")
-        if name:
-            async with self._use(name, timeout) as connection:
-                return await self._forwarded(connection, address, port)
-        jump = await self._jump_connection()
-        return await self._forwarded(jump, address, port) if jump else 0
-
-    async def _forwarded(
-        self, connection: asyncssh.SSHClientConnection, address: str, port: int
-    ) -> int:
-        ports = self._ports.setdefault(connection, {})
-        if (address, port) not in ports:
-            listener = await connection.forward_local_port("127.0.0.1", 0, address, port)
-            ports[address, port] = listener.get_port()
-        return ports[address, port]
 
     async def local_address(self, name: str, timeout: float) -> str:
         """Return the local IP address of the SSH connection to a host."""
@@ -291,7 +236,7 @@ class Connections:
         """Keep a remote shell open for the next command, or close it if the host already has an
         idle shell, the connection was replaced, or the host recently hit its SSH session limit."""
         crowded = time.monotonic() < self._session_limited_until.get(name, 0.0)
-        if crowded or name in self._idle_shells or self._open.get(name) is not connection:
+        if crowded or name in self._idle_shells or self._open[name].connection is not connection:
             shell.close()
         else:
             self._idle_shells[name] = shell
@@ -313,9 +258,13 @@ class Connections:
     ) -> asyncssh.SSHClientProcess[bytes]:
         """Start a remote command, retrying while sshd's MaxSessions limit rejects new sessions."""
         retries = 0
+        command, password = self.sudo.command(name, argv)
         while True:
             try:
-                return await connection.create_process(self._as_root(argv), encoding=None)
+                process = await connection.create_process(command, encoding=None)
+                with contextlib.suppress(BrokenPipeError):
+                    process.stdin.write(password)
+                return process
             except asyncio.CancelledError:
                 self._drop(name, connection)  # the half-open session could not be closed otherwise
                 raise
@@ -331,39 +280,26 @@ class Connections:
                     raise
             await asyncio.sleep(SESSION_RETRY_SECONDS)
 
-    async def _connection(self, name: str) -> asyncssh.SSHClientConnection:
-        async with self._locks.setdefault(name, asyncio.Lock()):
-            kept = self._open.get(name)
-            if kept is not None and not kept.is_closed():
-                return kept
-            host = await self.inventory.find(name)
-            with logged("ssh", f"{name}: log in as {self._ssh.user} at {host.address}", READ):
-                connection = await log_in(
-                    self._ssh,
-                    name,
-                    host.address,
-                    await self._jump_connection(),
-                    self._timeouts,
-                )
-            try:
+    async def _connect(self, name: str) -> asyncssh.SSHClientConnection:
+        """Log in to a host and check that commands run as root, or raise `Unreachable`."""
+        host = await self.inventory.find(name)
+        connection = await self.logins.open(host)
+        route = self.logins.confirmed[host]
+        try:
+            async with asyncio.timeout(self._timeouts.ssh):
                 await self._check_login_shell(name, connection)
-                await self._check_sudo(name, connection)
+                await self.sudo.check(name, route.user, partial(run_as_user, name, connection))
                 if isinstance(host, ApiWorker):
                     await self._check_identity(host, connection)
-            except BaseException:
-                connection.abort()
+        except BaseException as error:
+            connection.abort()
+            if not isinstance(error, OSError | asyncssh.Error):
                 raise
-            self._open[name] = connection
-            return connection
-
-    async def _jump_connection(self) -> asyncssh.SSHClientConnection | None:
-        """Return the persistent connection to the jump host, or None if none is configured."""
-        if not self._ssh.jump:
-            return None
-        async with self._locks.setdefault("", asyncio.Lock()):
-            if self._jump is None or self._jump.is_closed():
-                self._jump = await jump_host(self._ssh, self._timeouts)
-            return self._jump
+            late = f"its first commands took over {self._timeouts.ssh:g} s (see {SSH_SETTING})"
+            raise Unreachable(
+                f"host {name} cannot be reached over SSH as {route}: {root_cause(error, late)}"
+            ) from error
+        return connection
 
     async def _check_login_shell(self, name: str, connection: asyncssh.SSHClientConnection) -> None:
         """Raise `Unreachable` if the login shell alters commands or adds text to their output.
@@ -372,8 +308,8 @@ class Connections:
         quoting rules from sh, and bash reads .bashrc for each command.
         """
         argv = ["exec", "/bin/sh", "-c", 'printf %s "$1"', "sh", QUOTING_PROBE]
-        process = await connection.create_process(shlex.join(argv), encoding=None)
-        out, err = await read_output(name, process, CHUNK_BYTES)
+        result = await run_as_user(name, connection, shlex.join(argv))
+        out, err, user = result.out, result.err, connection.get_extra_info("username")
         if out == QUOTING_PROBE:
             return
         reason = single_line(err or out)
@@ -384,24 +320,8 @@ class Connections:
             )
             remedy = "change its startup files, such as .bashrc, to print only on a terminal"
         raise Unreachable(
-            f"the login shell of {self._ssh.user} on {name} alters commands or their "
-            f"output: {reason[:300] or f'exit code {process.exit_status}'}; {remedy}"
-        )
-
-    async def _check_sudo(self, name: str, connection: asyncssh.SSHClientConnection) -> None:
-        """Raise `InspectionFailed` with sudo's error message if the SSH user cannot become root."""
-        user = self._ssh.user
-        if user == "root":
-            return
-        process = await self._start_process(name, connection, ["/bin/sh", "-c", ":"])
-        _, err = await read_output(name, process, CHUNK_BYTES)
-        if process.exit_status == 0:
-            return
-        stderr = " ".join(err.split()) or f"exit code {process.exit_status}"
-        raise InspectionFailed(
-            f"{user} cannot become root on {name}: {stderr[:300]}; pawl needs sudo for all "
-            f"commands, without a password or a terminal; add `{user} ALL=(root) NOPASSWD: ALL` "
-            f"and `Defaults:{user} !requiretty` to /etc/sudoers.d/pawl"
+            f"the login shell of {user} on {name} alters commands or their "
+            f"output: {reason[:300] or f'exit code {result.code}'}; {remedy}"
         )
 
     async def _check_identity(
@@ -426,24 +346,22 @@ class Connections:
             self._users[connection] -= 1
             if not self._users[connection]:
                 del self._users[connection]
-                if self._open.get(name) is not connection:
+                if self._open[name].connection is not connection:
                     connection.abort()
 
-    def _drop(self, name: str, connection: asyncssh.SSHClientConnection | None) -> None:
+    def _drop(self, name: str, connection: asyncssh.SSHClientConnection) -> None:
         """Remove a connection from the pool, and close it once no command is using it.
 
         A newer connection to the same host is not affected.
         """
-        if connection is None:
-            return
-        if self._open.get(name) is connection:
-            del self._open[name]
+        if self._open[name].connection is connection:
+            self._open[name].connection = None
             self._idle_shells.pop(name, None)
         if connection not in self._users:
             connection.abort()
 
     async def access_errors(self, names: Sequence[str], timeout: float) -> tuple[str, ...]:
-        """Return an error message for each host on which pawl cannot run commands as root."""
+        """Return the distinct errors that prevent running commands as root on these hosts."""
 
         async def reason(name: str) -> str:
             try:
@@ -452,15 +370,11 @@ class Connections:
             except Unreachable as error:
                 return str(error)
 
-        return tuple(filter(None, await asyncio.gather(*map(reason, names))))
+        return tuple(filter(None, dict.fromkeys(await asyncio.gather(*map(reason, names)))))
 
     async def aclose(self) -> None:
-        for connection in self._open.values():
-            connection.close()
-        await asyncio.gather(
-            *(c.wait_closed() for c in self._open.values()), return_exceptions=True
-        )
+        await self.tunnels.aclose()
+        await asyncio.gather(*(login.aclose() for login in self._open.values()))
         self._open.clear()
         self._idle_shells.clear()
-        if self._jump is not None:
-            self._jump.close()
+        await self.logins.aclose()

@@ -1,27 +1,26 @@
-"""Log in to hosts over SSH with the key, agent or OpenSSH configuration set in pawl.yaml.
-
-Host keys are always verified. The known_hosts file is read for each connection, because a provider
-adds the new host key to it when it rebuilds a machine.
-"""
+"""Log in to hosts and jump hosts over SSH. Host keys are always verified."""
 
 from __future__ import annotations
 
 import asyncio
+import shlex
+import tempfile
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
-from functools import lru_cache
-from pathlib import Path
-from urllib.parse import urlsplit
+from contextlib import AsyncExitStack, suppress
 
 import asyncssh
-from msgspec.structs import replace
 
+from pawl.core.adapters.call_log import READ, logged
 from pawl.core.adapters.deadlines import READ_SETTING, SSH_SETTING, root_cause
-from pawl.core.model.endpoints import is_host
+from pawl.core.adapters.hosts.keys import KEY_TYPES, ClientKeys, host_keys
+from pawl.core.adapters.hosts.remote_output import run_as_user
+from pawl.core.adapters.hosts.routes import Route, Routes
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.settings.access import SshConfig
-from pawl.core.model.settings.openssh import fallback_keys
+from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.core.model.text import single_line
 
 DEFAULT_TIMEOUTS = TimeoutConfig()
 KEEPALIVES = 5
@@ -34,12 +33,13 @@ CIPHERS = (
     "aes256-ctr",
     "aes128-ctr",
 )
-
-
 HOST_KEYS = "ssh-ed25519,ecdsa-sha2-*,rsa-sha2-*"
 """Fallback host key algorithms, so that a host missing from known_hosts still presents a key."""
-KEY_TYPES = ("ecdsa", "ed25519", "rsa")
-"""SSH key types, as named by `ssh-keygen -t`."""
+_ADDRESSES = "PATH=$PATH:/usr/sbin:/sbin; hostname -I; hostname -f; ip -o addr | tr / ' '"
+
+
+class JumpFailed(Unreachable):
+    """A jump host cannot be used. The message is the same for all hosts behind it."""
 
 
 class NotTrusted(Unreachable):
@@ -47,43 +47,189 @@ class NotTrusted(Unreachable):
 
     Attributes:
         shown: The key's type and fingerprint, such as "ssh-ed25519 SHA256:…".
-        other: Whether known_hosts has a different key for the host's address.
+        other: Whether known_hosts has a different key for the host.
     """
 
-    def __init__(self, name: str, address: str, shown: str, known_hosts: str, other: bool) -> None:
+    def __init__(self, name: str, route: Route, shown: str) -> None:
         self.name = name
-        self.address = address
+        self.route = route
         self.shown = shown
-        self.other = other
-        detail = "has a different key for this host" if other else "has no key for this host"
+        self.other = bool(host_keys(route)[0])
         super().__init__(
-            f"the host key of {name} ({shown}) is not trusted: {known_hosts} {detail}; if the "
-            "host is new or was rebuilt, add its key to that file; otherwise, check which machine "
-            "is using the address"
+            f"the host key of {name} ({shown}) is not trusted: {route.known_hosts[0]} has "
+            f"{'a different' if self.other else 'no'} key for {route}; if the host is new or was "
+            "rebuilt, add its key to that file; otherwise, check which machine is using the address"
         )
 
 
-class _Client(asyncssh.SSHClient):
-    """An SSH client that rejects and records host keys that are not in known_hosts.
+class SharedLogin:
+    """Holds one SSH connection. Concurrent callers share a login attempt and its error."""
 
-    If authentication with `key` fails, the client tries the user's other keys.
+    def __init__(self) -> None:
+        self.connection: asyncssh.SSHClientConnection | None = None
+        self._lock = asyncio.Lock()
+        self._error: Unreachable | None = None
+
+    async def get(
+        self, connect: Callable[[], Awaitable[asyncssh.SSHClientConnection]]
+    ) -> asyncssh.SSHClientConnection:
+        """Return the open connection, or call `connect`, which may raise `Unreachable`."""
+        earlier = self._error
+        async with self._lock:
+            if self.connection is None or self.connection.is_closed():
+                if self._error is not None and self._error is not earlier:
+                    raise self._error
+                try:
+                    self.connection = await connect()
+                except Unreachable as error:
+                    self._error = error
+                    raise
+            return self.connection
+
+    async def aclose(self) -> None:
+        if self.connection is not None:
+            self.connection.close()
+            await self.connection.wait_closed()
+
+
+class Logins:
+    """Opens SSH connections, which share one connection per jump host. Call `aclose` when done.
+
+    Attributes:
+        confirmed: The route on which each host has been reached.
     """
 
-    def __init__(self, key: str, on_connect: Callable[[], object]) -> None:
-        self._on_connect = on_connect
+    def __init__(self, ssh: SshConfig | None, timeouts: TimeoutConfig = DEFAULT_TIMEOUTS) -> None:
+        self.timeouts = timeouts
+        self.confirmed: dict[HostConfig, Route] = {}
+        self._routes = Routes(ssh, timeouts.ssh) if ssh else None
+        self._jumps = defaultdict[Route, SharedLogin](SharedLogin)
+
+    async def routes(self, host: HostConfig) -> list[Route]:
+        """Return the host's confirmed route, or else its candidates. Raises `Unreachable`."""
+        if self._routes is None:
+            raise Unreachable("this operation requires SSH, but pawl.yaml has no `ssh` section")
+        route = self.confirmed.get(host)
+        return [route] if route else await self._routes.candidates(host)
+
+    async def open(self, host: HostConfig) -> asyncssh.SSHClientConnection:
+        """Log in to a host, or raise `Unreachable` with the route and the cause."""
+        errors = []
+        for route in await self.routes(host):
+            try:
+                through = await self.jump(route.jump) if route.jump else None
+                connection = await self._log_in(f"host {host.name}", route, through)
+                if route.is_guess:
+                    await self._confirm_address(host, route, connection)
+            except Unreachable as error:
+                errors.append(error)
+            else:
+                self.confirmed[host] = route
+                return connection
+        raise errors[0]
+
+    async def _confirm_address(
+        self, host: HostConfig, route: Route, connection: asyncssh.SSHClientConnection
+    ) -> None:
+        """Close the connection and raise `Unreachable` unless its host has the right address."""
+        async with AsyncExitStack() as stack:
+            stack.callback(connection.abort)
+            with suppress(OSError, asyncssh.Error):
+                async with asyncio.timeout(self.timeouts.ssh):
+                    result = await run_as_user(host.name, connection, _ADDRESSES)
+                if host.address in result.out.split():
+                    stack.pop_all()
+                    return
+        raise Unreachable(
+            f"the SSH alias {route.alias} leads to {route}, which did not report the address "
+            f"{host.address}; correct the alias, or set `ssh_host` for {host.name} in pawl.yaml"
+        )
+
+    async def jump(self, route: Route) -> asyncssh.SSHClientConnection:
+        """Return the connection to a jump host. Raises `JumpFailed` or `NotTrusted`."""
+
+        async def connect() -> asyncssh.SSHClientConnection:
+            through = await self.jump(route.jump) if route.jump else None
+            return await self._log_in(f"the jump host {route.alias}", route, through, JumpFailed)
+
+        return await self._jumps[route].get(connect)
+
+    async def _log_in(
+        self,
+        name: str,
+        route: Route,
+        through: asyncssh.SSHClientConnection | None,
+        failure: type[Unreachable] = Unreachable,
+    ) -> asyncssh.SSHClientConnection:
+        client = _Client(route)
+        async with AsyncExitStack() as stack:
+            await client.keys.connect_agent(stack, self.timeouts.read)
+            stack.enter_context(logged("ssh", f"{name}: log in as {route}", READ))
+            proxy, stderr = None, None
+            if route.proxy_command:  # asyncssh uses no shell, and would read stderr as SSH data.
+                stderr = stack.enter_context(tempfile.NamedTemporaryFile())
+                script = f"exec 2>{shlex.quote(stderr.name)}; exec {route.proxy_command}"
+                proxy = ["/bin/sh", "-c", script]
+            try:
+                login = asyncssh.connect(
+                    route.host,
+                    route.port,
+                    username=route.user,
+                    config=None,
+                    tunnel=through or (),
+                    proxy_command=proxy,
+                    client_factory=lambda: client,
+                    client_keys=None,
+                    known_hosts=host_keys(route),
+                    server_host_key_algs=f"+{HOST_KEYS}",
+                    agent_forwarding=False,  # A host could misuse the agent.
+                    compression_algs=None,
+                    encryption_algs=list(CIPHERS),
+                    login_timeout=0,
+                    keepalive_interval=self.timeouts.read / KEEPALIVES,
+                    keepalive_count_max=KEEPALIVES - 1,
+                )
+                return await _within_timeouts(login, client.connected, self.timeouts)
+            except asyncssh.HostKeyNotVerifiable as error:
+                raise NotTrusted(name, route, client.shown) from error
+            except (OSError, ValueError, asyncssh.Error) as error:
+                reason = ssh_cause(error)
+                if isinstance(error, asyncssh.PermissionDenied):
+                    reason = client.keys.rejection(client.types)
+                elif stderr and (printed := stderr.read(300).decode(errors="replace").strip()):
+                    reason = f"{reason} ({single_line(printed)})"
+            # The cause is not chained: a refused SSH port must not count as a refused etcd port.
+            raise failure(f"{name} cannot be reached over SSH as {route}: {reason}")
+
+    async def aclose(self) -> None:
+        for login in self._jumps.values():
+            await login.aclose()
+
+
+def ssh_cause(error: Exception) -> str:
+    """Return the cause of a failed SSH connection or tunnel, for an error message."""
+    prohibited = asyncssh.OPEN_ADMINISTRATIVELY_PROHIBITED
+    if isinstance(error, asyncssh.ChannelOpenError) and error.code == prohibited:
+        return "sshd refuses to forward the connection; check AllowTcpForwarding and PermitOpen"
+    return single_line(root_cause(error))
+
+
+class _Client(asyncssh.SSHClient):
+    """An SSH client that offers a route's keys, and rejects and records unknown host keys."""
+
+    def __init__(self, route: Route) -> None:
         self.shown = "a certificate"
-        self._next = iter(fallback_keys(key))
+        self.connected = asyncio.Event()
+        self.keys = ClientKeys(route)
+        self.offers = self.keys.offers()
         self._connection: asyncssh.SSHClientConnection | None = None
 
     def connection_made(self, conn: asyncssh.SSHClientConnection) -> None:
         self._connection = conn
-        self._on_connect()
+        self.connected.set()
 
     def public_key_auth_requested(self) -> Sequence[asyncssh.SSHKeyPair] | None:
-        for file in self._next:
-            with suppress(OSError, asyncssh.KeyImportError, asyncssh.KeyEncryptionError):
-                return asyncssh.load_keypairs(file)
-        return None
+        return next(self.offers, None)
 
     @property
     def types(self) -> list[str]:
@@ -96,64 +242,6 @@ class _Client(asyncssh.SSHClient):
     ) -> bool:
         self.shown = f"{key.get_algorithm()} {key.get_fingerprint()}"
         return False
-
-
-async def log_in(
-    ssh: SshConfig,
-    name: str,
-    address: str,
-    through: asyncssh.SSHClientConnection | None = None,
-    timeouts: TimeoutConfig = DEFAULT_TIMEOUTS,
-) -> asyncssh.SSHClientConnection:
-    """Open an SSH connection to a host.
-
-    Args:
-        through: The jump host connection to tunnel through, if any.
-        timeouts: `read` limits the TCP connection, and `ssh` the login after it.
-
-    Raises:
-        NotTrusted: The host key is not in known_hosts.
-        Unreachable: The address or an SSH file is invalid. asyncssh and network errors propagate.
-    """
-    if not is_host(address):  # ProxyCommand or Match exec could pass it to a shell
-        raise Unreachable(
-            f"cannot connect to {name}: {address!r} is not a valid host name or IP address"
-        )
-    connected = asyncio.Event()
-    client = _Client(ssh.key, connected.set)
-    try:
-        known = _known_hosts(Path(ssh.known_hosts))
-        login = asyncssh.connect(
-            address,
-            ssh.port,
-            username=ssh.user,
-            client_keys=[ssh.key] if ssh.key else (),
-            known_hosts=known,
-            server_host_key_algs=() if ssh.config else f"+{HOST_KEYS}",
-            tunnel=through or (),
-            agent_path=() if ssh.agent or ssh.config else None,
-            config=[ssh.config] if ssh.config else None,
-            client_factory=lambda: client,
-            agent_forwarding=False,  # overrides `ssh.config`: a host could misuse the agent
-            compression_algs=None,
-            encryption_algs=list(CIPHERS),
-            login_timeout=0,
-            keepalive_interval=timeouts.read / KEEPALIVES,
-            keepalive_count_max=KEEPALIVES - 1,
-        )
-        return await _within_timeouts(login, connected, timeouts)
-    except asyncssh.HostKeyNotVerifiable as error:
-        port = None if ssh.port == 22 else ssh.port
-        other = bool(asyncssh.match_known_hosts(known, address, address, port)[0])
-        raise NotTrusted(name, address, client.shown, ssh.known_hosts, other) from error
-    except asyncssh.PermissionDenied as error:
-        raise asyncssh.PermissionDenied(
-            f"{error.reason}{_key_type_hint(ssh.key, client.types)}"
-        ) from error
-    except ValueError as error:  # the file became invalid after pawl.yaml was loaded
-        raise Unreachable(
-            f"{ssh.key or ssh.config} or {ssh.known_hosts} cannot be used for SSH: {error}"
-        ) from error
 
 
 async def _within_timeouts(
@@ -182,52 +270,3 @@ async def _within_timeouts(
             if connected.is_set()
             else f"no response within {min(timeouts.read, timeouts.ssh):g} s (see {READ_SETTING})"
         ) from None
-
-
-def _key_type_hint(key: str, accepted: Sequence[str]) -> str:
-    """Return advice on which SSH key type to use if the type of `key` may have been rejected.
-
-    Before version 9.6, sshd advertises all algorithms that it supports instead of those that it
-    accepts. A host in FIPS mode may therefore advertise ed25519 and still reject it.
-    """
-    algorithm = asyncssh.read_private_key(key).get_algorithm() if key else "ed25519"
-    key_type = next((kind for kind in KEY_TYPES if kind in algorithm), "")
-    if key_type and accepted and key_type not in accepted:
-        return (
-            f"; the host does not accept {key_type} keys, only {' and '.join(accepted)}: "
-            f"ssh-keygen -t {accepted[0]}"
-        )
-    if key_type != "ed25519":
-        return ""
-    return (
-        "; a host in FIPS mode does not accept ed25519 keys, only ecdsa and rsa: "
-        "ssh-keygen -t ecdsa"
-    )
-
-
-def _known_hosts(file: Path) -> asyncssh.SSHKnownHosts:
-    """Return the keys in a known_hosts file, or no keys if the file does not exist.
-
-    Without this, asyncssh would fall back to the user's own known_hosts file.
-    """
-    return _parse_known_hosts(file.read_text() if file.exists() else "")
-
-
-@lru_cache(maxsize=1)
-def _parse_known_hosts(text: str) -> asyncssh.SSHKnownHosts:
-    """Parse the content of a known_hosts file, which has a key for each host, once for all
-    logins."""
-    return asyncssh.import_known_hosts(text)
-
-
-async def jump_host(ssh: SshConfig, timeouts: TimeoutConfig) -> asyncssh.SSHClientConnection:
-    """Open an SSH connection to the configured jump host."""
-    url = urlsplit(f"ssh://{ssh.jump}")
-    through = replace(ssh, user=url.username or ssh.user, port=url.port or ssh.port, jump="")
-    try:
-        return await log_in(
-            through, f"the jump host {ssh.jump}", url.hostname or "", timeouts=timeouts
-        )
-    except (OSError, asyncssh.Error) as error:
-        reason = root_cause(error)
-        raise Unreachable(f"cannot connect to the jump host {ssh.jump}: {reason}") from error

@@ -14,6 +14,14 @@ from pawl.core.adapters.hosts.persistent_shell import OutputTooLong, PersistentS
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.text import escape_controls, single_line
 
+SESSION_RETRY_SECONDS = 0.05
+"""Seconds between attempts to open an SSH session on a host that is at its session limit."""
+MAX_SESSION_RETRIES = 40
+"""The maximum number of retries to open an SSH session while no other command is running.
+
+sshd keeps counting a session for a moment after it ends. With `MaxSessions 1`, it rejected every
+third consecutive command.
+"""
 CHUNK_BYTES = 1 << 20
 """The chunk size in bytes for uploading files and reading command output."""
 MAX_STDERR_CHARS = 1 << 16
@@ -58,6 +66,31 @@ async def run_in_shell(
             raise _too_long(name, max_bytes) from None
         raise
     return RemoteResult(code=code, out=decode(out), err=decode(err)), times[0], times[1]
+
+
+async def run_as_user(
+    name: str, connection: asyncssh.SSHClientConnection, command: str, stdin: bytes = b""
+) -> RemoteResult:
+    """Run a command line with short output as the SSH user, on an otherwise idle connection.
+
+    Raises:
+        ConnectionError: The connection was lost. asyncssh's errors propagate.
+    """
+    for retries_left in reversed(range(MAX_SESSION_RETRIES)):
+        try:
+            process = await connection.create_process(command, encoding=None)
+            break
+        except asyncssh.ChannelOpenError:
+            if connection.is_closed() or not retries_left:
+                raise
+        await asyncio.sleep(SESSION_RETRY_SECONDS)
+    with contextlib.suppress(BrokenPipeError):
+        process.stdin.write(stdin)
+        process.stdin.write_eof()
+    out, err = await read_output(name, process, CHUNK_BYTES)
+    if process.exit_status in (None, -1):
+        raise ConnectionError("the command was interrupted")
+    return RemoteResult(code=process.exit_status or 0, out=out, err=err)
 
 
 def _too_long(name: str, max_bytes: int) -> Unreachable:

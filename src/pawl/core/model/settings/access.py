@@ -6,39 +6,39 @@ from typing import NamedTuple
 
 from pawl.core.model.settings.section import AccessFile, Port, SecretFile, Section
 
+SUDO_PASSWORD_VARIABLE = "PAWL_SUDO_PASSWORD"
 ETCD_PORT = 2379
 ETCD_DATA_DIR = "/var/lib/etcd"
 
 
 class SshConfig(Section, frozen=True, kw_only=True):
-    """How pawl logs in to the hosts. Host keys are always verified against `known_hosts`. Only
-    `hosts` and `workers.from_api` require this section. See docs/how-to/without-ssh.md."""
+    """How pawl logs in to the hosts. With `ssh: {}`, pawl uses your OpenSSH configuration and SSH
+    agent, and these settings override them. Host keys are always verified. Only `hosts` and
+    `workers.from_api` require this section. See docs/how-to/connect.md."""
 
-    user: str = "root"
-    """SSH user name. Any user other than root needs passwordless `sudo`."""
-    port: Port = 22
-    """SSH port, the same on all hosts."""
+    user: str = ""
+    """SSH user name. Defaults to the user that `ssh` would use. Any user other than root needs
+    `sudo`."""
+    port: Port | None = None
+    """SSH port. Defaults to the port that `ssh` would use."""
     key: SecretFile = ""
-    """Path to an SSH private key without a passphrase. Optional if `agent` or `config` is set. If a
-    host rejects id_ed25519, pawl also tries id_ecdsa and id_rsa from the same directory."""
-    known_hosts: AccessFile
-    """Path to the known_hosts file with the hosts' public keys. pawl rereads the file for each
-    connection."""
+    """Path to the SSH private key to offer first. A key with a passphrase must be in the SSH agent.
+    If a host rejects id_ed25519, pawl also tries id_ecdsa and id_rsa from the same directory."""
+    known_hosts: AccessFile = ""
+    """Path to the known_hosts file with the hosts' public keys. Defaults to the files that `ssh`
+    would use. pawl rereads the file for each connection."""
     jump: str = ""
-    """Jump host (bastion) for all SSH connections, as `user@host:port`. The user and port default
-    to `ssh.user` and `ssh.port`. The jump host's key must also be in `known_hosts`."""
+    """Jump host (bastion) for all SSH connections, as `user@host:port` or an OpenSSH alias. Unless
+    it is an alias, the user and port default to `ssh.user` and `ssh.port`."""
     forward: bool = False
     """Tunnel connections to etcd and the API servers through SSH, for networks where a firewall
-    blocks their ports. Requires AllowTcpForwarding in sshd. The prober does not write to etcd in
-    this mode."""
-    agent: bool = False
-    """Use keys from the SSH agent ($SSH_AUTH_SOCK). The agent must also be available when you
-    resume a run."""
+    blocks their ports. The prober also uses the tunnels."""
     config: AccessFile = ""
-    """Path to an OpenSSH client configuration, such as `~/.ssh/config`. pawl applies the options
-    that this file sets for each host's address, such as HostName, IdentityFile and ProxyJump.
-    Settings in the `ssh` section take precedence. Jump hosts from that file are verified against
-    `~/.ssh/known_hosts`."""
+    """Path to the OpenSSH client configuration, if it is not `~/.ssh/config`."""
+    sudo_password_file: SecretFile = ""
+    """Path to a file whose first line is the sudo password. Overrides $PAWL_SUDO_PASSWORD."""
+    ask_sudo_password: bool = False
+    """Prompt for the sudo password on a terminal, unless a file or $PAWL_SUDO_PASSWORD has it."""
 
 
 class EtcdConfig(Section, frozen=True, kw_only=True):

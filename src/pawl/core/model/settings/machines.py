@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from pawl.core.model.settings.section import Section
+from pawl.core.model.settings.section import Port, Section
 
 Role = Literal["etcd", "control-plane", "worker", "load-balancer"]
 
@@ -23,6 +23,13 @@ class HostConfig(Section, frozen=True, kw_only=True):
     nodes are always in the `control-plane` pool."""
     node: str = ""
     """Kubernetes node name, if it differs from `name`."""
+    ssh_host: str = ""
+    """OpenSSH alias or address to log in to. By default, pawl looks for `name` and then `address`
+    in the OpenSSH configuration."""
+    ssh_user: str = ""
+    """SSH user for this host. Overrides `ssh.user`."""
+    ssh_port: Port | None = None
+    """SSH port of this host. Overrides `ssh.port`."""
 
     @property
     def node_name(self) -> str:

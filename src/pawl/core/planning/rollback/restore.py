@@ -34,6 +34,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.settings import openssh
 from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.planning.rollback import pods
@@ -357,12 +358,12 @@ def script(
         "# Review this file, and run it while no other operator is changing the cluster.",
         "# If it fails, fix the cause and run the same file again to continue.",
         "set -eu",
-        f'on() {{ {shlex.join(openssh.command(config.ssh))} "$@"; }}',
+        *openssh.shell_function(config.ssh),
         f"member_script() {{ cat <<'END_OF_SCRIPT'\n{MEMBER_SCRIPT}END_OF_SCRIPT\n}}",
         'if command -v shasum >/dev/null; then sum="shasum -a 256"; else sum=sha256sum; fi',
         f"echo {shlex.quote(f'{backup.sha256}  {backup.path}')} | $sum -c",
     ]
-    sudo = [] if config.ssh.user == "root" else ["sudo", "-n", "--"]
+    configured = {h.name: h for h in config.hosts}
     for order in restore_steps(state, versions, [m.host for m in restore.members]):
         host = state.host(order.host)
         if host is None:
@@ -371,9 +372,11 @@ def script(
         if order.operation == "verify":
             expected = [f"--revision={backup.revision + restore.bump}", f"--token={restore.token}"]
             lines.append(shlex.join([*verifier, *expected]))
+        login = configured.get(host.name) or HostConfig(
+            name=host.name, address=host.address, roles=()
+        )
         for command in commands(order, restore, config):
-            remote = shlex.join([*sudo, *command.argv])
-            line = shlex.join(["on", f"{config.ssh.user}@{host.address}", remote])
+            line = shlex.join(["on", *openssh.root_arguments(config.ssh, login, command.argv)])
             if command.stdin == "script":
                 lines.append(f"member_script | {line}")
             else:
