@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from pawl.app.discovery.balancer import endpoint_of
 from pawl.app.discovery.draft import Draft, draft_config
@@ -22,12 +24,13 @@ from pawl.core.adapters.hosts.forwarded import SshTunnelTransport
 from pawl.core.adapters.hosts.inventory import Inventory
 from pawl.core.adapters.hosts.login import NotTrusted
 from pawl.core.adapters.hosts.reader import MAX_FACTS_BYTES
+from pawl.core.adapters.hosts.sudo import read_password
 from pawl.core.adapters.hosts.survey import survey as survey_hosts
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.survey import survey as survey_api
 from pawl.core.adapters.transports import default_transport
 from pawl.core.kubeconfig.context import Context, current_context
-from pawl.core.model.endpoints import host_and_port
+from pawl.core.model.endpoints import host_and_port, is_ip
 from pawl.core.model.errors import ConfigError, Refused, Unreachable
 from pawl.core.model.facts.survey import Survey, SurveyedHost
 from pawl.core.model.settings.access import SshConfig
@@ -48,10 +51,15 @@ class DiscoveryResult(msgspec.Struct, frozen=True, kw_only=True):
     draft: Draft
     credentials: tuple[str, str, str]
     forward: bool
+    needs_sudo_password: bool
 
 
 async def discover(
-    kubeconfig: Path, ssh: SshConfig, cluster: str = "", balancer: tuple[str, str] | None = None
+    kubeconfig: Path,
+    ssh: SshConfig,
+    cluster: str = "",
+    balancer: tuple[str, str] | None = None,
+    logins: Sequence[HostConfig] = (),
 ) -> DiscoveryResult:
     """Inspect the cluster that a kubeconfig points to and return a draft pawl.yaml for it.
 
@@ -60,6 +68,7 @@ async def discover(
         ssh: The settings for logging in to the hosts.
         cluster: The name for the cluster. Defaults to its name in the kubeconfig.
         balancer: The load balancer's name and address, if the operator specified them.
+        logins: The SSH users and ports of individual hosts, matched by name or address.
 
     Raises:
         Refused: pawl cannot upgrade this cluster.
@@ -67,15 +76,31 @@ async def discover(
     """
     context = current_context(kubeconfig)
     raise_open_file_limit()
-    connections = Connections(ssh, _AddressInventory(()), MAX_FACTS_BYTES)
-    try:
-        return await _discover(connections, context, ssh, cluster, balancer)
-    finally:
-        await connections.aclose()
+    name = cluster or context.cluster_name
+    password = read_password(ssh, name)
+    while True:
+        inventory = _AddressInventory(logins)
+        connections = Connections(ssh, inventory, MAX_FACTS_BYTES, sudo_password=password)
+        outcome: DiscoveryResult | Unreachable
+        try:
+            outcome = await _discover(connections, inventory, context, ssh, cluster, balancer)
+        except Unreachable as error:
+            outcome = error
+        finally:
+            await connections.aclose()
+        lacks_password = connections.sudo.password_hosts and not password
+        if lacks_password and (
+            password := read_password(replace(ssh, ask_sudo_password=True), name)
+        ):
+            continue
+        if isinstance(outcome, Unreachable):
+            raise outcome
+        return outcome
 
 
 async def _discover(
     connections: Connections,
+    inventory: _AddressInventory,
     context: Context,
     ssh: SshConfig,
     cluster: str,
@@ -99,7 +124,13 @@ async def _discover(
         )
     endpoint = endpoint_of(context.cluster.server, api)
     endpoint_host = host_and_port(endpoint)[0]
-    if not (resolved := await resolve_name(endpoint_host)) and not context.proxy(endpoint):
+    names = inventory.names = {n.address: n.name for n in api.nodes}
+    resolved = await resolve_name(endpoint_host)
+    if forward and not resolved and (planes := [n.address for n in api.nodes if n.control_plane]):
+        argv = ["getent", "hosts", "--", endpoint_host]
+        listed = await connections.run(planes[0], argv, timeout=HOST_TIMEOUT_SECONDS)
+        resolved = tuple(filter(is_ip, listed.out.split()))
+    if not resolved and not context.proxy(endpoint):
         problem = f"the API endpoint {endpoint_host} (kubeadm-config) does not resolve here"
         fix = f"add `ADDRESS {endpoint_host}` to /etc/hosts, as on the control plane nodes"
         raise ConfigError("pawl init", [f"{problem}: {fix}"])
@@ -109,7 +140,6 @@ async def _discover(
         endpoint_addresses=resolved,
         api=api,
     )
-    names = {n.address: n.name for n in api.nodes}
     balancer_address = (
         balancer[1] if balancer else next(iter(survey.endpoint_addresses), endpoint_host)
     )
@@ -129,7 +159,30 @@ async def _discover(
     member = next(h["address"] for h in found.config["hosts"] if "etcd" in h["roles"])
     port = found.config["etcd"].get("client_port", 2379)
     forward = forward or not await _accepts_connections(member, port)
-    return DiscoveryResult(draft=found, credentials=(ca, certificate, key), forward=forward)
+    hosts = _with_logins(found.config["hosts"], connections, set(names.values()))
+    return DiscoveryResult(
+        draft=replace(found, config=found.config | {"hosts": hosts}),
+        credentials=(ca, certificate, key),
+        forward=forward,
+        needs_sudo_password=bool(connections.sudo.password_hosts),
+    )
+
+
+def _with_logins(
+    hosts: list[dict[str, Any]], connections: Connections, nodes: set[str]
+) -> list[dict[str, Any]]:
+    """Add each host's own SSH settings. A worker that needs them is listed even if the other
+    workers are read from the API."""
+    entries = {host["name"]: dict(host) for host in hosts}
+    names = {host["address"]: host["name"] for host in hosts}
+    for host, route in connections.logins.confirmed.items():
+        name = names.get(host.address, host.name)
+        if name in nodes and (host.ssh_user or host.ssh_port):
+            entries.setdefault(name, {"name": name, "address": host.address, "roles": ["worker"]})
+        alias = "" if route.alias == host.address else route.alias
+        own = {"ssh_host": alias, "ssh_user": host.ssh_user, "ssh_port": host.ssh_port}
+        entries.get(name, {}).update({key: value for key, value in own.items() if value})
+    return list(entries.values())
 
 
 async def _accepts_connections(address: str, port: int) -> bool:
@@ -143,10 +196,16 @@ async def _accepts_connections(address: str, port: int) -> bool:
 
 
 class _AddressInventory(Inventory):
-    """An inventory for hosts that have no name yet. It uses each host's address as its name."""
+    """An inventory that finds hosts by address. `names` holds the node names, by address."""
+
+    def __init__(self, logins: Sequence[HostConfig]) -> None:
+        super().__init__(logins)
+        self.names: dict[str, str] = {}
 
     async def find(self, name: str) -> HostConfig:
-        return HostConfig(name=name, address=name, roles=())
+        host = HostConfig(name=self.names.get(name, name), address=name, roles=())
+        login = next((h for h in self.listed() if h.name == host.name or h.address == name), host)
+        return replace(host, ssh_user=login.ssh_user, ssh_port=login.ssh_port)
 
 
 async def _inspect_hosts(
@@ -186,14 +245,15 @@ async def _inspect_hosts(
                 return error
 
     results = dict(zip(pending, await asyncio.gather(*map(inspect_host, pending)), strict=True))
-    untrusted = {e.address: e for e in results.values() if isinstance(e, NotTrusted)}
+    untrusted = {e.route: e for e in results.values() if isinstance(e, NotTrusted)}
     if untrusted and not optional:
         if extra_address not in ("", *results) and isinstance(
             extra := await inspect_host(extra_address), NotTrusted
         ):
-            untrusted[extra_address] = extra
+            untrusted[extra.route] = extra
         raise ConfigError(
-            ssh.known_hosts, _untrusted_key_errors(ssh, list(untrusted.values()), names)
+            next(iter(untrusted)).known_hosts[0],
+            _untrusted_key_errors(ssh, list(untrusted.values()), names),
         )
     hosts = {a: h for a, h in results.items() if isinstance(h, SurveyedHost)}
     unreachable = {a: str(e) for a, e in results.items() if isinstance(e, Unreachable)}
@@ -207,21 +267,24 @@ def _untrusted_key_errors(
 ) -> list[str]:
     """Return an error per untrusted SSH host key, and instructions to verify keys out of band."""
     errors = [
-        f"has {'a DIFFERENT' if e.other else 'no'} key for {names.get(e.address, e.name)} "
-        f"({e.address}), which presents {e.shown}" + ("; was it rebuilt?" if e.other else "")
+        f"has {'a DIFFERENT' if e.other else 'no'} key for {names.get(e.route.host, e.name)} "
+        f"({e.route.host}), which presents {e.shown}" + ("; was it rebuilt?" if e.other else "")
         for e in untrusted
     ]
-    addresses = [e.address for e in untrusted]
-    argv = ["ssh", "-o", f"UserKnownHostsFile={ssh.known_hosts}"]
-    argv += ["-p", str(ssh.port)] if ssh.port != 22 else []
-    if ssh.jump and host_and_port(ssh.jump)[0] not in addresses:
-        argv += ["-J", ssh.jump]
-    login = f"{shlex.join(argv)} {shlex.quote(ssh.user)}@$host true"
+    aliases: dict[str, list[str]] = {}
+    for route in (e.route for e in untrusted):
+        argv = ["ssh", "-o", f"UserKnownHostsFile={route.known_hosts[0]}"]
+        argv += ["-F", ssh.config] if ssh.config else []
+        argv += ["-p", str(route.port)] if route.port != 22 else []
+        argv += ["-J", ssh.jump] if ssh.jump and route.jump else []
+        login = f"{shlex.join(argv)} {shlex.quote(route.user)}@$host true"
+        aliases.setdefault(login, []).append(route.alias)
+    loops = "; ".join(f"for host in {shlex.join(a)}; do {c}; done" for c, a in aliases.items())
     return [
         *errors,
         "compare each fingerprint with the one on the host's console or in the cloud's log of its "
         "first boot (`ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub`). Then log in once "
-        f"and answer yes: `for host in {shlex.join(addresses)}; do {login}; done`",
+        f"and answer yes: `{loops}`",
     ]
 
 

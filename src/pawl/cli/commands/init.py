@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -12,7 +13,6 @@ import msgspec
 from cyclopts import Parameter
 
 from pawl.cli.dash import MAY_BE_DASH
-from pawl.cli.identity import current_user
 from pawl.cli.options import SWITCH
 from pawl.core.adapters.config import access, draft, load_config, local_checks, login
 from pawl.core.adapters.config.semantics import resolve_path
@@ -23,7 +23,7 @@ from pawl.core.model.errors import ConfigError, Unreachable
 from pawl.core.model.settings.access import EtcdConfig, SshConfig
 from pawl.core.model.settings.config import KubesprayConfig
 from pawl.core.model.settings.layout import LayoutConfig
-from pawl.core.model.settings.openssh import KEYS
+from pawl.core.model.settings.machines import HostConfig
 from pawl.output import suggested
 
 NEXT_COMMANDS = "next: `pawl status`, then `pawl plan --to MINOR`; both are read-only"
@@ -44,9 +44,9 @@ def init(
     ssh_user: str = "",
     ssh_key: Path | None = None,
     ssh_port: int | None = None,
-    ssh_agent: Annotated[bool, SWITCH] = False,
+    sudo_password_file: Path | None = None,
     ssh_config: Path | None = None,
-    known_hosts: Path = Path("~/.ssh/known_hosts"),
+    known_hosts: Path | None = None,
     jump: str = "",
     load_balancer: str = "",
     no_ssh: Annotated[bool, SWITCH] = False,
@@ -74,7 +74,7 @@ def init(
 
         pawl init --kubeconfig admin.conf --ssh-user ubuntu
         pawl init --context prod --ssh-user ubuntu
-        pawl init -k admin.conf --ssh-user ubuntu --ssh-agent --jump 203.0.113.7
+        pawl init -k admin.conf --ssh-user ubuntu --jump 203.0.113.7
         pawl init -k admin.conf --load-balancer lb=198.18.0.10
         pawl init -k admin.conf --inventory inventory/mycluster/inventory.ini
         pawl init --no-ssh --context prod
@@ -92,23 +92,22 @@ def init(
         pki/kubeconfig, so `kubectl config use-context` does not affect pawl.
     inventory
         An Ansible inventory, such as kubespray's, that supplies the default SSH user, port, key and
-        jump host. If the inventory sets no user, the current user is used, as in Ansible.
+        jump host.
     kubespray
         The Kubespray checkout that manages the cluster. By default, pawl looks for it above the
         inventory and the current directory.
     ssh_user
-        The SSH user. Defaults to root; any other user needs passwordless sudo.
+        The SSH user. Defaults to the user that `ssh` would use. Any user but root needs sudo.
     ssh_key
-        A private key without a passphrase. Defaults to the first of ~/.ssh/id_ed25519, id_ecdsa and
-        id_rsa that exists.
+        A private key to offer before those of the OpenSSH configuration and the SSH agent.
     ssh_port
-        The SSH port of all hosts. Defaults to 22.
-    ssh_agent
-        Use the keys in the SSH agent.
+        The SSH port of all hosts. Defaults to the port that `ssh` would use.
+    sudo_password_file
+        A file with the sudo password. By default, pawl reads $PAWL_SUDO_PASSWORD or prompts you.
     ssh_config
-        An OpenSSH configuration file, such as ~/.ssh/config.
+        An OpenSSH configuration file to use instead of ~/.ssh/config.
     known_hosts
-        The file with the trusted SSH host keys. Unknown keys are rejected.
+        The file with the trusted SSH host keys, instead of those that `ssh` would use.
     jump
         The SSH jump host, as user@host:port.
     load_balancer
@@ -152,7 +151,7 @@ def init(
             ssh_user,
             ssh_key,
             ssh_port,
-            ssh_agent,
+            sudo_password_file,
             ssh_config,
             jump,
             load_balancer,
@@ -168,31 +167,32 @@ def init(
         return _write_without_ssh(source, base, output, cluster, etcd_files, etcd_endpoints)
     installer = _kubespray_settings(inventory, kubespray, base)
     jump_candidate = ""
+    logins: Sequence[HostConfig] = ()
     if inventory is not None:
         given = login.Login(user=ssh_user, port=ssh_port or 0, jump=jump, key=str(ssh_key or ""))
         resolved_login = login.from_inventory(
-            inventory, given, config=ssh_config is not None, agent=ssh_agent
+            inventory, given, config=ssh_config is not None, agent="SSH_AUTH_SOCK" in os.environ
         )
         for file in resolved_login.encrypted:
             print(f"warning: {file} is encrypted; its variables are ignored.", file=sys.stderr)
         ssh_user, ssh_port, jump = (
-            resolved_login.user or current_user(),
+            resolved_login.user,
             resolved_login.port,
             resolved_login.jump,
         )
-        if resolved_login.key and not (ssh_agent or ssh_config):
+        if resolved_login.key and not ssh_config:
             ssh_key = ssh_key or Path(resolved_login.key)
         jump_candidate = resolved_login.outside if not jump else ""
-    ssh = {
-        "user": ssh_user or "root",
-        "port": ssh_port or 22,
-        "key": _ssh_key_setting(ssh_key, base, ssh_agent or ssh_config is not None),
-        "known_hosts": _config_path(known_hosts, base),
-        "jump": jump,
-        "agent": ssh_agent,
-        "config": _config_path(ssh_config, base) if ssh_config else "",
+        logins = resolved_login.hosts
+    files = {
+        "key": ssh_key,
+        "known_hosts": known_hosts,
+        "config": ssh_config,
+        "sudo_password_file": sudo_password_file,
     }
-    ssh = {name: value for name, value in ssh.items() if value not in ("", False, 22)}
+    ssh = {"user": ssh_user, "port": ssh_port, "jump": jump}
+    ssh = {name: value for name, value in ssh.items() if value}
+    ssh |= {name: _config_path(path, base) for name, path in files.items() if path}
     try:
         return _discover_and_write(
             source,
@@ -202,6 +202,7 @@ def init(
             cluster,
             _parse_load_balancer(load_balancer),
             installer,
+            logins=logins,
             force=force,
         )
     except Unreachable as error:
@@ -301,6 +302,7 @@ def _discover_and_write(
     balancer: tuple[str, str] | None,
     kubespray: dict[str, str],
     *,
+    logins: Sequence[HostConfig],
     force: bool,
 ) -> int:
     """Inspect the cluster, then write pawl.yaml and the etcd client certificate."""
@@ -314,8 +316,11 @@ def _discover_and_write(
     if problems := local_checks.problems_of({"ssh": used, "api": api}, base):
         raise ConfigError("pawl init", problems)
     ssh_settings = msgspec.convert(login, SshConfig)
-    discovery = anyio.run(discover, kubeconfig, ssh_settings, cluster, balancer)
+    discovery = anyio.run(discover, kubeconfig, ssh_settings, cluster, balancer, logins)
     config, notes = discovery.draft.config, discovery.draft.notes
+    if discovery.needs_sudo_password and not ssh_settings.sudo_password_file:
+        ssh["ask_sudo_password"] = True
+        notes = (*notes, "sudo needs a password; pawl reads $PAWL_SUDO_PASSWORD or prompts you")
     if discovery.forward:
         ssh["forward"] = True
         notes = (*notes, "etcd or the API is not directly reachable, so both are tunneled over SSH")
@@ -436,18 +441,6 @@ def _save_context(files: list[Path], context: str, output: Path, *, force: bool)
     return path
 
 
-def _ssh_key_setting(given: Path | None, base: Path, optional: bool) -> str:
-    """Return the value for `ssh.key`, or "" if an SSH agent or SSH config file is used instead."""
-    if given is None and optional:
-        return ""
-    candidates = (Path("~/.ssh", name) for name in KEYS)
-    key = given or next((key for key in candidates if key.expanduser().is_file()), None)
-    if key is None:
-        why = f"~/.ssh has none of {', '.join(KEYS)}; pass --ssh-key FILE, --ssh-agent or --no-ssh"
-        raise ConfigError("pawl init", [why])
-    return _config_path(key, base)
-
-
 def _config_path(path: Path, base: Path) -> str:
     """Format a path for pawl.yaml: relative to `base` or to `~` if possible, otherwise absolute."""
     full = path.expanduser().absolute()
@@ -458,7 +451,7 @@ def _config_path(path: Path, base: Path) -> str:
 
 
 def _absolute(ssh: dict[str, Any], base: Path) -> dict[str, str]:
-    files = ("key", "known_hosts", "config")
+    files = ("key", "known_hosts", "config", "sudo_password_file")
     return {name: str(resolve_path(base, ssh[name])) for name in files if name in ssh}
 
 

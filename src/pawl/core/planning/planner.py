@@ -49,6 +49,7 @@ from pawl.core.preflight import checks, interrupted, skew
 from pawl.core.preflight.access_gaps import access_gaps
 from pawl.core.preflight.checks.access import NO_UPGRADE_METHOD
 from pawl.core.preflight.checks.etcd_store import USER_AUTHENTICATION
+from pawl.core.preflight.connectivity import connection_failure
 from pawl.core.preflight.excluded_workers import exclude, workers_of
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.preflight.pool_sizes import pool_sizes
@@ -123,6 +124,8 @@ def plan(
         if unsupported := [f for f in blockers if f.code == code]:
             # Other findings are incomplete for such a cluster.
             raise Refused([f.sentence() for f in unsupported], unsupported)
+    if failure := connection_failure(blockers, state):
+        raise Refused([failure.sentence()], [failure])
     known = evidence or PlanEvidence()
     skipped = (*known.skipped_checks, *access_gaps(state, config, known.uses))
     if any(f.code == NO_UPGRADE_METHOD for f in blockers):

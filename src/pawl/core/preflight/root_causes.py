@@ -15,6 +15,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding, Subject
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.release_notes import EvaluatedNote
+from pawl.core.preflight.connectivity import connection_failure
 
 UNREACHABLE, UNREAD, UNREAD_CONFIGURATION = "PAWL-H002", "PAWL-H001", "PAWL-U012"
 OUTAGES = (UNREACHABLE, *(f"PAWL-{c}" for c in ("H009", "E001", "C001", "C007", "N001")))
@@ -40,6 +41,8 @@ def root_causes(
         notes: The release notes on which the PAWL-K001 findings are based.
     """
     remaining = without_undecided_notes(list(blockers), notes)
+    if failure := connection_failure(remaining, state):
+        return [failure]
     remaining = _merge_certificate_copies(remaining, state)
     if any(f.code == "PAWL-C001" for f in remaining):
         # An API server that is not ready is also missing from the load balancer.
@@ -61,7 +64,29 @@ def root_causes(
     merged: dict[Finding, Finding | None] = {}
     for findings in by_host.values():
         merged |= _merge_outage(findings)
-    return [kept for found in remaining if (kept := merged.get(found, found))]
+    remaining = [kept for found in remaining if (kept := merged.get(found, found))]
+    return _merge_shared_logins(remaining, state)
+
+
+def _merge_shared_logins(blockers: list[Finding], state: ClusterState) -> list[Finding]:
+    """Merge the findings about hosts that have the same login error, such as a failed jump host
+    or a missing sudo password. A host whose node is not Ready keeps its own finding."""
+    errors = {u.source: u.why for u in state.unread}
+    down = {n.host for n in state.nodes if not n.ready}
+    failed = {h.name for h in state.hosts if h.ssh_failed} - down
+    groups: dict[str, dict[Finding, str]] = {}
+    for found in blockers:
+        host = found.about.host or found.about.name
+        if host in failed and found.code in (UNREACHABLE, UNREAD, UNREAD_CONFIGURATION):
+            groups.setdefault(errors.get(f"host {host}", host), {})[found] = host
+    merged: dict[Finding, Finding | None] = {}
+    for hosts in groups.values():
+        first, *others = sorted(hosts, key=lambda f: f.code)
+        merged |= dict.fromkeys(others)
+        if names := sorted(set(hosts.values()) - {hosts[first]}):
+            message = f"{first.message.rstrip('.')}. This also affects {abbreviate(names)}."
+            merged[first] = replace(first, message=message)
+    return [kept for found in blockers if (kept := merged.get(found, found))]
 
 
 def _merge_certificate_copies(blockers: list[Finding], state: ClusterState) -> list[Finding]:

@@ -143,7 +143,7 @@ async def _require_restartable(
 
 async def _reboot(ctx: Context, action: NodeAction, boot_id: str) -> None:
     """Reboot the host, and wait until it is reachable with a boot ID other than `boot_id`."""
-    name, is_requested = action.on(ctx.state), False
+    name, is_requested, began = action.on(ctx.state), False, ctx.now()
     found, components = await wait_for_host(ctx, name), action.maintenance.components
     running = tuple(c for c in components if found.component(c).state not in ("down", "failed"))
 
@@ -159,7 +159,12 @@ async def _reboot(ctx: Context, action: NodeAction, boot_id: str) -> None:
 
     async def blocker() -> str | None:
         nonlocal is_requested
-        host = (await ctx.observe(name, parts=HOSTS_ONLY)).host(name)
+        host = None
+        with suppress(Unreachable):
+            if await ctx.tools.hosts.uptime(name) < ctx.now() - began:
+                # Reading a host that is still starting can take minutes.
+                ctx.waiting(f"{name} has rebooted; pawl is reading its state.")
+            host = (await ctx.observe(name, parts=HOSTS_ONLY)).host(name)
         if host is None or not host.reachable:
             if running == components:  # Otherwise pawl has to start the stopped components.
                 ctx.safe_point()

@@ -85,7 +85,7 @@ def _line(host: Mapping[str, Any]) -> str:
 
 
 TODO = (
-    "TODO ssh: use a dedicated key without a passphrase, because pawl runs unattended",
+    "TODO ssh: set `user` and `key`, unless `ssh HOST` works without options",
     "TODO etcd: provide a client certificate signed by the etcd CA",
     "backup: plans that change etcd need a directory for snapshots",
 )
@@ -103,7 +103,7 @@ def draft(kubeconfig: Path, hosts: Sequence[HostConfig], cluster: str, endpoint:
             | ({"pool": h.pool} if h.pool != "default" else {})
             for h in hosts
         ],
-        "ssh": {"user": "root", "key": "~/.ssh/id_ed25519", "known_hosts": "~/.ssh/known_hosts"},
+        "ssh": {},
         "etcd": pki,
         "api": {"endpoint": endpoint, "kubeconfig": str(kubeconfig)},
         **({"load_balancer": {"host": balancers[0]}} if balancers else {}),

@@ -1,4 +1,4 @@
-"""Derives SSH settings from an Ansible inventory. pawl uses the same settings for all hosts."""
+"""Derives SSH settings from an Ansible inventory."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ import msgspec
 from pawl.core.adapters.config.ansible import BASTION, InventoryHost, read
 from pawl.core.adapters.yaml_file import VAULTED
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.settings.machines import HostConfig
 
 CLUSTER_GROUPS = frozenset(("kube_control_plane", "kube_node", "etcd", "kube-master", "kube-node"))
 """The kubespray inventory groups that contain cluster hosts; the last two are legacy names.
@@ -40,6 +41,7 @@ class Login(msgspec.Struct, frozen=True, kw_only=True):
         outside: A host whose Ansible address differs from its cluster address (`ip`), in the format
             of `ssh -J`.
         encrypted: Variable files that were skipped because they are encrypted.
+        hosts: The user and port of each host, if the hosts do not all have the same ones.
     """
 
     user: str = ""
@@ -48,6 +50,7 @@ class Login(msgspec.Struct, frozen=True, kw_only=True):
     key: str = ""
     outside: str = ""
     encrypted: tuple[str, ...] = ()
+    hosts: tuple[HostConfig, ...] = ()
 
 
 def from_inventory(path: Path, given: Login, *, config: bool = False, agent: bool = False) -> Login:
@@ -60,8 +63,8 @@ def from_inventory(path: Path, given: Login, *, config: bool = False, agent: boo
         agent: Whether an SSH agent provides the key.
 
     Raises:
-        ConfigError: A setting that is not in `given` differs between hosts, is templated, or is
-            encrypted.
+        ConfigError: A setting that is not in `given` is templated or encrypted, or the hosts
+            have different jump hosts.
     """
     inventory = read(path)
     hosts = [
@@ -74,7 +77,7 @@ def from_inventory(path: Path, given: Login, *, config: bool = False, agent: boo
     values = {"user": given.user, "port": str(given.port or ""), "jump host": given.jump}
     settings: tuple[tuple[str, str, str, Callable[[InventoryHost], str]], ...] = (
         ("user", "--ssh-user", _USER, lambda h: _first(h, _USERS)),
-        ("port", "--ssh-port", r"[0-9]{1,5}", lambda h: _first(h, _PORTS) or "22"),
+        ("port", "--ssh-port", r"[0-9]{1,5}", lambda h: _first(h, _PORTS)),
         (
             "jump host",
             "--jump, or --ssh-config",
@@ -87,6 +90,7 @@ def from_inventory(path: Path, given: Login, *, config: bool = False, agent: boo
         ),
     )
     problems: list[str] = []
+    varying: set[str] = set()
     for label, option, pattern, value_of in settings:
         if values[label]:
             continue
@@ -94,26 +98,26 @@ def from_inventory(path: Path, given: Login, *, config: bool = False, agent: boo
         values[label] = next(iter(found), "")
         if any(VAULTED in value for value in found):
             problems.append(f"the {label} is encrypted with Ansible Vault: pass {option}")
-        elif len(found) > 1:
+        elif len(found) > 1 and label == "jump host":
             each = ", ".join(f"{value or 'none'} on {name}" for value, name in found.items())
+            problems.append(f"hosts have different {label}s ({each}): pass {option}")
+        elif invalid := [v for v in found if v and not re.fullmatch(pattern, v)]:
             problems.append(
-                f"hosts have different {label}s ({each}), but pawl uses the same SSH settings for "
-                f"all hosts: pass {option}"
-            )
-        elif values[label] and not re.fullmatch(pattern, values[label]):
-            problems.append(
-                f"`{values[label]}` is not a valid {label}, and pawl does not render templates: "
+                f"`{invalid[0]}` is not a valid {label}, and pawl does not render templates: "
                 f"pass {option}"
             )
+        elif len(found) > 1:
+            values[label] = ""
+            varying.add(label)
     encrypted = tuple(dict.fromkeys(file for h in hosts for file in h.encrypted))
-    if encrypted and not values["user"] and not config and not problems:
+    if encrypted and not (values["user"] or "user" in varying or config or problems):
         problems.append(
             f"the user may be set in {encrypted[0]}, which is encrypted: pass --ssh-user"
         )
     keys = {_first(h, _KEYS) for h in hosts}
     if not (given.key or agent or config) and any(map(_UNRESOLVED.search, keys)):
         problems.append(
-            "the private key path is templated or encrypted: pass --ssh-key, or --ssh-agent"
+            "the private key path is templated or encrypted: pass --ssh-key, or use an SSH agent"
         )
     if problems:
         raise ConfigError(str(path), problems)
@@ -129,6 +133,17 @@ def from_inventory(path: Path, given: Login, *, config: bool = False, agent: boo
         key=key * key_exists,
         outside=next((name for name in external if not _UNRESOLVED.search(name)), ""),
         encrypted=encrypted,
+        hosts=tuple(
+            HostConfig(
+                name=h.name,
+                address=h.variables.get("ip") or _address(h),
+                roles=(),
+                ssh_user=_first(h, _USERS) if "user" in varying else "",
+                ssh_port=(int(_first(h, _PORTS) or 0) or None) if "port" in varying else None,
+            )
+            for h in hosts
+            if varying
+        ),
     )
 
 

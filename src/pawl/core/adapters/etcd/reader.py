@@ -54,6 +54,11 @@ class EtcdReader:
         cluster_id = max(votes, key=votes.__getitem__, default=0)
         own = (a for a in results if a.cluster_id in (0, cluster_id))
         listing = next((a.listing for a in own if a.listing is not None), None)
+        if listing is None and not any(a.status or a.versions or a.healthy for a in results):
+            return (), (
+                *unread,
+                Unread(source="etcd member list", why=unread[0].why, cause="connection"),
+            )
         if listing is None:
             why = "no endpoint served a linearizable read; etcd may have lost quorum"
             return (), (*unread, Unread(source="etcd member list", why=why))

@@ -167,7 +167,7 @@ class Logins:
             stack.enter_context(logged("ssh", f"{name}: log in as {route}", READ))
             proxy, stderr = None, None
             if route.proxy_command:  # asyncssh uses no shell, and would read stderr as SSH data.
-                stderr = stack.enter_context(tempfile.NamedTemporaryFile())
+                stderr = stack.enter_context(tempfile.NamedTemporaryFile())  # noqa: SIM115
                 script = f"exec 2>{shlex.quote(stderr.name)}; exec {route.proxy_command}"
                 proxy = ["/bin/sh", "-c", script]
             try:

@@ -79,6 +79,7 @@ class Routes:
     def __init__(self, ssh: SshConfig, timeout: float) -> None:
         self._ssh, self._timeout = ssh, timeout
         self._file = ssh.config or os.path.expanduser(USER_CONFIG)
+        self._has_file, self._home = os.path.isfile(self._file), os.path.expanduser("~")
         self._evaluated: dict[tuple[str, str], Options] = {}
         self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)
 
@@ -90,7 +91,7 @@ class Routes:
         """
         if not is_host(host.address):
             raise _invalid(host.address)
-        if host.ssh_host:
+        if host.ssh_host not in ("", *_names(host)):
             return [await self._host_route(host, host.ssh_host)]
         guesses = []
         for name in _names(host):
@@ -136,7 +137,7 @@ class Routes:
         host, user = first.get("hostname", alias), user or first.get("user", _account()[0])
         port, key_name = port or int(first.get("port", 22)), first.get("hostkeyalias", host)
         tokens = {"%": "%", "h": host, "n": alias, "p": str(port), "r": user, "k": key_name}
-        tokens |= {"d": os.path.expanduser("~"), "u": _account()[0], "i": str(os.getuid())}
+        tokens |= {"d": self._home, "u": _account()[0], "i": str(os.getuid())}
 
         def expand(text: str) -> str:
             return re.sub("%(.)", lambda token: tokens.get(token[1], token[0]), text)
@@ -164,7 +165,7 @@ class Routes:
 
     async def _is_configured(self, name: str) -> bool:
         """Return whether the user's configuration has options specifically for this name."""
-        if not os.path.isfile(self._file):
+        if not self._has_file:
             return False
         own, default = [await self._options(n, self._ssh.user) for n in (name, _UNMATCHED)]
         is_renamed = own.get("hostname", [name])[0].lower() != name.lower()
@@ -179,7 +180,7 @@ class Routes:
         return self._evaluated[alias, user]
 
     async def _evaluate(self, alias: str, user: str) -> Options:
-        has_file = os.path.isfile(self._file)
+        has_file = self._has_file
         if not shutil.which("ssh"):
             if has_file:
                 raise Unreachable(f"pawl needs `ssh` to read {self._file}; install OpenSSH")

@@ -348,7 +348,7 @@ class KubeClient:
             if response.status_code >= 300:
                 self._raise_error(path, response)
             return response
-        raise Unreachable("; ".join(reasons))
+        raise Unreachable("; ".join(dict.fromkeys(reasons)))
 
     async def _send(
         self,

@@ -1,8 +1,7 @@
 """Reads the state of a live cluster from all data sources concurrently, each with a timeout.
 Implements the `Observer` interface.
 
-A source that fails is recorded in `unread` and does not affect the others. The observer keeps no
-state between observations.
+A source that fails is recorded in `unread` and does not affect the others.
 """
 
 from __future__ import annotations
@@ -11,6 +10,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from types import MappingProxyType
 from typing import TypeVar
 
@@ -92,10 +92,10 @@ class LiveObserver:
         self._balancer = balancer
         self._clock = clock
         self._host_limit = asyncio.Semaphore(MAX_CONCURRENT_HOSTS)
-        self._host_reads = defaultdict[tuple[str, bool], SharedCall[tuple[Host, list[Unread]]]](
-            SharedCall
-        )
-        """Combines the concurrent reads of a host, by host name and whether the read is full."""
+        self._host_reads = defaultdict[str, SharedCall[tuple[Host, list[Unread]]]](SharedCall)
+        """Combines the concurrent reads of each host."""
+        self._latest: dict[str, Host] = {}
+        """The last result for each host, so that only one caller reads it fully after a reboot."""
 
     async def observe(self, known: ClusterState | None = None) -> ClusterState:
         # Log in before any deadline starts. The reads below report a failure.
@@ -306,7 +306,13 @@ class LiveObserver:
         """Read the state of the given hosts. Slowly changing data, such as certificates, is reused
         from the earlier results in `known` unless `full` is set."""
 
-        async def read_once(host: HostConfig, before: Host | None) -> tuple[Host, list[Unread]]:
+        async def read_once(host: HostConfig, kinds: Sequence[str]) -> tuple[Host, list[Unread]]:
+            before, latest = (
+                None if "full" in kinds else known[host.name],
+                self._latest.get(host.name),
+            )
+            if before and latest and latest.reachable and latest.boot_id != before.boot_id:
+                before = latest
             errors: list[Unread] = []
             silent = Host(name=host.name, address=host.address, roles=host.roles, pool=host.pool)
             async with self._host_limit:  # the timeout starts after the semaphore is acquired
@@ -314,6 +320,7 @@ class LiveObserver:
                 found = await self._read_source(
                     f"host {host.name}", read, silent, errors, is_host=True
                 )
+            self._latest[host.name] = found
             return found, errors
 
         async def read_host(host: HostConfig) -> Host:
@@ -321,9 +328,8 @@ class LiveObserver:
                 last = known.get(host.name)
                 is_same = last and (last.address, last.roles) == (host.address, host.roles)
                 return last if last and is_same else without_ssh.unobserved(host)
-            before = None if full else known.get(host.name)
-            shared = self._host_reads[host.name, before is None]
-            found, errors = await shared.call(lambda _: read_once(host, before))
+            kind = "full" if full or host.name not in known else "brief"
+            found, errors = await self._host_reads[host.name].call(partial(read_once, host), kind)
             failures.extend(errors)
             return found
 

@@ -37,7 +37,7 @@ class Unread(Fact, frozen=True, kw_only=True, omit_defaults=True):
 
     source: str
     why: str
-    cause: Literal["", "inspection", "etcd-auth", "no-binary"] = ""
+    cause: Literal["", "connection", "inspection", "etcd-auth", "no-binary"] = ""
     path: str = ""
 
     def __post_init__(self) -> None:

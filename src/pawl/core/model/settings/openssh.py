@@ -1,13 +1,13 @@
-"""Build OpenSSH command lines from pawl.core.model.endpoints import host_and_port
-from pawl.core.model.settings.machines import HostConfig
-from pawl's SSH settings, for generated scripts and hints."""
+"""Build OpenSSH command lines from pawl's SSH settings, for generated scripts and hints."""
 
 from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
 
+from pawl.core.model.endpoints import host_and_port
 from pawl.core.model.settings.access import SUDO_PASSWORD_VARIABLE, SshConfig
+from pawl.core.model.settings.machines import HostConfig
 
 KEYS = ("id_ed25519", "id_ecdsa", "id_rsa")
 """Default private key names that OpenSSH tries in ~/.ssh."""

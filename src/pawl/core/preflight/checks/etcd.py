@@ -45,6 +45,14 @@ def members_up(facts: Facts) -> Iterator[Finding]:
                 interrupted.RESUMED_BY_PLAN,
                 warn=True,
             )
+        elif not m.healthy and m.version is None and facts.state.installed(m.host, "etcd").up:
+            yield finding(
+                "E001",
+                _subject(m),
+                "is running, but does not respond to a linearizable read.",
+                f"Check the route to {m.client_url} (see `ssh.forward`), and "
+                f"{facts.state.installed(m.host, 'etcd').log_hint} on {m.host}.",
+            )
         elif not m.healthy:
             yield finding(
                 "E001",
