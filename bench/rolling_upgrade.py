@@ -254,7 +254,7 @@ def ssh_of(config: Config) -> Callable[[HostConfig, str], list[str]]:
         ssh = config.ssh
         assert ssh is not None
         return [
-            *("ssh", "-i", ssh.key, "-p", str(ssh.port), "-o", "BatchMode=yes"),
+            *("ssh", "-i", ssh.key, "-p", str(ssh.port or 22), "-o", "BatchMode=yes"),
             *("-o", f"UserKnownHostsFile={ssh.known_hosts}", "-o", "StrictHostKeyChecking=yes"),
             *("-o", "LogLevel=ERROR", f"root@{host.address}", line),
         ]

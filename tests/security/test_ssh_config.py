@@ -8,9 +8,14 @@ from pathlib import Path
 import asyncssh
 import pytest
 
-from pawl.core.adapters.hosts.login import log_in
+from pawl.core.adapters.hosts.login import Logins
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.machines import HostConfig
+
+
+async def log_in(ssh: SshConfig, name: str, address: str) -> asyncssh.SSHClientConnection:
+    return await Logins(ssh).open(HostConfig(name=name, address=address, roles=()))
 
 
 @pytest.mark.anyio

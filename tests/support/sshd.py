@@ -20,12 +20,16 @@ from support.ports import free_port
 SSHD = shutil.which("sshd") or "/usr/sbin/sshd"
 USERS = ("root", "ops")
 """The users that can log in. `ops` owns no files and can use sudo without a password."""
+PASSWORD = "s3same $'x"
+"""The password of `ops`."""
 PASSWD = """\
 root:*:0:0::/:/bin/sh
 sshd:*:100:65534::/run/sshd:/usr/sbin/nologin
-ops:*:4242:4242::/:/bin/sh
+ops:$5$pawl$E6d.Gh8RMX6t504dragYKbGTPTpc1TgAWuaEoP8Q/XD:4242:4242::/:/bin/sh
 """
 SUDOERS = "Defaults !secure_path\nops ALL=(root) NOPASSWD: ALL\n"
+PRIVATE_NAME = "cluster.invalid"
+"""A name for 127.0.0.1 that only sshd and its commands can resolve."""
 MOUNT_POINT = "/mnt"
 """Mount point of `directory` for sshd and its users; the original path is accessible only to
 root."""
@@ -119,7 +123,7 @@ def keygen(path: Path, kind: str = "ed25519") -> None:
 
 START = f"""\
 mount --bind "$1" {MOUNT_POINT}
-for file in passwd sudoers; do mount --bind {MOUNT_POINT}/$file /etc/$file; done
+for file in hosts passwd sudoers; do mount --bind {MOUNT_POINT}/$file /etc/$file; done
 # Hide the container runtime of the test host.
 for dir in /run/containerd /run/crio; do [ ! -d $dir ] || mount -t tmpfs tmpfs $dir; done
 [ ! -e /usr/bin/crictl ] || mount --bind /dev/null /usr/bin/crictl
@@ -169,6 +173,7 @@ def sshd(
     (bin_dir / "login").write_text(login)
     (bin_dir / "login").chmod(0o755)
     passwd = PASSWD.replace(":/bin/sh", f":{MOUNT_POINT}/sshd-bin/login") if login else PASSWD
+    (directory / "hosts").write_text(f"127.0.0.1 localhost {socket.gethostname()} {PRIVATE_NAME}\n")
     (directory / "passwd").write_text(passwd)
     (directory / "sudoers").write_text(sudoers)
     (directory / "sudoers").chmod(0o440)

@@ -106,16 +106,6 @@ def test_invalid_kubeconfig_gives_a_clear_error(text: str, tmp_path: Path) -> No
     )
 
 
-def test_missing_ssh_key_error_lists_the_options(tmp_path: Path) -> None:
-    (tmp_path / "k").write_text(KUBECONFIG)
-    completed = subprocess.run(
-        [sys.executable, "-m", "pawl", "init", "-k", "k"],
-        capture_output=True, text=True, check=False, cwd=tmp_path,
-        env=dict(os.environ, HOME=str(tmp_path)),
-    )  # fmt: skip
-    assert (completed.returncode, "--ssh-agent or --no-ssh" in completed.stderr) == (4, True)
-
-
 def test_duplicate_kubeconfig_path_counts_once(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

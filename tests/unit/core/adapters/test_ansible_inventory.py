@@ -104,19 +104,18 @@ def test_invalid_inventory_is_rejected_with_a_reason(tmp_path: Path, line: str, 
         login.from_inventory(path, login.Login())
 
 
-def test_all_hosts_must_share_the_same_login_settings(tmp_path: Path) -> None:
+def test_hosts_keep_their_own_user_and_port(tmp_path: Path) -> None:
     (path := tmp_path / "hosts").write_text(INI)
-    with pytest.raises(ConfigError, match=r"different users .* pass --ssh-user") as caught:
-        login.from_inventory(path, login.Login())
-    assert "different ports (22 on node2, 2222 on node4)" in caught.value.problems[1]
+    own = {
+        h.name: (h.ssh_user, h.ssh_port) for h in login.from_inventory(path, login.Login()).hosts
+    }
+    assert own == {"node1": ("ubuntu", None), "node2": ("other", None), "node4": ("ubuntu", 2222)}
     given = login.Login(user="me", port=2022)
     assert login.from_inventory(path, given).jump == "ubuntu@203.0.113.7"
     path.write_text(INI.replace("ansible_user=other", "").replace("ansible_port=2222", ""))
     settings = login.from_inventory(path, login.Login())
     outside = "ubuntu@95.54.0.12"
-    assert settings == login.Login(
-        user="ubuntu", port=22, jump="ubuntu@203.0.113.7", outside=outside
-    )
+    assert settings == login.Login(user="ubuntu", jump="ubuntu@203.0.113.7", outside=outside)
 
 
 @pytest.mark.parametrize(

@@ -161,8 +161,8 @@ def test_multiple_errors_are_reported_together(
         ("ssh", {"key": "nowhere", "known_hosts": "known_hosts"}, "ssh.key: no file at"),
         (
             "ssh",
-            {"known_hosts": "known_hosts"},
-            "ssh.key: is missing; specify a private key, or set",
+            {"user": "-oProxyCommand=x"},
+            "ssh.user: `-oProxyCommand=x` is not a valid user name",
         ),
         ("ssh", {"key": "key", "known_hosts": "known_hosts", "jump": "me@"}, "ssh.jump: `me@` is"),
         (

@@ -7,6 +7,8 @@ import resource
 from contextlib import AsyncExitStack
 from typing import Any
 
+from msgspec.structs import replace
+
 from pawl.app.session.complete import Session
 from pawl.core.adapters.hosts import Inventory
 from pawl.core.adapters.observer import live
@@ -96,3 +98,30 @@ def test_open_file_limit_is_raised_for_many_host_connections() -> None:
         assert resource.getrlimit(resource.RLIMIT_NOFILE) == (hard, hard)
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+
+
+def test_rebooted_host_is_read_fully_only_once() -> None:
+    """Each poller has its own cluster state from before the reboot."""
+    old = Host(name="n-0", address=HOSTS[0].address, reachable=True, boot_id="old")
+    reused: list[str | None] = []
+
+    class RebootedHostReader(SlowHostReader):
+        async def read(self, host: HostConfig, known: Host | None = None) -> Host:
+            reused.append(known and known.boot_id)
+            return replace(await super().read(host), boot_id="new")
+
+    reader: Any = RebootedHostReader()
+
+    async def poll() -> None:
+        none: Any = None
+        sources = {"hosts": reader, "etcd": none, "kube": none, "balancer": none}
+        observer = LiveObserver(
+            SimCluster().config, inventory=Inventory(HOSTS[:1]), clock=VirtualClock(), **sources
+        )
+        state = ClusterState(cluster="sim", taken_at=0.0, hosts=(old,))
+        full = asyncio.create_task(observer.refresh(state, "n-0", parts=frozenset({"startup"})))
+        await asyncio.sleep(0.01)
+        await asyncio.gather(full, observer.refresh(state, "n-0", parts=frozenset()))
+
+    run_virtual(poll())
+    assert (reused, reader.most) == ([None, "new"], 1)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from pawl.cli.commands.plan import refusal_code
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.model.errors import Refused
-from pawl.core.model.facts.cluster import Certificate, ClusterState, Unread
+from pawl.core.model.facts.cluster import Certificate, ClusterState, Installed, Unread
 from pawl.core.model.facts.workloads import Workload
 from pawl.core.model.findings import Subject, finding
 from pawl.core.model.plan import Target
@@ -159,3 +159,39 @@ def test_reworded_findings_are_still_merged() -> None:
     state = powered_off("worker-1")
     reworded = [replace(f, subject="x", message="y") for f in refusal(state).blockers]
     assert [f.code for f in root_causes(reworded, state)] == ["PAWL-H002"]
+
+
+def test_failed_jump_host_is_one_finding() -> None:
+    state, why = cluster(), "the jump host gate cannot be reached"
+    sources = (*(f"host {h.name}" for h in state.hosts), "nodes", "etcd member list")
+    hosts = tuple(replace(h, reachable=False, installed=()) for h in state.hosts)
+    unread = tuple(Unread(source=source, why=why) for source in sources)
+    refused = refusal(replace(state, hosts=hosts, members=(), nodes=(), unread=unread))
+    (reason,) = refused.reasons
+    assert why in reason
+    assert refusal_code(refused) == 3
+
+
+def test_ready_workers_with_the_same_login_error_are_one_finding() -> None:
+    state = replace(powered_off("worker-1", "worker-2"), nodes=cluster().nodes)
+    (reason,) = refusal(state).reasons
+    assert "This also affects worker-2." in reason
+
+
+def test_blocked_etcd_port_is_one_finding_unless_etcd_is_stopped() -> None:
+    unread = Unread(source="etcd member list", why="no route to host", cause="connection")
+    state = replace(cluster(), members=(), unread=(unread,))
+    (reason,) = refusal(state).reasons
+    assert "no route to host" in reason
+    assert "ssh.forward" in reason
+    stopped = (Installed(component="etcd", state="failed"),)
+    hosts = tuple(replace(h, installed=stopped) if "etcd" in h.roles else h for h in state.hosts)
+    assert "ssh.forward" not in str(refusal(replace(state, hosts=hosts)))
+
+
+def test_unreachable_api_is_one_finding() -> None:
+    state, why = cluster(), "the credential plugin failed"
+    servers = tuple(replace(a, version=None, ready=False, checks=()) for a in state.api_servers)
+    unread = tuple(Unread(source=source, why=why) for source in ("nodes", "pods"))
+    (reason,) = refusal(replace(state, api_servers=servers, nodes=(), unread=unread)).reasons
+    assert why in reason

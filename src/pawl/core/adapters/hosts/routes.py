@@ -190,7 +190,7 @@ class Routes:
             argv += ["-F", self._file]
         reason = f"it did not finish within {self._timeout:g} s (see `policy.timeouts.ssh`)"
         with anyio.move_on_after(self._timeout):
-            done = await anyio.run_process([*argv, "--", alias], input=b"\n", check=False)
+            done = await anyio.run_process([*argv, "--", alias], check=False)
             # ssh also fails if a container's user has no account, even without a configuration.
             if done.returncode == 0 or not has_file:
                 options: Options = {}

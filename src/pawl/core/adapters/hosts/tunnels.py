@@ -171,7 +171,9 @@ class Tunnels:
             remote = await self.open(address, port)
         except Unreachable as error:
             cause = error.__cause__
-            raise (cause if isinstance(cause, ConnectionRefusedError) else OSError(error)) from None
+            raise (
+                cause if isinstance(cause, ConnectionRefusedError) else OSError(0, str(error))
+            ) from None
         near, far = socket.socketpair()
         try:
             self.join(await asyncio.open_connection(sock=far), remote)

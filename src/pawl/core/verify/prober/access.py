@@ -10,7 +10,7 @@ from pawl.core.kubeconfig.credential import Credential
 from pawl.core.kubeconfig.login import Login
 from pawl.core.model.errors import ConfigError
 from pawl.core.verify.prober.proxy import Proxy
-from pawl.core.verify.prober.transport import HttpRequest
+from pawl.core.verify.prober.transport import HttpRequest, Tunnel
 
 AGENT = "pawl-probe"
 
@@ -24,11 +24,11 @@ class ApiAccess:
         ConfigError: The endpoint or the kubeconfig is invalid.
     """
 
-    def __init__(self, login: Login, endpoint: str) -> None:
+    def __init__(self, login: Login, endpoint: str, tunnel: Tunnel | None = None) -> None:
         url = urlsplit(endpoint if "//" in endpoint else f"https://{endpoint}")
         if url.scheme != "https" or not url.hostname:
             raise ConfigError("api.endpoint", [f"{endpoint!r} is not an https address"])
-        self.login = login
+        self.login, self.tunnel = login, tunnel
         self.host, self.port, self._prefix = url.hostname, url.port or 443, url.path.rstrip("/")
         self.server_name = login.context.cluster.tls_server_name or url.hostname
         proxy = login.context.proxy(url.geturl())

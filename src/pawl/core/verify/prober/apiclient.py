@@ -65,7 +65,7 @@ class Pool:
 
     async def _open(self, host: str) -> Http2Connection:
         a = self.access
-        return await Http2Connection.open(host, a.port, a.context, a.server_name, a.proxy)
+        return await Http2Connection.open(host, a.port, a.context, a.server_name, a.proxy, a.tunnel)
 
     async def get(self) -> Http2Connection:
         if self._context is not self.access.context:  # the client certificate was renewed

@@ -14,7 +14,13 @@ from typing import Any
 import msgspec
 
 from pawl.core.verify.prober.http1 import Http1Connection
-from pawl.core.verify.prober.transport import AttemptFailed, HttpRequest, HttpResponse, NotProcessed
+from pawl.core.verify.prober.transport import (
+    AttemptFailed,
+    HttpRequest,
+    HttpResponse,
+    NotProcessed,
+    Tunnel,
+)
 
 PREFIX = "/pawl-probe/"
 JSON = {"content-type": "application/json"}
@@ -33,7 +39,10 @@ class GatewayError(AttemptFailed):
 class Gateway:
     """Client for one etcd endpoint. It reconnects automatically and sends one request at a time."""
 
-    def __init__(self, host: str, port: int, context: ssl.SSLContext) -> None:
+    def __init__(
+        self, host: str, port: int, context: ssl.SSLContext, tunnel: Tunnel | None = None
+    ) -> None:
+        self._tunnel = tunnel
         self.host = host
         self.port = port
         self._context = context
@@ -50,7 +59,7 @@ class Gateway:
 
     def copy(self) -> Gateway:
         """Return a client for the same endpoint that has its own connection."""
-        return Gateway(self.host, self.port, self._context)
+        return Gateway(self.host, self.port, self._context, self._tunnel)
 
     async def call(self, path: str, body: object, timeout: float) -> dict[str, Any]:
         return _decode(
@@ -79,7 +88,9 @@ class Gateway:
     async def _dial(self) -> Http1Connection:
         try:
             async with asyncio.timeout(DIAL_SECONDS):
-                return await Http1Connection.open(self.host, self.port, self._context)
+                return await Http1Connection.open(
+                    self.host, self.port, self._context, tunnel=self._tunnel
+                )
         except TimeoutError as error:
             raise NotProcessed("no connection within 2 s") from error
 

@@ -21,6 +21,8 @@ from pawl.core.verify.prober.transport import (
     HttpResponse,
     NotProcessed,
     ResponseTooLarge,
+    Tunnel,
+    connection_target,
 )
 
 MAX_DISCARDED_BYTES = 1 << 20
@@ -47,14 +49,18 @@ class Http1Connection(asyncio.Protocol):
 
     @classmethod
     async def open(
-        cls, host: str, port: int, context: ssl.SSLContext | None, server_name: str = ""
+        cls,
+        host: str,
+        port: int,
+        context: ssl.SSLContext | None,
+        server_name: str = "",
+        tunnel: Tunnel | None = None,
     ) -> Http1Connection:
         loop = asyncio.get_running_loop()
         try:
             _, connection = await loop.create_connection(
                 lambda: cls(with_port(host, port)),
-                host,
-                port,
+                **await connection_target(host, port, tunnel),
                 ssl=context,
                 server_hostname=(server_name or host) if context else None,
             )

@@ -35,6 +35,8 @@ from pawl.core.verify.prober.transport import (
     NotProcessed,
     ResponseTooLarge,
     StreamReset,
+    Tunnel,
+    connection_target,
 )
 
 GOAWAY = 7
@@ -95,6 +97,7 @@ class Http2Connection(asyncio.Protocol):
         context: ssl.SSLContext,
         server_name: str = "",
         proxy: Proxy | None = None,
+        tunnel: Tunnel | None = None,
     ) -> Http2Connection:
         """Open a connection. `context` must offer "h2" through ALPN.
 
@@ -106,14 +109,17 @@ class Http2Connection(asyncio.Protocol):
         transport: asyncio.Transport | None
         try:
             if proxy:
-                tunnel = await proxy.tunnel(host, port)
-                transport = await loop.start_tls(tunnel, connection, context, server_hostname=name)
+                plain = await proxy.tunnel(host, port)
+                transport = await loop.start_tls(plain, connection, context, server_hostname=name)
                 if transport is None:
                     raise ConnectionResetError
                 connection.connection_made(transport)
             else:
                 transport, _ = await loop.create_connection(
-                    lambda: connection, host, port, ssl=context, server_hostname=name
+                    lambda: connection,
+                    **await connection_target(host, port, tunnel),
+                    ssl=context,
+                    server_hostname=name,
                 )
         except (OSError, ssl.SSLError) as error:
             raise DialFailed(describe(error)) from error

@@ -36,6 +36,7 @@ from pawl.core.verify.prober.pacing import every, restart_on_error
 from pawl.core.verify.prober.sink import Sink
 from pawl.core.verify.prober.takeover import wait_for_takeover
 from pawl.core.verify.prober.throttle import LOAD_FILE, Throttle
+from pawl.core.verify.prober.transport import Tunnel
 
 UNRESPONSIVE_SECONDS = 1800.0
 """Time without any response after which the prober assumes that the cluster is gone, and exits."""
@@ -61,10 +62,12 @@ class Prober:
         holder: str = "",
         *,
         credential: Credential | None = None,
+        tunnel: Tunnel | None = None,
         unresponsive_seconds: float = UNRESPONSIVE_SECONDS,
     ) -> None:
         """Create a prober. `holder` is the Lease identity of the upgrade process, or "" if none."""
         self._config = config
+        self._tunnel = tunnel
         self._sink = sink
         self._holder = holder
         self._unresponsive_seconds = unresponsive_seconds
@@ -72,9 +75,9 @@ class Prober:
         self._run = f"{int(time.time())}-{self._name}"
         self._deadline = config.probes.timeout
         login = Login(current_context(Path(config.api.kubeconfig)), credential)
-        access = ApiAccess(login, config.api.endpoint)
+        access = ApiAccess(login, config.api.endpoint, tunnel)
         self._pools = [Pool(access, config.failover_addresses) for _ in range(3)]
-        members = () if config.uses_ssh_tunnel else config.etcd_addresses
+        members = config.etcd_addresses
         self._etcd_hosts = members
         self._stop = asyncio.Event()
         self._stop_reason = "the maximum run time was reached"
@@ -90,7 +93,9 @@ class Prober:
         return etcd_context(Path(etcd.ca), Path(etcd.cert), Path(etcd.key))
 
     def _gateways(self) -> list[Gateway]:
-        return [Gateway(m.address, m.port, self._etcd_context) for m in self._etcd_hosts]
+        return [
+            Gateway(m.address, m.port, self._etcd_context, self._tunnel) for m in self._etcd_hosts
+        ]
 
     def stop(self, why: str) -> None:
         self._stop_reason = why
@@ -159,7 +164,12 @@ class Prober:
         probes_running.append(self._supervise("etcd", partial(writers.run, self._throttle)))
         for s in p.services:
             service = services.ServiceProber(
-                s, nodes, self._sink, per_second=p.service_per_second, deadline=self._deadline
+                s,
+                nodes,
+                self._sink,
+                per_second=p.service_per_second,
+                deadline=self._deadline,
+                tunnel=self._tunnel,
             )
             probes_running.append(self._supervise(f"service {s.name}", service.run))
         with contextlib.suppress(TimeoutError):
@@ -243,13 +253,16 @@ async def main(
     max_hours: float | None = None,
     holder: str = "",
     credential: Credential | None = None,
+    tunnel: Tunnel | None = None,
 ) -> None:
     """Run the prober until SIGTERM or SIGINT, then verify its etcd writes and exit."""
     if max_hours is not None:
         probes = msgspec.structs.replace(config.probes, max_hours=max_hours)
         config = msgspec.structs.replace(config, probes=probes)
     sink = Sink(out)
-    prober = Prober(config, sink, out.with_name(LOAD_FILE), holder, credential=credential)
+    prober = Prober(
+        config, sink, out.with_name(LOAD_FILE), holder, credential=credential, tunnel=tunnel
+    )
     loop = asyncio.get_running_loop()
     for number, name in ((signal.SIGTERM, "stopped"), (signal.SIGINT, "interrupted")):
         loop.add_signal_handler(number, prober.stop, name)

@@ -33,9 +33,9 @@ from pawl.core.verify.prober.throttle import LOAD_FILE
 PID_FILE = "prober.json"
 CONFIG_FILE = "cluster.json"
 LOG_FILE = "prober.log"
-START_SECONDS = 40.0
+START_SECONDS = 120.0
 """The timeout for a newly started prober process to record its first second of measurements. Python
-imports alone take 1 s on a busy host."""
+imports alone take 1 s on a busy host, and SSH tunnels need a login."""
 STOP_SECONDS = 300.0
 """Timeout for the prober to verify its etcd writes and exit, even if members do not respond."""
 
@@ -117,12 +117,12 @@ def start(
     )
     (out_dir / LOAD_FILE).unlink(missing_ok=True)
     config_file = out_dir / CONFIG_FILE
-    # The prober needs no policy, and a fleet run's policy may not be valid in a pawl.yaml.
-    _save(config_file, replace(config, policy=PolicyConfig()))
+    # The prober needs only timeouts, and a fleet run's policy may not be valid in a pawl.yaml.
+    _save(config_file, replace(config, policy=PolicyConfig(timeouts=config.policy.timeouts)))
     argv = [
         sys.executable,
         "-m",
-        "pawl.core.verify.prober",
+        "pawl.core.adapters.prober_main",
         str(config_file.resolve()),
         "--out",
         str(path),

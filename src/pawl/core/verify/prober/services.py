@@ -23,7 +23,13 @@ from pawl.core.verify.prober.apiclient import ApiClient
 from pawl.core.verify.prober.http1 import Http1Connection
 from pawl.core.verify.prober.pacing import every
 from pawl.core.verify.prober.sink import Sink
-from pawl.core.verify.prober.transport import AttemptFailed, DialFailed, HttpRequest, NotProcessed
+from pawl.core.verify.prober.transport import (
+    AttemptFailed,
+    DialFailed,
+    HttpRequest,
+    NotProcessed,
+    Tunnel,
+)
 
 DIAL_SECONDS = 0.5
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
@@ -80,7 +86,9 @@ class ServiceProber:
         *,
         per_second: float,
         deadline: float,
+        tunnel: Tunnel | None = None,
     ) -> None:
+        self._tunnel = tunnel
         self._probe = probe
         self._nodes = nodes
         self._sink = sink
@@ -156,7 +164,7 @@ class ServiceProber:
         is the `last` address to try."""
         try:
             async with asyncio.timeout(None if last else DIAL_SECONDS):
-                connection = await Http1Connection.open(host, port, tls)
+                connection = await Http1Connection.open(host, port, tls, tunnel=self._tunnel)
         except TimeoutError as error:
             raise DialFailed("no connection within 0.5 s") from error
         try:

@@ -6,10 +6,21 @@ retried only if the server cannot have processed it.
 
 from __future__ import annotations
 
+import socket
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from typing import Any
 
 MAX_RESPONSE_BYTES = 64 << 20
 """Maximum response size. The largest expected response, a list of 500 nodes, is about 15 MB."""
+
+Tunnel = Callable[[str, int], Awaitable[socket.socket]]
+"""Returns a socket that is connected to a host and port over SSH, or raises `OSError`."""
+
+
+async def connection_target(host: str, port: int, tunnel: Tunnel | None) -> dict[str, Any]:
+    """Return the arguments that select the peer in asyncio's `create_connection`."""
+    return {"sock": await tunnel(host, port)} if tunnel else {"host": host, "port": port}
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,9 @@ import pytest
 
 from pawl.core.adapters.etcd import EtcdReader, Gateway, GatewayEtcd
 from pawl.core.adapters.etcd.gateway import EtcdBusy, Range, RangePage
+from pawl.core.adapters.hosts import Connections, Inventory
 from pawl.core.adapters.hosts.forwarded import SshTunnelTransport
+from pawl.core.adapters.hosts.tunnels import Stream, Tunnels
 from pawl.core.model.facts.cluster import EtcdMember
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.version import Minor
@@ -132,16 +134,19 @@ async def test_3_4_is_hashed_at_its_current_revision_after_compactions(
 
 
 async def test_grpc_fallback_works_with_the_transport_for_ssh_forwarding(rig: Rig) -> None:
-    class Connections:
+    class DirectTunnels(Tunnels):
         calls = 0
 
-        async def forward(self, *_: object) -> int:
+        async def open(self, address: str, port: int) -> Stream:
             self.calls += 1
-            return 0  # connect directly
+            return await asyncio.open_connection(address, port)
 
-    connections, revision = Connections(), await rig.write("put", key=b"k")
+    connections = Connections(None, Inventory(()))
+    connections.tunnels = tunnels = DirectTunnels(connections.logins, connections.inventory)
+    revision = await rig.write("put", key=b"k")
     gateway = Gateway(rig.cluster.config, 10, partial(SshTunnelTransport, connections))
     response = await gateway.hash_kv(rig.urls[0], revision, 10)
     await gateway.aclose()
     assert response == await rig.gateway.hash_kv(rig.urls[0], revision, 10)
-    assert connections.calls == 2  # the gateway, then gRPC
+    await connections.aclose()
+    assert tunnels.calls == 2  # the gateway, then gRPC

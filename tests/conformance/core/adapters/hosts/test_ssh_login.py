@@ -6,6 +6,7 @@ import asyncio
 import os
 import subprocess
 from collections.abc import Iterator
+from contextlib import aclosing
 from pathlib import Path
 
 import asyncssh
@@ -19,6 +20,7 @@ from pawl.core.model.settings import openssh
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import TimeoutConfig
+from support.slow_link import SlowLink
 from support.sshd import SSHD, keygen, sshd
 
 pytestmark = [
@@ -59,7 +61,7 @@ async def test_login_has_its_own_timeout(server: SshConfig) -> None:
         replace(server, port=port), Inventory([H1]), timeouts=TimeoutConfig(ssh=2)
     )
     async with silent, asyncio.timeout(30):
-        with pytest.raises(Unreachable, match="login timed out after"):
+        with pytest.raises(Unreachable, match=r"login timed out after .*timeouts\.ssh"):
             await connections.run("h1", ["true"], timeout=300)
 
 
@@ -101,7 +103,7 @@ async def test_login_with_an_agent_or_the_openssh_configuration(
         monkeypatch.setenv("SSH_AUTH_SOCK", str(socket))
         subprocess.run(["ssh-add", "-q", server.key], check=True)
         try:
-            assert await whoami(replace(server, key="", agent=True)) == "root"
+            assert await whoami(replace(server, key="")) == "root"
         finally:
             agent.terminate()
 
@@ -118,7 +120,7 @@ async def test_next_key_is_offered_when_the_host_rejects_ed25519(tmp_path: Path)
             authorized.write_text(authorized.read_text() + (mine / f"id_{kind}.pub").read_text())
         ssh = replace(config, key=str(mine / "id_ed25519"))
         assert await whoami(ssh) == "root"
-        argv = [*openssh.command(ssh), "root@127.0.0.1", "id -un"]
+        argv = [*openssh.command(ssh), *openssh.destination(ssh, H1), "id -un"]
         done = subprocess.run(argv, capture_output=True, text=True, check=False)
         assert (done.stdout, done.stderr) == ("root\n", "")
         (mine / "id_ecdsa").unlink()
@@ -165,6 +167,18 @@ async def test_host_key_of_a_different_type_is_shown_in_the_error(
 def test_openssh_command_uses_the_same_login_settings(server: SshConfig) -> None:
     """Generated scripts and error hints use this command."""
     ssh = replace(server, jump=f"root@127.0.0.2:{server.port}")
-    argv = [*openssh.command(ssh), f"{ssh.user}@127.0.0.1", "id -un"]
+    argv = [*openssh.command(ssh), *openssh.destination(ssh, H1), "id -un"]
     done = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert done.stdout == "ops\n", done.stderr
+
+
+async def test_slow_host_is_reachable_until_it_stops_responding(tmp_path: Path) -> None:
+    """A command may take longer than `timeouts.read`, because sshd responds to keepalives."""
+    link, host = SlowLink(0.0), replace(H1, name="127.0.0.1", address="127.0.0.3")
+    with sshd(tmp_path) as ssh:
+        pool = Connections(ssh, Inventory([host]), timeouts=TimeoutConfig(read=3))
+        async with link.listen(host.address, ssh.port), aclosing(pool):
+            assert (await pool.run(host.name, ["sleep", "3.5"], timeout=600)).code == 0
+            link.is_cut = True
+            with pytest.raises(Unreachable, match="was lost"):
+                await pool.run(host.name, ["true"], timeout=600)
