@@ -111,7 +111,7 @@ class ManualUpgrade:
 
     def ssh(self, host: HostConfig, *argv: str) -> str:
         target = f"root@{host.address}"
-        port = ("-p", str(self.login.port))
+        port = ("-p", str(self.login.port or 22))
         return call("ssh", *self._options(), *port, target, shlex.join(argv))
 
     def copy(self, host: HostConfig, component: str) -> None:
@@ -121,7 +121,7 @@ class ManualUpgrade:
         self.ssh(host, "mkdir", "-p", directory)
         target = f"root@{host.address}:{directory}/"
         files = [str(self.cache / name) for name in names]
-        call("scp", "-q", *self._options(), "-P", str(self.login.port), *files, target)
+        call("scp", "-q", *self._options(), "-P", str(self.login.port or 22), *files, target)
 
     def restart(self, host: HostConfig, component: str) -> None:
         layout = self.config.layout

@@ -102,6 +102,13 @@ SHARDS = {
         artifacts="cluster",
         newest=False,
     ),
+    "bastion": Tier(
+        "A kubeadm upgrade from 1.29 to 1.30 through a bastion, with a sudo password",
+        exclusive_labs=_labs("bastion"),
+        covers=("SSH through a bastion",),
+        artifacts="cluster",
+        newest=False,
+    ),
     "gitops": Tier(
         "A merge that replaces every machine, with a killed CI job",
         exclusive_labs=_labs("gitops_cluster"),

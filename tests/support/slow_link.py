@@ -16,12 +16,12 @@ class SlowLink:
 
     @asynccontextmanager
     async def listen(
-        self, address: str, port: int, target: str = "127.0.0.1"
+        self, address: str, port: int, target: tuple[str, int] | None = None
     ) -> AsyncIterator[None]:
-        """Forward connections from `address` to the same port of `target` during the block."""
+        """Forward connections to `target`, which defaults to the same port of 127.0.0.1."""
 
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            far_reader, far_writer = await asyncio.open_connection(target, port)
+            far_reader, far_writer = await asyncio.open_connection(*(target or ("127.0.0.1", port)))
             await asyncio.gather(self._copy(reader, far_writer), self._copy(far_reader, writer))
 
         tasks: list[asyncio.Task[None]] = []

@@ -227,7 +227,7 @@ TWO_GROUPS = ONE + "[kube_node]\nh\n[kube_node:vars]\nansible_user=k\n[etcd:vars
 PRECEDENCE = {
     "host and port": ({"hosts": "[etcd]\nh:2222 ansible_user=u\n"}, "u", 2222),
     "IPv6 and port": ({"hosts": "[etcd]\n[fd00::1]:2222\n"}, "", 2222),
-    "IPv6 without port": ({"hosts": "[etcd]\nfd00::1:22\n"}, "", 22),
+    "IPv6 without port": ({"hosts": "[etcd]\nfd00::1:22\n"}, "", 0),
     "YAML host and port": ({"hosts.yml": "etcd: {hosts: {'h[1:2]:2222': }}"}, "", 2222),
     "host_vars over group_vars": (
         {
@@ -246,15 +246,15 @@ PRECEDENCE = {
             "host_vars/h10.example": "ansible_user: u",
         },
         "u",
-        22,
+        0,
     ),
-    "sibling groups by name": ({"hosts": TWO_GROUPS}, "k", 22),
-    "group priority": ({"hosts": TWO_GROUPS + "ansible_group_priority=9\n"}, "e", 22),
-    "child over parent": ({"hosts": TWO_GROUPS + "[kube_node:children]\netcd\n"}, "e", 22),
+    "sibling groups by name": ({"hosts": TWO_GROUPS}, "k", 0),
+    "group priority": ({"hosts": TWO_GROUPS + "ansible_group_priority=9\n"}, "e", 0),
+    "child over parent": ({"hosts": TWO_GROUPS + "[kube_node:children]\netcd\n"}, "e", 0),
     "group_vars/all over inline groups": (
         {"hosts": TWO_GROUPS, "group_vars/all.json": '{"ansible_user": "j"}'},
         "j",
-        22,
+        0,
     ),
     "backups are ignored": (
         {
@@ -264,17 +264,17 @@ PRECEDENCE = {
             "group_vars/all.zold.yml": "ansible_user: old",
         },
         "now",
-        22,
+        0,
     ),
     "later files win": (
         {"1.ini": "[etcd]\nh ansible_user=a\n", "2.yml": "all: {hosts: {h: {ansible_user: b}}}"},
         "b",
-        22,
+        0,
     ),
     "plain reference": (
         {"hosts": ONE, "group_vars/etcd": "ansible_user: '{{ admin }}'\nadmin: ops"},
         "ops",
-        22,
+        0,
     ),
 }
 

@@ -166,9 +166,12 @@ class Connections:
                 )
             return RemoteResult(code=process.exit_status, out=out, err=err)
 
-    async def local_address(self, name: str, timeout: float) -> str:
-        """Return the local IP address of the SSH connection to a host."""
+    async def local_address(self, name: str, port: int, timeout: float) -> str:
+        """Return the IP address from which pawl connects to a port of a host."""
         async with self._use(name, timeout) as connection:
+            if self.tunnels.uses_jump_host((await self.inventory.find(name)).address, port):
+                result = await run_as_user(name, connection, 'printf %s "$SSH_CLIENT"')
+                return result.out.partition(" ")[0]
             return str((connection.get_extra_info("sockname") or ("",))[0])
 
     async def query(

@@ -168,7 +168,8 @@ class Logins:
             proxy, stderr = None, None
             if route.proxy_command:  # asyncssh uses no shell, and would read stderr as SSH data.
                 stderr = stack.enter_context(tempfile.NamedTemporaryFile())  # noqa: SIM115
-                script = f"exec 2>{shlex.quote(stderr.name)}; exec {route.proxy_command}"
+                # It also disconnects if the original stderr is closed.
+                script = f"exec 9>&2 2>{shlex.quote(stderr.name)}; exec {route.proxy_command}"
                 proxy = ["/bin/sh", "-c", script]
             try:
                 login = asyncssh.connect(

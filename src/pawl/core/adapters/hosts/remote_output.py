@@ -71,7 +71,7 @@ async def run_in_shell(
 async def run_as_user(
     name: str, connection: asyncssh.SSHClientConnection, command: str, stdin: bytes = b""
 ) -> RemoteResult:
-    """Run a command line with short output as the SSH user, on an otherwise idle connection.
+    """Run a command line with short output as the SSH user.
 
     Raises:
         ConnectionError: The connection was lost. asyncssh's errors propagate.

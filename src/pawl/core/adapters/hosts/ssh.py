@@ -332,7 +332,7 @@ class SshHosts:
         Connections from the host itself and from pawl are excluded. The sockets are sampled
         repeatedly for a few seconds, which also detects most short-lived connections.
         """
-        local_address = await self.connections.local_address(host, self.call_seconds)
+        local_address = await self.connections.local_address(host, port, self.call_seconds)
         argv = ["/bin/sh", "-c", CONNECTED, "sh", str(port), str(SOCKET_SAMPLES), local_address]
         out = await self.run(host, argv, seconds=self.call_seconds + SOCKET_SAMPLES)
         return frozenset(_PEER.findall(out))

@@ -68,6 +68,11 @@ class Tunnels:
     def has_path(self, address: str, port: int) -> bool:
         return (address, port) in self._working
 
+    def uses_jump_host(self, address: str, port: int) -> bool:
+        """Return whether connections to a port originate from a jump host."""
+        path = self._working.get((address, port))
+        return path is not None and isinstance(path.via, Route)
+
     async def open(self, address: str, port: int) -> Stream:
         """Connect to a port, or raise `Unreachable` with the route and the cause."""
         if not is_host(address):
