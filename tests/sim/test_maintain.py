@@ -9,6 +9,7 @@ from pawl.app.plan import Goal, plan
 from pawl.app.run import run
 from pawl.core.engine.effects import Effect
 from pawl.core.model.errors import Refused
+from pawl.core.model.events import Waiting
 from pawl.core.model.plan import Target
 from pawl.core.report.incidents import incidents
 from pawl.simulator.cluster import SimCluster
@@ -272,3 +273,12 @@ async def test_another_machine_runs_only_the_maintenance_that_it_would_plan(
     worker.journal.save_plan(forged)
     with pytest.raises(Refused, match=r"Its `hooks` differs.*pawl maintain --reboot always"):
         await run(worker, forged.digest, wait=False)
+
+
+@virtual
+async def test_progress_stops_reporting_a_reboot_once_the_host_responds() -> None:
+    cluster = cluster_with(workers=2, workloads=False)
+    result = await run_plan(cluster, build_plan(cluster, replace(REBOOT, pool="default")))
+    assert result.outcome == "done"
+    waits = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
+    assert waits[waits.index("worker-1 is rebooting.") + 1].startswith("worker-1 has rebooted")
