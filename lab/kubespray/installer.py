@@ -13,9 +13,8 @@ import yaml
 from lab.cluster import Lab
 from lab.kubeadm.mirror import ROOT
 from lab.kubespray import downloads
-from lab.machines import cgroups, host
+from lab.machines import host
 from lab.machines.cloudinit import USER
-from lab.machines.machine import SHARES
 from lab.shell import ToolFailed, run
 from lab.store import write
 from pawl.core.adapters.files import cache_home
@@ -75,7 +74,7 @@ class Kubespray:
         # The machines have no package repository.
         command += ["--become", "--skip-tags=system-packages", *arguments]
         with self.log.open("a") as log:
-            process = subprocess.Popen(
+            code = subprocess.call(
                 command,
                 cwd=self.checkout,
                 env=environment,
@@ -83,10 +82,7 @@ class Kubespray:
                 stdout=log,
                 stderr=log,
             )
-        # As part of the lab, Ansible has the CPU share of a machine and stops with `Lab.down`.
-        for members in cgroups.create(self.lab.name, "ansible", SHARES["control-plane"]):
-            members.write_text(str(process.pid))
-        if process.wait():
+        if code:
             output = self.log.read_text()[-6000:]
             raise ToolFailed(f"`ansible-playbook {' '.join(arguments)}` failed:\n{output}")
 
