@@ -43,9 +43,13 @@ def aws(reused_lab: LabMaker, monkeypatch: pytest.MonkeyPatch) -> Iterator[Immut
 
 
 def publish_new_image(aws: ImmutableCluster, group: str) -> list[str]:
-    """Publish a template with a new OS image and the old release, and return the command."""
+    """Publish a template with a new OS image and the old release, and return the command.
+
+    The command ignores the version that pawl passes to it.
+    """
     image = f"ami-{time.time_ns():017x}"
-    command = [str(aws.account.module / "publish"), group, OLD, f"-var=image={image}"]
+    command = [str(aws.account.module / "publish"), group, "{version}"]
+    command += [f"-var=image={image}", f"-var=kubernetes_version={OLD}"]
     subprocess.run(command, check=True, capture_output=True)
     return command
 
