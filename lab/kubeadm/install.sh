@@ -16,6 +16,6 @@ mount --bind "$packages" "$below/machine/mnt"
 # shellcheck disable=SC2016 # the inner shell expands these
 chroot "$below/machine" sh -ec '
     export DEBIAN_FRONTEND=noninteractive
-    files=$(find /mnt -name "cri-tools_*" -o -name "kubernetes-cni_*" -o -name "kube*_$1_*")
+    files=$(find /mnt -name "cri-tools_*" -o -name "kube*_$1_*")
     dpkg --force-unsafe-io --install /mnt/kubernetes-cni_* $files
     apt-mark hold $(for package in $files; do dpkg-deb --field "$package" Package; done)' sh "$version"

@@ -66,9 +66,11 @@ _FILES: Mapping[str, Mapping[str, str]] = {
         "DEBIAN/postinst": _ENABLE,
     },
     "kubeadm": {"usr/lib/systemd/system/kubelet.service.d/10-kubeadm.conf": _DROP_IN},
+    # dpkg removes a package that has no file of its own when it installs the next one.
+    "kubernetes-cni": {"opt/cni/bin/README": "Labs use the plugins in /usr/lib/cni.\n"},
 }
 _CNI = ("kubernetes-cni", "1.4.0")
-"""The name and version of the CNI package. It is empty, because labs use Debian's plugins."""
+"""The name and version of the CNI package. It has no plugins, because labs use Debian's."""
 _PACKAGED = {"crictl": "cri-tools"}
 """Package names of the binaries whose package is named differently."""
 CONTAINERD = "containerd/deb"
