@@ -296,7 +296,7 @@ def test_plan_rejects_a_host_whose_clock_is_an_hour_off(etcd_cluster: Cluster) -
             refused.stderr,
         )
         assert match, refused.stderr
-        # The offset is accurate to half of the round-trip time.
+        # The offset is accurate to within the round-trip time.
         assert float(match[1]) == pytest.approx(3600, abs=30)
         assert "Set up time synchronization" in refused.stderr
     finally:
