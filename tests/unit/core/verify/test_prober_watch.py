@@ -15,6 +15,7 @@ from pawl.core.verify.prober.access import ApiAccess
 from pawl.core.verify.prober.api import Watch, WatchTracker, remove_namespace
 from pawl.core.verify.prober.apiclient import ApiClient, Pool, RequestOutcome
 from pawl.core.verify.prober.http2 import Http2Connection
+from pawl.core.verify.prober.pacing import every, restart_on_error
 from pawl.core.verify.prober.sink import Sink
 from pawl.core.verify.prober.transport import DialFailed, HttpRequest, HttpResponse
 from pawl.simulator.virtual import run_virtual
@@ -115,3 +116,20 @@ def test_load_balancer_error_page_is_not_an_api_response() -> None:
     # an exception here left the records unterminated
     removed = asyncio.run(remove_namespace(client))
     assert removed.record.error == outcome.record.error
+
+
+def test_probe_that_fails_while_it_is_canceled_is_not_restarted() -> None:
+    async def scenario() -> None:
+        calls = []
+
+        async def fail_once() -> None:
+            calls.append(1)
+            if len(calls) == 1:
+                probe.cancel()
+                raise DialFailed("refused")
+
+        probe = asyncio.create_task(restart_on_error(lambda: every(lambda: 1.0, fail_once), print))
+        await asyncio.sleep(10.0)
+        assert probe.cancelled()
+
+    run_virtual(scenario())

@@ -41,8 +41,11 @@ async def restart_on_error(
     last = ""
     while True:
         try:
-            return await work()
+            # A separate task keeps the probe's internal cancellations out of `cancelling()`.
+            return await asyncio.create_task(work())
         except Exception as error:
+            if (task := asyncio.current_task()) and task.cancelling():
+                raise asyncio.CancelledError from error  # a TaskGroup reports only the error
             cause = error
             while isinstance(cause, ExceptionGroup):
                 cause = cause.exceptions[0]
