@@ -9,7 +9,7 @@ _pawl() {
   prev="${COMP_WORDS[COMP_CWORD-1]}"
 
   # Build list of options that take values (to skip their arguments)
-  local options_with_values='--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --containerd --context --corrections --current --days --dir --directory --etcd --etcd-ca --etcd-cert --etcd-endpoints --etcd-key --exclude --expires --fail-on --fleet --from --from-state --hook --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --kubespray --listen --load-balancer --manifests --max-cache-gb --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --reboot --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
+  local options_with_values='--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --containerd --context --corrections --current --days --dir --directory --etcd --etcd-ca --etcd-cert --etcd-endpoints --etcd-key --exclude --expires --fail-on --fleet --from --from-state --hook --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --kubespray --listen --load-balancer --manifests --max-cache-gb --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --reboot --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --sudo-password-file --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
 
   # Build list of all valid command names (to distinguish from positionals)
   local all_commands='abort apply approve artifact changelog check checks completion config configurations coverage data demo disagreements etcd fetch fields flags fleet gates gitops help import in-tree init inventory knowledge lint list maintain pack pause plan plugins probe promote prune reference rehearse releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle update upgrade verify version versions waive watch watch-upgrade work workloads'
@@ -389,7 +389,7 @@ _pawl() {
           ;;
         "init")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--kubeconfig" "-k" "--context" "--inventory" "--kubespray" "--ssh-user" "--ssh-key" "--ssh-port" "--ssh-agent" "--ssh-config" "--known-hosts" "--jump" "--load-balancer" "--no-ssh" "--etcd-endpoints" "--etcd-ca" "--etcd-cert" "--etcd-key" "--output" "-o" "--cluster" "--force" "--help" "-h" "--version")
+            local -a _c=("--kubeconfig" "-k" "--context" "--inventory" "--kubespray" "--ssh-user" "--ssh-key" "--ssh-port" "--sudo-password-file" "--ssh-config" "--known-hosts" "--jump" "--load-balancer" "--no-ssh" "--etcd-endpoints" "--etcd-ca" "--etcd-cert" "--etcd-key" "--output" "-o" "--cluster" "--force" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -424,6 +424,9 @@ _pawl() {
                 ;;
               --ssh-port)
                 COMPREPLY=()
+                ;;
+              --sudo-password-file)
+                COMPREPLY=( $(compgen -f -- "${cur}") )
                 ;;
               --ssh-config)
                 COMPREPLY=( $(compgen -f -- "${cur}") )

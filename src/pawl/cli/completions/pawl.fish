@@ -5,7 +5,7 @@
 function __fish_pawl_using_command
     set -l cmd (commandline -opc)
     set -l subcommands
-    set -l options_with_values '--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --containerd --context --corrections --current --days --dir --directory --etcd --etcd-ca --etcd-cert --etcd-endpoints --etcd-key --exclude --expires --fail-on --fleet --from --from-state --hook --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --kubespray --listen --load-balancer --manifests --max-cache-gb --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --reboot --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
+    set -l options_with_values '--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --containerd --context --corrections --current --days --dir --directory --etcd --etcd-ca --etcd-cert --etcd-endpoints --etcd-key --exclude --expires --fail-on --fleet --from --from-state --hook --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --kubespray --listen --load-balancer --manifests --max-cache-gb --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --reboot --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --sudo-password-file --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
     set -l all_commands 'abort apply approve artifact changelog check checks completion config configurations coverage data demo disagreements etcd fetch fields flags fleet gates gitops help import in-tree init inventory knowledge lint list maintain pack pause plan plugins probe promote prune reference rehearse releases removals report requirements restore resume revert rollback run runs scan schema serve snapshot start status stop storage-versions support-bundle update upgrade verify version versions waive watch watch-upgrade work workloads'
     set -l skip_next 0
     # Extract command words (only real subcommand names) from command line
@@ -45,7 +45,7 @@ end
 function __fish_pawl_positional_index
     set -l cmd (commandline -opc)
     set -l path_len $argv[1]
-    set -l options_with_values '--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --containerd --context --corrections --current --days --dir --directory --etcd --etcd-ca --etcd-cert --etcd-endpoints --etcd-key --exclude --expires --fail-on --fleet --from --from-state --hook --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --kubespray --listen --load-balancer --manifests --max-cache-gb --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --reboot --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
+    set -l options_with_values '--accept --accept-rehearsal --ack --acks --addons --after --arch --at --audit --audit-days --audit-log --binary --branch --by --check --cluster --config --containerd --context --corrections --current --days --dir --directory --etcd --etcd-ca --etcd-cert --etcd-endpoints --etcd-key --exclude --expires --fail-on --fleet --from --from-state --hook --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --kubespray --listen --load-balancer --manifests --max-cache-gb --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --reason --reboot --rehearse --release --revision --sha256 --snapshot --source --speed --ssh-config --ssh-key --ssh-port --ssh-user --state --sudo-password-file --surge --target --to --to-step --token --waivers --windows -c -f -k -o'
     set -l skip_next 0
     set -l consumed_path 0
     set -l count 0
@@ -416,12 +416,12 @@ complete -c pawl -n '__fish_pawl_using_command init' -s k -r -F -d 'The cluster'
 complete -c pawl -n '__fish_pawl_using_command init' -l context -r -d 'The kubeconfig context to use instead of the current one. The context is copied…'
 complete -c pawl -n '__fish_pawl_using_command init' -l inventory -r -F -d 'An Ansible inventory, such as kubespray'\''s, that supplies the default SSH user, …'
 complete -c pawl -n '__fish_pawl_using_command init' -l kubespray -r -F -d 'The Kubespray checkout that manages the cluster. By default, pawl looks for it …'
-complete -c pawl -n '__fish_pawl_using_command init' -l ssh-user -r -d 'The SSH user. Defaults to root; any other user needs passwordless sudo.'
-complete -c pawl -n '__fish_pawl_using_command init' -l ssh-key -r -F -d 'A private key without a passphrase. Defaults to the first of ~/.ssh/id_ed25519,…'
-complete -c pawl -n '__fish_pawl_using_command init' -l ssh-port -r -d 'The SSH port of all hosts. Defaults to 22.'
-complete -c pawl -n '__fish_pawl_using_command init' -l ssh-agent -d 'Use the keys in the SSH agent.'
-complete -c pawl -n '__fish_pawl_using_command init' -l ssh-config -r -F -d 'An OpenSSH configuration file, such as ~/.ssh/config.'
-complete -c pawl -n '__fish_pawl_using_command init' -l known-hosts -r -F -d 'The file with the trusted SSH host keys. Unknown keys are rejected.'
+complete -c pawl -n '__fish_pawl_using_command init' -l ssh-user -r -d 'The SSH user. Defaults to the user that ssh would use. Any user but root needs …'
+complete -c pawl -n '__fish_pawl_using_command init' -l ssh-key -r -F -d 'A private key to offer before those of the OpenSSH configuration and the SSH ag…'
+complete -c pawl -n '__fish_pawl_using_command init' -l ssh-port -r -d 'The SSH port of all hosts. Defaults to the port that ssh would use.'
+complete -c pawl -n '__fish_pawl_using_command init' -l sudo-password-file -r -F -d 'A file with the sudo password. By default, pawl reads $PAWL_SUDO_PASSWORD or pr…'
+complete -c pawl -n '__fish_pawl_using_command init' -l ssh-config -r -F -d 'An OpenSSH configuration file to use instead of ~/.ssh/config.'
+complete -c pawl -n '__fish_pawl_using_command init' -l known-hosts -r -F -d 'The file with the trusted SSH host keys, instead of those that ssh would use.'
 complete -c pawl -n '__fish_pawl_using_command init' -l jump -r -d 'The SSH jump host, as user@host:port.'
 complete -c pawl -n '__fish_pawl_using_command init' -l load-balancer -r -d 'NAME=ADDRESS of the HAProxy host in front of the API servers, if its SSH addres…'
 complete -c pawl -n '__fish_pawl_using_command init' -l no-ssh -d 'Do not log in to any host. pawl can then check the cluster and replace its mach…'

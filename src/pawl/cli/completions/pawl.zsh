@@ -1495,6 +1495,11 @@ _cyclopts_pawl() {
               _files
               return
               ;;
+            --sudo-password-file=*)
+              compset -P '--sudo-password-file='
+              _files
+              return
+              ;;
             --ssh-config=*)
               compset -P '--ssh-config='
               _files
@@ -1533,12 +1538,12 @@ _cyclopts_pawl() {
             '*--context[The kubeconfig context to use instead of the current one. The context is copied…]:context' \
             '*--inventory[An Ansible inventory, such as kubespray'\''s, that supplies the default SSH user, …]:inventory:_files' \
             '*--kubespray[The Kubespray checkout that manages the cluster. By default, pawl looks for it …]:kubespray:_files' \
-            '*--ssh-user[The SSH user. Defaults to root; any other user needs passwordless sudo.]:ssh-user' \
-            '*--ssh-key[A private key without a passphrase. Defaults to the first of ~/.ssh/id_ed25519,…]:ssh-key:_files' \
-            '*--ssh-port[The SSH port of all hosts. Defaults to 22.]:ssh-port' \
-            '--ssh-agent[Use the keys in the SSH agent.]' \
-            '*--ssh-config[An OpenSSH configuration file, such as ~/.ssh/config.]:ssh-config:_files' \
-            '*--known-hosts[The file with the trusted SSH host keys. Unknown keys are rejected.]:known-hosts:_files' \
+            '*--ssh-user[The SSH user. Defaults to the user that ssh would use. Any user but root needs …]:ssh-user' \
+            '*--ssh-key[A private key to offer before those of the OpenSSH configuration and the SSH ag…]:ssh-key:_files' \
+            '*--ssh-port[The SSH port of all hosts. Defaults to the port that ssh would use.]:ssh-port' \
+            '*--sudo-password-file[A file with the sudo password. By default, pawl reads \$PAWL_SUDO_PASSWORD or pr…]:sudo-password-file:_files' \
+            '*--ssh-config[An OpenSSH configuration file to use instead of ~/.ssh/config.]:ssh-config:_files' \
+            '*--known-hosts[The file with the trusted SSH host keys, instead of those that ssh would use.]:known-hosts:_files' \
             '*--jump[The SSH jump host, as user@host\:port.]:jump' \
             '*--load-balancer[NAME=ADDRESS of the HAProxy host in front of the API servers, if its SSH addres…]:load-balancer' \
             '--no-ssh[Do not log in to any host. pawl can then check the cluster and replace its mach…]' \
