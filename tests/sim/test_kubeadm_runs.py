@@ -540,7 +540,7 @@ async def test_run_paused_while_waiting_for_the_package_manager_uncordons_the_no
         world.installing["worker-1"] = "unattended-upgr"
         world.later(300.0, lambda: pause(cluster))
 
-    cluster.world.on("before", "cordon", "worker-1", start_package_manager)
+    cluster.world.on("after", "cordon", "worker-1", start_package_manager)
     result = await run_plan(cluster, build_plan(cluster, Target(kubernetes="1.37.0")))
     assert (result.outcome, cluster.world.runs("worker-1", "kubelet")) == ("paused", True)
     assert "worker-1" in {c.target for c in cluster.world.changes if c.verb == "cordon"}
