@@ -121,7 +121,9 @@ class Tunnels:
 
     async def _open(self, path: _Path, address: str, port: int) -> Stream:
         """Connect on one path. `OSError` means that the port did not accept the connection."""
-        seconds = connect_seconds(self.timeouts.read)
+        seconds = self.timeouts.read
+        if path != self._working.get((address, port)):  # A firewall may drop the packets.
+            seconds = connect_seconds(seconds)
         if path.via is None:
             connection = None
         elif isinstance(path.via, Route):
