@@ -134,7 +134,9 @@ def test_suspended_runner_changes_nothing_after_a_takeover(
     run.process.send_signal(signal.SIGSTOP)
     expected = aws.instances().keys() - {old}
 
-    other.plan(*WORKERS)
+    # `Pawl.plan` would wait for the drained node to serve traffic.
+    other.digest = other.json("plan", *WORKERS)["digest"]
+    other("approve", other.digest)
     eventually("the Lease expires", lambda: "is working on" not in other.run(ok=(0, BUSY)))
     aws.assert_settled(OLD)
     assert aws.instances().keys() == expected

@@ -184,7 +184,7 @@ def init(
             ssh_key = ssh_key or Path(resolved_login.key)
         jump_candidate = resolved_login.outside if not jump else ""
         logins = resolved_login.hosts
-    files = {
+    paths = {
         "key": ssh_key,
         "known_hosts": known_hosts,
         "config": ssh_config,
@@ -192,7 +192,7 @@ def init(
     }
     ssh = {"user": ssh_user, "port": ssh_port, "jump": jump}
     ssh = {name: value for name, value in ssh.items() if value}
-    ssh |= {name: _config_path(path, base) for name, path in files.items() if path}
+    ssh |= {name: _config_path(path, base) for name, path in paths.items() if path}
     try:
         return _discover_and_write(
             source,
