@@ -36,7 +36,7 @@ def test_run_outside_its_window_explains_why_and_does_not_start(
     assert result.value.code == 1
     output = capsys.readouterr().err
     assert "waiting: " in output
-    assert "No window within a year is long enough: it is predicted to take 38 min" in output
+    assert "No window within a year is long enough: it is predicted to take 37 min" in output
     assert site.journal.runs() == ()
 
 

@@ -84,7 +84,7 @@ def test_unmatched_waiver_has_no_effect_and_is_reported() -> None:
 @pytest.mark.parametrize("code", [c for c in checks.CODES if c[5] in "ECHNW"])
 def test_run_safety_checks_cannot_be_waived(code: str) -> None:
     entry = {"code": code, "owner": "a", "expires": "2027-01-31", "reason": "b"}
-    if code in ("PAWL-H019", "PAWL-H023", "PAWL-H025", "PAWL-C010", "PAWL-W000", "PAWL-W117"):
+    if code[5:] in ("H019", "H023", "H025", "H060", "H061", "C010", "W000", "W117"):
         assert accept.decode([entry], "w", checks.CODES)
         return
     with pytest.raises(ConfigError, match="cannot be waived"):

@@ -279,6 +279,7 @@ def test_missing_information_is_reported() -> None:
 
 def test_every_in_use_code_has_a_test_case() -> None:
     proven = {f"PAWL-{c}" for c, *_ in CASES} | {"PAWL-U013"}
+    proven |= {"PAWL-U020", "PAWL-U021"}  # tests/unit/app/test_kubespray_plans.py
     assert proven == {c for c in CODES if c.startswith("PAWL-U")}
 
 

@@ -705,6 +705,7 @@ def test_every_code_has_a_test_case() -> None:
     assert {f"PAWL-{c}" for c, *_ in CASES if c[0] != "G"} == {
         c for c in CODES if c[5] in "ECHNW"
     } - {
+        *("PAWL-H043", "PAWL-H044"),  # tests/sim/test_staged_files.py
         "PAWL-C029",  # only in rollback plans: tests/sim/test_canary.py
         "PAWL-N017",  # tests/security/test_api_workers.py
         "PAWL-N016",  # tests/sim/test_changing_workers.py
