@@ -77,7 +77,7 @@ while [ $# -ge 4 ]; do
 		emit binary-stamp "$component" "$stamp"
 		case " $stamps " in
 		*" $stamp "*) ;;
-		*) emit binary "$component" "$(readlink -f -- "$executable")" "$(timeout 10 "$executable" --version 2>/dev/null </dev/null | head -n 1)" ;;
+		*) emit binary "$component" "$(readlink -f -- "$executable")" "$(timeout 300 "$executable" --version 2>/dev/null </dev/null | head -n 1)" ;;
 		esac
 	fi
 	if [ -n "$unit" ]; then
@@ -97,7 +97,7 @@ while [ $# -ge 4 ]; do
 		# A rollback to binaries that were saved without their package does not change the package database.
 		for saved in "$root"/kubelet/*/.saved; do
 			if [ -e "$saved" ]; then
-				actual=$(timeout 10 /usr/bin/kubelet --version 2>/dev/null </dev/null)
+				actual=$(timeout 300 /usr/bin/kubelet --version 2>/dev/null </dev/null)
 				[ "$saved" != "$root/kubelet/${actual#* v}/.saved" ] || package=" ${actual#* v}"
 			fi
 		done
@@ -193,7 +193,7 @@ printf '%s\n' "$shown" |
 				exe=$(readlink -f -- "$(systemctl show -p ExecStart -- "$id" | sed -n 's/^[^{]*{ path=\([^ ]*\) .*/\1/p')")
 				;;
 			esac
-			[ "${exe##*/}" != containerd ] || emit binary containerd "$exe" "$(timeout 10 "$exe" --version 2>/dev/null </dev/null | head -n 1)"
+			[ "${exe##*/}" != containerd ] || emit binary containerd "$exe" "$(timeout 300 "$exe" --version 2>/dev/null </dev/null | head -n 1)"
 		}
 		id='' load='' active='' restarts='' since='' pid='' block=''
 		while IFS= read -r line; do

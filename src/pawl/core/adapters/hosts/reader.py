@@ -121,7 +121,7 @@ class HostReader:
         settings = known.component("etcd").settings if known and brief else None
         if "etcd" in host.roles and not brief:
             settings = await self._etcd.read(host.name, self._layout)
-        binaries = self._binaries.get(host.name, {}) if brief else {}
+        binaries = self._binaries.get(host.name, {})
         result, before, responded_at = await self._connections.query_timed(
             host.name,
             ["/bin/sh", "-s", "--", *self._arguments(host, brief, settings), " ".join(binaries)],

@@ -225,7 +225,7 @@ class Units:
         names = RELEASED_WITH.get(component, (component,))
         argv = ["/bin/sh", "-c", INSPECT_INSTALLED, "sh", file, *names]
         version_output, _, checksums = (
-            await self._hosts.query(host, argv, seconds=hashing.TIMEOUT_SECONDS)
+            await self._hosts.query(host, argv, seconds=self._timeouts.stage)
         ).partition("\n")
         version = printed_version(component, version_output)
         if version_output and not version:
