@@ -105,7 +105,7 @@ containerd_config() {
 	section docker
 	[ ! -e etc/docker/daemon.json ] || sed 's,://[^/"]*@,://,g' etc/docker/daemon.json
 	section sshd
-	[ ! -e etc/ssh/sshd_config ] || sshd -t -f etc/ssh/sshd_config 2>&1 >/dev/null || echo failed
+	[ ! -e etc/ssh/sshd_config ] || sshd -t -f etc/ssh/sshd_config 2>&1 || echo failed
 	section v2-store
 	# The v2 store is the JSON document in the newest snapshot. These are the keys and accounts that etcd's
 	# IsMetaStoreOnly (server/etcdserver/api/membership/storev2.go) rejects; it skips names that start with "_".
