@@ -27,7 +27,7 @@ def test_only_configuration_and_wiring_read_the_layout_kind() -> None:
         for file in source.rglob("*.py")
         if ".kind" in (text := file.read_text()) and any(map(reads_kind, ast.walk(ast.parse(text))))
     }
-    assert readers == {"core/model/settings", "app/session"}
+    assert readers == {"app/session"}
 
 
 def test_every_layout_kind_has_its_own_capabilities() -> None:
