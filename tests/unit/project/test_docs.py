@@ -119,9 +119,10 @@ def test_links_between_documents_resolve() -> None:
 
 
 def _anchors(page: Path) -> set[str]:
-    """Return the anchors that GitHub generates for the page's headings."""
+    """Return the page's explicit anchors, and those that GitHub generates for its headings."""
     heads = re.findall(r"^#+ (.*)$", page.read_text(), re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", h.lower()).strip().replace(" ", "-") for h in heads}
+    generated = {re.sub(r"[^\w\- ]", "", h.lower()).strip().replace(" ", "-") for h in heads}
+    return generated | set(re.findall(r'<a id="([^"]+)">', page.read_text()))
 
 
 def test_every_setting_is_documented() -> None:
