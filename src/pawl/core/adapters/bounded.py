@@ -74,6 +74,15 @@ async def stream_request(
         httpx2.ReadTimeout: The headers did not arrive within `setup_seconds` + `seconds`. The HTTP
             client's own timeout applies only to each individual read.
     """
+
+    async def extend_handshake(event: str, arguments: dict[str, Any]) -> None:
+        # A busy host accepts a connection at once, but its TLS handshake is as slow as a request.
+        # The HTTP client has one timeout for both, and passes this hook the handshake's arguments.
+        if event == "connection.start_tls.started":
+            arguments["timeout"] = max(arguments["timeout"] or 0.0, seconds)
+
+    extensions = request_options.get("extensions") or {}
+    request_options["extensions"] = {**extensions, "trace": extend_handshake}
     async with AsyncExitStack() as stack:
         with logged("http", f"{method} {url}", _log_level(method, url)) as call:
             try:

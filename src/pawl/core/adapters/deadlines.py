@@ -9,7 +9,7 @@ import httpx2
 
 READ_SETTING, SSH_SETTING = "`policy.timeouts.read`", "`policy.timeouts.ssh`"
 CONNECT_SECONDS = 3.0
-"""Default timeout for a TCP connection, and separately for its TLS handshake.
+"""Default timeout for a TCP connection.
 
 Even on a busy host, the kernel accepts a connection within one round trip, and a lost SYN is
 retransmitted after 1 s. Only a host that is down does not respond, and it delays every poll of the
