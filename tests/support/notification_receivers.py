@@ -156,7 +156,9 @@ def https(crt: Path, key: Path) -> Iterator[Posts]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(crt, key)
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-    server.socket = context.wrap_socket(server.socket, server_side=True)
+    server.socket = context.wrap_socket(
+        server.socket, server_side=True, do_handshake_on_connect=False
+    )
     threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
     posts.url = f"https://127.0.0.1:{server.server_address[1]}"
     try:

@@ -75,7 +75,9 @@ class Rig:
         self.api = ThreadingHTTPServer(("127.0.0.1", 0), HealthOnly)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(at / "etcd.crt", at / "etcd.key")
-        self.api.socket = context.wrap_socket(self.api.socket, server_side=True)
+        self.api.socket = context.wrap_socket(
+            self.api.socket, server_side=True, do_handshake_on_connect=False
+        )
         threading.Thread(target=self.api.serve_forever, daemon=True).start()
         api = self.api.server_port
         for version in (OLD, NEW):

@@ -63,7 +63,9 @@ def test_https_service_is_probed_with_its_full_url(
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(*authority.issue("shop"))
-    server.socket = context.wrap_socket(server.socket, server_side=True)
+    server.socket = context.wrap_socket(
+        server.socket, server_side=True, do_handshake_on_connect=False
+    )
     monkeypatch.setenv("SSL_CERT_FILE", str(authority.ca))
     record = first_record(server, f"https://127.0.0.1:{server.server_address[1]}/ready?full=1")
     assert (record.status, record.error) == (200, "")
