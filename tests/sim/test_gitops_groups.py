@@ -22,7 +22,7 @@ from pawl.simulator.cluster import SimSession
 from pawl.simulator.world import World
 from support.groups import SKEW_WAIVER
 from support.sim.gitops import Repo
-from support.sim.group_runs import target_for
+from support.sim.group_runs import kill, target_for
 from support.sim.groups import assert_settled, grouped
 from support.sim.harness import Crash, build_plan, run_plan, versions, virtual
 
@@ -244,3 +244,28 @@ async def test_versions_file_must_declare_the_version_of_the_templates(tmp_path:
     dev.repo.commit("only etcd", dev={"etcd": "3.5.33"})
     with pytest.raises(ConfigError, match="kubernetes_version: is missing"):
         await dev.job()
+
+
+@pytest.mark.parametrize(
+    ("merged", "effect", "target"),
+    [
+        (MINOR, "retire", "etcd-2"),
+        (OLD | {"kubernetes_version": "v1.37.0"}, "surge", "control-plane"),
+        (PATCH, "retire", "worker-1"),
+    ],
+)
+@virtual
+async def test_revert_rolls_back_a_killed_job(
+    tmp_path: Path, merged: dict[str, str], effect: str, target: str
+) -> None:
+    dev = Environment(tmp_path)
+    before = dev.running()
+    dev.repo.commit("upgrade", dev=merged)
+    dev.cluster.world.on("after", effect, target, lambda _: kill())
+    with pytest.raises(Crash):
+        await dev.job()
+    dev.cluster.lock.release()
+    dev.repo.commit("Revert", dev=OLD)
+    assert [await dev.job(), await dev.job()] == ["done", ""]
+    assert dev.running() == before
+    assert_settled(dev.cluster)
