@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import socket
 import ssl
+from pathlib import Path
 
 import httpx2
 import pytest
 
+from pawl.core.adapters.bounded import request_bounded
 from pawl.core.adapters.deadlines import describe_request_failure
+from support.fake_api_server import fake_api
+from support.slow_link import SlowLink
 
 
 def _failure_message(url: str) -> str:
@@ -44,3 +48,16 @@ def test_read_timeout_names_the_requested_path() -> None:
     assert (
         gone == "https://a:6443 did not accept a connection within 3 s (see `policy.timeouts.read`)"
     )
+
+
+@pytest.mark.anyio
+async def test_tls_handshake_may_take_longer_than_the_connect_timeout(tmp_path: Path) -> None:
+    async with (
+        fake_api(tmp_path, {"/version": (200, {})}) as (api, _),
+        SlowLink(1.2).listen("127.0.0.3", api.port),
+        httpx2.AsyncClient(
+            verify=False, trust_env=False, timeout=httpx2.Timeout(60, connect=1)
+        ) as client,
+    ):
+        response = await request_bounded(client, "GET", f"https://127.0.0.3:{api.port}/version", 60)
+    assert response.status_code == 200
