@@ -60,7 +60,11 @@ class ServiceUser:
             self._node = json.load(response)["node"]
 
     def _get_api(self) -> None:
-        command = ["nsenter", f"--net={NETNS / netns(self._lab.name, self._node)}", "curl", "-fsS"]
+        namespace = NETNS / netns(self._lab.name, self._node)
+        if not namespace.exists():  # A terminated node has no clients, so no request is sent.
+            self.requests["in-cluster"] -= 1
+            return
+        command = ["nsenter", f"--net={namespace}", "curl", "-fsS"]
         command += ["--noproxy", "*", "--max-time", str(TIMEOUT_SECONDS)]
         command += ["--cacert", str(self._lab.dir.pki / "ca.crt")]
         command += [f"https://{self._network.api_service}/version"]

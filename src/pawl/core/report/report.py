@@ -15,8 +15,6 @@ from typing import Literal
 import msgspec
 
 from pawl.core.model import actions
-from pawl.core.model.actions import ReplaceMachine
-from pawl.core.model.actions.etcd_member import EtcdMemberAction
 from pawl.core.model.events import (
     AnyEvent,
     Approved,
@@ -301,11 +299,7 @@ def _rollback_note(events: Sequence[AnyEvent]) -> list[str]:
 
 def etcd_rounds(plan: Plan) -> int:
     """Return the highest number of times that the plan restarts an etcd member, or at least 1."""
-    upgrades = Counter(
-        a.host
-        for a in (step.action for step in plan.steps)
-        if isinstance(a, EtcdMemberAction) or (isinstance(a, ReplaceMachine) and a.role == "etcd")
-    )
+    upgrades = Counter(filter(None, (step.action.upgraded_member for step in plan.steps)))
     return max(1, plan.restarts.get("etcd", 0), *upgrades.values())
 
 

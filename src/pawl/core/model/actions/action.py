@@ -57,6 +57,11 @@ class Action(
         return str(self.__struct_config__.tag)
 
     @property
+    def upgraded_member(self) -> str:
+        """The host of the etcd member whose version or machine this action changes, or ""."""
+        return ""
+
+    @property
     def timing_key(self) -> str:
         """The key under which the durations of similar steps are grouped for time estimates."""
         return self.kind

@@ -16,6 +16,10 @@ class EtcdMemberAction(ComponentAction, frozen=True, kw_only=True):
     ON_CONTROL_PLANE = True
 
     @property
+    def upgraded_member(self) -> str:
+        return self.host
+
+    @property
     def component(self) -> str:
         return "etcd"
 

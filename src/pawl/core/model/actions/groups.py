@@ -97,6 +97,10 @@ class ReplaceMachine(GroupAction, frozen=True, kw_only=True, tag="replace-machin
         return f"{self.kind} {self.role}"
 
     @property
+    def upgraded_member(self) -> str:
+        return self.host if self.role == "etcd" else ""
+
+    @property
     def affected_hosts(self) -> tuple[str, ...]:
         return tuple(dict.fromkeys(filter(None, (self.host, self.node, self.successor))))
 
