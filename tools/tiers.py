@@ -116,8 +116,8 @@ SHARDS = {
         newest=False,
     ),
     "groups": Tier(
-        "Faults in machine groups, and the replacement of kubeadm workers",
-        exclusive_labs=_labs("faults_immutable", "kubeadm_workers"),
+        "Faults and a rehearsal with machine groups, and the replacement of kubeadm workers",
+        exclusive_labs=_labs("faults_immutable", "kubeadm_workers", "rehearsal_without_ssh"),
         artifacts="cluster",
         newest=False,
     ),
