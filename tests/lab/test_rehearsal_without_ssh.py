@@ -25,7 +25,6 @@ def test_rehearsal_passes_and_replaces_no_machine(
 
     rehearsal = pawl.json("rehearse", ok=(0, 1))
 
-    print(rehearsal)
     assert (rehearsal["verdict"], rehearsal["plan"]) == ("passed", digest)
     assert {stage["status"] for stage in rehearsal["stages"]} == {"completed"}
     assert aws.instances().keys() == instances

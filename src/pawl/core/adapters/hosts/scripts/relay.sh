@@ -1,5 +1,6 @@
 # Connects standard input and output to TCP port $2 at address $1, and prints "+" once connected.
 # Requires bash, for /dev/tcp.
+# shellcheck disable=SC3025
 exec 3<>"/dev/tcp/$1/$2" || exit 1
 printf +
 exec 4<&0
