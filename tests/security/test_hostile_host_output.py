@@ -69,6 +69,7 @@ READ: dict[str, Callable[[str], object]] = {
 @pytest.mark.parametrize("what", READ)
 @given(out=outputs)
 @example(out="pod\tetcd\tx")
+@example(out="unit-part\tkubelet.service\tfragment\t/k\té")
 @example(out=f"pod\tetcd\t{encoded('- ' * 200_000)}")
 def test_host_output_never_causes_a_traceback(what: str, out: str) -> None:
     with contextlib.suppress(PawlError):

@@ -161,22 +161,16 @@ async def test_second_job_does_not_run_terraform_while_the_first_holds_the_lock(
 
 
 @virtual
-async def test_revert_during_an_unfinished_run_refers_to_rollback(
-    tmp_path: Path,
-) -> None:
+async def test_revert_during_an_unfinished_run_rolls_it_back(tmp_path: Path) -> None:
     jobs = Jobs(tmp_path)
     jobs.crash_at("after", "retire", "etcd-2")
     with jobs.killed():
         await jobs.run_job()
     (run,) = jobs.cluster.journal.runs()
     jobs.repo.commit("Revert", dev=OLD)
-    session = jobs.session()
-    assert f"pawl rollback {run}" in render_comment(await propose(session, "dev"))
-    with pytest.raises(Refused, match=f"is unfinished.*pawl rollback {run}"):
-        await jobs.run_job()
-    found = await find_rollback(session, run)
-    assert found.selected.plan
-    assert (await run_rollback(session, run, found.selected.plan, by="ana")).done
+    comment = render_comment(await propose(jobs.session(), "dev"))
+    assert f"**rolls back** the unfinished run `{run}`" in comment
+    assert await jobs.run_job() == "done"
     group = jobs.cluster.world.groups["etcd"]  # real drivers compare the content of templates
     group.revisions = dict.fromkeys(group.revisions, group.revision)
     assert await jobs.run_job() == ""

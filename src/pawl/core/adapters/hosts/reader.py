@@ -137,10 +137,8 @@ class HostReader:
             )
         binaries = self._binaries[host.name] = _binary_lines(result.out, binaries)
         out = "\n".join([*binaries.values(), self._with_pods(host.name, result.out)])
-        with parsing_output_of(
-            host.name
-        ):  # parse in a thread, so that Lease renewal is never blocked
-            current = await asyncio.to_thread(parse, host, out, self._layout, before, responded_at)
+        # Parse in a thread, so that Lease renewal is never blocked.
+        current = await asyncio.to_thread(parse, host, out, self._layout, before, responded_at)
         current = _with_etcd_settings(current, settings)
         if known is None or not brief:
             return await inspection.read(self._connections, current, self._layout, self._timeout)
@@ -233,8 +231,16 @@ def _etcd_changed(before: Host, after: Host) -> bool:
 def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after: float) -> Host:
     """Parse the output of the host inspection script (facts.sh) into a `Host` object.
 
-    `before` and `after` are the local Unix times between which the host's clock was read.
+    `before` and `after` are the local Unix times between which the host's clock was read. Raises
+    `Unreachable` if the output is malformed.
     """
+    with parsing_output_of(host.name):
+        return _parse_lines(host, out, layout, before, after)
+
+
+def _parse_lines(
+    host: HostConfig, out: str, layout: LayoutConfig, before: float, after: float
+) -> Host:
     fields: dict[str, dict[str, Any]] = defaultdict(dict)
     recorded: dict[tuple[str, str], list[str]] = {}
     stamps: dict[str, str] = {}

@@ -9,7 +9,7 @@ ln -s -- "$4" "$view/member/wal"
 for file in "$3"/*.snap; do
 	[ ! -e "$file" ] || ln -s -- "$file" "$view/member/snap/"
 done
-for tool in "$1"/3.*/etcdutl; do
+for tool in "$1"/3.5.*/etcdutl; do
 	[ -x "$tool" ] || continue
 	case " $2 " in *" $(digest <"$tool") "*) "$tool" check v2store --data-dir "$view" 2>&1 </dev/null | tail -n 1 ;; esac
 done
