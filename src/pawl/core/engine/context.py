@@ -188,7 +188,7 @@ class Context:
             except CheckExpired as error:
                 if not attempts_left:
                     raise
-                self.waiting(f"{error} Retrying.")
+                self.waiting(f"{str(error).removesuffix('.')}. Retrying.")
 
     def safe_point(self) -> None:
         """Raise `Interrupted` if the run should stop. Call this only where stopping is safe."""

@@ -252,7 +252,7 @@ class StepRunner:
                 if attempt == TRANSIENT_ATTEMPTS - 1:
                     raise
                 delay = error.delay if isinstance(error, Temporary) else UNREACHABLE_DELAY
-                self._journal.waiting(step.id, f"{error} Retrying.")
+                self._journal.waiting(step.id, f"{str(error).removesuffix('.')}. Retrying.")
                 await self._tools.clock.sleep(delay)
                 state = await self._tools.observer.refresh(ctx.state, *step.action.affected_hosts)
         raise AssertionError("unreachable")
