@@ -157,8 +157,9 @@ def test_cluster_is_rolled_back_upgraded_and_restored_without_changing_its_layou
             assert version == (ETCD["3.6"] if name == "etcd" else NEW)
             assert f"--emulated-version={OLD_MINOR}" not in words
     assert CORS in process(cluster, "cp-1", "kube-apiserver")[1]
-    assert "--initial-cluster-state=existing" in process(cluster, "etcd-1", "etcd")[1]
-    assert "ETCD_INITIAL_CLUSTER_STATE=existing" in process(cluster, "etcd-2", "etcd")[1]
+    peers = ",".join(f"{host}=https://{lab.machine(host).address()}:2380" for host in MEMBERS)
+    assert f"--initial-cluster={peers}" in process(cluster, "etcd-1", "etcd")[1]
+    assert f"ETCD_INITIAL_CLUSTER={peers}" in process(cluster, "etcd-2", "etcd")[1]
     assert control_plane_files(cluster) == files
     after, measured = pawl.complete_status(), pawl.measured()
 
