@@ -63,6 +63,7 @@ start | stop)
 		[ "$1" = start ] && now=active || now=inactive
 		sed -i "/^Id=$unit/,/^Active/s/^ActiveState=.*/ActiveState=$now/" "$here/units"
 		;;
+	degraded) ;;
 	busy) echo "Failed to $1 $unit: Connection timed out" >&2; exit 1 ;;
 	masked) echo "Failed to $1 $unit: Unit $unit is masked." >&2; exit 1 ;;
 	*) echo "Transaction is destructive" >&2; exit 1 ;;
@@ -87,6 +88,7 @@ class Systemd:
         Args:
             system: The output of `systemctl is-system-running`, or a failure mode. "silent" fails
                 every command, "busy" makes start and stop time out, and "masked" rejects them.
+                With "degraded", they succeed without an effect.
             pid: The main process ID of every unit.
             units: The ActiveState of each component.
         """

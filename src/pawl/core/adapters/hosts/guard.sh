@@ -230,6 +230,19 @@ save_dependents() {
 	done
 }
 
+# stop_controllers COMPONENT UNIT: record and stop the controllers that have Wants=UNIT. A controller exits without its API
+# server, and systemd would start UNIT again when it restarts the controller.
+stop_controllers() {
+	for controller in $(systemctl show -p WantedBy -- "$2" 2>/dev/null | sed -n 's/^WantedBy=//p'); do
+		case $controller in *.service) ;; *) continue ;; esac
+		systemctl show -p ExecStart -- "$controller" | grep -Eq '/kube-(controller-manager|scheduler) ' || continue
+		case $(systemctl is-active -- "$controller") in active | activating) ;; *) continue ;; esac
+		printf '%s\n' "$boot $controller" >>"$epoch_file.dependents.$1"
+		save_dependents "$1" "$controller"
+		run_systemctl stop "$controller"
+	done
+}
+
 # start COMPONENT UNIT: start the unit and delete the record that pawl stopped it.
 start() {
 	reload "$2"
@@ -370,6 +383,7 @@ stop) # COMPONENT UNIT [DIRECTORY VERSION FLAGS_FILE PLACE]: request a stop. The
 		save_flags "$1" "$5"
 	fi
 	save_dependents "$1" "$2"
+	[ "$1" != kube-apiserver ] || stop_controllers "$1" "$2"
 	# An API server with Requires=etcd.service has not been drained, and keeps running with the other members.
 	if [ "$1" = etcd ]; then run_systemctl stop "$2" --job-mode=ignore-requirements; else run_systemctl stop "$2"; fi
 	;;

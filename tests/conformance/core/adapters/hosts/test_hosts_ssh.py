@@ -11,6 +11,7 @@ import subprocess
 import tempfile
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
@@ -688,6 +689,43 @@ async def test_running_units_that_require_a_component_start_with_it(
     await runtime.start("h1", "kubelet", 1)
     for unit, state in (("used", "active\n"), ("unused", "inactive\n")):
         assert await hosts.query("h1", ["systemctl", "is-active", "--", unit]) == state
+
+
+async def test_controllers_that_want_the_api_server_stop_and_start_with_it(
+    runtime: Units, hosts: SshHosts, server: SshConfig, systemd: Systemd
+) -> None:
+    properties = {
+        "kube-apiserver": "WantedBy=multi-user.target scheduler.service proxy.service",
+        "scheduler": "ExecStart={ path=/usr/local/bin/kube-scheduler ; }",
+        "proxy": "ExecStart={ path=/usr/sbin/haproxy ; }",
+    }
+    files = {n: Path(server.key).parent / f"sshd-bin/{n}.service.properties" for n in properties}
+    for name, file in files.items():
+        file.write_text(f"{properties[name]}\n")
+
+    async def states() -> str:
+        return "".join(
+            [await hosts.query("h1", ["systemctl", "is-active", "--", n]) for n in files]
+        )
+
+    units: dict[str, Any] = dict.fromkeys(properties, "active")
+    systemd.set_state("running", **units)
+    await runtime.stop("h1", "kube-apiserver", 60, 1)
+    for file in files.values():
+        file.unlink()
+    assert await states() == "inactive\ninactive\nactive\n"
+    await runtime.start("h1", "kube-apiserver", 1)
+    assert await states() == "active\n" * 3
+
+
+@pytest.mark.parametrize(("job", "error"), [("", "was started again"), ("7", "is still active")])
+async def test_restarted_unit_is_distinguished_from_a_queued_stop(
+    runtime: Units, systemd: Systemd, job: str, error: str
+) -> None:
+    systemd.set_state("degraded", etcd=f"active\nJob={job}")
+    with pytest.raises(Temporary, match=error):
+        await runtime.stop("h1", "etcd", 0, 1)
+    systemd.set_state("running")
 
 
 async def test_unit_states_are_read_from_systemd(

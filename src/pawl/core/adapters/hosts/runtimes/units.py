@@ -362,6 +362,12 @@ class Units:
             state = await self._active_state(host, unit)
             if state in ("inactive", "failed"):
                 return
+            if state == "active" and await self._was_restarted(host, unit):
+                raise Temporary(
+                    f"{unit} on {host} was started again after pawl stopped it; if this repeats, "
+                    f"check the units in `systemctl list-dependencies --reverse {unit}`",
+                    delay=1.0,
+                )
             if time.monotonic() >= end:
                 raise Temporary(
                     f"{unit} on {host} is still {state} {timeout:g} s after SIGTERM; "
@@ -369,6 +375,12 @@ class Units:
                     delay=5.0,
                 )
             await asyncio.sleep(POLL_SECONDS)
+
+    async def _was_restarted(self, host: str, unit: str) -> bool:
+        """Return whether a unit is active although its stop job is no longer queued."""
+        argv = ["systemctl", "show", "-p", "ActiveState", "-p", "Job", "--", unit]
+        result = await self._hosts.connections.query(host, argv, timeout=self._hosts.call_seconds)
+        return {"ActiveState=active", "Job="} <= set(result.out.splitlines())
 
     async def start(self, host: str, component: str, epoch: int) -> None:
         await self._start(host, component, epoch, "start")
