@@ -46,6 +46,7 @@ BootProblemKind = Literal[
     "firewall",
     "config",
     "initramfs",
+    "cgroup",
     "selinux",
     "module",
     "sysctl",

@@ -24,6 +24,8 @@ _REMEDIES: dict[BootProblemKind, str] = {
     "firewall": "Run `systemctl disable firewalld`, or open the cluster's ports and start it.",
     "config": "Correct the file.",
     "initramfs": "Check the free space in /boot, and reinstall the kernel package.",
+    "cgroup": "Unless you intend this change, correct systemd.unified_cgroup_hierarchy and run "
+    "`update-grub`, or use `grubby`.",
     "selinux": "Set SELINUX=permissive, or run `setenforce 1` and check that the node works.",
     "module": "Add the module to a file in that directory.",
     "sysctl": "Persist the required value there.",

@@ -16,7 +16,7 @@ from pawl.core.adapters.hosts.startup.kubelet import Settings
 from pawl.core.adapters.hosts.startup.launch import from_flags
 from pawl.core.model.facts.cluster import ClusterState, Host, Installed, Node
 from pawl.core.model.facts.etcd_settings import EtcdSettings
-from pawl.core.model.facts.startup import KubeletIdentity
+from pawl.core.model.facts.startup import BootProblem, KubeletIdentity
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.preflight.checks.boot import boot_blockers
 from support.pki import encoded
@@ -33,7 +33,7 @@ HOST = Host(
     kubelet_identity=KubeletIdentity(node_name="node-1"),
     installed=(
         Installed(component="etcd", pod=True, settings=EtcdSettings(data_dir="/var/lib/etcd")),
-        Installed(component="kubelet", state="up"),
+        Installed(component="kubelet", state="up", staged={"1.35.0": {}}),
         Installed(component="containerd", state="up", selected_version="1.7.0"),
     ),
 )
@@ -86,11 +86,15 @@ def read(root: Path, changes: Tree) -> str:
     return subprocess.check_output(argv, input=stored.SCRIPT, text=True, env=env)
 
 
-def blockers(root: Path, changes: Tree) -> list[str]:
+def problems(root: Path, changes: Tree, host: Host = HOST) -> tuple[BootProblem, ...]:
     state, files = stored.StoredState(read(root, changes)), Files()
     files.add(f"path\t/var/lib/etcd\tok\t{encoded('/data/etcd')}\t")
     launch = from_flags("kubelet", changes.get("flags", "").split(), "")
-    found = boot.problems(state, HOST, LAYOUT, files, Settings(Inspector("kubelet", files), launch))
+    return boot.problems(state, host, LAYOUT, files, Settings(Inspector("kubelet", files), launch))
+
+
+def blockers(root: Path, changes: Tree) -> list[str]:
+    found = problems(root, changes)
     node = Node(name="node-1", host="h", kubelet="1.36.0", runtime="containerd://1.7.0")
     cluster = ClusterState(cluster="c", taken_at=0, nodes=(node,))
     host = replace(HOST, boot_problems=found)
@@ -177,6 +181,37 @@ def test_working_configuration_allows_a_reboot(tmp_path: Path, name: str) -> Non
     assert blockers(tmp_path, HARMLESS[name]) == []
 
 
+V1, V2 = "systemd.unified_cgroup_hierarchy=0", "systemd.unified_cgroup_hierarchy"
+
+
+def grub(running: str, stored: str) -> Tree:
+    return {
+        "proc/cmdline": f"BOOT_IMAGE=/vmlinuz ro {running}",
+        "boot/grub/grub.cfg": f"\tlinux\t/vmlinuz ro {stored}\n\tlinux\t/vmlinuz.old {V1}",
+    }
+
+
+@pytest.mark.parametrize(
+    ("version", "changes", "expected"),
+    [
+        (2, grub("", V1), ["blocker"]),
+        (2, grub("", "") | {"bin/grubby": f"#!/bin/sh\necho 'args=\"ro {V1}\"'"}, ["blocker"]),
+        (2, grub("", V1) | {"flags": "--fail-cgroupv1=false"}, ["warning"]),
+        (1, grub("", V2), ["warning"]),
+        (1, grub(V1, ""), ["warning"]),
+        (1, grub(V1, V1), []),
+        (2, grub("", ""), []),
+        (2, grub("", f"{V1} {V2}=1"), []),
+        (2, grub("", V1) | {"proc/cmdline": "root=/dev/vda1"}, []),
+    ],
+)
+def test_change_of_the_cgroup_version_is_reported(
+    tmp_path: Path, version: int, changes: Tree, expected: list[str]
+) -> None:
+    found = problems(tmp_path, changes, replace(HOST, cgroup_version=version))
+    assert ["warning" if problem.warning else "blocker" for problem in found] == expected
+
+
 ROCKY = {"etc/os-release": 'ID="rocky"', "bin/dnf": "#!/bin/sh\necho No such command; exit 1"}
 PENDING = "#!/bin/sh\necho Reboot is required to fully utilize these updates.; exit 1"
 
@@ -207,6 +242,6 @@ def test_passwords_do_not_leave_the_host(tmp_path: Path) -> None:
         "etc/rc.local": "mount -t cifs -o password=hunter2 //nas/a /a",
         "etc/docker/daemon.json": '{"proxies": {"http-proxy": "http://me:hunter2@proxy"}}',
     }
-    output = read(tmp_path, EDITED | secrets)
+    output = read(tmp_path, EDITED | secrets | grub("a=hunter2", "a=hunter2"))
     assert all(word in output for word in ("/share", "mirror", "proxy"))
     assert "hunter2" not in output

@@ -20,6 +20,8 @@ from pawl.core.adapters.hosts.startup.stored import FIREWALL, RUNTIME_UNITS, Sto
 from pawl.core.model.facts.cluster import Host
 from pawl.core.model.facts.startup import BootProblem
 from pawl.core.model.settings.layout import CONTAINERD, LayoutConfig
+from pawl.core.model.version import minor_of
+from pawl.core.model.version_table import CGROUP_V1_REJECTED_SINCE
 
 _SWAP_SERVICES = ("dphys-swapfile.service", "zramswap.service", "zram-config.service")
 _ZRAM_SWITCHES = {"zram-generator", "dev-zram0.swap", "systemd-zram-setup@zram0.service"}
@@ -57,6 +59,7 @@ def problems(
         found += [*_missing_devices(stored), *_data_mounts(stored, host, files, kubelet)]
         if kubelet:
             found += [*_swap(stored, kubelet), *_kernel(stored, kubelet), *_hostname(stored, host)]
+            found += _cgroup_version(stored, host, kubelet)
     return tuple(dict.fromkeys(found))
 
 
@@ -195,6 +198,25 @@ def _kernel(stored: StoredState, kubelet: Settings) -> Iterator[BootProblem]:
             detail = f"the sysctl {name} will be {value} instead of {needed}"
             is_restored = name == _FORWARDING and bool(plugins & _CNI_WITH_FORWARDING)
             yield BootProblem("sysctl", path, detail, warning=is_restored)
+
+
+def _cgroup_version(stored: StoredState, host: Host, kubelet: Settings) -> Iterator[BootProblem]:
+    """Report a kernel command line that changes the cgroup version. The change may be intended, so
+    it is a warning unless the installed or a staged kubelet would reject it."""
+    parameters = dict(line.partition(" ")[::2] for line in stored.lines("cgroup"))
+    running, at_boot = parameters.get("running", ""), parameters.get("next", "")
+    version = 1 if at_boot.partition("=")[2] in ("0", "no", "n", "false", "f", "off") else 2
+    if running and not at_boot:
+        detail = f"the kernel command line will lack {running}, which selects the cgroup version"
+        yield BootProblem("cgroup", "/etc/default/grub", detail, warning=True)
+    elif running != at_boot and version != host.cgroup_version:
+        installed = host.component("kubelet")
+        minors = filter(None, map(minor_of, (installed.selected_version, *installed.staged)))
+        default = "true" if any(minor >= CGROUP_V1_REJECTED_SINCE for minor in minors) else "false"
+        fails = version == 1 and kubelet.get("fail-cgroupv1", "failCgroupV1", default).enabled
+        detail = f"the kernel command line will switch to cgroup v{version}"
+        detail += " and failCgroupV1 is true" if fails else ""
+        yield BootProblem("cgroup", "/etc/default/grub", detail, warning=not fails)
 
 
 def _hostname(stored: StoredState, host: Host) -> Iterator[BootProblem]:

@@ -43,6 +43,17 @@ find_new_kernel() {
 	[ ! -s "boot/initramfs-$running.img" ] || [ -s "boot/initramfs-$new_kernel.img" ] || echo "$new_kernel"
 }
 
+# Prints the parameter that selects the cgroup version, for the running kernel and for GRUB's default entry.
+# The other parameters are omitted, because they can contain passwords.
+cgroup_parameters() {
+	grep -qs BOOT_IMAGE= proc/cmdline || return # GRUB did not boot this host
+	next=$(timeout "$seconds" grubby --info=DEFAULT | grep '^args=') ||
+		next=$(cat boot/grub/grub.cfg boot/grub2/grub.cfg | grep -Em 1 '^[[:space:]]*linux(16|efi)?[[:space:]]') || return
+	for line in "running $(cat proc/cmdline)" "next $next"; do
+		echo "${line%% *} $(printf '%s\n' "$line" | grep -Eo 'systemd\.unified_cgroup_hierarchy(=[a-z0-9]*)?' | tail -n 1)"
+	done
+}
+
 # Prints "SOURCE TARGET TYPE required|optional present|absent" for each entry that is used at boot.
 # The options are omitted, because they can contain passwords.
 fstab() {
@@ -116,6 +127,7 @@ containerd_config() {
 	if [ ! -e run/systemd/container ]; then
 		section fstab && fstab
 		section mounts && grep -Ev '^([^ ]* ){4}(/(run|proc|sys|dev)/|[^ ]*/pods/)| - overlay ' proc/self/mountinfo
+		section cgroup && cgroup_parameters
 		section scripted && scripted
 		section masked && find etc/systemd etc/sysctl.d etc/modules-load.d -maxdepth 2 \( -lname /dev/null -o -type f -empty \)
 		section enabled
