@@ -113,6 +113,16 @@ def test_layout_is_enough_for_the_warning() -> None:
     assert not warning(plan(goal))
 
 
+@pytest.mark.parametrize(
+    ("file", "warns"),
+    [("/etc/kubernetes/kubelet-config.yaml", True), ("/var/lib/kubelet/config.yaml", False)],
+)
+def test_kubelet_configuration_identifies_the_installer(file: str, warns: bool) -> None:
+    state = edits.installed(STATE, "worker-1", "kubelet", flags=(f"--config={file}",))
+    made = plan(Goal(etcd="3.6"), state, layout=LayoutConfig(kind="kubeadm", binaries=BINARIES))
+    assert bool(warning(made)) is warns
+
+
 @pytest.mark.parametrize(("tag", "printed"), [("3.10", "3.10"), ("{{lookup('pipe','id')}}", None)])
 def test_pause_image_is_pinned_unless_its_tag_is_a_template(tag: str, printed: str | None) -> None:
     made = with_inventory(plan(MINORS), STATE, Kubespray(), [HostUse(host="cp-1", pause_tag=tag)])

@@ -26,13 +26,14 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
     """A generated pawl.yaml, with notes for the operator.
 
     `etcd_files` holds the paths of the etcd CA certificate, client certificate and client key on
-    `etcd_host`.
+    `etcd_host`. `kubelet_configs` holds the values of the kubelets' `--config` flags.
     """
 
     config: dict[str, Any]
     notes: tuple[str, ...]
     etcd_host: str
     etcd_files: tuple[str, str, str]
+    kubelet_configs: frozenset[str]
 
 
 def draft_config(survey: Survey, balancer: tuple[str, str] | None = None) -> Draft:
@@ -122,4 +123,7 @@ def draft_config(survey: Survey, balancer: tuple[str, str] | None = None) -> Dra
         notes=tuple(map(single_line, notes)),
         etcd_host=host.address,
         etcd_files=(files[0], files[1], files[2]),
+        kubelet_configs=frozenset(
+            p.flag("--config") for m in hosts if (p := m.find_component("kubelet"))
+        ),
     )

@@ -327,7 +327,8 @@ def _discover_and_write(
     data = {"cluster": config["cluster"], "hosts": config["hosts"], "ssh": ssh, **config}
     data |= {"api": {**config["api"], **api}, "backup": {"directory": "backups"}}
     layout = msgspec.convert(config.get("layout", {}), LayoutConfig)
-    if layout.is_kubespray or (layout.kubelet == "binaries" and kubespray):
+    has_checkout = layout.kubelet == "binaries" and "directory" in kubespray
+    if has_checkout or layout.is_kubespray(discovery.draft.kubelet_configs):
         data |= {"kubespray": kubespray} if kubespray else {}
         if unset := [f"kubespray.{n}" for n in ("inventory", "directory") if n not in kubespray]:
             notes = (

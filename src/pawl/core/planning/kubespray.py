@@ -33,7 +33,6 @@ _ADD_ONS = {
     "kube-flannel": "flannel_version",
     "metrics-server": "metrics_server_version",
 }
-_KUBELET_CONFIG = "/etc/kubernetes/kubelet-config.yaml"
 _ETCD_CHECKSUM = "etcd_binary_checksum"
 _UNPREFIXED_SINCE = Minor(1, 32)
 """The first Kubernetes version that needs Kubespray 2.28, which removed the "v" from versions."""
@@ -43,9 +42,8 @@ _PLAIN = re.compile(r"[\w.+-]{1,64}", re.ASCII)
 
 def uses_kubespray(state: ClusterState, config: Config) -> bool:
     """Return whether pawl.yaml or the installation shows that Kubespray manages the cluster."""
-    files = (flags.value_of(h.component("kubelet").flags, "--config") for h in state.hosts)
-    has_kubelet = config.layout.kubelet == "binaries" and _KUBELET_CONFIG in files
-    return config.kubespray is not None or config.layout.is_kubespray or has_kubelet
+    files = {flags.value_of(h.component("kubelet").flags, "--config") for h in state.hosts}
+    return config.kubespray is not None or config.layout.is_kubespray(files)
 
 
 def newest_release(kubespray: Kubespray, limit: Version) -> Version:

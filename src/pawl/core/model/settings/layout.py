@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Literal
 
 import msgspec
@@ -31,6 +32,7 @@ and kubectl (`binaries`), or from the packages of all three (`packages`)."""
 
 KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
 """The kubelet configuration file that kubeadm writes (10-kubeadm.conf)."""
+_KUBESPRAY_KUBELET_CONFIG = "/etc/kubernetes/kubelet-config.yaml"
 
 
 class Capabilities(msgspec.Struct, frozen=True, kw_only=True):
@@ -119,11 +121,16 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
             return "binary"
         return "binaries" if "kubelet" in self.binaries else "packages"
 
-    @property
-    def is_kubespray(self) -> bool:
-        """Return whether this is Kubespray's default layout: kubeadm with a host etcd and without
-        packages."""
-        return self.kubelet == "binaries" and "etcd" in self.binaries
+    def is_kubespray(self, kubelet_configs: Collection[str | None]) -> bool:
+        """Return whether Kubespray installed the cluster, given the kubelets' `--config` values.
+
+        Kubespray uses kubeadm without packages, by default with a host etcd. Other installers do
+        that too, but their kubelets read kubeadm's configuration file.
+        """
+        return self.kubelet == "binaries" and (
+            _KUBESPRAY_KUBELET_CONFIG in kubelet_configs
+            or ("etcd" in self.binaries and KUBELET_CONFIG not in kubelet_configs)
+        )
 
     def binary_path(self, component: str) -> str:
         """Return the fixed path of the component's binary, or "" if it is not listed in
