@@ -21,6 +21,7 @@ from pawl.core.model.version import Version
 from pawl.core.planning import planner
 from pawl.core.ports.artifacts import Artifact, ArtifactFile
 from pawl.core.ports.observer import Observer
+from pawl.simulator.cluster import SimCluster
 from support.groups import SKEW_WAIVER
 from support.sim.group_runs import At
 from support.sim.groups import assert_settled, grouped
@@ -97,3 +98,16 @@ async def test_upgrade_without_etcd_access_takes_and_promises_no_snapshot() -> N
     assert versions(cluster)["kubelet"] == {"1.37.0"}
     assert not cluster.world.etcd.snapshots
     assert_settled(cluster)
+
+
+@virtual
+async def test_single_control_plane_is_upgraded_in_place_without_etcd_access() -> None:
+    cluster = SimCluster(etcd=1, control_planes=1, workers=2, workloads=False)
+    hosts = tuple(h for h in cluster.config.hosts if "etcd" not in h.roles)
+    cluster.config = replace(cluster.config, hosts=hosts, etcd=None)
+    session = cluster.session()
+    session.observer, session.etcd = WithoutEtcd(session.observer), None
+    upgrade = await plan(session, Goal(kubernetes="1.37.0"))
+    assert "PAWL-H052" in {finding.code for finding in upgrade.findings}
+    assert (await run(session, upgrade)).done
+    assert versions(cluster)["kubelet"] == {"1.37.0"}

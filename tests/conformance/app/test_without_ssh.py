@@ -18,6 +18,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
+from pawl.app.discovery.read import tls_server_name
 from pawl.app.discovery.without_ssh import discover_without_ssh
 from pawl.app.wiring import open_session
 from pawl.core.adapters.kube import ApiKube
@@ -25,6 +26,7 @@ from pawl.core.adapters.kube.apiserver import DEFAULT_ENDPOINT_SLICES
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.mirror_pods import MIRROR, PODS
 from pawl.core.adapters.kube.objects import IgnoredResponse
+from pawl.core.adapters.transports import default_transport
 from pawl.core.model.errors import StepFailed, Unreachable
 from support.fake_api_server import fake_api
 from support.kube_apiserver import Api, api_server
@@ -200,6 +202,8 @@ async def test_tls_server_name_applies_only_to_direct_requests(tmp_path: Path) -
         assert await client.raw("/version", base=f"https://127.0.0.2:{fake.port}") == b"ok"
         with pytest.raises(Unreachable, match="certificate"):
             await client.raw("/version")
+        url = f"https://127.0.0.2:{fake.port}"
+        assert await tls_server_name(client.login, url, default_transport) == "kubernetes"
 
 
 async def test_plan_records_are_stored_in_the_cluster(api: Api) -> None:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from pawl.app.discovery.balancer import endpoint_of
 from pawl.app.discovery.draft import draft_config
 from pawl.app.discovery.owners import OWNERS, detect_managing_tool
-from pawl.core.adapters.config import semantics, structure
+from pawl.core.adapters.config import access, semantics, structure
 from pawl.core.adapters.config.draft import render_config
 from pawl.core.adapters.kube.survey import control_plane_endpoint
 from pawl.core.model.errors import Refused, Unreachable
@@ -119,6 +119,20 @@ def test_client_certificate_is_the_one_that_api_servers_use() -> None:
         f"{PKI}/apiserver-etcd-client.crt",
         f"{PKI}/client.key",
     )
+
+
+def test_etcd_without_tls_is_omitted_only_with_a_single_control_plane_host() -> None:
+    server = unit("kube-apiserver", "", "--etcd-servers=http://127.0.0.1:2379")
+    planes = {a: host(a, server, unit("etcd"), address=a) for a in ("10.0.0.11", "10.0.0.12")}
+    survey = replace(own_layout(), hosts=own_layout().hosts | planes)
+    with pytest.raises(Refused, match="requires TLS for etcd"):
+        draft_config(survey)
+    data, notes = written(replace(survey, api=replace(survey.api, servers=("10.0.0.11:6443",))))
+    assert "etcd" not in data
+    assert any("will not check, back up or upgrade" in note for note in notes)
+    assert not list(access.problems_of(data))
+    for change in ({"hosts": data["hosts"] * 2}, {"layout": {"kind": "kubeadm"}}):
+        assert "etcd: is missing" in next(access.problems_of(data | change))
 
 
 def test_control_plane_node_uses_its_advertised_address() -> None:

@@ -26,13 +26,14 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
     """A generated pawl.yaml, with notes for the operator.
 
     `etcd_files` holds the paths of the etcd CA certificate, client certificate and client key on
-    `etcd_host`. `kubelet_configs` holds the values of the kubelets' `--config` flags.
+    `etcd_host`, and is empty if pawl cannot access etcd. `kubelet_configs` holds the values of the
+    kubelets' `--config` flags.
     """
 
     config: dict[str, Any]
     notes: tuple[str, ...]
     etcd_host: str
-    etcd_files: tuple[str, str, str]
+    etcd_files: tuple[str, ...]
     kubelet_configs: frozenset[str]
 
 
@@ -55,6 +56,15 @@ def draft_config(survey: Survey, balancer: tuple[str, str] | None = None) -> Dra
             "is managed externally"
         )
         raise Refused([reason, *READ_ONLY_COMMAND_HINTS])
+    host, server = servers[0]
+    files = tuple(server.flag(f"--etcd-{part}file") for part in ("ca", "cert", "key"))
+    others = [m for m in hosts if m is not host]
+    if not all(files) and server.unit and all(m.roles == ("worker",) for m in others):
+        files, hosts = (), [msgspec.structs.replace(host, roles=("control-plane",)), *others]
+        etcd_notes.append(
+            "etcd does not use TLS client certificates, so pawl will not check, back up or upgrade "
+            "it; run `etcdctl snapshot save` before you upgrade Kubernetes"
+        )
     layout, reasons = detect_layout(hosts)
     reasons = [*etcd_errors, *reasons]
     mismatched = [m for m in hosts if m.mismatched_hostname]
@@ -66,12 +76,11 @@ def draft_config(survey: Survey, balancer: tuple[str, str] | None = None) -> Dra
         for m in mismatched
         if m.roles != ("worker",)
     ]
-    host, server = servers[0]
-    files = tuple(server.flag(f"--etcd-{part}file") for part in ("ca", "cert", "key"))
     if not all(files):
         reasons.append(
             f"the API server on {host.name} connects to etcd without a client certificate, but "
-            "pawl requires TLS for etcd"
+            "pawl requires TLS for etcd unless the whole control plane runs as systemd units on "
+            "one host"
         )
     members = [p for m in hosts if "etcd" in m.roles and (p := m.find_component("etcd"))]
     directories = {p.settings.data_dir if p.settings else p.flag("--data-dir") for p in members}
@@ -81,7 +90,11 @@ def draft_config(survey: Survey, balancer: tuple[str, str] | None = None) -> Dra
     api, sections, notes = detect_load_balancer(survey, control_planes, balancer)
     notes += etcd_notes
     port = host_and_port(server.flag("--etcd-servers").split(",")[0])[1] or 2379
-    etcd = {"ca": "pki/etcd-ca.crt", "cert": "pki/etcd-client.crt", "key": "pki/etcd-client.key"}
+    etcd = (
+        {"ca": "pki/etcd-ca.crt", "cert": "pki/etcd-client.crt", "key": "pki/etcd-client.key"}
+        | ({"client_port": port} if port != 2379 else {})
+        | ({"data_dir": data_dir} if data_dir not in ("", "/var/lib/etcd") else {})
+    )
     uses_rpm = [
         m.surveyed.rpm for m in hosts if m.surveyed and m.find_component("kubelet")
     ]  # control planes first
@@ -112,9 +125,7 @@ def draft_config(survey: Survey, balancer: tuple[str, str] | None = None) -> Dra
             "cluster": sanitize_cluster_name(survey.cluster),
             "hosts": [{"name": m.name, "address": m.address, "roles": list(m.roles)} for m in hosts]
             + sections.pop("hosts", []),
-            "etcd": etcd
-            | ({"client_port": port} if port != 2379 else {})
-            | ({"data_dir": data_dir} if data_dir not in ("", "/var/lib/etcd") else {}),
+            **({"etcd": etcd} if files else {}),
             "api": api,
             **sections,
             **({"layout": layout} if layout else {}),
@@ -122,7 +133,7 @@ def draft_config(survey: Survey, balancer: tuple[str, str] | None = None) -> Dra
         },
         notes=tuple(map(single_line, notes)),
         etcd_host=host.address,
-        etcd_files=(files[0], files[1], files[2]),
+        etcd_files=files,
         kubelet_configs=frozenset(
             p.flag("--config") for m in hosts if (p := m.find_component("kubelet"))
         ),

@@ -28,10 +28,11 @@ from pawl.core.adapters.hosts.sudo import read_password
 from pawl.core.adapters.hosts.survey import survey as survey_hosts
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.survey import survey as survey_api
-from pawl.core.adapters.transports import default_transport
+from pawl.core.adapters.transports import TransportFactory, default_transport
 from pawl.core.kubeconfig.context import Context, current_context
-from pawl.core.model.endpoints import host_and_port, is_ip
-from pawl.core.model.errors import ConfigError, Refused, Unreachable
+from pawl.core.kubeconfig.login import Login
+from pawl.core.model.endpoints import host_and_port, is_ip, with_port
+from pawl.core.model.errors import ConfigError, PawlError, Refused, Unreachable
 from pawl.core.model.facts.survey import Survey, SurveyedHost
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
@@ -39,6 +40,8 @@ from pawl.core.model.settings.machines import HostConfig
 API_TIMEOUT_SECONDS = 15.0
 HOST_TIMEOUT_SECONDS = 120.0
 MAX_CONCURRENT_HOSTS = 64
+SERVICE_NAMES = ("kubernetes", "kubernetes.default.svc")
+"""Names of the `kubernetes` Service, which API server certificates contain for pods."""
 
 
 class DiscoveryResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -49,7 +52,7 @@ class DiscoveryResult(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     draft: Draft
-    credentials: tuple[str, str, str]
+    credentials: tuple[str, ...]
     forward: bool
     needs_sudo_password: bool
 
@@ -153,19 +156,41 @@ async def _discover(
             connections, ssh, survey, (balancer_address,), names, optional=True
         )
     found = draft_config(survey, balancer)
-    ca, certificate, key = [
-        await _read_pem(connections, found.etcd_host, path) for path in found.etcd_files
-    ]
-    member = next(h["address"] for h in found.config["hosts"] if "etcd" in h["roles"])
-    port = found.config["etcd"].get("client_port", 2379)
+    credentials = [await _read_pem(connections, found.etcd_host, path) for path in found.etcd_files]
+    api_server = found.config["hosts"][0]["address"], found.config["api"].get("port", 6443)
+    member, port = api_server
+    if credentials:
+        member = next(h["address"] for h in found.config["hosts"] if "etcd" in h["roles"])
+        port = found.config["etcd"].get("client_port", 2379)
     forward = forward or not await _accepts_connections(member, port)
+    transport = partial(SshTunnelTransport, connections) if forward else default_transport
+    if name := await tls_server_name(client.login, f"https://{with_port(*api_server)}", transport):
+        found.config["api"]["tls_server_name"] = name
     hosts = _with_logins(found.config["hosts"], connections, set(names.values()))
     return DiscoveryResult(
         draft=replace(found, config=found.config | {"hosts": hosts}),
-        credentials=(ca, certificate, key),
+        credentials=tuple(credentials),
         forward=forward,
         needs_sudo_password=bool(connections.sudo.password_hosts),
     )
+
+
+async def tls_server_name(login: Login, url: str, transport: TransportFactory) -> str:
+    """Return the Service name under which the API server at `url` can be verified, or "" if its
+    certificate contains the URL's address or the server does not respond."""
+    for name in ("", *SERVICE_NAMES):
+        client = KubeClient(
+            login, "", API_TIMEOUT_SECONDS, transport_factory=transport, direct_server_name=name
+        )
+        try:
+            await client.raw("/version", base=url)
+            return name
+        except PawlError as error:
+            if "certificate" not in str(error):
+                break
+        finally:
+            await client.aclose()
+    return ""
 
 
 def _with_logins(

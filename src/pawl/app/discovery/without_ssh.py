@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from pawl.app.discovery.owners import detect_managing_tool
-from pawl.app.discovery.read import API_TIMEOUT_SECONDS
+from pawl.app.discovery.read import API_TIMEOUT_SECONDS, SERVICE_NAMES
 from pawl.core.adapters.config.access import is_etcd_url
 from pawl.core.adapters.etcd import Gateway
 from pawl.core.adapters.kube.apiserver import advertised_api_servers, api_server_url
@@ -32,9 +32,6 @@ from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.text import single_line
 from pawl.infra.aws.api import BotoClient
 from pawl.infra.aws.discovery import discover as discover_aws
-
-SERVICE_NAMES = ("kubernetes", "kubernetes.default.svc")
-"""Names of the `kubernetes` Service, which API server certificates contain for pods."""
 
 
 class ApiDraft(msgspec.Struct, frozen=True, kw_only=True):

@@ -338,10 +338,11 @@ def _discover_and_write(
     written = draft.render_config(data, notes)
     if str(output) == "-":
         print(written, end="")
-        print("pawl: the etcd client certificate was not saved; pass -o FILE", file=sys.stderr)
+        if discovery.credentials:
+            print("pawl: the etcd client certificate was not saved; pass -o FILE", file=sys.stderr)
         return 0
     for path, text in certificate_files(
-        base, config["etcd"], discovery.credentials, force=force
+        base, config.get("etcd", {}), discovery.credentials, force=force
     ).items():
         path.parent.mkdir(mode=0o700, exist_ok=True)
         write_atomic(path, text.encode())
@@ -361,7 +362,7 @@ def certificate_files(
     Raises:
         ConfigError: A file already exists with different contents, and `force` is not set.
     """
-    names = ("ca", "cert", "key")
+    names = ("ca", "cert", "key") if etcd else ()
     files = {base / etcd[name]: text for name, text in zip(names, credentials, strict=True)}
     conflicts = [f for f, text in files.items() if f.exists() and f.read_text() != text]
     if conflicts and not force:
@@ -402,7 +403,8 @@ def _print_summary(output: Path, config: dict[str, Any], notes: Sequence[str]) -
         print("its components run as systemd units")
     if balancer := config.get("load_balancer", {}).get("host"):
         print(f"API servers will be drained from HAProxy on {balancer} before they stop")
-    print(f"saved the etcd client certificate in {output.parent / 'pki'}, readable only by you")
+    if "etcd" in config:
+        print(f"saved the etcd client certificate in {output.parent / 'pki'}, readable only by you")
     for note in notes:
         print(f"- {note}")
 

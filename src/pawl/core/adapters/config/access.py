@@ -29,7 +29,11 @@ def problems_of(data: Mapping[str, Any]) -> Iterator[str]:
     endpoints = as_list(section(data, "etcd").get("endpoints"))
     if data.get("etcd") is None:
         # Restarting a control plane host may stop an etcd member, so pawl must check the quorum.
-        if "etcd" in roles or "control-plane" in in_place:
+        # The API is down anyway while its only host restarts, but kubeadm also manages etcd.
+        planes = sum("control-plane" in as_list(h.get("roles")) for h in hosts)
+        is_kubeadm = section(data, "layout").get("kind") == "kubeadm"
+        is_exempt = planes == 1 and not is_kubeadm and "control-plane" not in grouped
+        if "etcd" in roles or (planes and not is_exempt):
             yield "etcd: is missing; add `ca`, `cert` and `key`, so that pawl can check the quorum"
     elif "etcd" in in_place:
         if endpoints and "etcd" not in grouped:
