@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import shlex
 import tempfile
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, ExitStack, suppress
 
 import asyncssh
 
@@ -25,6 +26,9 @@ from pawl.core.model.text import single_line
 DEFAULT_TIMEOUTS = TimeoutConfig()
 KEEPALIVES = 5
 """The number of SSH keepalive intervals in `policy.timeouts.read`."""
+MAX_PROXY_LOGINS = 8
+"""The limit of concurrent logins with `ProxyCommand ssh`. Each opens its own connection to the
+bastion, whose sshd starts to drop them at 10 (MaxStartups in sshd_config(5))."""
 # AES-GCM is hardware-accelerated on every server CPU. ChaCha20, asyncssh's default, is not.
 CIPHERS = (
     "aes128-gcm@openssh.com",
@@ -104,6 +108,7 @@ class Logins:
         self.confirmed: dict[HostConfig, Route] = {}
         self._routes = Routes(ssh, timeouts.ssh) if ssh else None
         self._jumps = defaultdict[Route, SharedLogin](SharedLogin)
+        self._proxy_slots = asyncio.Semaphore(MAX_PROXY_LOGINS)
 
     async def routes(self, host: HostConfig) -> list[Route]:
         """Return the host's confirmed route, or else its candidates. Raises `Unreachable`."""
@@ -154,6 +159,15 @@ class Logins:
 
         return await self._jumps[route].get(connect)
 
+    async def _proxy_slot(self) -> ExitStack:
+        """Wait for a login slot. It also expires, so that hosts that are down block no others."""
+        await self._proxy_slots.acquire()
+        slot = ExitStack()
+        slot.callback(self._proxy_slots.release)
+        expiry = asyncio.get_running_loop().call_later(self.timeouts.read / 3, slot.close)
+        slot.callback(expiry.cancel)
+        return slot
+
     async def _log_in(
         self,
         name: str,
@@ -163,13 +177,16 @@ class Logins:
     ) -> asyncssh.SSHClientConnection:
         client = _Client(route)
         async with AsyncExitStack() as stack:
+            if re.search(r"\bssh\s", route.proxy_command):
+                stack.enter_context(await self._proxy_slot())
             await client.keys.connect_agent(stack, self.timeouts.read)
             stack.enter_context(logged("ssh", f"{name}: log in as {route}", READ))
             proxy, stderr = None, None
             if route.proxy_command:  # asyncssh uses no shell, and would read stderr as SSH data.
                 stderr = stack.enter_context(tempfile.NamedTemporaryFile())  # noqa: SIM115
-                # It also disconnects if the original stderr is closed.
-                script = f"exec 9>&2 2>{shlex.quote(stderr.name)}; exec {route.proxy_command}"
+                # It also disconnects if the original stderr is closed. The shell keeps it open,
+                # because ssh closes all inherited descriptors above 2.
+                script = f"(exec 2>{shlex.quote(stderr.name)}; exec {route.proxy_command}\n); exit"
                 proxy = ["/bin/sh", "-c", script]
             try:
                 login = asyncssh.connect(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 import subprocess
@@ -13,9 +14,11 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.core.adapters.hosts import Connections, Inventory
+from pawl.core.adapters.hosts.login import Logins
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.policy import TimeoutConfig
 from support.sshd import SSHD, keygen, sshd
 
 pytestmark = [
@@ -161,3 +164,19 @@ async def test_error_names_the_route_and_the_cause(home: Path, config: str, erro
     (home / "more").write_text(config)
     with pytest.raises(Unreachable, match=error):
         await log_in()
+
+
+async def test_concurrent_logins_stay_below_the_bastions_max_startups(
+    server: SshConfig, home: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    with sshd(tmp_path_factory.mktemp("bastion"), more="MaxStartups 10\n") as bastion:
+        login = f"-i {bastion.key} -o UserKnownHostsFile={bastion.known_hosts} -p {bastion.port}"
+        options = "-F none -o KexAlgorithms=curve25519-sha256"  # the default is much slower
+        (home / "more").write_text(f"ProxyCommand ssh {options} {login} -W %h:%p root@127.0.0.1")
+        async with aclosing(Logins(SshConfig(), TimeoutConfig(read=600, ssh=600))) as logins:
+
+            async def connect() -> None:
+                async with await logins.open(NODE):
+                    pass
+
+            assert await asyncio.gather(*(connect() for _ in range(20))) == [None] * 20
