@@ -228,3 +228,28 @@ def test_rollback_is_kept_if_it_fails_only_after_the_point_of_no_return(prepare:
     assert (result.verdict, result.failed_rollbacks) == (Verdict.PASSED, set())
     assert ("rollback", "R002", "resource deviceclasses.resource.k8s.io") in problems(result)
     assert "but works before it" in message(result, "R008")
+
+
+@pytest.mark.full
+def test_policy_that_starts_to_deny_pods_is_named_once(prepare: Prepare) -> None:
+    """The policy takes effect in the target, because only the source disables its plugin."""
+    rule = {"apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"]}
+    policy = {
+        "matchConstraints": {"resourceRules": [rule | {"operations": ["CREATE"]}]},
+        "validations": [{"expression": "false", "message": "private-value"}],
+    }
+    binding = {"policyName": "no-pods", "validationActions": ["Deny"]}
+    api = "/apis/admissionregistration.k8s.io/v1"
+    extra = (
+        (f"{api}/validatingadmissionpolicies", named("no-pods", spec=policy)),
+        (f"{api}/validatingadmissionpolicybindings", named("all", spec=binding)),
+    )
+    inputs = prepare(Source(version="1.33.4", extra=extra), "1.33.4", "1.33.4")
+    current = control_plane("1.33.4", ("--disable-admission-plugins=ValidatingAdmissionPolicy",))
+    result = run(replace(inputs, current=current))
+
+    ((_, code, subject),) = problems(result)
+    assert all(name in subject for name in (*STATEFUL_SETS, "Deployment", "DaemonSet"))
+    assert code == "R004"
+    assert "(denied by ValidatingAdmissionPolicy no-pods)" in message(result, code)
+    assert b"private-value" not in msgspec.json.encode(result)

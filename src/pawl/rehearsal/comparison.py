@@ -31,20 +31,21 @@ CODES = {
     "R002": "Before the upgrade, rewrite the objects in a current API version or delete them. If "
     "no API serves them, delete their keys with etcdctl.",
     "R003": "Rehearse the latest patch release, or plan for the restart of this workload.",
-    "R004": "Fix the named fields, or check the admission plugins and policies for these pods.",
-    "R005": "Fix the named fields, or check the admission plugins and policies for this object.",
+    "R004": "Fix the named policy or fields. If none is named, check the admission plugins.",
+    "R005": "Fix the named policy or fields. If none is named, check the admission plugins.",
     "R006": "The API server may not start while the webhook is unavailable. Exclude these "
     "resources from the webhook's rules, or exclude the user system:apiserver with "
     "`matchConditions`.",
     "R007": "If a client needs this access, grant it with a role and binding of your own.",
     "R008": "Fix the other findings of this stage, or be prepared to restore an etcd snapshot.",
-    "R009": "If you need these objects, migrate them to a supported API or back them up.",
+    "R009": "Back up these objects. Migrate them if their API is removed, and otherwise rehearse "
+    "the latest patch release.",
     "R010": "Check the release notes, and rehearse the latest patch release.",
     "R011": "No action is needed, unless a GitOps tool reports these changes as drift.",
     "R012": "To read the warning, run `kubectl apply --dry-run=server` after the upgrade.",
 }
 """The remedy for each finding code. docs/reference/findings.md describes the codes."""
-_SEVERITIES = dict.fromkeys(("R001", "R002", "R003", "R004", "R008"), Severity.BLOCKER)
+_SEVERITIES = dict.fromkeys(("R001", "R002", "R003", "R004", "R008", "R009"), Severity.BLOCKER)
 _SEVERITIES |= dict.fromkeys(("R011", "R012"), Severity.INFO)
 PERSISTENT_REJECTIONS = 3
 """A controller retries a rejected write, so fewer rejections than this indicate a race."""
@@ -55,6 +56,13 @@ _VOLATILE = {
     *("endpoints", "endpointslices.discovery.k8s.io", "apiservices.apiregistration.k8s.io"),
 }
 """The resources that change with time, or only as a result of changes to other objects."""
+_HISTORY = ("replicasets.apps", "controllerrevisions.apps")
+"""The resources whose owners prune them after a rollout."""
+_SYSTEM_RECORDS = {
+    *("ipaddresses.networking.k8s.io", "volumeattachments.storage.k8s.io"),
+    *("storageversions.internal.apiserver.k8s.io", "clustertrustbundles.certificates.k8s.io"),
+}
+"""The resources that the control plane itself creates and deletes, without owner references."""
 _IGNORED_FIELDS = {"status", "metadata.resourceVersion", "metadata.generation", "spec.taints"}
 _Problem = tuple[str, str, str]
 """The code, subject and message of a finding."""
@@ -86,13 +94,14 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
 
     def findings(self) -> list[Finding]:
         """Return the problems that first appear in this stage."""
+        missing = self._missing_objects()
         found = [
             *self._unlistable(),
             *self._restarts(),
             *self._rejections(),
             *self._startup_webhooks(),
             *self._lost_permissions(),
-            *self._missing_objects(),
+            *missing,
             *self._stuck_controllers(),
         ]
         found += () if self.is_rollback else (*self._changes(), *self._new_warnings())
@@ -101,7 +110,8 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
                 code,
                 subject,
                 f"{problem} after {self.stage}",
-                warn=self.is_rollback and code == "R003",
+                warn=(self.is_rollback and code == "R003")
+                or missing.get((code, subject, problem), False),
             )
             for code, subject, problem in found
         ]
@@ -109,6 +119,14 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
     def unlistable(self) -> list[str]:
         """Return the resources that cannot be listed, unless the control stage has that problem."""
         return sorted(self.after.unlistable.keys() - self.control.unlistable.keys())
+
+    def unvalidated(self) -> set[str]:
+        """Return the objects for which a timeout, in this stage or in the control stage, could hide
+        a new rejection."""
+        rejected = {probe for probe, outcome in self.after.probes.items() if outcome.status}
+        accepted = {probe for probe, outcome in self.control.probes.items() if not outcome.status}
+        unknown = (accepted & self.after.timed_out) | (rejected & self.control.timed_out)
+        return {probe.subject for probe in unknown}
 
     def restarted(self) -> dict[str, list[Key]]:
         """Return the deleted pods of each workload that is restarted, by "Kind namespace/name".
@@ -164,12 +182,16 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
                 yield *probe, outcome, (control, self.before.probes.get(probe, control))
 
     def _rejections(self) -> Iterator[_Problem]:
+        groups: dict[tuple[str, str, str], list[str]] = defaultdict(list)
         for action, subject, outcome, earlier in self._new_outcomes():
             if not outcome.status or any(
                 old.status == outcome.status and outcome.fields <= old.fields for old in earlier
             ):
                 continue
-            reason = ", ".join((f"HTTP status {outcome.status}", *sorted(outcome.fields)))
+            # An invalid field must be fixed in each object, so the result must name all of them.
+            groups[action, outcome.cause, subject if outcome.fields else ""].append(subject)
+        for (action, reason, _), subjects in groups.items():
+            subject = abbreviate(subjects, 10)
             if action == "pod":
                 yield "R004", subject, f"can no longer create pods ({reason})"
             else:
@@ -193,23 +215,46 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
             if names := [" ".join(filter(None, each)) for each in lost if each in control]:
                 yield "R007", self.before.subject(key), f"no longer includes {abbreviate(names, 5)}"
 
-    def _missing_objects(self) -> Iterator[_Problem]:
-        missing: dict[str, list[Key]] = defaultdict(list)
+    def _lost_keys(self) -> Iterator[Key]:
+        """Yield the objects that are gone, terminating or recreated, apart from routine cleanup."""
+        live_uids = set(filter(None, map(_live_uid, self.after.objects.values())))
+        ignored = {"pods", *_VOLATILE, *self.after.unlistable}
         for key, old in self.before.objects.items():
-            if key in self.after.objects or key not in self.control.objects or not _live_uid(old):
+            uid, new_uid = _live_uid(old), _live_uid(self.after.objects.get(key))
+            if uid in (None, new_uid) or key not in self.control.objects or key.resource in ignored:
                 continue
-            is_owned = old["metadata"].get("ownerReferences") or key.resource.endswith(
-                _FLOW_CONTROL
+            owners = [each.get("uid") for each in old["metadata"].get("ownerReferences") or ()]
+            is_routine = (
+                # A deleted owner is evaluated instead of its dependents.
+                (owners and (key.resource in _HISTORY or live_uids.isdisjoint(owners)))
+                or key.resource.endswith(_FLOW_CONTROL)
+                or (new_uid and key.resource.endswith((_RBAC, *_SYSTEM_RECORDS)))
             )
-            is_expected = is_owned and key.resource in self.after.resources
-            if not is_expected and key.resource not in ("pods", *_VOLATILE, *self.after.unlistable):
-                missing[key.resource].append(key)
-        for resource, keys in sorted(missing.items()):
+            if not is_routine or key.resource not in self.after.resources:
+                yield key
+
+    def _missing_objects(self) -> dict[_Problem, bool]:
+        """Return a problem for each resource that lost objects, and whether it is only a warning.
+
+        The Kubernetes deprecation policy allows the removal of built-in alpha and beta APIs.
+        """
+        problems = {}
+        for resource, group in itertools.groupby(sorted(self._lost_keys()), lambda k: k.resource):
+            keys = list(group)
             is_stored = not set(keys).isdisjoint(self.after.stored_objects(resource))
+            if is_stored and resource not in self.after.resources:
+                version = self.before.resources[resource].api_version.rpartition("/")[2]
+                definition = Key("customresourcedefinitions.apiextensions.k8s.io", "", resource)
+                is_expected = not version[1:].isdigit() and definition not in self.before.objects
+                state = "still stored but no longer served"
+            else:
+                users = sorted({self.after.deleted_by.get(key, "") for key in keys} - {""})
+                is_expected = resource in _SYSTEM_RECORDS
+                state = f"deleted by {' and '.join(users)}" if users else "deleted"
             names = f"{counted(len(keys), 'object')} ({abbreviate([k.path for k in keys], 10)})"
-            state = "still stored but no longer served" if is_stored else "deleted"
-            verb = "is" if len(keys) == 1 else "are"
-            yield "R009", f"resource {resource}", f"has {names} that {verb} {state}"
+            problem = f"has {names} that {'is' if len(keys) == 1 else 'are'} {state}"
+            problems["R009", f"resource {resource}", problem] = is_expected
+        return problems
 
     def _stuck_controllers(self) -> Iterator[_Problem]:
         known = self.control.rejected_writes.keys() | self.before.rejected_writes.keys()
@@ -221,7 +266,9 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
         for write in self.after.unsettled - self.before.unsettled:
             problems[write] = f"continues to {write.verb} {write.resource} for minutes"
         for write, problem in sorted(problems.items()):
-            yield "R010", f"controller {write.user}", problem
+            source = self.after.denied_by.get(write)
+            cause = f" (denied by {source})" if source else ""
+            yield "R010", f"controller {write.user}", problem + cause
 
     def _changes(self) -> Iterator[_Problem]:
         changed: dict[str, list[str]] = defaultdict(list)

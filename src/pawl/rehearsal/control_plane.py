@@ -11,6 +11,7 @@ import msgspec
 
 from pawl.rehearsal.client import Client
 from pawl.rehearsal.configuration import configure
+from pawl.rehearsal.denials import denied_by
 from pawl.rehearsal.inputs import Component
 from pawl.rehearsal.objects import (
     API_SERVER,
@@ -19,6 +20,7 @@ from pawl.rehearsal.objects import (
     SCHEDULER,
     Json,
     Key,
+    Outcome,
     Write,
     field,
 )
@@ -38,6 +40,7 @@ class AuditLog:
         self.accepted: Counter[Write] = Counter()
         self.deleted_by: dict[Key, str] = {}
         self.rejected: Counter[Write] = Counter()
+        self.denied_by: dict[Write, str] = {}
 
     def read(self, lines: Iterable[bytes]) -> None:
         """Record each audit event until the log ends."""
@@ -54,6 +57,7 @@ class AuditLog:
             write = Write(user, event["verb"], resource)
             if status in (400, 403, 422):
                 self.rejected[write] += 1
+                self.denied_by[write] = denied_by(event["responseStatus"])
             elif status < 300 and target.get("subresource") not in ("status", "token"):
                 self.accepted[write] += 1
                 if write.verb == "delete":
@@ -147,8 +151,8 @@ class SandboxControlPlane:
             response = self.api.send("POST", url, _canary(name, url.rpartition("/")[2]))
             if not response.is_success:
                 self._processes.check()
-                problem = f"rejected a test workload with HTTP status {response.status}"
-                raise ComponentFailure(API_SERVER, problem)
+                cause = Outcome(response.status, denied_by=denied_by(response.body)).cause
+                raise ComponentFailure(API_SERVER, f"rejected a test workload ({cause})")
         wait_for = self._processes.wait_for
         wait_for(CONTROLLER_MANAGER, "create test pods", are_created)
         wait_for(SCHEDULER, "schedule test pods", lambda: all(map(is_scheduled, pods() or ())))

@@ -76,11 +76,19 @@ class Outcome(msgspec.Struct, frozen=True):
         status: The HTTP status of a rejection, or 0 if the request was accepted.
         fields: The paths of the invalid fields.
         warnings: The path of the field that each warning starts with, or "" if it has none.
+        denied_by: The admission policy or plugin that rejected the request, or "" if unknown.
     """
 
     status: int = 0
     fields: frozenset[str] = frozenset()
     warnings: frozenset[str] = frozenset()
+    denied_by: str = ""
+
+    @property
+    def cause(self) -> str:
+        """Return the cause of a rejection, for a message."""
+        source = f"denied by {self.denied_by}" if self.denied_by else f"HTTP status {self.status}"
+        return ", ".join((source, *sorted(self.fields)))
 
 
 class Write(NamedTuple):
@@ -98,10 +106,12 @@ class Observation(msgspec.Struct, kw_only=True):
         unlistable: The HTTP status for each resource that could not be listed.
         stored: The keys in etcd, without the API server's prefix.
         unreadable: The objects that make their resource unlistable.
+        timed_out: The probes that the API server did not process. They are not in `probes`.
         webhook_calls: The API server's own calls to webhooks with `failurePolicy: Fail`, as
             (webhook, resource). `startup_calls` has those that it made before it was ready.
         deleted_by: The user that deleted each object.
         rejected_writes: The number of rejections for each type of write.
+        denied_by: The policy or plugin that last rejected each type of write, or "" if unknown.
         unsettled: The writes that were still continuing when the stage timed out.
     """
 
@@ -111,10 +121,12 @@ class Observation(msgspec.Struct, kw_only=True):
     stored: frozenset[str] = frozenset()
     unreadable: list[Key] = []
     probes: dict[Probe, Outcome] = {}
+    timed_out: frozenset[Probe] = frozenset()
     webhook_calls: frozenset[tuple[str, str]] = frozenset()
     startup_calls: frozenset[tuple[str, str]] = frozenset()
     deleted_by: dict[Key, str] = {}
     rejected_writes: dict[Write, int] = {}
+    denied_by: dict[Write, str] = {}
     unsettled: frozenset[Write] = frozenset()
 
     def of(self, resource: str) -> dict[Key, Json]:

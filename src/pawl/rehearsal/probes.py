@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator
 
+from pawl.rehearsal.denials import denied_by
 from pawl.rehearsal.objects import (
     Json,
     Observation,
@@ -16,6 +17,8 @@ from pawl.rehearsal.objects import (
     is_generated,
 )
 
+TIMEOUT_STATUSES = (0, 429, 503, 504)
+"""The statuses of a request that the API server did not process. 0 means no response."""
 _DRY_RUN = "?dryRun=All"
 _PODS = Resource(api_version="v1", plural="pods", kind="Pod")
 _UPDATE = {"metadata": {"annotations": {"pawl-rehearsal": "probe"}}}
@@ -73,7 +76,7 @@ def requests(
 def outcome(status: int, body: Json, warnings: Iterable[str]) -> Outcome | None:
     """Reduce the response to a probe to its status and field paths. Return None if the API server
     was too busy to process the request."""
-    if status in (0, 429, 503, 504):
+    if status in TIMEOUT_STATUSES:
         return None
     paths = (match[1] if (match := _FIELD_PATH.match(text)) else "" for text in warnings)
     warned = frozenset(_SUBSCRIPT.sub("[]", path) for path in paths)
@@ -85,7 +88,7 @@ def outcome(status: int, body: Json, warnings: Iterable[str]) -> Outcome | None:
         return Outcome(warnings=warned)
     causes = field(body, "details", "causes") or ()
     fields = frozenset(_SUBSCRIPT.sub("[]", each["field"]) for each in causes if each.get("field"))
-    return Outcome(status, fields, warned)
+    return Outcome(status, fields, warned, denied_by(body))
 
 
 def _is_finished_job(value: Json) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 
 import msgspec
 from msgspec.structs import replace
@@ -83,23 +83,40 @@ def _has_worked(result: StageResult) -> bool:
     return result.status == "completed" and not any(f.is_blocking for f in result.findings)
 
 
+def _require_responses(stage: Stage, timed_out: Collection[str]) -> None:
+    """Raise `Inconclusive` if there are objects that timeouts have left untested."""
+    if timed_out:
+        raise Inconclusive(
+            f"pawl could not test {abbreviate(sorted(timed_out))} with Kubernetes {stage.version}, "
+            "because API requests timed out. Run the rehearsal again when a CPU is free. If only "
+            "the new version times out again, rehearse its latest patch release."
+        )
+
+
 class StageRunner:
     """Runs one rehearsal inside the sandbox, after the snapshot has been received.
 
     Args:
         binaries: The path inside the sandbox for each binary in `inputs`.
+        store: Replaces etcd, for tests.
+        plane: Replaces the control plane, for tests.
     """
 
     def __init__(
-        self, inputs: Inputs, binaries: Mapping[str, str], report: Callable[[StageProgress], None]
+        self,
+        inputs: Inputs,
+        binaries: Mapping[str, str],
+        report: Callable[[StageProgress], None],
+        store: Store | None = None,
+        plane: SandboxControlPlane | None = None,
     ) -> None:
         self._inputs, self._binaries, self._report = inputs, binaries, report
         self._stages = list(plan_stages(inputs))
         self._results: list[StageResult] = []
         self._processes = Processes()
         prefix = flags.value_of(flags.normalize(inputs.current.api_server.flags), "--etcd-prefix")
-        self._store = Store(self._processes, (prefix or "/registry").strip("\"'"))
-        self._plane = SandboxControlPlane(self._processes, binaries)
+        self._store = store or Store(self._processes, (prefix or "/registry").strip("\"'"))
+        self._plane = plane or SandboxControlPlane(self._processes, binaries)
         self._webhooks = Webhooks()
         self._control = self._latest = Observation()
         self._converted: frozenset[str] = frozenset()
@@ -185,6 +202,8 @@ class StageRunner:
         self._emulation, self._control = None, Observation()
         self._start(stage)
         self._control = self._latest = self._settle_and_observe(stage)
+        if len(self._control.timed_out) > len(self._control.probes):
+            _require_responses(stage, {probe.subject for probe in self._control.timed_out})
         self._omit("resources that already cannot be listed", sorted(self._control.unlistable))
         outcomes = self._control.probes.items()
         rejected = [p.subject for p, outcome in outcomes if p.action == "pod" and outcome.status]
@@ -192,9 +211,10 @@ class StageRunner:
 
     def _run_and_compare(self, stage: Stage, result: StageResult) -> StageResult:
         description, findings = _DESCRIPTIONS[stage.name].format(stage.version), []
+        unwritten: set[str] = set()
         try:
             if stage.name == "write-back":
-                self._write_back()
+                unwritten = self._write_back()
             else:
                 self._start(stage)
             after = self._settle_and_observe(stage)
@@ -210,12 +230,15 @@ class StageRunner:
             is_rollback=stage.name == "rollback",
         )
         self._latest = after
-        return replace(
+        result = replace(
             result,
             status="failed" if findings or comparison.unlistable() else "completed",
             findings=(*findings, *comparison.findings()),
             restarted=tuple(comparison.restarted()),
         )
+        if _has_worked(result):
+            _require_responses(stage, unwritten or comparison.unvalidated())
+        return result
 
     def _roll_back(self, stage: Stage, result: StageResult) -> StageResult:
         """Roll back from the finalized target. A plan with emulation offers a rollback only before
@@ -249,7 +272,7 @@ class StageRunner:
             self._start(emulated)
         except ComponentFailure:
             return None
-        self._write_back()
+        _require_responses(emulated, self._write_back())
         return self._run_and_compare(stage, result)
 
     def _start(self, stage: Stage) -> None:
@@ -275,15 +298,18 @@ class StageRunner:
             self._plane.start(SCHEDULER, stage.components.scheduler)
             self._plane.run_canary()
 
-    def _write_back(self) -> None:
-        """Store every object in the target version's format, as normal use eventually does."""
+    def _write_back(self) -> set[str]:
+        """Store every object in the target version's format, as normal use eventually does.
+        Return the objects whose requests timed out, unless they also did in the control stage."""
         self._progress("rewriting all objects")
         state, api = self._latest, self._plane.api
         keys = [key for key in state.objects if key.resource not in self._converted]
         statuses = api.map(lambda key: api.send("PATCH", state.url(key), {}).status, keys)
-        pairs = zip(keys, statuses, strict=True)
+        pairs = list(zip(keys, statuses, strict=True))
         rejected = [state.subject(key) for key, status in pairs if status not in (200, 404)]
         self._omit("the rollback of objects that could not be rewritten", rejected)
+        timed_out = {state.subject(k) for k, status in pairs if status in probes.TIMEOUT_STATUSES}
+        return timed_out - {probe.subject for probe in self._control.timed_out}
 
     def _settle_and_observe(self, stage: Stage) -> Observation:
         self._progress("waiting for the controllers")
@@ -325,10 +351,12 @@ class StageRunner:
             outcomes = api.map(lambda each: probes.outcome(*api.send(*each[1:])), requests)
             pairs = [(each[0], out) for each, out in zip(requests, outcomes, strict=True)]
             state.probes = {probe: outcome for probe, outcome in pairs if outcome}
-            self._omit("validation that timed out", [p.subject for p, out in pairs if not out])
+            state.timed_out = frozenset(probe for probe, outcome in pairs if not outcome)
+            self._omit("validation that timed out", sorted({p.subject for p in state.timed_out}))
         state.startup_calls = self._startup_calls
         state.webhook_calls = frozenset(self._webhooks.calls.copy())
         state.deleted_by, state.rejected_writes = audit.deleted_by.copy(), dict(audit.rejected)
+        state.denied_by = audit.denied_by.copy()
         return state
 
     def _omit(self, description: str, names: list[str]) -> None:

@@ -16,6 +16,9 @@ RESOURCES = {
     for version, plural, kind in (
         ("v1", "pods", "Pod"),
         ("v1", "nodes", "Node"),
+        ("v1", "persistentvolumeclaims", "PersistentVolumeClaim"),
+        ("policy/v1beta1", "podsecuritypolicies", "PodSecurityPolicy"),
+        ("storage.k8s.io/v1", "volumeattachments", "VolumeAttachment"),
         ("v1", "configmaps", "ConfigMap"),
         ("apps/v1", "deployments", "Deployment"),
         ("apps/v1", "replicasets", "ReplicaSet"),
@@ -34,7 +37,7 @@ def entry(resource: str, name: str, owner: str = "", uid: str = "1", **fields: A
     if owner:
         kind, _, owner_name = owner.partition("/")
         reference = {"apiVersion": "apps/v1", "kind": kind, "name": owner_name, "controller": True}
-        metadata["ownerReferences"] = [reference]
+        metadata["ownerReferences"] = [reference | {"uid": owner}]
     namespace = "" if resource in ("nodes", ROLES) else "shop"
     return Key(resource, namespace, name), {"metadata": metadata, **fields}
 
@@ -130,8 +133,36 @@ def test_only_the_unreadable_objects_of_a_resource_are_named() -> None:
     ("stored", "expected"), [({"configmaps/shop/a"}, "no longer served"), (set(), "is deleted")]
 )
 def test_etcd_keys_distinguish_unserved_from_deleted(stored: set[str], expected: str) -> None:
-    (found,) = compare(state(entry("configmaps", "a")), state(stored=stored)).findings()
+    after = replace(state(stored=stored), resources={"nodes": RESOURCES["nodes"]})
+    (found,) = compare(state(entry("configmaps", "a")), after).findings()
     assert expected in found.message
+    assert found.is_blocking
+
+
+def test_removed_beta_api_and_deleted_system_record_are_only_warnings() -> None:
+    policy = entry("podsecuritypolicies.policy", "a")
+    before = state(policy, entry("volumeattachments.storage.k8s.io", "b"))
+    served = {name: each for name, each in RESOURCES.items() if name != policy[0].resource}
+    after = replace(state(stored={"podsecuritypolicies/shop/a"}), resources=served)
+    assert [each.severity for each in compare(before, after).findings()] == [Severity.WARNING] * 2
+
+
+@pytest.mark.parametrize("owner", ["", "StatefulSet/db"])
+@pytest.mark.parametrize("change", [None, {"uid": "2"}, {"deletionTimestamp": "t"}])
+def test_deleted_recreated_or_terminating_claim_blocks(owner: str, change: Json | None) -> None:
+    database = entry("statefulsets.apps", "db", uid="StatefulSet/db")
+    claim = entry("persistentvolumeclaims", "data", owner)
+    left = [entry("persistentvolumeclaims", "data", owner, metadata=change)] if change else []
+    after = state(database, *left, deleted_by={claim[0]: "generic-garbage-collector"})
+    (found,) = (f for f in compare(state(database, claim), after).findings() if f.is_blocking)
+    assert found.code == "PAWL-R009"
+    assert "generic-garbage-collector" in found.message
+
+
+def test_old_revisions_and_dependents_of_a_deleted_job_are_not_data_loss() -> None:
+    web = entry("deployments.apps", "web", uid="Deployment/web")
+    old = entry("replicasets.apps", "a", "Deployment/web"), entry("configmaps", "b", "Job/import")
+    assert reported(state(web, *old), state(web)) == []
 
 
 def test_rollback_does_not_report_objects_that_only_the_new_version_had() -> None:

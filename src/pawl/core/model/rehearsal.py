@@ -24,7 +24,8 @@ StageName = Literal["prepare", "control", "api-server", "target", "write-back", 
 
 class Verdict(enum.StrEnum):
     """The overall result. A rehearsal is inconclusive (`NOT_REHEARSED`) if the sandbox could not
-    run the cluster's current version, because a later failure would then prove nothing."""
+    run the cluster's current version, because a later failure would then prove nothing. It is
+    also inconclusive if timeouts could have hidden a failure."""
 
     PASSED = "passed"
     FAILED = "failed"
