@@ -11,6 +11,7 @@ import pytest
 from pawl.app.check import waivers
 from pawl.cli.main import main
 from pawl.core.model import waivers as accept
+from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import finding
 from support.pki import CONFIG
 
@@ -70,11 +71,12 @@ def test_existing_entries_and_comments_are_kept(file: Path, text: str) -> None:
     ("arguments", "text", "error"),
     [
         (["E001"], "waivers: []\n", "cannot be waived"),
+        (["W106"], "waivers: []\n", "requires a subject"),
         (["X999"], "waivers: []\n", "there is no finding PAWL-X999"),
-        (["W105", "--expires", "tomorrow"], "waivers: []\n", "expires must be a day"),
-        (["W105", "--expires", "2020-01-01"], "waivers: []\n", "is in the past"),
-        (["W105"], "waivers: [\n", "YAML"),
-        (["W105"], f"waivers: [{{{EXISTING}}}]\n", "Add this entry"),
+        (["U003", "--expires", "tomorrow"], "waivers: []\n", "expires must be a day"),
+        (["U003", "--expires", "2020-01-01"], "waivers: []\n", "is in the past"),
+        (["U003"], "waivers: [\n", "YAML"),
+        (["U003"], f"waivers: [{{{EXISTING}}}]\n", "Add this entry"),
     ],
 )
 def test_invalid_input_leaves_the_file_unchanged(
@@ -84,3 +86,15 @@ def test_invalid_input_leaves_the_file_unchanged(
     assert pawl("waive", *arguments, "--reason", "accepted") == 4
     assert error in capsys.readouterr().err
     assert file.read_text() == text
+
+
+@pytest.mark.parametrize("code", ["PAWL-W000", "PAWL-W105", "PAWL-W106"])
+def test_waiver_file_cannot_accept_data_loss_for_every_object(file: Path, code: str) -> None:
+    def load(subject: str) -> object:
+        file.write_text(f"- {{{EXISTING.replace('PAWL-U003', code)}, subject: '{subject}'}}")
+        return waivers.load(file).by_code
+
+    for subject in ("*", "?*", "[a-z]*", "pod */*", "PersistentVolume *", "*/StatefulSet/*"):
+        with pytest.raises(ConfigError, match="requires a subject"):
+            load(subject)
+    assert all(map(load, ("pod ci/*", "PersistentVolume cache-*", "shop/*", "workloads of Job")))

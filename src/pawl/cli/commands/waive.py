@@ -39,7 +39,8 @@ def waive(
 
     The waiver is added to the waiver file (findings.waivers in pawl.yaml). The finding stays in the
     plan with its owner and reason, so the approver sees it. Findings that protect the upgrade
-    itself, such as etcd quorum, cannot be waived. This command does not contact the cluster.
+    itself, such as etcd quorum, cannot be waived. Findings about data loss require a subject.
+    This command does not contact the cluster.
 
     For example:
 

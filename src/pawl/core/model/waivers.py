@@ -39,6 +39,9 @@ WAIVABLE_EXCEPTIONS = (
 """Finding codes that can be waived although they start with one of `UNWAIVABLE_PREFIXES`. The
 operator may know more about a host or binary than pawl can observe, and a workload's owner decides
 which pods and data may be lost."""
+DATA_LOSS_CODES = ("PAWL-W000", "PAWL-W105", "PAWL-W106")
+"""The findings whose waiver lets a run delete pods or data permanently. A waiver of PAWL-W000 does
+so by skipping the search for local volumes."""
 UNUSED, EXPIRED = "PAWL-K004", "PAWL-K005"
 RELEASE_NOTE, UNKNOWN_TARGET = "PAWL-K001", "PAWL-K003"
 """The codes of two findings that cannot be waived, because they are accepted in other ways. An
@@ -164,9 +167,20 @@ def decode(data: object, where: str, codes: Iterable[str]) -> tuple[Waiver, ...]
             return f"{waiver.code} cannot be waived: pass --allow-untested to `pawl plan`"
         if not is_waivable(waiver.code):
             return f"{waiver.code} protects the run itself and cannot be waived: fix its cause"
+        if waiver.code in DATA_LOSS_CODES and _matches_any_name(waiver.subject):
+            return (
+                f"a waiver of {waiver.code} can cause data loss, so it requires a subject that "
+                "names an object or a namespace: copy the subject from the output of `pawl plan`"
+            )
         return None
 
     return parse_waivers(data, where, Waiver, "code", validate)
+
+
+def _matches_any_name(pattern: str) -> bool:
+    """Return whether a subject pattern has only wildcards and kinds, such as "*/StatefulSet/*"."""
+    names = re.sub(r"\[.+?\]|^pod(?=[ *?])|[A-Z]\w*", "", pattern)
+    return "*" in names and not re.search(r"\w", names)
 
 
 def mark(

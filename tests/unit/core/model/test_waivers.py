@@ -85,7 +85,7 @@ def test_unmatched_waiver_has_no_effect_and_is_reported() -> None:
 def test_run_safety_checks_cannot_be_waived(code: str) -> None:
     entry = {"code": code, "owner": "a", "expires": "2027-01-31", "reason": "b"}
     if code[5:] in ("H019", "H023", "H025", "H060", "H061", "C010", "W000", "W117"):
-        assert accept.decode([entry], "w", checks.CODES)
+        assert accept.decode([entry | {"subject": "a"}], "w", checks.CODES)
         return
     with pytest.raises(ConfigError, match="cannot be waived"):
         accept.decode([entry], "w", checks.CODES)
