@@ -115,6 +115,12 @@ INVALID: dict[str, Edit] = {
     "checksum": lambda d: d["tables"]["checksums"][0].update(archive="md5:00"),
     "unknown etcd rule field": lambda d: d["tables"]["etcd_rules"]["bad"][0].update(unless="x"),
     "no sources": lambda d: d["tables"].update(sources=[]),
+    "no APIs": lambda d: d["tables"].update(apis=[]),
+    "lost flag": lambda d: d["tables"]["flags"].pop(),
+    "lost note": lambda d: d["tables"]["notes"].pop(0),
+    "lost etcd bug": lambda d: d["tables"]["etcd_rules"]["bad"].pop(),
+    "no Corefile rules": lambda d: d["tables"]["corefile"].update(rows=[]),
+    "lost removals": lambda d: [row.update(removed="") for row in d["tables"]["gates"]],
 }
 
 
@@ -124,6 +130,11 @@ def test_invalid_bundle_is_rejected_although_it_is_signed(site: Publisher, case:
     with pytest.raises(ArtifactError, match="cannot use the release data"):
         site.install()
     assert not site.installed.parent.exists()
+
+
+def test_bundle_can_correct_a_built_in_rule(site: Publisher) -> None:
+    site.publish(edit=lambda d: d["tables"]["notes"][0].update(id="1-abcdef", text="Corrected."))
+    assert site.install()[1] == BUILT_IN + 1
 
 
 @pytest.mark.parametrize("writable", ["file", "directory"])

@@ -13,10 +13,12 @@ from pawl.core.adapters.files import lock_for_update, write_atomic
 from pawl.core.adapters.release_data import fetch_verified
 from pawl.core.model.dates import is_iso_date
 from pawl.core.model.errors import ArtifactError, Refused
+from pawl.core.model.plural import abbreviate
 from pawl.core.model.release_notes import ReleaseNote
 from pawl.core.model.version import Minor, Version
 from pawl.core.release_data import bundle, corefile, etcd_rules, rows
 from pawl.core.release_data.checksums import ReleaseChecksums
+from pawl.core.release_data.completeness import missing_rules
 from pawl.core.release_data.store import MAX_AGE_DAYS, ReleaseData
 
 TRUSTED_KEY = "trusted-key.pem"
@@ -141,4 +143,9 @@ def _validate(content: bytes) -> int:
     sources = {name: value for row in tables["sources"] for name, value in row.items()}
     if not {"minor", "notes"} <= sources.keys() or not is_iso_date(str(sources.get("as_of"))):
         raise ValueError("the table 'sources' is incomplete")
+    if found.version > bundle.built_in().version and (missing := missing_rules(found)):
+        raise ValueError(
+            f"it lacks built-in rules ({abbreviate(missing)}). Rebuild the bundle, or upgrade pawl "
+            "if these rules were withdrawn"
+        )
     return found.version
