@@ -46,6 +46,11 @@ SYSTEMD = (
     f'[{CRI}.containerd.runtimes.runc]\nruntime_type = "io.containerd.runc.v2"\n'
     f"[{CRI}.containerd.runtimes.runc.options]\nSystemdCgroup = true\n"
 )
+CUSTOM = (
+    f'[{CRI}]\nsandbox_image = "r.example/pause:1"\nstream_server_port = "10010"\n'
+    f'disable_hugetlb_controller = false\n[{CRI}.cni]\nbin_dir = "/usr/lib/cni"\n'
+)
+SNAPSHOTTER = f'[{CRI}.containerd]\nsnapshotter = "native"\n'
 TLS = f'[{CRI}.registry.configs."r.example".tls]\nca_file = "/etc/r.crt"\n'
 
 
@@ -165,8 +170,19 @@ def node(server: SshConfig, new_binaries: Path) -> Iterator[Node]:
         f"version = 2\n{CERTS}",
         f"version = 2\n{MIRROR}{LOGIN}",
         f"version = 2\n{SYSTEMD}",
+        f"version = 2\n{CUSTOM}{SNAPSHOTTER}{SYSTEMD}",
+        'version = 2\n[plugins."io.containerd.monitor.v1.cgroups"]\nno_prometheus = true\n',
+        'root = "/data"\ndisabled_plugins = ["zfs"]\n',
     ],
-    ids=["empty", "hosts.toml", "mirrors and passwords", "cgroup driver"],
+    ids=[
+        "empty",
+        "hosts.toml",
+        "mirrors and passwords",
+        "cgroup driver",
+        "moved settings",
+        "renamed plugin",
+        "v1 without CRI settings",
+    ],
 )
 def test_configuration_that_works_in_both_versions_is_accepted(node: Node, config: str) -> None:
     assert node.errors(config) == ""
@@ -199,6 +215,32 @@ def test_configuration_that_would_break_is_rejected(node: Node, config: str, exp
     errors = node.errors(config)
     assert expected in errors
     assert PASSWORD not in errors
+
+
+@pytest.mark.parametrize(
+    ("config", "expected"),
+    [
+        (
+            CUSTOM.replace(CRI, "plugins.cri"),
+            "disable_hugetlb_controller, sandbox_image, cni.bin_dir.",
+        ),
+        (f"version = 2\n{SNAPSHOTTER}", "ignore containerd.snapshotter."),
+        ('version = 2\nplugin_dir = "/plugins"\n', "ignore plugin_dir."),
+        (f"version = 2\n{SYSTEMD}{RUNC_V1.replace('runc]', 'old]')}", "runtimes.old.runtime_type"),
+    ],
+    ids=["not converted", "no runtimes table", "outside the CRI", "second runtime"],
+)
+def test_every_lost_setting_is_named(node: Node, config: str, expected: str) -> None:
+    assert expected in node.errors(config)
+
+
+def test_rollback_is_not_refused_for_a_setting_that_only_the_new_version_has(node: Node) -> None:
+    node.install_new()
+    node.config.write_text(f'version = 2\n[{CRI}]\ncdi_spec_dirs = ["/cdi"]\n')
+    old = ("/usr/bin/containerd", containerd_version())
+    assert not node.run(
+        lambda h: containerd.configuration_errors(h, "h1", *old, replaces_files=True)
+    )
 
 
 def test_imported_files_are_validated_too(node: Node) -> None:

@@ -1,5 +1,5 @@
 # Operations on the containerd that containerd.service starts. Only `stop-containers` changes the host.
-# usage: sh -c SCRIPT sh path | writable | dump [BINARY [SUBCOMMAND]] | cri | stop-containers GRACE_SECONDS
+# usage: sh -c SCRIPT sh path | version | writable | dump [BINARY [SUBCOMMAND]] | cri | stop-containers GRACE_SECONDS
 set -fu
 LC_ALL=C
 export LC_ALL
@@ -29,6 +29,7 @@ running_containers() { running | grep -Fx -e "$containers"; }
 
 case $1 in
 path) echo "$binary" ;;
+version) "$binary" --version ;;
 writable) [ -w "${binary%/*}" ] || echo "${binary%/*}" ;; # prints the directory if it is read-only
 dump) dump "${2-}" "${3-}" ;;
 cri) # containerd keeps running if its CRI plugin fails to load, and only logs a warning

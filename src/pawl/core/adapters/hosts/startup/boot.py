@@ -118,6 +118,7 @@ def _containerd_error(dump: str, host: Host, kubelet: Settings) -> str | None:
         return "`containerd config dump` rejects the configuration"
     if isinstance(disabled, list) and any(name in disabled for name in ("cri", *CRI_PLUGINS)):
         return "disabled_plugins disables the CRI plugin of containerd"
+    settings = {path: value for path, value in settings.items() if value}
     # containerd 2.x reports its driver to the kubelet. cgroup v1 tolerates a runtime with cgroupfs.
     if not settings or not host.component(CONTAINERD).selected_version.startswith("1."):
         return None
