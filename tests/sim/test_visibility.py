@@ -13,6 +13,7 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
+from pawl.app.packs import record_outcomes
 from pawl.app.progress import RunResult
 from pawl.app.run import abort, run
 from pawl.app.support_bundle import collect
@@ -25,6 +26,7 @@ from pawl.core.model.events import StepFailed as StepFailedEvent
 from pawl.core.model.plan import Target
 from pawl.core.model.replay import fold
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.verify.analysis.pack import Outcome
 from pawl.output.live import PlainLines
 from pawl.output.logs import log_to_file
 from pawl.simulator.cluster import SimCluster, SimSession
@@ -183,6 +185,9 @@ async def test_support_bundle_has_diagnostics_and_no_secrets(tmp_path: Path) -> 
     cluster.journal.append(Waiting(at=at, run=name, step=step, why=f"_password_={SECRET}"))
     cluster.world.hosts["cp-1"].flags["kube-apiserver"] = (f"--oidc-client-secret={SECRET}",)
     cluster.world.hosts["worker-1"].up = False
+    failed = Outcome(check="../smoke", phase="after", verdict="fail", why="", output=SECRET)
+    record_outcomes(session, name, [failed])
+    assert [file.read_text() for file in (tmp_path / "output").iterdir()] == [SECRET]
     (tmp_path / "snapshot.db").write_text(SECRET)
     (tmp_path / "logs" / "link.log").symlink_to(tmp_path / "snapshot.db")
 

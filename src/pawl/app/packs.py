@@ -9,10 +9,12 @@ a pass: it blocks the run beforehand, and is logged and reported in the later ph
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from pathlib import Path
 
 import msgspec
 
 from pawl.app.cluster import Cluster
+from pawl.core.adapters.command_output import save_output
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import Evidence, Paused
@@ -20,9 +22,17 @@ from pawl.core.verify.analysis.pack import Outcome, Phase, worst
 
 
 def record_outcomes(cluster: Cluster, run: str, outcomes: Sequence[Outcome]) -> None:
-    """Write verification check outcomes to the journal, so that they appear in the report."""
+    """Write verification check outcomes to the journal, so that they appear in the report.
+
+    The output of a check can contain secrets, so it goes to a private file instead.
+    """
+    for each in outcomes:
+        if each.output:
+            name = f"check.{each.check}.{each.phase}.{each.verdict}"
+            save_output(Path(cluster.config.state), name, each.output)
     if outcomes:
-        data = msgspec.json.encode(outcomes, order="sorted").decode()
+        public = [msgspec.structs.replace(each, output="") for each in outcomes]
+        data = msgspec.json.encode(public, order="sorted").decode()
         at = cluster.clock.now()
         cluster.journal.append(Evidence(at=at, run=run, name="packs", data=data))
 

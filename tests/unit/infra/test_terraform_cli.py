@@ -17,6 +17,8 @@ TOFU = """#!/bin/sh
 echo "$@" >>{at}/calls
 test $2 = init && exit
 echo "Error: no key for pg://me:1234@db" >&2
+echo "  on main.tf line 3, in locals:" >&2
+echo "   3: join = s3cr3t" >&2
 exit 1
 """
 
@@ -40,6 +42,14 @@ def test_errors_name_the_executable_and_redact_passwords(
             await terraform.plan()
 
     anyio.run(test)
+
+
+def test_error_details_go_only_to_a_private_file(terraform: Terraform, tmp_path: Path) -> None:
+    with pytest.raises(StepFailed) as error:
+        anyio.run(terraform.plan)
+    output = tmp_path / "kept/output/terraform.plan.log"
+    assert str(error.value).endswith(f"@db on main.tf line 3 (its output is in {output})")
+    assert "s3cr3t" in output.read_text()
 
 
 @pytest.mark.parametrize("written", [True, False])

@@ -136,7 +136,12 @@ class ApiSession(HostSession):
         from pawl.core.adapters.hooks import LiveHooks
 
         kubeconfig = Path(self.config.api.kubeconfig)
-        return LiveHooks(self.hosts, directory=self.path.resolve().parent, kubeconfig=kubeconfig)
+        return LiveHooks(
+            self.hosts,
+            directory=self.path.resolve().parent,
+            kubeconfig=kubeconfig,
+            state=self.state_dir,
+        )
 
     @cached_property
     def holders(self) -> LeaderLeases:

@@ -22,8 +22,9 @@ async def support_bundle(
 ) -> int:
     """Write the configuration, plan, events, report, status and logs to one archive.
 
-    Secrets are redacted. Parts that cannot be collected, for example because the cluster is down,
-    are listed in errors.txt within the archive.
+    The output of hooks and verification packs is omitted, and recognized secrets are redacted.
+    Review the archive before you share it. Parts that cannot be collected, for example because the
+    cluster is down, are listed in errors.txt within the archive.
 
     For example:
 

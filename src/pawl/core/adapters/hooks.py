@@ -8,14 +8,13 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from pawl.core.adapters.call_log import CHANGE
+from pawl.core.adapters.command_output import save_output
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.adapters.packs import commands
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.integers import parse_int
 from pawl.core.model.settings.hooks import HookConfig
 
-MAX_LOGGED_CHARS = 15_000
-"""The number of trailing output characters to log, which fits into one log record."""
 TIMEOUT_STATUSES = (124, 137)
 """The exit statuses of `timeout` after it has sent SIGTERM and SIGKILL (GNU coreutils)."""
 
@@ -24,11 +23,12 @@ class LiveHooks:
     """Runs hooks for a live cluster.
 
     Workstation hooks run in `directory`, with KUBECONFIG set to `kubeconfig`. The output of a hook
-    can contain secrets, so it goes only to the run log, which is redacted and private.
+    can contain secrets, so it goes only to a private file in the `state` directory.
     """
 
-    def __init__(self, hosts: SshHosts, *, directory: Path, kubeconfig: Path) -> None:
+    def __init__(self, hosts: SshHosts, *, directory: Path, kubeconfig: Path, state: Path) -> None:
         self._hosts, self._directory, self._kubeconfig = hosts, directory, kubeconfig
+        self._state = state
 
     async def run(
         self, hook: HookConfig, host: str, variables: Mapping[str, str], timeout: float, epoch: int
@@ -41,8 +41,9 @@ class LiveHooks:
             failure = f"failed: {result.error}" if result.error else _failure(result.code)
             output = result.output
         summary = f"{hook.name} for {host} {failure or 'succeeded'}"
-        logging.getLogger("pawl.hook").log(CHANGE, "%s\n%s", summary, output[-MAX_LOGGED_CHARS:])
-        return failure
+        location = save_output(self._state, f"hook.{hook.name}.{host}", output)
+        logging.getLogger("pawl.hook").log(CHANGE, "%s (%s)", summary, location)
+        return failure and f"{failure} ({location})"
 
     async def _run_on_host(
         self, hook: HookConfig, host: str, variables: Mapping[str, str], timeout: float, epoch: int

@@ -12,7 +12,7 @@ class Hooks(Protocol):
     async def run(
         self, hook: HookConfig, host: str, variables: Mapping[str, str], timeout: float, epoch: int
     ) -> str | None:
-        """Run a hook's command once for `host`, and write its output to the run log.
+        """Run a hook's command once for `host`, and write its output to a private file.
 
         Args:
             variables: The environment variables to add.

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from pawl.core.adapters.command_output import save_output
 from pawl.core.model.errors import PASSWORD, StepFailed, Unreachable
 from pawl.core.model.settings.terraform import TerraformConfig
 from pawl.infra.processes import GRACE_SECONDS, DetachedRunner, capture
@@ -45,6 +46,7 @@ files, such as a Terraform module."""
 MAX_ERROR_CHARACTERS = 900
 """Maximum number of characters of a Terraform error to include in a message."""
 
+_SOURCE_LOCATION = re.compile(r"^ *(on \S+ line \d+)", re.MULTILINE)
 _VARIABLE_MISMATCH = "Mismatch between input and plan variable value"
 """OpenTofu's error if a saved plan overrides a variable of terraform.tfvars, and the apply does not
 repeat that option. Older releases reject the option instead."""
@@ -194,9 +196,13 @@ class Terraform:
         return result.stdout
 
     def _error_message(self, verb: str, text: str) -> str:
-        plain = " ".join(_TERMINAL_FORMATTING.sub("", text).split())
-        _, found, detail = plain.partition("Error: ")
-        return (
-            f"{self.name} {verb}: "
-            f"{PASSWORD.sub('…', detail if found else plain)[:MAX_ERROR_CHARACTERS]}"
-        )
+        """Save Terraform's output, and return the summary and location of its first error.
+
+        The details are omitted, because they quote source code and the output of provisioners.
+        """
+        error = _TERMINAL_FORMATTING.sub("", text).partition("Error: ")[2]
+        summary = PASSWORD.sub("…", error.partition("\n")[0])[:MAX_ERROR_CHARACTERS].strip()
+        if source := _SOURCE_LOCATION.search(error.partition("Error: ")[0]):
+            summary += f" {source[1]}"
+        location = save_output(self._work_dir, f"terraform.{verb}", text)
+        return f"{self.name} {verb}: {summary or 'the command failed'} ({location})"

@@ -55,19 +55,29 @@ def local_hosts(directory: Path) -> SshHosts:
 def run_hook(
     directory: Path, run_on: RunOn, script: str, *, timeout: float = 60.0, epoch: int = 5
 ) -> str | None:
-    hooks = LiveHooks(local_hosts(directory), directory=directory, kubeconfig=Path("/config"))
+    hooks = LiveHooks(
+        local_hosts(directory), directory=directory, kubeconfig=Path("/config"), state=directory
+    )
     hook = HookConfig(name="check", when="after_drain", run_on=run_on, command=("sh", "-c", script))
     return anyio.run(hooks.run, hook, "w-1", {"PAWL_NODE": "$(id) -x"}, timeout, epoch)
 
 
 @everywhere
-def test_hook_receives_its_variables_and_its_output_goes_to_the_run_log(
+def test_hook_receives_its_variables_and_its_output_stays_private(
     tmp_path: Path, run_on: RunOn
 ) -> None:
     with log_to_file(tmp_path, "run") as log:
         failure = run_hook(tmp_path, run_on, 'echo "node=$PAWL_NODE"; echo error >&2; exit 77')
-    assert failure == "exited with status 77"
-    assert "| node=$(id) -x\n    | error" in log.read_text()
+    output = tmp_path / "output/hook.check.w-1.log"
+    assert failure == f"exited with status 77 (its output is in {output})"
+    assert output.read_text().splitlines() == ["node=$(id) -x", "error"]
+    assert output.stat().st_mode & 0o777 == 0o600
+    assert "node=" not in log.read_text()
+
+
+def test_hook_succeeds_although_its_output_cannot_be_saved(tmp_path: Path) -> None:
+    (tmp_path / "output").touch()
+    assert run_hook(tmp_path, "workstation", "echo done") is None
 
 
 @everywhere
