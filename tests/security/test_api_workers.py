@@ -2,20 +2,29 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import msgspec
 import pytest
 from msgspec.structs import replace
 
+from pawl.core.adapters.hosts import Inventory
 from pawl.core.adapters.hosts.api_workers import api_workers, identity_mismatch
 from pawl.core.adapters.kube.reader import hosts_of
+from pawl.core.adapters.observer.live import LiveObserver
 from pawl.core.drain.inventory.api_objects import NodePart
+from pawl.core.model.backup import Backup, BackupRecord
+from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Host, Installed, Node
 from pawl.core.model.findings import Severity
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import ApiWorker, HostConfig, WorkersConfig
+from pawl.core.planning.rollback import restore
 from pawl.core.preflight import checks
+from pawl.core.verify.checks.monitor import with_addresses
+from pawl.simulator.virtual import VirtualClock, run_virtual
 from support.cluster_states import cluster, config
 
 LISTED = (
@@ -126,3 +135,47 @@ def test_unlisted_machine_without_a_kubelet_is_not_a_worker() -> None:
     mail = Host(name="mail", address="10.0.9.9", roles=("worker",), reachable=True)
     state = replace(state, hosts=(*state.hosts, mail))
     assert len(impostors(state, settings, Node(name="mail", host="mail"))) == 1
+
+
+@pytest.mark.parametrize(("address", "is_refused"), [("a", False), ("rebind.example", True)])
+def test_kubelet_cannot_choose_a_dns_name_as_its_address(address: str, is_refused: bool) -> None:
+    (worker,) = workers(node("a", address))
+    assert bool(identity_mismatch(worker, "machine-id id-of-a\nname a\nend\n")) is is_refused
+
+
+class RejectingReader:
+    async def read(self, host: HostConfig, known: Host | None = None) -> Host:
+        raise Unreachable("its machine ID differs")
+
+
+def test_address_that_fails_verification_is_neither_trusted_nor_silenced() -> None:
+    inventory = Inventory(LISTED[:1])
+    inventory.set_api_hosts(workers(node("a", "192.0.2.66"), node("b", "192.0.2.67")))
+    inventory.verified["a"] = "10.0.1.1"
+    ports: dict[str, Any] = dict.fromkeys(("etcd", "kube", "balancer"))
+    ports["hosts"] = RejectingReader()
+
+    async def observe() -> ClusterState:
+        observer = LiveObserver(
+            config(cluster()), inventory=inventory, clock=VirtualClock(), **ports
+        )
+        return await observer.refresh(ClusterState(cluster="c", taken_at=0.0), parts=frozenset())
+
+    state = run_virtual(observe())
+    assert [host.trusted_address for host in state.hosts] == ["10.0.0.1", "10.0.1.1", ""]
+    assert with_addresses(state, {"a", "b"}) == {"a", "b", "10.0.1.1"}
+
+
+def test_restore_script_uses_only_verified_addresses() -> None:
+    listed = cluster()
+    failed = Host(name="failed", address="192.0.2.66", verified_address="")
+    aliased = replace(failed, name="aliased", verified_address="alias", reachable=True)
+    nodes = tuple(Node(name=name) for name in ("failed", "aliased", "no-host"))
+    state = replace(listed, hosts=(*listed.hosts, failed, aliased), nodes=nodes)
+    backup = Backup(
+        step="", path="/b", sha256="0", size=1, revision=1, etcd="3.5.33", verification=""
+    )
+    script = restore.script(state, config(listed), BackupRecord(run="r", at=0.0, backup=backup), {})
+    assert "192.0.2.66" not in script
+    assert "alias '" in script
+    assert all(f"Restart kubelet on {name} yourself" in script for name in ("failed", "no-host"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
 
 import pytest
@@ -11,13 +12,15 @@ from pawl.core.engine.effects import Effect, NoHook
 from pawl.core.engine.state_cache import FULL_INTERVAL_SECONDS
 from pawl.core.model.errors import Fenced, Refused
 from pawl.core.model.facts import edits
-from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.planning.planner import plan
 from pawl.core.ports.hosts import OutOfServiceRecord
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.hosts import SimHosts
 from pawl.simulator.ports import SimObserver
+from support.sim.clusters import prepare_node_upgrade
 from support.sim.harness import FULL_UPGRADE, build_plan, run_plan, virtual
+from support.sim.maintenance import cluster_with, hook
 
 
 class FalseDrainHosts(SimHosts):
@@ -88,3 +91,25 @@ async def test_any_reported_kubelet_version_yields_a_plan_or_a_refusal(
     nodes = [replace(n, kubelet=reported) if n.name == "worker-1" else n for n in state.nodes]
     with suppress(Refused):
         plan(replace(state, nodes=tuple(nodes)), FULL_UPGRADE, cluster.config)
+
+
+@pytest.mark.parametrize("verified", ["192.0.2.1", ""])
+@virtual
+async def test_hook_runs_only_with_a_verified_address(verified: str) -> None:
+    class Observer(SimObserver):
+        async def _observe_for(
+            self, seconds: float, reuse: Mapping[str, Host] | None = None
+        ) -> ClusterState:
+            state = await super()._observe_for(seconds, reuse)
+            return replace(
+                state, hosts=tuple(replace(h, verified_address=verified) for h in state.hosts)
+            )
+
+    cluster = cluster_with(hook("check", "before_drain"))
+    upgrade_plan = build_plan(cluster, prepare_node_upgrade(cluster))
+    session = cluster.session("me")
+    session.observer = Observer(session.process)
+    result = await run_plan(cluster, upgrade_plan, session=session)
+    received = {each["PAWL_ADDRESS"] for each in cluster.world.hook_variables.values()}
+    assert received == {verified} - {""}
+    assert ("is not verified" in result.why) == (not verified)

@@ -23,6 +23,7 @@ async def run(ctx: Context, action: HookedAction, when: HookPoint) -> None:
     Raises:
         Interrupted: A hook failed and the run was paused, or the run was stopped between attempts.
         StepFailed: pawl.yaml no longer contains a hook as the plan defines it.
+        Unreachable: pawl has no verified address for the host.
     """
     for hook in ctx.plan.hooks:
         if hook.when != when or hook.name not in action.maintenance.hooks:
@@ -37,7 +38,7 @@ async def run(ctx: Context, action: HookedAction, when: HookPoint) -> None:
         if when == "after_drain":
             await require_drained(ctx, action)
         if failure := await _run_with_retries(ctx, action, hook):
-            why = f"{failure} Its output is in the run log. Fix the cause, then run `pawl resume`."
+            why = f"{failure} Fix the cause, then run `pawl resume`."
             ctx.pause(why, by="pawl")
             raise Interrupted(why)
         if when != "before_drain":
@@ -47,6 +48,7 @@ async def run(ctx: Context, action: HookedAction, when: HookPoint) -> None:
 async def _run_with_retries(ctx: Context, action: HookedAction, hook: HookConfig) -> str | None:
     """Run one hook until it succeeds or times out. Return why it failed, or None."""
     host, subject = action.on(ctx.state), f"The hook {hook.name} for {action.node or action.host}"
+    variables = _variables(ctx, action, hook)
     deadline = ctx.now() + hook.timeout
     while True:
         can_retry = hook.retry
@@ -54,7 +56,6 @@ async def _run_with_retries(ctx: Context, action: HookedAction, hook: HookConfig
             target, on_host = f"{hook.name} {host}", hook.run_on == "host"
             async with ctx.effect("run-hook", target, on_host=on_host) as epoch:
                 timeout = max(1.0, deadline - ctx.now())
-                variables = _variables(ctx, action, hook)
                 failure = await ctx.tools.hooks.run(hook, host, variables, timeout, epoch)
         except (Temporary, Unreachable) as error:
             failure, can_retry = f"did not complete: {str(error).rstrip('.')}", True
@@ -73,6 +74,13 @@ def _variables(ctx: Context, action: HookedAction, hook: HookConfig) -> dict[str
     """Return the environment variables that describe the node and the step to a hook."""
     name = action.on(ctx.state)
     host = ctx.state.host(name)
+    address = host.trusted_address if host else ""
+    if not address and not isinstance(action, ReplaceMachine):
+        # Tools such as `ansible --limit` select every host if their argument is empty.
+        raise Unreachable(
+            f"cannot run the hook {hook.name}, because the address of {name} is not verified; "
+            "run `pawl status` for the cause"
+        )
     operations = {MaintainNode: "maintain", ReplaceMachine: "replace"}
     operation = operations.get(type(action), "upgrade")
     return {
@@ -83,7 +91,7 @@ def _variables(ctx: Context, action: HookedAction, hook: HookConfig) -> dict[str
         "PAWL_NODE": action.node,
         "PAWL_NODE_RETURNS": "false" if isinstance(action, ReplaceMachine) else "true",
         "PAWL_HOST": name,
-        "PAWL_ADDRESS": host.address if host else "",
+        "PAWL_ADDRESS": address,
         "PAWL_POOL": host.maintenance_pool if host else "default",
         "PAWL_FROM_VERSION": action.source,
         "PAWL_TO_VERSION": action.target if isinstance(action, UpgradeNode) else "",

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from pawl.core.adapters.hosts import scripts, unit_reader
 from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.drain.inventory.api_objects import NodePart
+from pawl.core.model.endpoints import is_ip
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ETCD_POOL
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import ApiWorker, HostConfig
@@ -72,6 +73,8 @@ def identity_mismatch(worker: ApiWorker, output: str) -> str | None:
     names += [flag.value.lower() for flag in flags if flag.name == "hostname-override"]
     if ("end", "") not in facts:
         return "its identity could not be read"
+    if not is_ip(worker.address) and worker.address != worker.name:
+        return "a DNS name that the kubelet chose could later resolve to another machine"
     if any(key == "control-plane" for key, _ in facts):
         return "it runs an API server or etcd"
     if not any(is_name_of_node(name, worker.name) for name in names):

@@ -81,6 +81,8 @@ class Connections:
         self._timeouts = timeouts
         self.inventory = inventory
         self._open = defaultdict[str, SharedLogin](SharedLogin)
+        self._identified: dict[str, ApiWorker] = {}
+        """The inventory entry against which each worker's connection was verified."""
         self._idle_shells: dict[str, PersistentShell] = {}
         self._session_limited_until: dict[str, float] = {}
         """For each host that hit sshd's MaxSessions limit, the monotonic time until which pawl does
@@ -90,6 +92,9 @@ class Connections:
     @asynccontextmanager
     async def _use(self, name: str, timeout: float) -> AsyncIterator[asyncssh.SSHClientConnection]:
         """Yield the host's connection, and raise `Unreachable` if the block exceeds `timeout`."""
+        current, host = self._open[name].connection, self._identified.get(name)
+        if current and host and self.inventory.has_changed(host):
+            self._drop(name, current)
         connection = await self._open[name].get(partial(self._connect, name))
         try:
             async with asyncio.timeout(timeout):
@@ -285,6 +290,7 @@ class Connections:
 
     async def _connect(self, name: str) -> asyncssh.SSHClientConnection:
         """Log in to a host and check that commands run as root, or raise `Unreachable`."""
+        self._identified.pop(name, None)
         host = await self.inventory.find(name)
         connection = await self.logins.open(host)
         route = self.logins.confirmed[host]
@@ -294,6 +300,10 @@ class Connections:
                 await self.sudo.check(name, route.user, partial(run_as_user, name, connection))
                 if isinstance(host, ApiWorker):
                     await self._check_identity(host, connection)
+                    self._identified[name] = host
+                    # A guessed alias does not lead through the address, so only the worker itself
+                    # has confirmed that address.
+                    self.inventory.verified[name] = route.alias if route.is_guess else host.address
         except BaseException as error:
             connection.abort()
             if not isinstance(error, OSError | asyncssh.Error):

@@ -21,6 +21,7 @@ class Inventory:
 
     Attributes:
         machine_ids: The ID of every machine that a group has reported, including deleted ones.
+        verified: The `Host.verified_address` of each worker that has passed the identity check.
     """
 
     def __init__(
@@ -36,6 +37,7 @@ class Inventory:
         self._from_api: Sequence[HostConfig] = ()
         self._hosts = {h.name: h for h in hosts}
         self.machine_ids: set[str] = set()
+        self.verified: dict[str, str] = {}
 
     async def refresh(self) -> tuple[tuple[Group, ...], tuple[Unread, ...]]:
         """Query the machine groups and resolve the etcd endpoints.
@@ -91,6 +93,10 @@ class Inventory:
 
     def with_role(self, role: Role) -> tuple[HostConfig, ...]:
         return tuple(h for h in self._hosts.values() if role in h.roles)
+
+    def has_changed(self, host: HostConfig) -> bool:
+        """Return whether the inventory now has a different entry with this host's name."""
+        return self._hosts.get(host.name, host) != host
 
     async def find(self, name: str) -> HostConfig:
         """Return the named host for an SSH login, or raise Unreachable if it is unknown."""

@@ -48,7 +48,7 @@ from pawl.core.model.facts.cluster import (
 )
 from pawl.core.model.facts.groups import Group, GroupProgress
 from pawl.core.model.settings.config import Config
-from pawl.core.model.settings.machines import HostConfig, UnlistedHost
+from pawl.core.model.settings.machines import ApiWorker, HostConfig, UnlistedHost
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.observer import ALL_PARTS, StatePart
@@ -320,6 +320,9 @@ class LiveObserver:
                 found = await self._read_source(
                     f"host {host.name}", read, silent, errors, is_host=True
                 )
+            if isinstance(host, ApiWorker):
+                verified = self._inventory.verified.get(host.name, "")
+                found = msgspec.structs.replace(found, verified_address=verified)
             self._latest[host.name] = found
             return found, errors
 

@@ -340,6 +340,9 @@ class Host(Fact, frozen=True, kw_only=True):
     group: str = ""
     """The name of the host's machine group, or "" if the host is upgraded in place."""
     reachable: bool = False
+    verified_address: str | None = None
+    """For a worker whose kubelet reports `address`, the address or SSH alias at which pawl last
+    verified its identity, or "" if there is none. None for all other hosts."""
     architecture: str = ""
     machine_id: str = ""
     boot_id: str = ""
@@ -366,6 +369,11 @@ class Host(Fact, frozen=True, kw_only=True):
     api_server_trust: ApiServerTrust | None = None
     audit_log: str | None = None
     """The host path of a static API server's audit log; "" if it is outside any hostPath volume."""
+
+    @property
+    def trusted_address(self) -> str:
+        """Return the address that other programs may use to act on the host, or "" if none."""
+        return self.address if self.verified_address is None else self.verified_address
 
     @property
     def ssh_failed(self) -> bool:

@@ -366,6 +366,11 @@ def script(
     configured = {h.name: h for h in config.hosts}
     for order in restore_steps(state, versions, [m.host for m in restore.members]):
         host = state.host(order.host)
+        is_verified = host and (host.name in configured or host.reachable)
+        if not is_verified and order.component in ("kubelet", "kube-proxy"):
+            reminder = f"Restart {order.component} on {order.host} yourself: pawl cannot verify it."
+            lines += ["", shlex.join(["echo", reminder])]
+            continue
         if host is None:
             raise Refused([f"PAWL-P009 Host {order.host} is not in pawl.yaml. {_ADD_HOST}"])
         lines += ["", shlex.join(["echo", describe(order)])]
@@ -373,7 +378,7 @@ def script(
             expected = [f"--revision={backup.revision + restore.bump}", f"--token={restore.token}"]
             lines.append(shlex.join([*verifier, *expected]))
         login = configured.get(host.name) or HostConfig(
-            name=host.name, address=host.address, roles=()
+            name=host.name, address=host.trusted_address, roles=()
         )
         for command in commands(order, restore, config):
             line = shlex.join(["on", *openssh.root_arguments(config.ssh, login, command.argv)])

@@ -22,6 +22,7 @@ import msgspec
 
 from pawl.core.model.actions import ReplaceMachine, UpgradeNode
 from pawl.core.model.durations import format_duration
+from pawl.core.model.endpoints import is_ip
 from pawl.core.model.errors import PawlError
 from pawl.core.model.events import Evidence, HealthChecksEvaluated, HealthChecksStarted, Paused
 from pawl.core.model.facts.cluster import ClusterState
@@ -328,7 +329,10 @@ def with_addresses(state: ClusterState, names: frozenset[str] | set[str]) -> fro
     found = set(names)
     for host in state.hosts:
         if host.name in names:
-            found.add(host.address)
+            # A kubelet must not suppress another machine's alerts by reporting its address.
+            trusted = host.trusted_address
+            is_ssh_alias = trusted and not is_ip(trusted)
+            found.add(host.address if is_ssh_alias else trusted)
     for node in state.nodes:
         if node.name in names or node.host in names:
             found |= {node.name, node.host}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Iterator
+from contextlib import aclosing
 from pathlib import Path
 
 import pytest
@@ -85,3 +86,32 @@ async def test_host_with_an_etcd_unit_is_not_a_worker(ssh: SshConfig) -> None:
     Systemd(ssh).set_state("running", etcd="active")
     with pytest.raises(Unreachable, match="runs an API server or etcd"):
         await touch(ssh, local_worker())
+
+
+@pytest.mark.parametrize("change", ["address", "machine_id"])
+async def test_worker_is_verified_again_when_its_node_changes(ssh: SshConfig, change: str) -> None:
+    inventory, worker = Inventory(()), local_worker()
+    inventory.set_api_hosts([worker])
+    async with aclosing(Connections(ssh, inventory)) as connections:
+        assert not await connections.access_errors([worker.name], 60.0)
+        inventory.set_api_hosts([local_worker(**{change: "127.0.0.66"})])
+        assert await connections.access_errors([worker.name], 60.0)
+        assert inventory.verified == {worker.name: "127.0.0.1"}
+        inventory.set_api_hosts([worker])
+        assert not await connections.access_errors([worker.name], 60.0)
+
+
+async def test_worker_behind_an_alias_cannot_confirm_its_own_address(
+    ssh: SshConfig, tmp_path: Path
+) -> None:
+    inventory, worker = Inventory(()), local_worker(name="renamed", address="127.0.0.66")
+    inventory.set_api_hosts([worker])
+    (tmp_path / "kubelet.env").write_text('ARGS="--hostname-override=renamed"\n')
+    Systemd(ssh).define("kubelet", tmp_path / "kubelet.env", "$ARGS")
+    (tmp_path / "sshd-bin/hostname").write_text("#!/bin/sh\necho 127.0.0.66\n")
+    (tmp_path / "sshd-bin/hostname").chmod(0o755)
+    (tmp_path / "aliases").write_text("Host renamed\nHostName 127.0.0.1\n")
+    ssh = replace(ssh, config=str(tmp_path / "aliases"))
+    async with aclosing(Connections(ssh, inventory)) as connections:
+        assert not await connections.access_errors([worker.name], 60.0)
+    assert inventory.verified == {"renamed": "renamed"}
