@@ -50,8 +50,8 @@ class StepExecutor(Protocol):
         """Restart the components that pawl stopped, and re-enable the API servers that it drained
         from the load balancer."""
 
-    async def uncordon_unchanged_nodes(self, ctx: Context, view: RunState, /) -> list[str]:
-        """Uncordon each node whose upgrade step failed and that still runs its old kubelet."""
+    async def revert_unfinished_steps(self, ctx: Context, /) -> list[str]:
+        """Revert the partial changes of failed and interrupted steps, and list the rest."""
 
     async def delete_test_pods(self, ctx: Context, /) -> list[str]:
         """Delete the objects that an interrupted pod network check left in the cluster."""

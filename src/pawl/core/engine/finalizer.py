@@ -41,9 +41,7 @@ class RunFinalizer:
         ctx = self._steps.context(self._steps.internal_step(RECOVERY_STEP), self._cluster.state)
         if outcome != "done":
             why = _with_notes(why, *await self._leftovers.restore_all(ctx))
-            if outcome == "failed":
-                notes = await self._executor.uncordon_unchanged_nodes(ctx, self._record.view())
-                why = _with_notes(why, *notes)
+            why = _with_notes(why, *await self._executor.revert_unfinished_steps(ctx))
             if outcome in ("failed", "paused") and not self._plan.is_rollback:
                 advice = dead_workers.dead_worker_advice(
                     self._plan, self._record.view(), self._cluster.state, ctx.tools.config

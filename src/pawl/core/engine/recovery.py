@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from pawl.core.engine.context import Context
 from pawl.core.engine.executor import OutOfService, StepExecutor
 from pawl.core.engine.fence import Fence
-from pawl.core.model.actions.action import ComponentAction
+from pawl.core.model.actions.action import ComponentAction, is_unread
 from pawl.core.model.errors import Fenced
 from pawl.core.model.facts import stacked
 from pawl.core.model.facts.cluster import ClusterState
@@ -99,7 +99,9 @@ class Recovery:
             )
             return (not first, MANAGED_COMPONENTS.index(outage.component), outage.host)
 
-        servers = {b.name: b.host for b in state.balancer}
+        # The backend of a deleted machine stays drained until its step removes it.
+        is_partial = is_unread(state, "machines")
+        servers = {b.name: b.host for b in state.balancer if is_partial or state.host(b.host)}
         outages: dict[tuple[str, str], OutOfService] = {}
         for host, records in self._guard.out_of_service.items():
             for record in records:
@@ -133,15 +135,15 @@ def _is_completed_by_plan(
 
     This is the case if the run has started a step on that host, or if its next upgrade step starts
     from the version that is selected there. A later step would never start, because the steps
-    before it wait while any component is down. An aborted run only completes half-completed steps.
+    before it wait while any component is down. An aborted run only completes interrupted steps.
     """
     if len(plan.source.members) == 2 and state.installed(outage.host, "etcd").state == "down":
         return False  # A two-member cluster has lost quorum, so end the downtime first.
     names = {outage.host, *(n.name for n in state.nodes if n.host == outage.host)}
     remaining = [s for s in plan.steps if not view.step(s.id).done]
-    started = [s.action for s in remaining if s.action.place in names and view.step(s.id).attempts]
+    started = [s for s in remaining if s.action.place in names and view.step(s.id).attempts]
     if view.aborted and outage.version:
-        return any(action.is_half_complete(state) for action in started)
+        return any(s.id in view.interrupted and s.action.is_half_complete(state) for s in started)
     if started:
         return True
     first = next((s.action for s in remaining if isinstance(s.action, ComponentAction)), None)

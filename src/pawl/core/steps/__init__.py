@@ -20,13 +20,12 @@ from pawl.core.steps import (
     nodes,  # noqa: F401
     staging,  # noqa: F401
 )
-from pawl.core.steps.abort import revert_all
 from pawl.core.steps.checkpoints import clock_blockers
 from pawl.core.steps.executors import perform
 from pawl.core.steps.groups import rollout  # noqa: F401
 from pawl.core.steps.groups.control import restore_groups
 from pawl.core.steps.pod_network import delete_test_pods
-from pawl.core.steps.recovery import restore_components, uncordon_unchanged_nodes
+from pawl.core.steps.recovery import restore_components, revert_all, revert_unfinished_steps
 from pawl.core.steps.staging import stage_ahead
 
 __all__ = [
@@ -36,6 +35,6 @@ __all__ = [
     "restore_components",
     "restore_groups",
     "revert_all",
+    "revert_unfinished_steps",
     "stage_ahead",
-    "uncordon_unchanged_nodes",
 ]

@@ -29,7 +29,7 @@ from msgspec.structs import replace
 from pawl.core.engine.context import HOSTS_ONLY, Condition, Context, WaitTimeout
 from pawl.core.model.actions.action import ComponentAction
 from pawl.core.model.binaries import HostComponent
-from pawl.core.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.events import Rollback
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import ClusterState, Host, Installed
@@ -57,11 +57,6 @@ for its next start."""
 class RolledBack(StepFailed):
     """An upgrade step failed and was rolled back, so the component is healthy again at its previous
     version."""
-
-
-class FailedBeforeStop(StepFailed):
-    """An upgrade step failed before it stopped any component, so a drained node can be
-    uncordoned."""
 
 
 def _unchanged(current: tuple[str, ...]) -> tuple[str, ...]:
@@ -122,20 +117,15 @@ class Upgrade:
         component could start again after it is stopped.
 
         Raises:
-            FailedBeforeStop: Stopping the component would leave it down.
+            StepFailed: Stopping the component would leave it down.
         """
         ctx, action = self._ctx, self._action
-        try:
-            await staging.ensure_staged(ctx, self._place(action.target))
-            if can_roll_back and self._changes_binary():
-                await staging.ensure_staged(ctx, self._place(action.source))
-            await startup.require_restartable(ctx, self._host_name, restarted=(self._name,))
-            if ctx.tools.runtime.delivery(self._name) == "packages":
-                await wait_for_package_manager(ctx, self._host_name)
-        except Temporary:
-            raise
-        except (ArtifactError, StepFailed) as error:
-            raise FailedBeforeStop(str(error)) from error
+        await staging.ensure_staged(ctx, self._place(action.target))
+        if can_roll_back and self._changes_binary():
+            await staging.ensure_staged(ctx, self._place(action.source))
+        await startup.require_restartable(ctx, self._host_name, restarted=(self._name,))
+        if ctx.tools.runtime.delivery(self._name) == "packages":
+            await wait_for_package_manager(ctx, self._host_name)
 
     async def stop(self, blocker: Condition | None = None) -> None:
         """Stop the component, unless the safety check `blocker`, which runs immediately before the

@@ -33,11 +33,11 @@ def is_pending(ctx: Context, change: UpgradeContainerd) -> bool:
 
 async def prepare(ctx: Context, change: UpgradeContainerd) -> None:
     """Ensure that both versions are on the host, and that the new one accepts the configuration,
-    which may have been edited since staging. Raises `FailedBeforeStop`."""
+    which may have been edited since staging. Raises `StepFailed`."""
     place = HostComponent(host=change.host, component=CONTAINERD, version=change.target)
     await _upgrade(ctx, change).prepare()
     if errors := await ctx.tools.runtime.flag_errors(change.host, CONTAINERD, change.target, ()):
-        raise component.FailedBeforeStop(staging.rejection(place, errors))
+        raise StepFailed(staging.rejection(place, errors))
 
 
 async def install(ctx: Context, change: UpgradeContainerd) -> None:

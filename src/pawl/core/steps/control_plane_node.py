@@ -54,31 +54,31 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
         await nodes.drain_and_maintain(ctx, action, required=True)
         await nodes.run_kubeadm(ctx, host, action)
 
-    async with nodes.return_to_service_on_failure(ctx, host, action, healthy_polls=1):
-        while await kubelet.needs_stop():
-            await kubelet.prepare()
+    while await kubelet.needs_stop():
+        await kubelet.prepare()
+        await _stage_images(ctx, action)
+        if is_untouched:
+            await require_drained(ctx, action)
+        await static_pods.leave_service(ctx, host, pods, action.target)
+        await _install_kubelet_package(ctx, action)
+        await static_pods.stop_pods(ctx, host, pods)
+        await _write_manifests(ctx, action, new)
+        await kubelet.stop()
+    await kubelet.install()
+    try:
+        await kubelet.start()
+        await static_pods.start_pods(ctx, host, pods)
+        await kubelet.wait_until(partial(_unhealthy_reason, action, action.target))
+    except WaitTimeout as cause:
+        async with kubelet.rollback(cause):
             await _stage_images(ctx, action)
-            if is_untouched:
-                await require_drained(ctx, action)
-            await static_pods.leave_service(ctx, host, pods, action.target)
-            await _install_kubelet_package(ctx, action)
             await static_pods.stop_pods(ctx, host, pods)
-            await _write_manifests(ctx, action, new)
-            await kubelet.stop()
-        await kubelet.install()
-        try:
-            await kubelet.start()
+            await _write_manifests(ctx, action, old)
+            await kubelet.restart_previous()
             await static_pods.start_pods(ctx, host, pods)
-            await kubelet.wait_until(partial(_unhealthy_reason, action, action.target))
-        except WaitTimeout as cause:
-            async with kubelet.rollback(cause):
-                await _stage_images(ctx, action)
-                await static_pods.stop_pods(ctx, host, pods)
-                await _write_manifests(ctx, action, old)
-                await kubelet.restart_previous()
-                await static_pods.start_pods(ctx, host, pods)
-                await kubelet.wait_until(partial(_unhealthy_reason, action, action.source))
-        await kubelet.verify_checksum()
+            await kubelet.wait_until(partial(_unhealthy_reason, action, action.source))
+            await static_pods.rejoin(ctx, host, pods, times=1)
+    await kubelet.verify_checksum()
 
     await gather(partial(binaries.require_approved, ctx), action.installs(ctx.state))
     await static_pods.rejoin(ctx, host, pods, times=1)

@@ -14,13 +14,11 @@ needs no second drain, and no pod returns before the `before_uncordon` hooks hav
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from functools import partial
 
 from pawl.core.drain.execution.node_markers import NODES, observe_nodes
 from pawl.core.drain.execution.unavailable_pods import wait_for_node_bound_pods
-from pawl.core.engine.context import Context, Interrupted, WaitTimeout
+from pawl.core.engine.context import Context, WaitTimeout
 from pawl.core.model.actions import (
     MaintainNode,
     NodeAction,
@@ -29,7 +27,7 @@ from pawl.core.model.actions import (
     UpgradeNode,
 )
 from pawl.core.model.actions.maintenance import BOOT_ID
-from pawl.core.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
+from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.plural import counted
@@ -81,28 +79,28 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
         except NodeQuarantined as quarantine:
             return quarantine.note(name)
 
-    async with return_to_service_on_failure(ctx, host, action):
-        while await kubelet.needs_stop():
-            await kubelet.prepare()
-            # If pawl has stopped the API server, an earlier attempt has already run kubeadm.
-            if not ctx.state.installed(host, "kube-apiserver").stopped_by_pawl:
-                await run_kubeadm(ctx, host, action)
-            if is_untouched:
-                await require_drained(ctx, action)
-            await static_pods.leave_service(ctx, host, action.restarts, action.target)
-            await static_pods.stop_pods(ctx, host, pods)
-            await kubelet.stop(blocker)
-        await kubelet.install()
-        try:
-            await kubelet.start()
+    while await kubelet.needs_stop():
+        await kubelet.prepare()
+        # If pawl has stopped the API server, an earlier attempt has already run kubeadm.
+        if not ctx.state.installed(host, "kube-apiserver").stopped_by_pawl:
+            await run_kubeadm(ctx, host, action)
+        if is_untouched:
+            await require_drained(ctx, action)
+        await static_pods.leave_service(ctx, host, action.restarts, action.target)
+        await static_pods.stop_pods(ctx, host, pods)
+        await kubelet.stop(blocker)
+    await kubelet.install()
+    try:
+        await kubelet.start()
+        await static_pods.start_pods(ctx, host, pods)
+        await kubelet.wait_until(partial(node_unready_reason, name, action.target))
+    except WaitTimeout as cause:
+        async with kubelet.rollback(cause) as version:
+            await kubelet.restart_previous()
             await static_pods.start_pods(ctx, host, pods)
-            await kubelet.wait_until(partial(node_unready_reason, name, action.target))
-        except WaitTimeout as cause:
-            async with kubelet.rollback(cause) as version:
-                await kubelet.restart_previous()
-                await static_pods.start_pods(ctx, host, pods)
-                await kubelet.wait_until(partial(node_unready_reason, name, version))
-        await kubelet.verify_checksum()
+            await kubelet.wait_until(partial(node_unready_reason, name, version))
+            await static_pods.rejoin(ctx, host, action.restarts)
+    await kubelet.verify_checksum()
 
     await static_pods.rejoin(ctx, host, action.restarts)
     await return_to_service(ctx, action)
@@ -186,46 +184,8 @@ async def return_to_service(ctx: Context, action: NodeAction) -> None:
     await wait_for_node_bound_pods(ctx, action.node)
 
 
-async def _uncordon_after_failure(ctx: Context, name: str) -> None:
-    if not ctx.has_reached(DRAINED):
-        await uncordon(ctx, name)
-
-
-def is_unchanged(action: UpgradeNode, state: ClusterState) -> bool:
-    """Return whether the node still runs its old kubelet and all of its static pods."""
-    host = action.on(state)
-    kubelet = state.installed(host, "kubelet")
-    # A kubelet in a crash loop is "starting", which `up` would accept.
-    running = kubelet.state == "up" and all(state.installed(host, n).up for n in action.restarts)
-    return running and kubelet.running_version != action.target
-
-
-@asynccontextmanager
-async def return_to_service_on_failure(
-    ctx: Context, host: str, action: UpgradeNode, healthy_polls: int = 3
-) -> AsyncIterator[None]:
-    """Uncordon the node if the upgrade in the `async with` block fails and the node's old kubelet
-    is running.
-
-    The node stays cordoned if the step will be retried, or if the new kubelet has started but has
-    not been verified. After a rollback, the static pods must be healthy in `healthy_polls` polls.
-    """
-    try:
-        yield
-    except component.RolledBack:
-        await static_pods.rejoin(ctx, host, action.restarts, healthy_polls)
-        await _uncordon_after_failure(ctx, action.node)
-        raise
-    except (StepFailed, ArtifactError, Interrupted) as error:
-        before_stop = isinstance(error, component.FailedBeforeStop | Interrupted)
-        failed = is_unchanged(action, ctx.state) and not isinstance(error, Temporary)
-        if failed or (before_stop and ctx.state.installed(host, "kubelet").up):
-            await _uncordon_after_failure(ctx, action.node)
-        raise
-
-
 async def run_kubeadm(ctx: Context, host: str, action: UpgradeNode) -> None:
-    """Run kubeadm's configuration phases on the host, and uncordon the node if they fail.
+    """Run kubeadm's configuration phases on the host.
 
     No manifest changes, so nothing restarts. kubeadm rejects a `kubernetesVersion` that is more
     than one minor version behind its own (`NormalizeKubernetesVersion`), and a plan does not run
@@ -235,19 +195,13 @@ async def run_kubeadm(ctx: Context, host: str, action: UpgradeNode) -> None:
     if kubeadm is None or not action.kubeadm:
         return
     release = component.approved_release(ctx, host, "kubelet", action.target)
-    try:
-        target = f"{host} {action.kubeadm} {action.target}"
-        async with ctx.effect("kubeadm-upgrade", target) as epoch:
-            await ctx.tools.kube.set_kubeadm_version(action.target)
-            await kubeadm.upgrade(host, action.kubeadm, release, epoch)
-        if has_obsolete_master_taint(ctx.state.node(action.node), action.target):
-            async with ctx.effect("remove-master-taint", action.node, on_host=False):
-                await ctx.tools.kube.untaint(action.node, MASTER_TAINT)
-    except (Temporary, Unreachable):
-        raise  # The step is retried.
-    except StepFailed:
-        await _uncordon_after_failure(ctx, action.node)
-        raise
+    target = f"{host} {action.kubeadm} {action.target}"
+    async with ctx.effect("kubeadm-upgrade", target) as epoch:
+        await ctx.tools.kube.set_kubeadm_version(action.target)
+        await kubeadm.upgrade(host, action.kubeadm, release, epoch)
+    if has_obsolete_master_taint(ctx.state.node(action.node), action.target):
+        async with ctx.effect("remove-master-taint", action.node, on_host=False):
+            await ctx.tools.kube.untaint(action.node, MASTER_TAINT)
 
 
 async def remove_upgrade_taint(ctx: Context, node: Node) -> bool:

@@ -1,17 +1,55 @@
-"""Return components and nodes to service when an upgrade run ends early, or when a pawl process
-takes over from one that was interrupted."""
+"""Return the cluster to service when a run stops early or is aborted.
+
+A step rolls back a version that does not become healthy. For any other error, it only has to raise.
+The engine then calls these functions, which act on the observed state and not on the error:
+
+1. `restore_components` restarts stopped components and re-enables drained API servers. A process
+   that takes over from an interrupted one also calls it.
+2. `revert_unfinished_steps` reinstalls the running kubelet's version, uncordons unchanged nodes,
+   and lists everything that is still out of service.
+
+An abort first calls `revert_all`, which also reverts the changes that a resumed run would reuse.
+Cordons and taints carry an ownership marker, so pawl finds them in the cluster. A load balancer
+cannot store such a marker, so pawl uses the journal to find the API servers that this run drained.
+An API server that an operator drained stays drained.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
 
-from pawl.core.engine.context import Context
+from msgspec.structs import replace
+
+from pawl.core.decision import leftovers
+from pawl.core.drain.execution import temporary_changes
+from pawl.core.drain.execution.node_markers import NODES
+from pawl.core.engine.context import HOSTS_ONLY, Context
 from pawl.core.engine.executor import OutOfService
-from pawl.core.model.actions import NodeAction, UpgradeNode
-from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.model.actions import NodeAction, UpgradeControlPlaneNode, UpgradeNode
+from pawl.core.model.actions.api_server import ApiServerAction
+from pawl.core.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
-from pawl.core.steps import api_server, cordons, etcd_health, node_checks, nodes, startup_failure
+from pawl.core.steps import (
+    api_server,
+    component,
+    cordons,
+    etcd_health,
+    node_checks,
+    nodes,
+    startup_failure,
+    static_pods,
+)
+from pawl.core.steps.executors import perform
+from pawl.core.steps.groups.control import restore_groups
+from pawl.core.steps.groups.replacement import settle_replacements
+
+REQUIRED_SOURCES = ("nodes", "load balancer")
+"""The data sources that an abort must be able to read, to find the nodes that pawl cordoned and the
+API servers that it drained."""
 
 
 async def restore_components(ctx: Context, outages: Sequence[OutOfService]) -> list[str]:
@@ -22,6 +60,7 @@ async def restore_components(ctx: Context, outages: Sequence[OutOfService]) -> l
     """
     notes: dict[OutOfService, str] = {}
     same_cause: dict[tuple[str, str], list[OutOfService]] = {}
+    outages = [*await _stop_new_kubelets(ctx, outages), *outages]
     for outage in outages:
         ctx.waiting(f"Restoring {outage}, which was left out of service by {outage.by}.")
         try:
@@ -64,6 +103,29 @@ async def restore_components(ctx: Context, outages: Sequence[OutOfService]) -> l
     return [sentence for sentence in notes.values() if sentence]
 
 
+async def _stop_new_kubelets(ctx: Context, outages: Sequence[OutOfService]) -> list[OutOfService]:
+    """Stop each new kubelet whose API server is about to emulate the old version again, and return
+    the old kubelets to restore. The skew policy forbids a kubelet that is newer than its server."""
+    hosts = {o.host for o in outages if o.component == api_server.COMPONENT and o.version}
+    kubelets = []
+    for step in leftovers.unfinished_steps(ctx.plan, ctx.view()) if hosts else ():
+        action, host = step.action, step.action.host
+        if not isinstance(action, UpgradeControlPlaneNode) or host not in hosts:
+            continue
+        state = await ctx.observe(host, parts=HOSTS_ONLY)
+        if state.installed(host, "kubelet").running_version != action.target:
+            continue
+        # The old kubelet restarts an etcd member that is already running.
+        has_etcd = state.installed(host, "etcd").up
+        blocker = static_pods.stop_blocker(ctx, host, ("etcd",)) if has_etcd else None
+        try:
+            await component.stop(ctx, host, "kubelet", action.source, blocker, etcd_health.ETCD)
+            kubelets.append(OutOfService(host, "kubelet", action.source, "this run"))
+        except (StepFailed, Unreachable) as error:
+            ctx.waiting(f"Could not roll back the kubelet on {host}: {error}")
+    return kubelets
+
+
 async def _return_to_service(ctx: Context, outage: OutOfService) -> None:
     if outage.component == "etcd":
         seconds = ctx.timeouts.member_healthy
@@ -73,25 +135,152 @@ async def _return_to_service(ctx: Context, outage: OutOfService) -> None:
         await api_server.enter_balancer(ctx, outage.host)
 
 
-async def uncordon_unchanged_nodes(ctx: Context, view: RunState) -> list[str]:
-    """Uncordon the nodes that still run their old kubelet after their upgrade step has used up its
-    retries.
+async def revert_unfinished_steps(ctx: Context) -> list[str]:
+    """Return the nodes of failed and interrupted steps to their previous state, where possible.
 
-    Returns a note for each node that could not be uncordoned.
+    A node stays cordoned if its new kubelet is unverified, or if its maintenance has begun.
+
+    Returns:
+        Notes for the operator. The last one lists what is still out of service, if anything is.
     """
-    notes = []
-    for step in ctx.plan.steps:
-        action, progress = step.action, view.step(step.id)
-        if not isinstance(action, NodeAction) or not progress.attempts or progress.done:
+    view, notes = ctx.view(), []
+    steps = leftovers.unfinished_steps(ctx.plan, view)
+    hosts = sorted({host for step in steps for host in step.action.affected_hosts})
+    await ctx.observe(*hosts)
+    for step in steps:
+        action = step.action
+        if not isinstance(action, NodeAction) or not action.node or view.skips(action):
             continue
-        if action.node and node_checks.DRAINED in progress.milestones:
-            notes.append(f"Node {action.node} stays cordoned until its step is resumed or aborted.")
-            continue
+        is_in_maintenance = node_checks.DRAINED in view.step(step.id).milestones
         try:
-            state = await ctx.observe(action.on(ctx.state), parts=frozenset())
-            unchanged = not isinstance(action, UpgradeNode) or nodes.is_unchanged(action, state)
-            if action.node not in view.quarantined and unchanged:
+            notes += await _revert_kubelet_package(ctx, step)
+            if not is_in_maintenance and leftovers.is_unchanged(action, ctx.state):
                 await cordons.uncordon(ctx, action.node)
-        except (StepFailed, Unreachable) as error:
-            notes.append(f"Node {action.node} may still be cordoned: {error}")
+                await ctx.observe(parts=NODES)
+        except (StepFailed, Unreachable, ArtifactError) as error:
+            notes.append(f"Could not return node {action.node} to service: {error}")
+            await ctx.observe(action.on(ctx.state), parts=NODES)
+    if remaining := leftovers.describe_leftovers(ctx.plan, ctx.view(), ctx.state):
+        notes.append(f"Not restored: {'; '.join(remaining)}.")
     return notes
+
+
+async def _revert_kubelet_package(ctx: Context, step: Step) -> list[str]:
+    """Reinstall the old kubelet if it is still running, and return a note about it.
+
+    Otherwise, its next restart would upgrade an undrained node and could violate the skew policy.
+    """
+    action = step.action
+    if not (isinstance(action, UpgradeNode) and leftovers.has_unstarted_kubelet(action, ctx.state)):
+        return []
+    host = action.on(ctx.state)
+    await component.select_version(ctx, host, "kubelet", action.source)
+    await ctx.observe(host, parts=NODES)
+    return [
+        f"Reinstalled kubelet {action.source} on {host}, where {action.target} had not started."
+    ]
+
+
+async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str]) -> str:
+    """Uncordon nodes, remove taints and return drained API servers to the load balancer.
+
+    A step that was interrupted halfway is completed first. A failed step is reverted instead,
+    because it would probably fail again.
+
+    Args:
+        notes: Receives one sentence per reverted change, so that the caller can report partial
+            progress after an error.
+
+    Returns:
+        A summary of the reverted changes.
+
+    Raises:
+        StepFailed: A half-completed step could not be completed or reverted. All other changes are
+            reverted first.
+    """
+    completed_hosts: set[str] = set()
+    unsafe_nodes: set[str] = set()
+    first_error: StepFailed | None = None
+    state = await ctx.observe_all()
+    for step in leftovers.unfinished_steps(plan, view):
+        try:
+            if step.id in view.interrupted and step.action.is_half_complete(state):
+                notes.append(await _complete_step(ctx, step))
+                completed_hosts.add(step.action.host)
+            else:
+                notes += await _revert_kubelet_package(ctx, step)
+        except StepFailed as error:
+            first_error = first_error or error
+            if step.id not in view.interrupted:
+                unsafe_nodes.add(step.action.node)
+    try:
+        notes += await settle_replacements(ctx)
+    except StepFailed as error:
+        first_error = first_error or error
+    state = await _observe_completely(ctx)
+    for node in (n for n in state.nodes if n.name not in unsafe_nodes):
+        if node.cordoned_by == ctx.owner or markers.has_deletion_taint(node):
+            await cordons.uncordon(ctx, node.name)
+            notes.append(f"Node {node.name} is schedulable again.")
+        if await nodes.remove_upgrade_taint(ctx, node):
+            notes.append(f"Removed pawl's taint from node {node.name}.")
+    notes += await cordons.restore_scale_down(ctx)
+    notes += await restore_groups(ctx)
+    notes += await temporary_changes.revert_changes(ctx, include_in_use=True)
+    for host in _drained_hosts(state):
+        if host in {*view.drained, *completed_hosts}:
+            await api_server.enter_balancer(ctx, host)
+            notes.append(f"Returned API server {host} to the load balancer.")
+        elif host in _api_server_hosts(plan):
+            notes.append(f"API server {host} stays drained, because this run did not drain it.")
+    if first_error is not None:
+        raise first_error
+    for found in (h for h in state.hosts if h.reachable):
+        if stopped := [it.component for it in found.installed if it.stopped_by_pawl and not it.up]:
+            raise StepFailed(f"pawl could not restart {', '.join(stopped)} on {found.name}.")
+    return " ".join(notes) or "There were no temporary changes to revert."
+
+
+async def _observe_completely(ctx: Context) -> ClusterState:
+    """Observe the cluster, and raise `Unreachable` if the nodes or the load balancer cannot be
+    read.
+
+    Without the node list, pawl would miss its cordons, and a completed abort cannot be repeated.
+    """
+    state = await ctx.observe_all()
+    for unread in state.unread:
+        if unread.source in REQUIRED_SOURCES:
+            raise Unreachable(f"{unread.source} could not be read: {unread.why}")
+    return state
+
+
+def _drained_hosts(state: ClusterState) -> list[str]:
+    """Return the hosts whose API server is ready but drained in the load balancer."""
+    return [
+        b.host
+        for b in state.balancer
+        if b.admin != "ready" and (server := state.api_server(b.host)) is not None and server.ready
+    ]
+
+
+def _api_server_hosts(plan: Plan) -> set[str]:
+    """Return the hosts whose API server the plan restarts."""
+    return {s.action.host for s in plan.steps if isinstance(s.action, ApiServerAction)}
+
+
+async def _complete_step(ctx: Context, step: Step) -> str:
+    """Complete or roll back an upgrade step that was interrupted, and return a description of the
+    outcome."""
+    ctx.step = replace(ctx.step, id=step.id)
+    for is_last_attempt in (False, False, True):
+        try:
+            await perform(step.action, ctx)
+            return f"Completed the interrupted step {step.id}."
+        except component.RolledBack as error:
+            return f"Rolled back the interrupted step {step.id}: {error}"
+        except (StepFailed, Unreachable) as error:
+            if is_last_attempt or not isinstance(error, Temporary | Unreachable):
+                message = f"Cannot complete the interrupted step {step.id}: {error}"
+                raise StepFailed(message) from error
+            await ctx.sleep(2.0)
+    raise AssertionError("unreachable")

@@ -14,14 +14,13 @@ from functools import partial
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Condition, Context, WaitTimeout
 from pawl.core.model.actions.controllers import CONTROLLERS
-from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.observer import StatePart
 from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 from pawl.core.steps import api_server, controllers, etcd_health, startup_failure
 from pawl.core.steps.component import (
     HOST_POLL_SECONDS,
-    FailedBeforeStop,
     start,
     start_failure_check,
     stop,
@@ -47,7 +46,7 @@ async def leave_service(ctx: Context, host: str, pods: Collection[str], kubelet:
     the new leader, because they do not restart again.
 
     Raises:
-        FailedBeforeStop: This was not possible. The API server is returned to the load balancer.
+        StepFailed: This was not possible. The API server is returned to the load balancer.
     """
     if not pods:
         return
@@ -58,13 +57,11 @@ async def leave_service(ctx: Context, host: str, pods: Collection[str], kubelet:
         if "etcd" in pods and found.component("etcd").up:
             upgraded = (n.host or n.name for n in ctx.state.nodes if n.kubelet == kubelet)
             await etcd_health.prepare_stop(ctx, host, tuple(upgraded))
-    except StepFailed as error:  # Nothing was stopped, so the API server can serve again.
+    except StepFailed:  # Nothing was stopped, so the API server can serve again.
         if api_server.COMPONENT in pods and found.component(api_server.COMPONENT).up:
             with suppress(StepFailed, Unreachable):
                 await api_server.enter_balancer(ctx, host)
-        if isinstance(error, Temporary):
-            raise  # The step is retried.
-        raise FailedBeforeStop(str(error)) from error
+        raise
 
 
 async def stop_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
