@@ -12,6 +12,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from pawl.core.decision import leftovers
 from pawl.core.model.actions import (
     AnyAction,
     EnableEtcdDowngrade,
@@ -30,7 +31,9 @@ from pawl.core.model.actions import (
 )
 from pawl.core.model.actions.etcd_member import EtcdMemberAction
 from pawl.core.model.actions.groups import GroupAction
+from pawl.core.model.actions.maintenance import Maintenance
 from pawl.core.model.errors import Refused
+from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, GroupRole
 from pawl.core.model.facts.kubespray import Kubespray
@@ -85,9 +88,7 @@ def plan_rollback(
     warnings = tuple(
         dict.fromkeys(_best_effort_warning(step, r) for step, r in changed if r.best_effort)
     )
-    rollback_plan = _plan(
-        plan, Origin(run=view.run, to_step=kept), actions, state, config, warnings=warnings
-    )
+    rollback_plan = _plan(plan, view, kept, actions, state, config, warnings=warnings)
     if rollback_plan is None:
         abort = " Run `pawl abort` to end the run and revert its temporary changes."
         raise Refused(
@@ -136,7 +137,7 @@ def plan_before_restore(
         # A driver may report the old machines as outdated even after their rollback.
         if not (view.aborted and isinstance(action, GroupAction) and runs_source(action, state))
     ]
-    return _plan(plan, Origin(run=view.run, to_step=kept), actions, state, config, restored)
+    return _plan(plan, view, kept, actions, state, config, restored)
 
 
 def _split(action: AnyAction) -> tuple[AnyAction, ...]:
@@ -165,7 +166,8 @@ def _changed_after(
 
 def _plan(
     plan: Plan,
-    origin: Origin,
+    view: RunState,
+    kept: str,
     actions: list[AnyAction],
     state: ClusterState,
     config: Config,
@@ -190,6 +192,8 @@ def _plan(
             if isinstance(a, NodeAction) and a.maintenance.containerd
         },
     )
+    if actions:
+        _uncordon_unchanged_nodes(draft, plan, view, {a.node for a in actions})
     _add_ons(draft, actions, "after")
     _kube_proxies(draft, actions)
     _nodes(draft, actions)
@@ -218,7 +222,7 @@ def _plan(
         cluster=plan.cluster,
         target=draft.target,
         source=source_of(state),
-        origin=origin,
+        origin=Origin(run=view.run, to_step=kept),
         findings=warnings,
         hooks=used_hooks(draft.steps, config),
         pace=config.policy.pace,
@@ -300,6 +304,25 @@ def _nodes(draft: Draft, actions: list[AnyAction]) -> None:
     for source in dict.fromkeys(in_place.values()):
         nodes = [n for n in draft.state.nodes if in_place.get(n.name) == source]
         plan_nodes.roll_back_nodes(draft, nodes, Version.parse(source))
+
+
+def _uncordon_unchanged_nodes(draft: Draft, plan: Plan, view: RunState, changed: set[str]) -> None:
+    """Add a step for each node that the run left drained, except the `changed` nodes, which are
+    rolled back. Their drains may need this capacity."""
+    hooks = {h.name for h in draft.config.hooks if h.when in ("before_uncordon", "after_uncordon")}
+    for action in (step.action for step in leftovers.unfinished_steps(plan, view)):
+        node = draft.state.node(action.node)
+        if node is None or not isinstance(action, NodeAction) or view.skips(action):
+            continue
+        if markers.is_cordoned_by_pawl(node) and node.ready and node.name not in changed:
+            work = Maintenance(hooks=tuple(h for h in action.maintenance.hooks if h in hooks))
+            draft.add(
+                f"nodes/uncordon/{node.name}",
+                MaintainNode(
+                    host=action.on(draft.state), node=node.name, maintenance=work, drain=False
+                ),
+                why="Uncordons this node, which the run drained but did not upgrade.",
+            )
 
 
 def _publish_previous(
