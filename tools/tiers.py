@@ -214,9 +214,10 @@ SHARDS = {
         artifacts="",
     ),
     "simulator": Tier(
-        "Every simulated upgrade in the support matrix, and 200 with application churn",
+        "Simulations of the support matrix, of application churn, and of an error at every change",
         suites=(
             Suite("simulator", ("tests/slow/test_support_matrix.py", "tests/slow/test_churn.py")),
+            Suite("errors", ("tests/slow/test_error_sweep.py",)),
         ),
         artifacts="",
     ),

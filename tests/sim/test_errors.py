@@ -1,0 +1,65 @@
+"""Tests that a permanent error leaves nothing out of service, or that pawl lists what is.
+
+tests/slow/test_error_sweep.py fails every effect of every scenario.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from pawl.core.engine.effects import Effect
+from pawl.core.model.plan import Target
+from pawl.simulator.cluster import SimCluster
+from support.sim.errors import MINOR, SMALL, PermanentError, leftovers, sweep
+from support.sim.faults import request_abort
+from support.sim.harness import build_plan, run_plan, virtual
+from support.sim.maintenance import HOOKS, cluster_with, history
+from support.sim.rollback import roll_back
+
+
+@pytest.mark.parametrize("scenario", ["systemd", "kubeadm", "groups"])
+@virtual
+async def test_resume_abort_and_rollback_recover_from_each_kind_of_error(scenario: str) -> None:
+    assert await sweep(scenario, "rejected", exhaustive=False) == []
+
+
+@virtual
+async def test_failed_control_plane_step_reinstalls_the_running_kubelet() -> None:
+    cluster = SimCluster(**SMALL, kubeadm=True)
+    world = cluster.world
+    world.on("after", "switch", "cp-3/kubelet to 1.37.0", lambda w: w.unready.add("cp-2"))
+    ended = await run_plan(cluster, build_plan(cluster, MINOR))
+    assert (ended.outcome, leftovers(cluster)) == ("failed", set()), ended.why
+    assert "Reinstalled kubelet 1.36.0 on cp-3" in ended.why
+
+
+@pytest.mark.parametrize(("name", "component"), [("stop", "kube-apiserver"), ("start", "etcd")])
+@virtual
+async def test_abort_reverts_the_kubelet_after_a_failed_cleanup(name: str, component: str) -> None:
+    """The new kubelet is installed before the pods stop, and is running before they start."""
+    cluster = SimCluster(**SMALL, kubeadm=True)
+    plan = build_plan(cluster, MINOR)
+    step = next(s for s in plan.steps if s.action.node == "cp-3")
+    error = PermanentError(Effect(step=step.id, name=name, target=f"cp-3/{component}"), "outage")
+    assert (await run_plan(cluster, plan, hook=error)).outcome == "failed"
+    assert cluster.world.hosts["cp-3"].current["kubelet"] == "1.37.0"
+    request_abort(cluster)
+    ended = await run_plan(cluster, plan)
+    assert (ended.outcome, leftovers(cluster), cluster.world.violations) == ("aborted", set(), [])
+    assert cluster.world.hosts["cp-3"].current["kubelet"] == "1.36.0"
+
+
+@virtual
+async def test_rollback_uncordons_a_node_that_was_drained_but_not_changed() -> None:
+    cluster = cluster_with(*HOOKS, containerd="1.7.28")
+    plan = build_plan(cluster, Target(containerd="2.2.0"))
+    step = [s for s in plan.steps if s.action.kind == "maintain-node"][-1]
+    effect = Effect(step=step.id, name="stop", target=f"{step.action.host}/kubelet")
+    await run_plan(cluster, plan, hook=PermanentError(effect, "rejected"))
+    assert leftovers(cluster) == {f"node {step.action.node} is cordoned"}
+    await roll_back(cluster, plan)
+    assert history(cluster, step.action.host)[-3:] == [
+        "before_uncordon",
+        "uncordon",
+        "after_uncordon",
+    ]
