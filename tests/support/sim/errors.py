@@ -14,7 +14,7 @@ from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.engine.effects import Effect, EffectHook
 from pawl.core.engine.run_journal import RunListener, read_run_state
 from pawl.core.engine.runner import StopRequest
-from pawl.core.model.errors import PawlError, StepFailed
+from pawl.core.model.errors import PawlError, Refused, StepFailed
 from pawl.core.model.events import AnyEvent, RunEnded, StepDone
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.plural import abbreviate
@@ -203,7 +203,13 @@ async def _roll_back(cluster: SimCluster, plan: Plan, error: PermanentError) -> 
     session = cluster.session()
     options = await find_rollback_options(session, RUN)
     if options.paths and not options.paths[0].restores:
-        rollback = (await prepare_rollback(options, session)).plan
+        try:
+            rollback = (await prepare_rollback(options, session)).plan
+        except Refused as refusal:
+            if {f.code for f in refusal.blockers} != {"PAWL-P004"} or not leftovers(cluster):
+                raise
+            await _abort(cluster, plan, error)  # This is the remedy of that finding.
+            return await _roll_back(cluster, plan, error)
         assert rollback is not None
         _assert_restored(cluster, await run_plan(cluster, rollback, run="run-back"), "done")
 

@@ -18,6 +18,13 @@ def unfinished_steps(plan: Plan, view: RunState) -> list[Step]:
     return [s for s in plan.steps if view.step(s.id).attempts and not view.step(s.id).done]
 
 
+def actions_to_inspect(plan: Plan, view: RunState) -> list[Action]:
+    """Return the actions of the unfinished steps, and of the failed steps that count as done
+    because their component runs the new version."""
+    failed = (s for s in plan.steps if view.step(s.id).done and view.step(s.id).last_failure)
+    return [step.action for step in (*unfinished_steps(plan, view), *failed)]
+
+
 def has_unstarted_kubelet(action: UpgradeNode, state: ClusterState) -> bool:
     """Return whether the new kubelet is installed while the old one is still running.
 
@@ -54,7 +61,7 @@ def _stopped_components(action: ComponentAction | NodeAction, state: ClusterStat
 def describe_leftovers(plan: Plan, view: RunState, state: ClusterState) -> list[str]:
     """Return a phrase for each object that the run has left out of service or partly changed, and
     for each source that could not be read to find out."""
-    actions = [step.action for step in unfinished_steps(plan, view)]
+    actions = actions_to_inspect(plan, view)
     found = [phrase for action in actions for phrase in _host_leftovers(action, state)]
     backends = {*view.drained, *machines.in_replacement(state)}
     found += [

@@ -144,10 +144,9 @@ async def revert_unfinished_steps(ctx: Context) -> list[str]:
         Notes for the operator. The last one lists what is still out of service, if anything is.
     """
     view, notes = ctx.view(), []
-    steps = leftovers.unfinished_steps(ctx.plan, view)
-    hosts = sorted({host for step in steps for host in step.action.affected_hosts})
-    await ctx.observe(*hosts)
-    for step in steps:
+    actions = leftovers.actions_to_inspect(ctx.plan, view)
+    await ctx.observe(*sorted({host for action in actions for host in action.affected_hosts}))
+    for step in leftovers.unfinished_steps(ctx.plan, view):
         action = step.action
         if not isinstance(action, NodeAction) or not action.node or view.skips(action):
             continue
