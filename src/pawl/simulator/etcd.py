@@ -48,6 +48,8 @@ class SimEtcd:
     stalled: set[str] = field(default_factory=set)
     """The simulated etcd members whose disk is stalled, so that their linearizable reads time
     out."""
+    partitioned: set[str] = field(default_factory=set)
+    """The members that cannot reach each other. They can still reach all other members."""
     snapshots: dict[str, tuple[str, Minor]] = field(default_factory=dict)
     """The SHA-256 checksum and cluster version of each etcd snapshot, by its path on the
     workstation."""
@@ -55,6 +57,9 @@ class SimEtcd:
 
     def alive(self, host: str) -> bool:
         return host in self.members and self.world.runs(host, "etcd")
+
+    def is_linked(self, host: str, other: str) -> bool:
+        return host == other or not {host, other} <= self.partitioned
 
     def up(self) -> list[str]:
         return [h for h in self.members if self.alive(h)]

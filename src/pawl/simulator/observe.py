@@ -184,7 +184,9 @@ def _member(world: World, host: str) -> EtcdMember:
         storage_version=f"{etcd.storage}.0" if stores else "",
         downgrade_target=f"{etcd.downgrade}.0" if etcd.downgrade and stores else "",
         leader=etcd.leader == host and etcd.has_quorum(),
-        healthy=etcd.has_quorum() and host not in etcd.stalled,
+        healthy=etcd.has_quorum()
+        and host not in etcd.stalled
+        and etcd.is_linked(host, etcd.leader),
         term=etcd.term,
         raft_index=etcd.index(),
         applied_index=etcd.applied(host),

@@ -116,6 +116,13 @@ def require_recent_check(world: World, host: SimHost, since: float | None) -> No
 
 
 class SimEtcdPort(SimPort):
+    async def connected_peers(self, host: str, peer_count: int) -> frozenset[str]:
+        etcd = (await self._process.spend(API)).etcd
+        if not etcd.alive(host):
+            raise Unreachable(f"etcd member {host} does not respond.")
+        peers = (h for h in etcd.up() if h != host and etcd.is_linked(host, h))
+        return frozenset(etcd.members[h].member_id for h in peers)
+
     async def move_leader(self, leader_host: str, to_host: str, timeout: float) -> None:
         world = await self._process.spend(API)
         world.trigger("before", "move-leader", to_host)

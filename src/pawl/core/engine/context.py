@@ -301,6 +301,16 @@ class Context:
             await self.sleep(poll_pause(every, self.now() - started))
         return reason
 
+    async def wait_for(self, check: Callable[[], Awaitable[str | None]], seconds: float) -> None:
+        """Poll like `poll`, but allow the run to stop, and raise `WaitTimeout` after `seconds`."""
+
+        async def interruptible() -> str | None:
+            self.safe_point()
+            return await check()
+
+        if reason := await self.poll(interruptible, seconds):
+            raise WaitTimeout(f"{reason} This did not change for {seconds:.0f} s.")
+
     async def wait_until_stable(
         self,
         condition: Condition,

@@ -44,6 +44,14 @@ class Etcd(Protocol):
         member directly. Raises `Unreachable`."""
         ...
 
+    async def connected_peers(self, host: str, peer_count: int) -> frozenset[str]:
+        """Measure the traffic of a host's etcd member for a few seconds, and return the hexadecimal
+        IDs of the peers that it is confirmed to reach, out of the `peer_count` running peers.
+
+        Raises `Unreachable` or `StepFailed` if the member's metrics cannot be read.
+        """
+        ...
+
     async def move_leader(self, leader_host: str, to_host: str, timeout: float) -> None:
         """Transfer etcd leadership. The request goes to the leader, because followers reject it.
 

@@ -182,7 +182,10 @@ async def point_of_no_return(action: PointOfNoReturn, ctx: Context) -> str:
     await _require_condition(action, ctx)
     await startup.require_restartable(ctx, *(server.host for server in ctx.state.api_servers))
     await wait_for_applications(ctx)
+    await etcd_health.wait_for_links(ctx)
     snapshot_note = await refresh_snapshot(ctx)
+    if snapshot_note:  # A snapshot can take minutes.
+        await etcd_health.wait_for_links(ctx)
     await wait_for_applications(ctx, outages_only=True)
     condition = await _require_condition(action, ctx)
     note = f"passed with the approval {action.approval}{condition}. {action.consequence}"

@@ -21,6 +21,7 @@ from pawl.core.steps.executors import performs
 
 @performs(MoveEtcdLeader)
 async def move_etcd_leader(action: MoveEtcdLeader, ctx: Context) -> str:
+    await etcd_health.wait_for_links(ctx, action.away_from)
     await etcd_health.leave_leadership(ctx, action.away_from, action.prefer)
     state = await etcd_health.observe_members(ctx)
     if state.leader is None:

@@ -15,6 +15,7 @@ from pawl.core.model.facts.cluster import ClusterState, EtcdMember, Host
 from pawl.core.ports.observer import StatePart
 from pawl.core.preflight import quorum
 from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
+from pawl.core.steps.etcd_links import link_blocker
 
 STABLE_QUORUM_SECONDS = 2.0
 MOVE_SECONDS = 5.0
@@ -82,10 +83,35 @@ def stop_blocker(host: str, limit: int, state: ClusterState) -> str | None:
     return _quorum_blocker(host, limit, state)
 
 
+async def wait_for_links(ctx: Context, leader: str = "") -> None:
+    """Wait until the etcd members can reach each other, apart from the outgoing `leader`.
+
+    Raises:
+        WaitTimeout: A link is still down after `policy.recovery_timeout`.
+    """
+
+    async def blocker() -> str | None:
+        state = await ctx.observe(parts=ETCD)
+        if not state.members:
+            return "etcd's members could not be read."
+        return await link_blocker(ctx.tools.etcd, state, leader)
+
+    if len(ctx.plan.source.members) > 2:
+        await ctx.wait_for(blocker, ctx.policy.recovery_timeout)
+
+
+async def peer_blocker(ctx: Context, host: str) -> str | None:
+    """Return why the other etcd members or their links do not allow this one to stop, or None."""
+    state = await ctx.observe(parts=ETCD)
+    link = await link_blocker(ctx.tools.etcd, state, host)
+    return link or _quorum_blocker(host, MAX_LAG_ENTRIES, state)
+
+
 async def prepare_stop(ctx: Context, host: str, prefer: tuple[str, ...] = ()) -> None:
     """Wait until an etcd member can be stopped safely, and move leadership away from it."""
     limit = MAX_LAG_ENTRIES
     while True:
+        await ctx.wait_for(partial(peer_blocker, ctx, host), ctx.policy.recovery_timeout)
         await ctx.wait_until_stable(
             partial(_quorum_blocker, host, limit),
             host,

@@ -245,11 +245,15 @@ class Gateway:
     async def hashed_revision(self, url: str) -> int:
         """Return the revision for which an etcd member has cached the hash of its data (HashKV), or
         0 if there is none."""
-        response = await self._request("GET", f"{url}/metrics", None, self._timeout)
+        metrics = await self.metrics(url)
         try:
-            return compaction.hashed_revision(response.text)
+            return compaction.hashed_revision(metrics)
         except ValueError as error:
             raise Unreachable(f"etcd at {url} returned metrics that pawl cannot parse") from error
+
+    async def metrics(self, url: str) -> str:
+        """Return an etcd member's metrics in the Prometheus text format."""
+        return (await self._request("GET", f"{url}/metrics", None, self._timeout)).text
 
     async def certificate(self, url: str) -> Certificate | None:
         return await served_certificate(self._client, url, self._timeout)

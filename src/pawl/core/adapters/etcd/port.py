@@ -12,6 +12,7 @@ from typing import IO
 
 import anyio.to_thread
 
+from pawl.core.adapters.etcd import peer_traffic
 from pawl.core.adapters.etcd.gateway import DowngradeResponse, EtcdBusy, EtcdRefused, Gateway, Range
 from pawl.core.adapters.etcd.local_restore import restore_locally
 from pawl.core.adapters.etcd.members import client_url, hosts_of
@@ -56,6 +57,12 @@ class GatewayEtcd:
         return MemberRevision(
             revision=header.revision, member_id=header.member_id, peer_urls=peer_urls
         )
+
+    async def connected_peers(self, host: str, peer_count: int) -> frozenset[str]:
+        url = self._url(host)
+        before = await self._gateway.metrics(url)
+        await asyncio.sleep(peer_traffic.SAMPLE_SECONDS)
+        return peer_traffic.connected_peers(before, await self._gateway.metrics(url), peer_count)
 
     async def move_leader(self, leader_host: str, to_host: str, timeout: float) -> None:
         """Transfer etcd leadership to the member on `to_host`.

@@ -1,0 +1,77 @@
+"""Runs during which a network fault affects other control plane hosts."""
+
+from __future__ import annotations
+
+import pytest
+
+from pawl.core.model.actions import MoveEtcdLeader, PointOfNoReturn, UpgradeControlPlaneNode
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.plan import Target
+from pawl.core.steps.etcd_links import link_blocker
+from pawl.simulator.cluster import SimCluster
+from support.sim.clusters import ETCD, FAST_POLICY
+from support.sim.faults import OnStepStart, resume_and_complete
+from support.sim.harness import build_plan, run_plan, virtual
+from support.sim.outcomes import is_in_service
+
+KUBERNETES = Target(kubernetes="1.37.0")
+
+
+def kubeadm_cluster(target: Target) -> SimCluster:
+    etcd = "3.5.33" if target.etcd else "3.6.14"
+    return SimCluster(kubeadm=True, elections=None, etcd_version=etcd, policy=FAST_POLICY)
+
+
+@pytest.mark.parametrize(
+    ("target", "kind"),
+    [(ETCD, MoveEtcdLeader), (ETCD, PointOfNoReturn), (KUBERNETES, UpgradeControlPlaneNode)],
+)
+@virtual
+async def test_broken_link_between_followers_blocks_the_step(target: Target, kind: type) -> None:
+    cluster = kubeadm_cluster(target)
+    plan, etcd = build_plan(cluster, target), cluster.world.etcd
+    step = next(s for s in plan.steps if isinstance(s.action, kind))
+
+    def partition() -> None:
+        etcd.lead(step.action.host or etcd.leader)
+        etcd.partitioned = set(etcd.members) - {etcd.leader}
+
+    result = await run_plan(cluster, plan, listener=OnStepStart(step.id, partition))
+    link = " and ".join(sorted(etcd.partitioned))
+    assert f"{step.id}: the link between etcd members {link} is down" in result.why
+    assert etcd.leader not in etcd.partitioned
+    assert is_in_service(cluster)
+    etcd.partitioned.clear()
+    await resume_and_complete(cluster)
+
+
+@pytest.mark.parametrize(("stopping", "is_blocked"), [("etcd-2", True), ("etcd-4", False)])
+@virtual
+async def test_only_an_end_of_a_broken_link_may_stop(stopping: str, is_blocked: bool) -> None:
+    cluster = SimCluster(etcd=5, elections=None)
+    cluster.world.etcd.partitioned = {"etcd-4", "etcd-5"}
+    reason = await link_blocker(cluster.session().etcd, cluster.state(), stopping)
+    assert (reason is not None) == is_blocked
+
+
+@pytest.mark.parametrize(
+    ("ends", "expected"),
+    [
+        (("inactive", "active"), ""),
+        (("active", "unreadable"), ""),
+        (("inactive", "unreadable"), "could not be checked: timed out."),
+    ],
+)
+@virtual
+async def test_one_end_must_confirm_a_link(ends: tuple[str, str], expected: str) -> None:
+    state = SimCluster(elections=None).state()
+    reports = dict(zip(("etcd-2", "etcd-3"), ends, strict=True))
+
+    class Metrics:
+        async def connected_peers(self, host: str, peer_count: int) -> frozenset[str]:
+            if reports[host] == "unreadable":
+                raise Unreachable("timed out")
+            return frozenset(m.member_id for m in state.members if reports[host] == "active")
+
+    reason = await link_blocker(Metrics(), state) or ""
+    assert reason.removeprefix("the link between etcd members etcd-2 and etcd-3 ") == expected
