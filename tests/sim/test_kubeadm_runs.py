@@ -485,7 +485,7 @@ async def test_control_plane_node_is_uncordoned_when_quorum_prevents_its_restart
     plan = build_plan(cluster, Target(kubernetes="1.37.0"))
     result = await run_plan(cluster, plan)
     assert (result.outcome, cluster.world.violations) == ("failed", []), result.why
-    assert "cp-3 must keep running" in result.why
+    assert "fix cp-2 first" in result.why
     assert not any(n.unschedulable for n in cluster.state().nodes)
     cluster.world.boot("cp-2")
     resume(cluster)

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import pytest
 
+from pawl.core.engine.effects import Effect
 from pawl.core.model.actions import MoveEtcdLeader, PointOfNoReturn, UpgradeControlPlaneNode
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.plan import Target
 from pawl.core.steps.etcd_links import link_blocker
 from pawl.simulator.cluster import SimCluster
-from support.sim.clusters import ETCD, FAST_POLICY
+from pawl.simulator.world import World
+from support.groups import replacing
+from support.sim.clusters import CONTROL_PLANE, ETCD, FAST_POLICY
 from support.sim.faults import OnStepStart, resume_and_complete
-from support.sim.harness import build_plan, run_plan, virtual
+from support.sim.harness import EffectRecorder, build_plan, run_plan, virtual
 from support.sim.outcomes import is_in_service
 
 KUBERNETES = Target(kubernetes="1.37.0")
@@ -75,3 +78,44 @@ async def test_one_end_must_confirm_a_link(ends: tuple[str, str], expected: str)
 
     reason = await link_blocker(Metrics(), state) or ""
     assert reason.removeprefix("the link between etcd members etcd-2 and etcd-3 ") == expected
+
+
+@pytest.mark.parametrize("target", [ETCD, KUBERNETES], ids=["etcd", "node"])
+@pytest.mark.parametrize("effect", [("drain-balancer", "cp-2"), ("stop", "cp-2/kube-apiserver")])
+@virtual
+async def test_api_server_serves_while_its_step_waits_for_another_member(
+    target: Target, effect: tuple[str, str]
+) -> None:
+    cluster = kubeadm_cluster(target)
+    world, serving = cluster.world, []
+
+    class Fault(EffectRecorder):
+        async def after(self, done: Effect) -> None:
+            stops_etcd = target.etcd or "/finalize/" in done.step
+            if stops_etcd and (done.name, done.target) == effect and not serving:
+                world.briefly(55.0, world.etcd.stalled, "cp-3")
+                world.later(50.0, lambda: serving.append(is_serving(world, "cp-2")))
+
+    result = await run_plan(cluster, build_plan(cluster, target), hook=Fault())
+    assert (result.outcome, world.violations, serving) == ("done", [], [True]), result.why
+
+
+@virtual
+async def test_old_api_server_serves_while_its_successor_recovers() -> None:
+    cluster = SimCluster(elections=None, policy=FAST_POLICY)
+    plan = build_plan(cluster, replacing(CONTROL_PLANE, "control-plane"))
+    world, old, serving = cluster.world, set(cluster.world.hosts), []
+
+    class Fault(EffectRecorder):
+        async def after(self, done: Effect) -> None:
+            if done.name == "drain-balancer" and not serving:
+                (new,) = set(world.hosts) - old
+                world.reboot(new, 55.0)
+                world.later(50.0, lambda: serving.append(is_serving(world, done.target)))
+
+    result = await run_plan(cluster, plan, hook=Fault())
+    assert (result.outcome, serving) == ("done", [True]), result.why
+
+
+def is_serving(world: World, host: str) -> bool:
+    return world.runs(host, "kube-apiserver") and world.balancer[host].admin == "ready"

@@ -12,6 +12,7 @@ on the new binary.
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
@@ -35,6 +36,9 @@ from pawl.core.steps.reachability import wait_for_host
 COMPONENT = "kube-apiserver"
 SERVING: frozenset[StatePart] = frozenset({"api", "balancer"})
 """The parts of the cluster state that show whether the API servers are serving traffic."""
+RESTART_AFTER_SECONDS = 15.0
+"""The seconds for which a fault elsewhere must last before pawl starts an API server that it has
+just stopped. A restart takes about as long, so it would not help during a shorter fault."""
 
 
 @performs(UpgradeApiServer)
@@ -155,6 +159,48 @@ def stop_blocker(host: str, state: ClusterState) -> str | None:
     )
 
 
+async def wait_in_service(
+    ctx: Context, host: str, blocker: Callable[[], Awaitable[str | None]], seconds: float
+) -> None:
+    """Wait for a fault on other hosts to end, and return this host's API server to service in the
+    meantime if pawl has already drained or stopped it.
+
+    Raises:
+        WaitTimeout: `blocker` still returns a reason after `seconds`.
+    """
+    restart_at: float | None = ctx.now() + RESTART_AFTER_SECONDS
+
+    async def check() -> str | None:
+        nonlocal restart_at
+        if reason := await blocker():
+            with suppress(StepFailed, Unreachable):  # The fault remains the error to report.
+                if restart_at is not None and ctx.now() >= restart_at:
+                    restart_at = None
+                    await _revert_stop(ctx, host)
+                await _revert_drain(ctx, host)
+        return reason
+
+    await ctx.wait_for(check, seconds)
+    if restart_at is None:
+        await wait_for_host(ctx, host)  # The caller must see that the server is running again.
+
+
+async def _revert_stop(ctx: Context, host: str) -> None:
+    """Start an API server that pawl has stopped, unless pawl has also stopped its etcd member."""
+    state = await ctx.observe(host, parts=SERVING)
+    server, etcd = state.installed(host, COMPONENT), state.installed(host, "etcd")
+    if server.stopped_by_pawl and etcd.up:
+        await start(ctx, host)
+
+
+async def _revert_drain(ctx: Context, host: str) -> None:
+    """Return a drained API server to the load balancer if the server is ready."""
+    state = await ctx.observe(parts=SERVING)
+    member, server = state.balancer_member(host), state.api_server(host)
+    if member and member.admin != "ready" and server and server.ready:
+        await enter_balancer(ctx, host)
+
+
 async def leave_balancer(ctx: Context, host: str) -> None:
     """Drain the API server from the load balancer, and wait for in-flight requests to finish.
 
@@ -165,15 +211,12 @@ async def leave_balancer(ctx: Context, host: str) -> None:
     state = await ctx.observe(parts=SERVING)
     if [a.host for a in state.api_servers] == [host]:
         return
-    member, server = state.balancer_member(host), state.api_server(host)
-    if stop_blocker(host, state) and member and member.admin != "ready" and server and server.ready:
-        await enter_balancer(ctx, host)
-    state = await ctx.until(
-        partial(stop_blocker, host),
-        seconds=ctx.policy.recovery_timeout,
-        interruptible=True,
-        parts=SERVING,
-    )
+
+    async def blocker() -> str | None:
+        return stop_blocker(host, await ctx.observe(parts=SERVING))
+
+    await wait_in_service(ctx, host, blocker, ctx.policy.recovery_timeout)
+    state = ctx.state
     balancer = ctx.tools.balancer
     if balancer is None:
         return

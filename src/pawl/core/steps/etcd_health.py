@@ -107,16 +107,20 @@ async def peer_blocker(ctx: Context, host: str) -> str | None:
     return link or _quorum_blocker(host, MAX_LAG_ENTRIES, state)
 
 
-async def prepare_stop(ctx: Context, host: str, prefer: tuple[str, ...] = ()) -> None:
-    """Wait until an etcd member can be stopped safely, and move leadership away from it."""
+async def prepare_stop(ctx: Context, host: str, prefer: tuple[str, ...], seconds: float) -> None:
+    """Wait until an etcd member can be stopped safely, and move leadership away from it.
+
+    Raises:
+        WaitTimeout: The other members or their links did not recover within `seconds`.
+    """
     limit = MAX_LAG_ENTRIES
     while True:
-        await ctx.wait_for(partial(peer_blocker, ctx, host), ctx.policy.recovery_timeout)
+        await ctx.wait_for(partial(peer_blocker, ctx, host), seconds)
         await ctx.wait_until_stable(
             partial(_quorum_blocker, host, limit),
             host,
             stable_seconds=STABLE_QUORUM_SECONDS,
-            seconds=ctx.policy.recovery_timeout,
+            seconds=seconds,
             parts=ETCD,
         )
         await leave_leadership(ctx, host, prefer)

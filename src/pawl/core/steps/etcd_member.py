@@ -59,9 +59,12 @@ async def _restart(ctx: Context, action: UpgradeEtcdMember, with_api_server: boo
     while await member.needs_stop():
         await member.prepare(can_roll_back=not rollback_blocker(ctx.state))
         await v2_store.require_empty(ctx, host, action.target)
+        prefer = upgraded_hosts(ctx.state, action.target)
         if with_api_server:
-            await _stop_api_server(ctx, host)
-        await etcd_health.prepare_stop(ctx, host, upgraded_hosts(ctx.state, action.target))
+            leave = partial(_stop_api_server, ctx, host)
+            await static_pods.prepare_stacked_stop(ctx, host, prefer, leave)
+        else:
+            await etcd_health.prepare_stop(ctx, host, prefer, ctx.policy.recovery_timeout)
         await member.stop(static_pods.stop_blocker(ctx, host, affected))
     await member.install()
     try:

@@ -7,7 +7,7 @@ stop, and the API server rejoins only after all pods are healthy.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from functools import partial
 
@@ -33,6 +33,9 @@ _HEALTH_PARTS: dict[str, frozenset[StatePart]] = {
     api_server.COMPONENT: frozenset({"api"}),
 }
 """The parts of the cluster state that show the health of a single static pod."""
+DRAINED_WAIT_SECONDS = 5.0
+"""The seconds for which a step waits for etcd with its API server out of service. This outlasts a
+leader election."""
 FILE_CHECK_SECONDS = 20.0
 """The seconds (the kubelet's fileCheckFrequency) that pawl waits for a new kubelet to restart a
 static pod. A pod that has not been restarted by then keeps running, as happens in a patch upgrade.
@@ -51,17 +54,51 @@ async def leave_service(ctx: Context, host: str, pods: Collection[str], kubelet:
     if not pods:
         return
     found = await wait_for_host(ctx, host)
-    try:
-        if api_server.COMPONENT in pods and found.component(api_server.COMPONENT).up:
+
+    async def drain() -> None:
+        if api_server.COMPONENT in pods and ctx.state.installed(host, api_server.COMPONENT).up:
             await api_server.leave_balancer(ctx, host)
+
+    try:
         if "etcd" in pods and found.component("etcd").up:
             upgraded = (n.host or n.name for n in ctx.state.nodes if n.kubelet == kubelet)
-            await etcd_health.prepare_stop(ctx, host, tuple(upgraded))
+            await prepare_stacked_stop(ctx, host, tuple(upgraded), drain)
+        else:
+            await drain()
     except StepFailed:  # Nothing was stopped, so the API server can serve again.
         if api_server.COMPONENT in pods and found.component(api_server.COMPONENT).up:
             with suppress(StepFailed, Unreachable):
                 await api_server.enter_balancer(ctx, host)
         raise
+
+
+async def prepare_stacked_stop(
+    ctx: Context, host: str, prefer: tuple[str, ...], leave: Callable[[], Awaitable[None]]
+) -> None:
+    """Take an API server out of service, and prepare the etcd member on its host for a stop.
+
+    Whenever the other members or their links need time to recover, the API server keeps serving or
+    returns to service.
+
+    Args:
+        prefer: The hosts to try first as the new etcd leader.
+        leave: Takes the API server out of service. It must be idempotent.
+
+    Raises:
+        WaitTimeout: etcd did not recover within `policy.recovery_timeout`.
+    """
+    seconds = ctx.policy.recovery_timeout
+    deadline = ctx.now() + seconds
+    blocker = partial(etcd_health.peer_blocker, ctx, host)
+    while True:
+        await api_server.wait_in_service(ctx, host, blocker, seconds)
+        is_last_attempt = ctx.now() >= deadline
+        await leave()
+        try:
+            return await etcd_health.prepare_stop(ctx, host, prefer, DRAINED_WAIT_SECONDS)
+        except WaitTimeout:
+            if is_last_attempt:
+                raise
 
 
 async def stop_pods(ctx: Context, host: str, pods: Collection[str]) -> None:

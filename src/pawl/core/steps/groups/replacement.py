@@ -17,7 +17,7 @@ from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.actions.groups import SUCCESSORS
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
-from pawl.core.model.errors import NEXT_ACTION, StepFailed, UnexpectedState, Unreachable
+from pawl.core.model.errors import NEXT_ACTION, StepFailed, Temporary, UnexpectedState, Unreachable
 from pawl.core.model.facts import machines, markers
 from pawl.core.model.facts.groups import Machine
 from pawl.core.model.plural import counted
@@ -72,6 +72,7 @@ class MachineReplacement:
         if await retirement.is_active(control):
             await retirement.leave_service(ctx, action)
             if surge and not control.record.retiring:
+                await self._require_healthy_api_successor()
                 await successor.wait_until_healthy(ctx, action, control)
             if not control.record.retiring:
                 group = await control.driver.describe(fresh=bool(action.node) and not surge)
@@ -90,6 +91,17 @@ class MachineReplacement:
         else:
             await control.end()
         return note
+
+    async def _require_healthy_api_successor(self) -> None:
+        """Retry the step if the new control plane machine has failed since the old one was drained,
+        so that the old API server serves during the wait."""
+        if self._action.role != "control-plane":
+            return
+        new, state = await self._control.successor(), await observe_cluster(self._ctx)
+        if new is None:
+            raise Temporary(f"the new machine of group {self._action.group} is gone.", 1.0)
+        if reason := successor.unhealthy_reason("control-plane", new.name, state):
+            raise Temporary(reason, 1.0)
 
     async def _verify_successor(self) -> str:
         ctx, action = self._ctx, self._action

@@ -46,7 +46,7 @@ async def leave_service(ctx: Context, action: ReplaceMachine, *, has_served: boo
         group = ctx.state.group(action.group)
         current = {m.name for m in group.active if not m.outdated} if group else set()
         prefer = tuple(m.host for m in members if m.host in current)
-        await etcd_health.prepare_stop(ctx, action.host, prefer)
+        await etcd_health.prepare_stop(ctx, action.host, prefer, ctx.policy.recovery_timeout)
     elif action.role == "control-plane":
         await api_server.leave_balancer(ctx, action.host)
 
