@@ -21,8 +21,9 @@ from pawl.core.model.replay import fold
 from pawl.core.model.run_state import UNANNOUNCED_DOWNTIME
 from pawl.core.ports.journal import Journal
 from pawl.core.report.applications import Downtime, RunOutages
+from pawl.core.report.disconnections import measure_while_connected
 from pawl.core.report.indicators import Indicator
-from pawl.core.report.measured import ProbeResults, measure
+from pawl.core.report.measured import ProbeResults
 from pawl.core.report.report import Report, baseline_interval, build, measurement_window
 from pawl.core.report.verdict import total_downtime
 from pawl.core.verify.analysis.pack import Outcome, not_passed
@@ -167,7 +168,8 @@ def _report_builder(cluster: Cluster, run: str) -> Callable[[], Report]:
     prober = cluster.prober
 
     def measured() -> ProbeResults | None:
-        records = prober.records(min(start, before.start), end)
-        return measure(records, start, end, before, RunOutages(plan, events).announced_windows())
+        read = partial(prober.records, min(start, before.start), end)
+        announced = RunOutages(plan, events).announced_windows()
+        return measure_while_connected(read, start, end, before, announced)
 
     return lambda: build(plan, relevant_events, measured(), layout, rehearsal)

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
+from functools import partial
 from typing import Protocol
 
 import anyio
@@ -19,8 +20,8 @@ from pawl.core.ports.clock import Clock
 from pawl.core.ports.kube import Kube
 from pawl.core.ports.observer import Observer, StatePart
 from pawl.core.ports.prober import Prober
+from pawl.core.report.disconnections import measure_while_connected
 from pawl.core.report.external_upgrade import ExternalCommand, build_external_report
-from pawl.core.report.measured import measure
 from pawl.core.report.report import Report
 from pawl.core.verify.analysis.results import MetricEvaluation
 from pawl.core.verify.checks.external_upgrade import evaluate_external_upgrade
@@ -120,8 +121,8 @@ async def watch(
     execution = ExternalCommand(
         argv=command.argv, start=start, end=end, until=until, code=code, by=by
     )
-    records = prober.records(min(start, execution.baseline_interval.start), until)
-    measured = measure(records, start, until, execution.baseline_interval)
+    read = partial(prober.records, min(start, execution.baseline_interval.start), until)
+    measured = measure_while_connected(read, start, until, execution.baseline_interval)
     return code, build_external_report(
         run, execution, poller.states, measured, poller.evaluation, recorder.events
     )

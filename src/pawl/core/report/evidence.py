@@ -96,11 +96,14 @@ class EtcdWrite(Record, frozen=True, kw_only=True, tag="w"):
 
 
 class MemberSeen(Record, frozen=True, kw_only=True, tag="m"):
-    """The prober observed that an etcd member went down or came up."""
+    """The prober observed that an etcd member went down or came up. `term` and `revision` are from
+    the member's latest response, or 0."""
 
     host: str
     up: bool
     why: str = ""
+    term: int = 0
+    revision: int = 0
 
 
 class MemberStatus(Record, frozen=True, kw_only=True, tag="s"):
@@ -327,6 +330,24 @@ def down_intervals(
         )
         for host, spans in result.items()
     }
+
+
+def leaderless_intervals(
+    records: Iterable[MemberSeen | MemberStatus], start: float, end: float
+) -> dict[str, tuple[Interval, ...]]:
+    """Return, by host, the intervals within [start, end] in which an etcd member responded but had
+    no leader."""
+    is_up: dict[str, bool] = {}
+    leaders: dict[str, str] = {}
+    changes = []
+    for record in sorted(records, key=lambda r: r.at):
+        if isinstance(record, MemberSeen):
+            is_up[record.host] = record.up
+        else:
+            leaders[record.host] = record.leader_id
+        is_leaderless = is_up.get(record.host) and leaders.get(record.host) == "0"
+        changes.append(MemberSeen(at=record.at, host=record.host, up=not is_leaderless))
+    return down_intervals(changes, start, end)
 
 
 def max_concurrently_down(spans: dict[str, tuple[Interval, ...]]) -> int:

@@ -17,6 +17,7 @@ from pawl.core.model.events import AnyEvent, StepDone, StepStarted
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.plan import Plan, Source, Target
 from pawl.core.report.applications import RunOutages
+from pawl.core.report.disconnections import with_disconnections
 from pawl.core.report.evidence import Interval
 from pawl.core.report.indicators import Indicator, evaluate_indicators
 from pawl.core.report.inventory import compare
@@ -120,6 +121,7 @@ def build_external_report(
         inventory=compare(before, after),
         measured=measured,
         metric_checks=gates,
+        incidents=tuple(with_disconnections((), measured)),
     )
 
 

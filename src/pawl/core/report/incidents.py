@@ -20,6 +20,7 @@ Kind = Literal[
     "rollback",
     "failed rollback",
     "lost host",
+    "lost connection",
     "reboot",
     "etcd member outage",
     "health wait",
@@ -34,6 +35,7 @@ HEALTH_WAIT = 30.0
 Shorter waits are routine after a component restarts."""
 MACHINE_EFFECTS = ("retire-machine", "reboot")
 """The changes in a run's journal after which a host is expected to be unreachable."""
+_REBOOTED = " and rebooted"
 
 
 class Incident(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,6 +47,11 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True):
     subject: str
     detail: str
 
+    @property
+    def has_rebooted(self) -> bool:
+        """Return whether a lost host came back with a new boot ID."""
+        return self.detail.endswith(f"{_REBOOTED}.")
+
 
 def incidents(events: Sequence[AnyEvent]) -> list[Incident]:
     """Return the incidents in the journal of one run, oldest first."""
@@ -55,7 +62,9 @@ def incidents(events: Sequence[AnyEvent]) -> list[Incident]:
 def summary(run_incidents: Sequence[Incident]) -> str:
     """Return the number of incidents by kind, such as "2 incidents (1 pause, 1 lost host)"."""
     kinds = Counter(incident.kind for incident in run_incidents)
-    listed = ", ".join(counted(count, kind) for kind, count in kinds.items())
+    listed = ", ".join(counted(count, kind) for kind, count in list(kinds.items())[:3])
+    if others := sum(list(kinds.values())[3:]):
+        listed += f", {counted(others, 'other')}"
     return f"{counted(len(run_incidents), 'incident')} ({listed})"
 
 
@@ -151,7 +160,7 @@ def _host_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
             replacing = {host: step for host, step in replacing.items() if step != event.step}
         for status in decode_evidence([event], HostStatus.EVIDENCE, HostStatus):
             if status.host in lost and status.reachable:
-                yield outage(status.host, event.at, " and rebooted" if status.rebooted else "")
+                yield outage(status.host, event.at, _REBOOTED if status.rebooted else "")
             elif status.host in replacing or status.host in removed:
                 continue
             elif not status.reachable:

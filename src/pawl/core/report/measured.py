@@ -38,6 +38,7 @@ from pawl.core.report.evidence import (
     Writing,
     down_intervals,
     leader_changes,
+    leaderless_intervals,
     max_concurrently_down,
     unmeasured_intervals,
     write_gaps,
@@ -54,6 +55,8 @@ from pawl.core.report.probe_stats import (
 WARM_UP = 2.0
 """Seconds after the prober starts that are excluded from the baseline, because its first
 connections are always slow."""
+MIN_LEADERLESS_SECONDS = 5.0
+"""Seconds without a leader after which an etcd member is reported. An election takes 1 to 2 s."""
 INTERNAL_PROBES = frozenset({"api prober"})
 """Probes that carry the prober's own housekeeping requests and are excluded from reports."""
 
@@ -85,6 +88,7 @@ class EtcdStats(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         lost: Acknowledged writes that are missing on a member, or None if they were not read back.
         idle_seconds: Seconds in which the prober was running but sent no writes.
+        leaderless: The periods in which a member responded, but had no leader.
     """
 
     acked: int = 0
@@ -103,6 +107,7 @@ class EtcdStats(msgspec.Struct, frozen=True, kw_only=True):
     leader_changes: int | None = None
     max_members_down: int | None = None
     down: tuple[MemberDowntime, ...] = ()
+    leaderless: tuple[MemberDowntime, ...] = ()
     ids_before: dict[str, str] = {}
     ids_after: dict[str, str] = {}
     ids_unchanged: bool | None = None
@@ -134,6 +139,8 @@ class ProbeResults(msgspec.Struct, frozen=True, kw_only=True):
     """The prober's CPU usage during the interval, in CPU seconds per second."""
     notes: tuple[str, ...]
     unreadable_lines: int = 0
+    disconnections: tuple[Interval, ...] = ()
+    """The parts of `gaps` in which the prober could not reach a cluster that kept working."""
 
 
 R = TypeVar("R", bound=Record)
@@ -393,6 +400,12 @@ def _etcd(
             MemberDowntime(host=host, at=i.start, seconds=round(i.seconds, 3))
             for host, intervals in sorted(spans.items())
             for i in intervals
+        ),
+        leaderless=tuple(
+            MemberDowntime(host=host, at=i.start, seconds=round(i.seconds, 3))
+            for host, intervals in leaderless_intervals([*members, *statuses], start, end).items()
+            for i in intervals
+            if i.seconds >= MIN_LEADERLESS_SECONDS
         ),
         ids_before=dict(sorted(first.items())),
         ids_after=dict(sorted(last.items())),

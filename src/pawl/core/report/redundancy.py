@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from pawl.core.model import events as journal
 from pawl.core.model.durations import format_duration
 from pawl.core.model.events import AnyEvent, Rollback, decode_evidence
+from pawl.core.report.evidence import Interval
 from pawl.core.report.incidents import Incident
-from pawl.core.report.measured import MemberDowntime, ProbeResults
+from pawl.core.report.measured import EtcdStats, ProbeResults
 from pawl.core.scheduling.predict import busy_seconds
 
 ETCD, API_SERVER = "etcd", "kube-apiserver"
@@ -89,7 +90,7 @@ def redundancy(
             outages = [o for o in outages if o.component != ETCD]
         outages += [
             Outage(component=ETCD, host=d.host, at=d.at, seconds=d.seconds)
-            for d in measured.etcd.down
+            for d in (*measured.etcd.down, *measured.etcd.leaderless)
         ]
     return Redundancy(
         seconds=_union_seconds(outages), outages=tuple(sorted(outages, key=lambda o: o.at))
@@ -112,6 +113,7 @@ def with_member_hosts(measured: ProbeResults | None, ids: Mapping[str, str]) -> 
         etcd,
         leaders=tuple(replace(leader, host=host_of(leader.host)) for leader in etcd.leaders),
         down=tuple(replace(outage, host=host_of(outage.host)) for outage in etcd.down),
+        leaderless=tuple(replace(outage, host=host_of(outage.host)) for outage in etcd.leaderless),
         ids_before={host_of(name): member for name, member in etcd.ids_before.items()},
         ids_after={host_of(name): member for name, member in etcd.ids_after.items()},
     )
@@ -119,18 +121,25 @@ def with_member_hosts(measured: ProbeResults | None, ids: Mapping[str, str]) -> 
 
 
 def unplanned_etcd_outages(
-    events: Sequence[AnyEvent], down: Sequence[MemberDowntime]
+    events: Sequence[AnyEvent], etcd: EtcdStats, announced: Sequence[Interval]
 ) -> Iterator[Incident]:
-    """Yield an incident for each measured outage of an etcd member that the run had not stopped."""
+    """Yield an incident for each measured outage of an etcd member that the run had not stopped,
+    unless it started during `announced` downtime."""
     stops = [o for o in planned_outages(events, max(e.at for e in events)) if o.component == ETCD]
-    for outage in down:
+    details = {
+        **dict.fromkeys(etcd.down, "did not respond to the prober, and pawl had not stopped it"),
+        **dict.fromkeys(etcd.leaderless, "had no leader, so it could not serve requests"),
+    }
+    for outage, detail in details.items():
+        if any(window.contains(outage.at) for window in announced):
+            continue
         if not any(o.host == outage.host and o.at <= outage.at <= o.until for o in stops):
             yield Incident(
                 kind="etcd member outage",
                 at=outage.at,
                 until=outage.at + outage.seconds,
                 subject=outage.host,
-                detail="The member did not respond to the prober, and pawl had not stopped it.",
+                detail=f"The member {detail}.",
             )
 
 

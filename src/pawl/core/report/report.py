@@ -37,6 +37,7 @@ from pawl.core.model.rehearsal import Rehearsal
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.planning.rollback import paths
 from pawl.core.report.applications import Downtime, RunOutages
+from pawl.core.report.disconnections import with_disconnections
 from pawl.core.report.drain_times import DrainTimes, drain_times, summarize_drains
 from pawl.core.report.evidence import Interval
 from pawl.core.report.follow_ups import follow_ups
@@ -231,12 +232,9 @@ def build(
     availability = []
     if applications or plan.source.versions.get(API_SERVER):  # not a standalone etcd cluster
         availability.append(availability_indicator(applications, run_events, windows["watch"]))
-    down = [
-        d
-        for d in (measured.etcd.down if measured and measured.etcd else ())
-        if not any(window.contains(d.at) for window in windows.get("etcd", ()))
-    ]
-    unplanned = [*incidents(run_events), *unplanned_etcd_outages(run_events, down)]
+    unplanned = with_disconnections(incidents(run_events), measured)
+    if measured and measured.etcd:
+        unplanned += unplanned_etcd_outages(run_events, measured.etcd, windows.get("etcd", ()))
     unplanned = sorted([*unplanned, *outage_incidents(applications)], key=lambda i: i.at)
     lost_hosts = [incident for incident in unplanned if incident.kind == "lost host"]
     hosts = {ETCD: set(plan.source.members)}

@@ -292,8 +292,12 @@ def notes(report: Report) -> list[str]:
             "Latencies below this value may be caused by the prober rather than the cluster."
         )
         lines += [
-            f"Not measured from {at(h.start)} to {at(h.end)}: the prober did not run, its disk was "
-            "full, or its clock was changed."
+            f"Not measured from {at(h.start)} to {at(h.end)}: "
+            + (
+                "the prober could not reach the cluster."
+                if any(map(h.overlaps, m.disconnections))
+                else "the prober did not run, its disk was full, or its clock was changed."
+            )
             for h in m.gaps
         ]
     return lines

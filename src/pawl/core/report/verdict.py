@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from textwrap import shorten
 from typing import Literal
 
 import msgspec
@@ -22,6 +23,8 @@ from pawl.core.report.redundancy import API_SERVER
 from pawl.core.report.tracks import versions_after
 
 Outcome = Literal["done", "failed", "not finished", "waiting"]
+MAX_REASON_LENGTH = 200
+"""The number of characters of a run's error that the verdict includes."""
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
@@ -54,6 +57,8 @@ def describe_goal(plan: Plan) -> str:
 def describe_outcome(plan: Plan, outcome: Outcome, why: str, unplanned: Sequence[Incident]) -> str:
     """Return how the run ended and how many incidents it had."""
     why = why.partition("\n")[0]  # the incidents contain the log excerpts
+    if unplanned and outcome == "failed":
+        why = shorten(why, MAX_REASON_LENGTH, placeholder=" [see the incidents]")
     match outcome:
         case "done":
             kind = "upgrade" if plan.releases else "maintenance"

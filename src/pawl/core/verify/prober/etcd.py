@@ -59,6 +59,7 @@ class MemberWatch:
         self._interval = 1 / min(max(per_second, MIN_POLLS_PER_SECOND), MAX_POLLS_PER_SECOND)
         self._quota, self._is_quota_current = float(DEFAULT_QUOTA), False
         self._up: bool | None = None
+        self._term = self._revision = 0
         self._last: MemberStatus | None = None
 
     async def run(self) -> None:
@@ -87,15 +88,16 @@ class MemberWatch:
             self._record_availability(False, sent, str(failure) or "no response within 2 s")
             self._throttle.record_quota_usage(self._host, None)
             return
-        self._record_availability(True, time.time(), "")
         header = status.get("header", {})
+        self._term, self._revision = int(status.get("raftTerm", 0)), int(header.get("revision", 0))
+        self._record_availability(True, time.time(), "")
         seen = MemberStatus(
             at=0.0,
             host=self._host,
             member_id=format_member_id(header.get("member_id")),
             version=str(status.get("version", "")),
             leader_id=format_member_id(status.get("leader")),
-            term=int(status.get("raftTerm", 0)),
+            term=self._term,
         )
         if seen != self._last:
             self._last = seen
@@ -118,7 +120,8 @@ class MemberWatch:
     def _record_availability(self, up: bool, at: float, why: str) -> None:
         if up != self._up:
             self._up, self._is_quota_current = up, False
-            self._sink.write(MemberSeen(at=round(at, 4), host=self._host, up=up, why=why))
+            seen = MemberSeen(at=round(at, 4), host=self._host, up=up, why=why)
+            self._sink.write(replace(seen, term=self._term, revision=self._revision))
 
 
 def format_member_id(number: Any) -> str:

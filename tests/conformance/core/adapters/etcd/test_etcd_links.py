@@ -95,6 +95,12 @@ async def test_broken_link_is_named_after_a_restart_and_after_a_transfer(rig: Ri
     # This is the transfer that the check prevents.
     await rig.expect(DOWN, leader="etcd-2", healthy=2)
 
+    # The report depends on the status of a member that is cut off from its leader.
+    async for _ in attempts():
+        status = await rig.gateway.status(f"https://{host.address}:{cluster.client}")
+        if not status.leader and status.term and status.header.revision:
+            break
+
 
 async def test_metrics_of_a_removed_or_replaced_member_are_ignored(rig: Rig) -> None:
     cluster, host = rig.cluster, HOSTS[2]
