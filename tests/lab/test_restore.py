@@ -41,8 +41,8 @@ def test_snapshot_restore_rolls_back_a_finalized_control_plane(
 
     script = tmp_path / "restore.sh"
     script.write_text(pawl("rollback", run, "--to-step", backup))
-    for _ in range(2):  # The script is idempotent.
-        done = subprocess.run(["sh", script], capture_output=True, text=True, check=False)
+    for options in ([], ["--finish"]):  # The script is idempotent.
+        done = subprocess.run(["sh", script, *options], capture_output=True, text=True, check=False)
         assert done.returncode == 0, f"{script.read_text()}\n{done.stdout}{done.stderr}"
         eventually("the old API server serves", lambda: api_server(cluster) == (OLD, OLD_MINOR))
         assert cluster.etcdctl("etcd-2", "get", KEY, "--print-value-only") == "before"

@@ -1,25 +1,35 @@
-"""Save, restore and verify etcd snapshots. None of this needs the Kubernetes API."""
+"""Save, restore and verify etcd snapshots. None of this needs the Kubernetes API.
+
+Every attempt is a new restore with its own cluster token, for the members that exist at that time.
+The member IDs therefore prove that etcd runs on data that this attempt restored. An exact revision
+would not, because etcd deletes the keys of expired leases as soon as it runs.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
 from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
+from msgspec.structs import replace
 
+from pawl.app import etcd_data
+from pawl.app.etcd_data import SnapshotInfo
 from pawl.app.session.apis import MISSING_ETCD
-from pawl.core.adapters.etcd.snapshot import verified_checksum
+from pawl.core.adapters.files import write_atomic
 from pawl.core.engine.fence import Fence
 from pawl.core.engine.identity import holder_identity, known_dead
 from pawl.core.model import backup
-from pawl.core.model.errors import ConfigError, Refused, StepFailed, Unreachable
+from pawl.core.model.errors import ConfigError, PawlError, Refused, StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.layout import WORKER
+from pawl.core.model.text import single_line
 from pawl.core.model.version import Version, minor_of
+from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.planning.rollback import manual_restore
 from pawl.core.planning.rollback import restore as restore_procedure
 from pawl.core.planning.rollback.restore import Command, Restore, RestoreStep
@@ -37,31 +47,47 @@ FALLBACK_RELEASE = Version.parse("3.5.33")
 old for pawl to have its checksums."""
 HEARTBEAT_SECONDS = 10.0
 POLL_SECONDS = 0.5
-RESUME_SECONDS = 24 * 3600
-"""Seconds for which an interrupted etcd restore can be resumed. After that it starts over, because
-the cluster may be in use again."""
+
+
+class Attempt(msgspec.Struct, frozen=True, kw_only=True):
+    """One attempt to restore a snapshot. It is saved from the first stop until the last restart.
+
+    Attributes:
+        warnings: Warnings about the restored revision.
+        verified: Whether etcd passed the verification, after which clients may have written to it.
+        previous_data: See `RestoreResult`.
+    """
+
+    restore: Restore
+    warnings: tuple[str, ...]
+    verified: bool = False
+    previous_data: dict[str, list[str]] = {}
 
 
 class PreparedRestore(msgspec.Struct, frozen=True, kw_only=True):
-    """An etcd snapshot restore that is ready to run. `resumed` is true if it continues an
-    interrupted restore."""
+    """An etcd snapshot restore that is ready to run.
 
-    file: Path
-    restore: Restore
+    Attributes:
+        attempt: A new attempt, or a verified one of which only the restarts remain.
+        can_finish: Whether an interrupted restore of this snapshot could be finished instead.
+    """
+
+    snapshot: SnapshotInfo
     state: ClusterState
-    resumed: bool
+    attempt: Attempt
+    can_finish: bool = False
 
 
 class RestoreResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a verified etcd restore.
 
     `revisions` maps each host to its member's revision, and `previous_data` maps each host to the
-    directory that contains its data from before the restore.
+    directories that contain its data from before this and earlier attempts, oldest first.
     """
 
     snapshot_revision: int
     revisions: dict[str, int]
-    previous_data: dict[str, str]
+    previous_data: dict[str, list[str]]
     warnings: tuple[str, ...]
 
 
@@ -76,7 +102,6 @@ class ManualRestore(Refused):
 class _SnapshotStatus(msgspec.Struct):
     """The output of `etcdutl snapshot status`. `version` is reported from etcd 3.6 on."""
 
-    revision: int
     version: str = ""
 
 
@@ -96,19 +121,31 @@ async def save(session: Session, directory: Path | None, report: Report) -> Snap
         return await etcd.snapshot(healthy[0].host, directory.resolve(), name)
 
 
-async def prepare(session: Session, file: Path, report: Report) -> PreparedRestore:
+async def prepare(
+    session: Session,
+    file: Path,
+    report: Report,
+    *,
+    finish: bool = False,
+    other_cluster: bool = False,
+) -> PreparedRestore:
     """Check the etcd snapshot and the hosts, and return a description of the restore to perform.
     This function changes nothing.
 
+    Args:
+        finish: Only perform the restarts that remain from an interrupted restore.
+        other_cluster: Accept a snapshot of another cluster.
+
     Raises:
-        Refused: The snapshot is damaged or too new, or a required host is unreachable.
+        Refused: The snapshot is damaged, too new or from another cluster, a required host is
+            unreachable, or there is no restore to finish.
         ManualRestore: pawl has no SSH access to a required host.
     """
     async with _progress("Reading the snapshot and the cluster", report):
-        sha256 = await asyncio.to_thread(verified_checksum, file)
+        snapshot = await etcd_data.read_snapshot(file, session.clock.now())
         state = await session.observe()
         if manual_restore.is_required(state):
-            raise ManualRestore(_manual_procedure(session, state, file, sha256))
+            raise ManualRestore(await _manual_procedure(session, state, snapshot))
         required = [h for h in state.hosts if {"etcd", "control-plane"} & set(h.roles)]
         if unreachable := [h.name for h in required if not h.reachable]:
             raise Refused(
@@ -118,32 +155,86 @@ async def prepare(session: Session, file: Path, report: Report) -> PreparedResto
                     "pawl.yaml if they are permanently gone."
                 ]
             )
-        now, pending = session.clock.now(), _pending(session)
-        if pending and pending.sha256 == sha256 and 0 <= now - pending.at < RESUME_SECONDS:
-            return PreparedRestore(file=file, restore=pending, state=state, resumed=True)
-        members = restore_procedure.members_of(state, session.config)
-        responses = await _revisions(session)
+        pending = _pending(session)
+        can_finish = bool(
+            pending and pending.verified and pending.restore.sha256 == snapshot.sha256
+        )
+        if not finish:
+            attempt = await _new_attempt(session, state, snapshot, pending, other_cluster)
+            return PreparedRestore(
+                snapshot=snapshot, state=state, attempt=attempt, can_finish=can_finish
+            )
+    if not (pending and can_finish):
+        raise Refused(
+            [
+                f"This workstation has no interrupted restore of {file} that passed verification. "
+                "Run the command without --finish to restore the snapshot."
+            ]
+        )
+    return PreparedRestore(snapshot=snapshot, state=state, attempt=pending)
+
+
+async def _new_attempt(
+    session: Session,
+    state: ClusterState,
+    snapshot: SnapshotInfo,
+    pending: Attempt | None,
+    other_cluster: bool,
+) -> Attempt:
+    """Check the snapshot's origin and version, and choose the members and the revision."""
+    config = session.config
+    members = restore_procedure.members_of(
+        state, config, pending.restore.members if pending else ()
+    )
     oldest = min(_version(state, m.host) for m in members)
     for stored in backup.recorded_backups(session.journal.evidence(backup.EVIDENCE)):
-        if stored.backup.sha256 == sha256:
+        if stored.backup.sha256 == snapshot.sha256:
             _require_compatible(stored.backup.etcd, oldest)
-    current = max((a.revision for a in responses.values() if not isinstance(a, str)), default=0)
-    bump = restore_procedure.bump_for(str(oldest), current)
-    restore = Restore(sha256=sha256, at=now, bump=bump, members=members)
-    return PreparedRestore(file=file, restore=restore, state=state, resumed=False)
+    uids = await etcd_data.current_uids(session, members)
+    mismatch = etcd_data.origin_mismatch(snapshot, uids, members, Path(config.api.kubeconfig))
+    if mismatch and not other_cluster:
+        raise Refused(
+            [
+                f"{snapshot.file} appears to be a snapshot of another cluster: {mismatch}. To "
+                f"restore it into {state.cluster} anyway, pass --allow-other-cluster."
+            ]
+        )
+    revision = snapshot.database.key_revision
+    current = await etcd_data.current_revision(session, members)
+    bump = restore_procedure.bump_for(
+        str(oldest), revision, max(current or 0, snapshot.database.revision)
+    )
+    # Another UID indicates a data loss, so clients may have seen a higher revision.
+    is_recreated = bool(uids) and uids.isdisjoint(snapshot.uids) and not mismatch
+    warnings = restore_procedure.revision_warnings(
+        bump, revision, None if is_recreated else current
+    )
+    restore = Restore(
+        sha256=snapshot.sha256,
+        size=snapshot.size,
+        at=session.clock.now(),
+        bump=bump,
+        members=members,
+    )
+    return Attempt(
+        restore=restore, warnings=tuple(warnings or (pending.warnings if pending else ()))
+    )
 
 
-def _manual_procedure(session: Session, state: ClusterState, file: Path, sha256: str) -> str:
+async def _manual_procedure(session: Session, state: ClusterState, snapshot: SnapshotInfo) -> str:
     if not state.etcd_access:
         raise ConfigError(str(session.path), [MISSING_ETCD])
     recorded = backup.recorded_backups(session.journal.evidence(backup.EVIDENCE))
     running = min(filter(None, (m.version for m in state.members)), key=Version.parse, default="")
+    sha256, revision = snapshot.sha256, snapshot.database.key_revision
     unknown = backup.Backup(
-        step="", path="", sha256=sha256, size=0, revision=1, etcd=running, verification=""
+        step="", path="", sha256=sha256, size=0, revision=revision, etcd=running, verification=""
     )
     found = next((r.backup for r in recorded if r.backup.sha256 == sha256), unknown)
-    found = msgspec.structs.replace(found, path=str(file))
-    return "\n".join(manual_restore.procedure(state, found, session.clock.now()))
+    found = replace(found, path=str(snapshot.file))
+    current = await etcd_data.served_revision(session.etcd, (m.host for m in state.members))
+    origin = ("First confirm that it belongs to this cluster.", snapshot.describe())
+    return "\n".join([*origin, *manual_restore.procedure(state, found, current)])
 
 
 async def run(session: Session, prepared: PreparedRestore, report: Report) -> RestoreResult:
@@ -153,35 +244,45 @@ async def run(session: Session, prepared: PreparedRestore, report: Report) -> Re
     Raises:
         Busy: Another pawl process is changing the cluster.
         Fenced: Another pawl process took over the cluster.
-        StepFailed: A command or the verification failed. Run the restore again to continue.
+        StepFailed: A command or the verification failed.
     """
-    state, restore = prepared.state, prepared.restore
-    revision, revisions, warnings = 0, dict[str, int](), list[str]()
+    state, attempt, database = prepared.state, prepared.attempt, prepared.snapshot.database
+    restore, warnings = attempt.restore, list(attempt.warnings)
+    steps = restore_procedure.restore_steps(state, {}, [m.host for m in restore.members])
+    split = [order.operation for order in steps].index("verify")
+    serving = {(s.host, API_SERVER) for s in state.api_servers if s.ready and attempt.verified}
     async with _exclusive(session, state, report) as guard:
-        _save_pending(session, restore)
-        for order in restore_procedure.restore_steps(state, {}, [m.host for m in restore.members]):
-            if order.operation == "verify":
-                revisions = await verify(session, revision + restore.bump, restore.token, report)
-                continue
+
+        async def perform(order: RestoreStep) -> str:
+            message = restore_procedure.describe(order)
             try:
-                async with _progress(restore_procedure.describe(order), report):
+                async with _progress(message, report):
                     await session.hosts.claim(order.host, guard.epoch)
-                    output = await _perform(session, prepared, order)
+                    return await _perform(session, prepared, order)
             except (StepFailed, Unreachable) as error:
-                if order.component not in WORKER:
-                    raise StepFailed(
-                        f"{restore_procedure.describe(order)} failed: {error}\n"
-                        "Fix the cause, then run the same command again to continue."
-                    ) from error
-                warnings.append(f"Restart {order.component} on {order.host} yourself: {error}")
-                continue
-            if order.operation == "prepare":
-                status = _parse_status(order.host, output)
-                _require_compatible(status.version, _version(state, order.host))
-                revision = max(revision, status.revision)
-        _pending_file(session).unlink(missing_ok=True)
+                if order.component in WORKER:
+                    warnings.append(f"Restart {order.component} on {order.host} yourself: {error}")
+                    return ""
+                retry = "with --finish" if attempt.verified else "again"
+                raise StepFailed(
+                    f"{message} failed: {error}\nFix the cause, or remove the host from pawl.yaml "
+                    f"if it is permanently gone. Then run the same command {retry}."
+                ) from error
+
+        if not attempt.verified:
+            previous_data = await _replace_data(session, prepared, steps[:split], perform)
+            attempt = replace(attempt, previous_data=previous_data)
+        revisions = await verify(
+            session, database.key_revision + restore.bump, restore.token, report
+        )
+        attempt = replace(attempt, verified=True)
+        _save_pending(session, attempt)
+        for order in steps[split + 1 :]:
+            if (order.host, order.component) not in serving:
+                await perform(order)
         async with _progress("Waiting for the API servers", report):
             warnings += await _wait_for_api(session, state)
+        _pending_file(session).unlink(missing_ok=True)
     warnings += [
         f"{h.name} is unreachable; restart its kubelet when it is back."
         for h in state.hosts
@@ -191,14 +292,39 @@ async def run(session: Session, prepared: PreparedRestore, report: Report) -> Re
     if session.config.workers.from_api and not state.nodes:
         warnings.append("The worker list was unavailable. Restart the kubelet on every worker.")
     return RestoreResult(
-        snapshot_revision=revision,
+        snapshot_revision=database.revision,
         revisions=revisions,
-        previous_data={
-            m.host: f"{m.member_dir.rpartition('/')[0]}/before-{restore.stamp}"
-            for m in restore.members
-        },
+        previous_data=attempt.previous_data,
         warnings=tuple(warnings),
     )
+
+
+async def _replace_data(
+    session: Session,
+    prepared: PreparedRestore,
+    steps: Sequence[RestoreStep],
+    perform: Callable[[RestoreStep], Awaitable[str]],
+) -> dict[str, list[str]]:
+    """Run the steps up to the start of etcd, and return `RestoreResult.previous_data`. After a
+    failure, delete the temporary files on the hosts."""
+    restore, previous_data = prepared.attempt.restore, dict[str, list[str]]()
+    try:
+        for order in steps:
+            if order.operation == "stop":
+                _save_pending(session, prepared.attempt)
+            output = await perform(order)
+            if order.operation == "prepare":
+                status = _parse_status(order.host, output)
+                _require_compatible(status.version, _version(prepared.state, order.host))
+            elif order.operation == "activate":
+                previous_data[order.host] = [single_line(line) for line in output.splitlines()]
+    except PawlError:
+        for member in restore.members:
+            with suppress(StepFailed, Unreachable):  # The next attempt also deletes the files.
+                command = restore_procedure.member_command("clean", member, restore)
+                await _execute(session, member.host, command, prepared.snapshot.file)
+        raise
+    return previous_data
 
 
 async def verify(session: Session, revision: int, token: str, report: Report) -> dict[str, int]:
@@ -264,9 +390,9 @@ async def _perform(session: Session, prepared: PreparedRestore, order: RestoreSt
         if order.operation == "prepare"
         else ""
     )
-    output = ""
-    for command in restore_procedure.commands(order, prepared.restore, session.config, tools):
-        output = await _execute(session, order.host, command, prepared.file)
+    output, restore = "", prepared.attempt.restore
+    for command in restore_procedure.commands(order, restore, session.config, tools):
+        output = await _execute(session, order.host, command, prepared.snapshot.file)
     return output
 
 
@@ -385,15 +511,14 @@ def _pending_file(session: Session) -> Path:
     return session.state_dir / "etcd-restore.json"
 
 
-def _pending(session: Session) -> Restore | None:
-    """Return the saved record of an interrupted etcd restore, or None. If the record is missing,
-    the restore starts from the beginning, which is safe."""
+def _pending(session: Session) -> Attempt | None:
+    """Return the saved record of an interrupted etcd restore, or None."""
     try:
-        return msgspec.json.decode(_pending_file(session).read_bytes(), type=Restore)
+        return msgspec.json.decode(_pending_file(session).read_bytes(), type=Attempt)
     except (FileNotFoundError, msgspec.DecodeError):
         return None
 
 
-def _save_pending(session: Session, restore: Restore) -> None:
+def _save_pending(session: Session, attempt: Attempt) -> None:
     _pending_file(session).parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    _pending_file(session).write_bytes(msgspec.json.encode(restore))
+    write_atomic(_pending_file(session), msgspec.json.encode(attempt))

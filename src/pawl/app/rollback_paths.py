@@ -7,6 +7,7 @@ from pathlib import Path
 
 import msgspec
 
+from pawl.app.etcd_data import served_revision
 from pawl.app.observe import observe_with_retry
 from pawl.core.engine import plan_records
 from pawl.core.engine.checksums import with_rollback_checksums
@@ -143,8 +144,10 @@ async def prepare_rollback(
             preparation, state, session.artifacts, session.runtime
         )
         return RollbackProcedure(option=selected, plan=preparation, restore_follows=True)
+    hosts = [m.host for m in state.members]
+    revision = await served_revision(session.etcd, hosts) if hosts else None
     if manual_restore.is_required(state):
-        commands = manual_restore.script(state, snapshot.backup, snapshot.at)
+        commands = manual_restore.script(state, snapshot.backup, revision)
         return RollbackProcedure(option=selected, commands=commands)
     verifier = (
         sys.executable,
@@ -155,7 +158,8 @@ async def prepare_rollback(
         f"--config={session.path.absolute()}",
     )
     return RollbackProcedure(
-        option=selected, commands=restore.script(state, config, snapshot, versions, verifier)
+        option=selected,
+        commands=restore.script(state, config, snapshot, versions, verifier, revision),
     )
 
 

@@ -9,14 +9,16 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import shutil
 import signal
 import ssl
 import subprocess
 import sys
 import threading
 import time
+import uuid
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -24,8 +26,10 @@ import anyio
 import pytest
 import yaml
 
+from pawl.app.etcd_restore import Attempt, prepare
 from pawl.app.wiring import open_session
 from pawl.core.model.backup import Backup, BackupRecord
+from pawl.core.model.errors import Refused
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.planning.rollback import restore
 from support.binaries import binaries
@@ -40,13 +44,13 @@ set -- $SSH_CONNECTION "$@"
 host={at}/$3
 shift 4
 [ "$1" != --no-block ] || shift
+[ ! -e "$host.fails-to-$1" ] || {{ echo "Failed to $1 $2" >&2; exit 1; }}
 case "$*" in *etcd.service*) ;; *) exit 0 ;; esac
 case $1 in
 show) echo "FragmentPath=$host.service"; exit ;;
 stop | restart) ;;
 *) exit 0 ;;
 esac
-[ ! -e "$host.fails-to-$1" ] || {{ echo "Failed to $1 etcd.service" >&2; exit 1; }}
 read -r pid <"$host.pid" && kill -9 "$pid" 2>/dev/null
 while grep -q '^State:.[^Z]' "/proc/${{pid:-0}}/status" 2>/dev/null; do sleep 0.05; done
 [ "$1" = restart ] || exit 0
@@ -143,8 +147,8 @@ class Rig:
         if without:
             (directory / without).unlink()
 
-    def systemctl(self, verb: str) -> None:
-        for address in HOSTS.values():
+    def systemctl(self, verb: str, hosts: Iterable[str] = HOSTS) -> None:
+        for address in (HOSTS[host] for host in hosts):
             environment = {**os.environ, "SSH_CONNECTION": f"- - {address} -"}
             subprocess.run([self._systemctl, verb, "etcd.service"], check=True, env=environment)
 
@@ -169,8 +173,48 @@ class Rig:
             time.sleep(0.2)
         return result.stdout.strip()
 
-    def values(self) -> set[str]:
-        return {self.etcdctl("get", "key", "--print-value-only", hosts=[h]) for h in HOSTS}
+    def values(self, hosts: Iterable[str] = HOSTS) -> set[str]:
+        return {self.etcdctl("get", "key", "--print-value-only", hosts=[h]) for h in hosts}
+
+    def revision(self) -> int:
+        return int(json.loads(self.etcdctl("get", "key", "-w", "json"))["header"]["revision"])
+
+    def save(self, value: str) -> str:
+        """Write the value, and return the path of a snapshot that contains it."""
+        path = f"{self.at}/{value}.db"
+        self.etcdctl("put", "key", value, hosts=["etcd-1"])
+        self.etcdctl("snapshot", "save", path, hosts=["etcd-1"])
+        return path
+
+    @contextmanager
+    def failing(self, address: str, verb: str) -> Iterator[None]:
+        """Make a systemctl verb fail on one host."""
+        fault = self.at / f"{address}.fails-to-{verb}"
+        fault.touch()
+        yield
+        fault.unlink()
+
+    def lose(self, host: str) -> None:
+        """Stop a member, and remove its host from pawl.yaml."""
+        self.systemctl("stop", [host])
+        config = yaml.safe_load(self.config.read_text())
+        config["hosts"] = [h for h in config["hosts"] if h["name"] != host]
+        self.config.write_text(yaml.safe_dump(config))
+
+    def erase(self) -> None:
+        """Stop all members, and delete their data."""
+        self.systemctl("stop")
+        for name in ("data", "wal"):
+            shutil.rmtree(self.at / name)
+
+    def prepare(self, path: str, *, finish: bool = False) -> Attempt:
+        """Run only the checks of a restore, in this process."""
+
+        async def check() -> Attempt:
+            async with open_session(self.config) as session:
+                return (await prepare(session, Path(path), print, finish=finish)).attempt
+
+        return anyio.run(check)
 
     def argv(self, verb: str) -> list[str]:
         return [sys.executable, "-m", "pawl", "etcd", verb, f"--config={self.config}"]
@@ -180,7 +224,7 @@ class Rig:
         argv = [*self.argv(verb), *words]
         result = subprocess.run(argv, input=stdin, capture_output=True, text=True, check=False)
         assert result.returncode == code, result.stdout + result.stderr
-        return result.stderr if code else result.stdout
+        return result.stderr if code > 1 else result.stdout
 
 
 @pytest.fixture
@@ -236,8 +280,10 @@ def test_rollback_script_restores_data_and_binary_and_verifies_them(
 
     script = rig.at / "restore.sh"
     script.write_text(anyio.run(generate))
-    for _ in range(2):  # a second run changes nothing
-        result = subprocess.run(["sh", script], capture_output=True, text=True, check=False)
+    for options in ([], ["--finish"]):  # the second run changes no data
+        result = subprocess.run(
+            ["sh", script, *options], capture_output=True, text=True, check=False
+        )
         assert result.returncode == 0, f"{result.stdout}{result.stderr}"
         assert result.stdout.count("verified at revision") == len(HOSTS)
         assert rig.values() == {"then"}
@@ -246,12 +292,14 @@ def test_rollback_script_restores_data_and_binary_and_verifies_them(
         if not rig.etcdctl("get", "later"):
             rig.etcdctl("put", "later", "written after the restore")
     assert json.loads(rig.etcdctl("get", "later", "-w", "json"))["kvs"][0]["version"] == 1
-    left = sorted(p.name for p in (rig.at / "data/etcd-1").iterdir())
-    assert left == ["before-19700101T000000Z", "member"]
-    assert list((rig.at / "wal.before-19700101T000000Z").glob("*.wal"))
+    result = subprocess.run(["sh", script], capture_output=True, text=True, check=False)
+    assert (result.returncode, "has already replaced" in result.stderr) == (1, True)
+    kept, member = sorted(p.name for p in (rig.at / "data/etcd-1").iterdir())
+    assert member == "member"
+    assert list((rig.at / f"wal.{kept}").glob("*.wal"))
 
 
-def test_restore_command_resumes_and_recovers_a_cluster_that_is_down(rig: Rig) -> None:
+def test_repeated_restore_recovers_a_cluster_that_is_down_and_raises_the_revision(rig: Rig) -> None:
     rig.start(NEW)
     rig.etcdctl("put", "key", "then")
     assert rig.values() == {"then"}
@@ -261,28 +309,85 @@ def test_restore_command_resumes_and_recovers_a_cluster_that_is_down(rig: Rig) -
     truncated = rig.at / "truncated.db"
     truncated.write_bytes(Path(saved["path"]).read_bytes()[:-512])
     assert "not a complete etcd snapshot" in rig.pawl("restore", str(truncated), "-y", code=2)
-    assert "not confirmed" in rig.pawl("restore", saved["path"], code=2, stdin="yes\n")
+    prompt = rig.pawl("restore", saved["path"], code=2, stdin="yes\n")
+    assert "not confirmed" in prompt
+    assert "Revision: 2\n  File age: " in prompt
     assert rig.values() == {"since"}
 
     rig.systemctl("stop")
     (rig.at / "data/etcd-2").rename(rig.at / "lost disk")
-    fault = rig.at / f"{HOSTS['etcd-3']}.fails-to-restart"
-    fault.touch()
-    assert "Failed to restart" in rig.pawl("restore", saved["path"], code=4, stdin="shop\n")
-    fault.unlink()
-    result = json.loads(rig.pawl("restore", saved["path"], "--yes", "-o", "json"))
-    assert result["revisions"] == dict.fromkeys(HOSTS, saved["revision"] + restore.BUMP)
+    with rig.failing("127.0.0.1", "restart"):
+        assert "with --finish" in rig.pawl("restore", saved["path"], code=4, stdin="shop\n")
     assert rig.values() == {"then"}
-    (kept,) = (rig.at / "data/etcd-3").glob("before-*")
-    assert result["previous_data"]["etcd-3"] == str(kept)
-    assert (kept / "snap/db").exists()
 
-    # A completed restore is not resumed, and revisions only grow.
-    rig.etcdctl("put", "key", "again")
+    rig.etcdctl("put", "key", "damaged again")
+    seen = rig.revision()
+    rig.systemctl("stop")
     (rig.at / f"opt/etcd/{NEW}/etcdutl").unlink()  # pawl uploads one from its cache
-    again = json.loads(rig.pawl("restore", saved["path"], "--yes", "-o", "json"))
+    result = json.loads(rig.pawl("restore", saved["path"], "--yes", "-o", "json"))
     assert rig.values() == {"then"}
-    assert min(again["revisions"].values()) > 2 * restore.BUMP
+    assert min(result["revisions"].values()) > seen > restore.BUMP
+    original, damaged = sorted((rig.at / "data/etcd-3").glob("before-*"))
+    assert result["previous_data"]["etcd-3"] == [str(original), str(damaged)]
+    assert b"since" in (original / "snap/db").read_bytes()
+
+
+def test_finish_keeps_the_writes_since_an_interrupted_restore(rig: Rig) -> None:
+    rig.start(OLD)
+    other, snapshot = rig.save("other"), rig.save("then")
+    with rig.failing("127.0.0.1", "restart"):
+        rig.pawl("restore", snapshot, "--yes", code=4)
+    rig.etcdctl("put", "key", "new work")
+    assert "with --finish" in rig.pawl("restore", snapshot, code=2)
+    with pytest.raises(Refused, match="no interrupted restore"):
+        rig.prepare(other, finish=True)
+    assert "Finished the earlier restore" in rig.pawl("restore", snapshot, "--yes", "--finish")
+    assert rig.values() == {"new work"}
+    with pytest.raises(Refused, match="no interrupted restore"):
+        rig.prepare(snapshot, finish=True)
+
+
+def test_restore_succeeds_after_hosts_are_lost_with_and_without_quorum(rig: Rig) -> None:
+    rig.start(NEW)
+    snapshot = rig.save("then")
+    with rig.failing(HOSTS["etcd-3"], "restart"):
+        assert "Failed to restart" in rig.pawl("restore", snapshot, "--yes", code=4)
+    rig.lose("etcd-3")
+    rig.etcdctl("put", "key", "since", hosts=["etcd-1"])  # etcd has quorum, and lists etcd-3
+    with pytest.raises(Refused, match="no interrupted restore"):
+        rig.prepare(snapshot, finish=True)
+    with rig.failing(HOSTS["etcd-2"], "stop"):
+        assert "Failed to stop" in rig.pawl("restore", snapshot, "--yes", code=4)
+    assert [*rig.at.glob("data/*/pawl-*"), *rig.at.glob("wal.restored-*")] == []
+    rig.lose("etcd-2")
+    rig.pawl("restore", snapshot, "--yes")
+    assert rig.values(["etcd-1"]) == {"then"}
+    assert len(rig.etcdctl("member", "list", hosts=["etcd-1"]).splitlines()) == 1
+
+
+def test_snapshot_of_another_cluster_at_the_same_addresses_needs_an_option(rig: Rig) -> None:
+    def create_cluster(name: str) -> str:
+        rig.start(NEW)
+        namespace = {"metadata": {"name": "kube-system", "uid": str(uuid.uuid4())}}
+        rig.etcdctl("put", "/registry/namespaces/kube-system", json.dumps(namespace))
+        return rig.save(name)
+
+    foreign = create_cluster("staging")
+    rig.etcdctl("put", "--", "kube-root-ca.crt", (rig.at / "ca.crt").read_text())
+    before_data_loss = rig.save("same-ca")
+    rig.erase()
+    assert "revision that etcd served is unknown" in rig.prepare(before_data_loss).warnings[0]
+
+    own = create_cluster("production")
+    assert "kube-system namespace UID" in rig.pawl("restore", foreign, "--yes", code=2)
+    assert rig.values() == {"production"}
+    rig.systemctl("stop")
+    with pytest.raises(Refused, match="another cluster"):
+        rig.prepare(foreign)
+    assert rig.prepare(own).warnings == ()
+    assert "revision that etcd served is unknown" in rig.prepare(before_data_loss).warnings[0]
+    rig.pawl("restore", foreign, "--yes", "--allow-other-cluster")
+    assert rig.values() == {"staging"}
 
 
 @pytest.mark.parametrize("missing", ["", "etcdctl"])
@@ -294,7 +399,7 @@ def test_commands_save_and_restore_a_snapshot_of_etcd_3_4(rig: Rig, missing: str
     assert rig.values() == {"then"}
     saved = json.loads(rig.pawl("snapshot", "-o", "json"))
     rig.etcdctl("put", "key", "since")
-    rig.pawl("restore", saved["path"], "--yes")
+    assert "cannot raise the revision" in rig.pawl("restore", saved["path"], "--yes", code=1)
     assert rig.values() == {"then"}
 
 

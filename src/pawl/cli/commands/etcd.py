@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -54,6 +55,8 @@ def restore(
     /,
     *,
     yes: Annotated[bool, Parameter(name=["--yes", "-y"], negative=())] = False,
+    finish: Annotated[bool, Parameter(negative=())] = False,
+    allow_other_cluster: Annotated[bool, Parameter(negative=())] = False,
     output: Output = "table",
     config: ConfigFile = None,
 ) -> int:
@@ -61,7 +64,8 @@ def restore(
 
     The API is down during the restore. pawl verifies the restored revision on every member before
     it starts the API servers, and keeps the previous data on each host. The restore also works
-    while etcd or the API is down. If the restore is interrupted, run the same command again.
+    while etcd or the API is down. If the restore is interrupted, run the same command again to
+    start over.
 
     A restore does not change the version of any component. To undo an upgrade, use `pawl rollback`.
 
@@ -80,32 +84,44 @@ def restore(
         A snapshot from `pawl etcd snapshot`, from a run, or from `etcdctl snapshot save`.
     yes
         Do not prompt for confirmation.
+    finish
+        Finish a restore that was interrupted after etcd was verified. pawl only restarts the
+        Kubernetes components, so the writes since that restore are kept.
+    allow_other_cluster
+        Restore the snapshot even if it appears to belong to another cluster.
     """
+    prepare = partial(etcd_restore.prepare, finish=finish, other_cluster=allow_other_cluster)
 
     async def preview() -> PreparedRestore:
         async with wiring.open_session(config) as session:
-            return await etcd_restore.prepare(session, file, _report)
+            return await prepare(session, file, _report)
 
-    async def execute() -> RestoreResult:
+    async def execute(confirmed: PreparedRestore | None) -> RestoreResult:
         async with wiring.open_session(config) as session:
-            prepared = await etcd_restore.prepare(session, file, _report)
-            if yes:
+            prepared = await prepare(session, file, _report)
+            if confirmed is None:
                 _summarize(prepared)
+            elif _scope(confirmed) != _scope(prepared):
+                change = "The snapshot or the etcd members changed during the prompt."
+                raise Refused([f"{change} Run the command again."])
             return await etcd_restore.run(session, prepared, _report)
 
     try:
-        if not yes:  # the prompt runs outside the event loop, which would swallow Ctrl-C
-            _confirm(asyncio.run(preview()))
-        result = asyncio.run(execute())
+        shown = None if yes else asyncio.run(preview())
+        if shown:  # the prompt runs outside the event loop, which would swallow Ctrl-C
+            _confirm(shown)
+        result = asyncio.run(execute(shown))
     except etcd_restore.ManualRestore as manual:
         _report(f"Restore the snapshot manually. {manual.procedure}")
         raise
     if output != "table":
         print(tabular.document(result, output), end="")
     else:
-        print(f"Restored and verified the snapshot of revision {result.snapshot_revision}.")
-        for host, directory in result.previous_data.items():
-            print(f"  {host}: now at revision {result.revisions[host]}; previous data: {directory}")
+        outcome = "Finished the earlier restore of" if finish else "Restored and verified"
+        print(f"{outcome} the snapshot of revision {result.snapshot_revision}.")
+        for host, revision in result.revisions.items():
+            directories = ", ".join(result.previous_data.get(host, ["none"]))
+            print(f"  {host}: now at revision {revision}; previous data: {directories}")
         for warning in result.warnings:
             print(f"Warning: {warning}")
     return exit_codes.FINDINGS if result.warnings else exit_codes.DONE
@@ -140,13 +156,25 @@ async def verify(
     return exit_codes.DONE
 
 
+def _scope(prepared: PreparedRestore) -> object:
+    """Return the parts of a restore that the operator's confirmation applies to."""
+    return prepared.snapshot.sha256, prepared.attempt.restore.members
+
+
 def _summarize(prepared: PreparedRestore) -> None:
-    if prepared.resumed:
-        _report(f"Resuming the restore that started at {prepared.restore.stamp}.")
-    _report(f"Restoring {prepared.file} replaces the data of cluster {prepared.state.cluster}:")
-    for member in prepared.restore.members:
+    _report(prepared.snapshot.describe())
+    if prepared.attempt.verified:
+        _report("Finishing the interrupted restore. The current etcd data is kept.")
+        return
+    _report(f"The restore replaces the data of cluster {prepared.state.cluster}:")
+    for member in prepared.attempt.restore.members:
         _report(f"  {member.host}: {member.member_dir} {member.wal_dir}".rstrip())
     _report("All writes since the snapshot are lost, and the API is down during the restore.")
+    if prepared.can_finish:
+        _report(
+            "An interrupted restore has already started etcd on this snapshot. To keep the writes "
+            "since then, press Ctrl-C and run the command with --finish."
+        )
 
 
 def _confirm(prepared: PreparedRestore) -> None:

@@ -1943,7 +1943,7 @@ _pawl() {
           ;;
         "etcd restore")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--yes" "-y" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
+            local -a _c=("--yes" "-y" "--finish" "--allow-other-cluster" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do

@@ -282,6 +282,8 @@ complete -c pawl -n '__fish_pawl_using_command etcd restore' -s h -d 'Display th
 complete -c pawl -n '__fish_pawl_using_command etcd restore' -l version -d 'Display application version.'
 complete -c pawl -n '__fish_pawl_using_command etcd restore' -l yes -d 'Do not prompt for confirmation.'
 complete -c pawl -n '__fish_pawl_using_command etcd restore' -s y -d 'Do not prompt for confirmation.'
+complete -c pawl -n '__fish_pawl_using_command etcd restore' -l finish -d 'Finish a restore that was interrupted after etcd was verified. pawl only restar…'
+complete -c pawl -n '__fish_pawl_using_command etcd restore' -l allow-other-cluster -d 'Restore the snapshot even if it appears to belong to another cluster.'
 complete -c pawl -n '__fish_pawl_using_command etcd restore' -l output -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command etcd restore' -s o -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command etcd restore' -l config -r -F -d 'The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml.'

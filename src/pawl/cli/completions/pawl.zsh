@@ -919,6 +919,8 @@ _cyclopts_pawl() {
                     '1:A snapshot from pawl etcd snapshot, from a run, or from etcdctl snapshot save.:_files' \
                     '--yes[Do not prompt for confirmation.]' \
                     '-y[Do not prompt for confirmation.]' \
+                    '--finish[Finish a restore that was interrupted after etcd was verified. pawl only restar…]' \
+                    '--allow-other-cluster[Restore the snapshot even if it appears to belong to another cluster.]' \
                     "*--output[The output format.]:output:(table json yaml)" \
                     "*-o[The output format.]:o:(table json yaml)" \
                     '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -15,7 +16,7 @@ from pawl.core.model.facts import edits
 from pawl.core.model.facts.etcd_settings import Setting
 from pawl.core.model.facts.images import image_of
 from pawl.core.model.settings.layout import BinaryConfig, LayoutConfig
-from pawl.core.planning.rollback import pods, restore
+from pawl.core.planning.rollback import manual_restore, pods, restore
 from pawl.core.preflight.host_config.etcd import Launch, resolve
 from support.cluster_states import cluster, config
 
@@ -123,6 +124,38 @@ def test_script_restores_into_the_host_directory_of_a_static_pod() -> None:
     state = edits.installed(state, "etcd-1", "etcd", settings=resolve(replace(launch, mounts={})))
     with pytest.raises(Refused, match="not in a known directory"):
         restore.members_of(state, config(state))
+
+
+def test_each_script_is_a_new_restore_above_the_current_revision() -> None:
+    state = replace(cluster(members=1), taken_at=60.0)
+    backup = Backup(
+        step="", path="/b", sha256="0", size=1, revision=7, etcd="3.5.33", verification=""
+    )
+    made = BackupRecord(run="r", at=0.0, backup=backup)
+
+    def scripts(current: int | None) -> tuple[str, str]:
+        automatic = restore.script(state, config(state), made, {}, current_revision=current)
+        return automatic, manual_restore.script(state, backup, current)
+
+    for script in scripts(2_000_000_050):
+        assert "--revision=3000000050 --token=pawl-19700101T000100Z" in script
+        assert "may miss writes" not in script
+    for script in (*scripts(None), *scripts(6)):
+        assert "may miss writes" in script
+
+
+def test_space_is_checked_after_deleting_only_the_files_of_earlier_attempts(tmp_path: Path) -> None:
+    old = "20200101T000000Z"
+    kept = {"member", "wal", f"before-{old}", f"wal.before-{old}", "pawl-backup.db"}
+    for name in (*kept, f"pawl-{old}.db", f"pawl-restored-{old}", f"wal.restored-{old}"):
+        (tmp_path / name).mkdir()
+    size = shutil.disk_usage(tmp_path).total // 2
+    argv = ["sh", "-s", "reserve", "now", f"{tmp_path}/member", f"{tmp_path}/wal", str(size)]
+    done = subprocess.run(
+        argv, input=restore.MEMBER_SCRIPT, capture_output=True, text=True, check=False
+    )
+    assert (done.returncode, "but the restore needs" in done.stderr) == (1, True)
+    assert {path.name for path in tmp_path.iterdir()} == kept
 
 
 def _unquoted(word: str) -> str:

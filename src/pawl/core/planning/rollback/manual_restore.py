@@ -11,7 +11,13 @@ from pawl.core.model.backup import Backup
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.text import single_line
 from pawl.core.model.version import Version
-from pawl.core.planning.rollback.restore import Member, Restore, bump_for, identity_flags
+from pawl.core.planning.rollback.restore import (
+    Member,
+    Restore,
+    bump_for,
+    identity_flags,
+    revision_warnings,
+)
 from pawl.core.preflight.etcd import snapshot_tools
 
 REASON = "pawl cannot restore the snapshot without SSH access to every etcd and control plane host."
@@ -26,8 +32,8 @@ def is_required(state: ClusterState) -> bool:
     return not (has_servers and all(h.ssh for h in hosts))
 
 
-def procedure(state: ClusterState, backup: Backup, at: float) -> list[str]:
-    """Return the lines of the procedure. `at` is the Unix time that identifies the restore.
+def procedure(state: ClusterState, backup: Backup, current_revision: int | None) -> list[str]:
+    """Return the lines of the procedure. `current_revision` is etcd's revision, if known.
 
     Without quorum there is no member list, so the commands then have placeholders.
     """
@@ -40,7 +46,10 @@ def procedure(state: ClusterState, backup: Backup, at: float) -> list[str]:
         for n, h in enumerate((h for h in state.hosts if "etcd" in h.roles), start=1)
     ]
     version = backup.etcd or _PLACEHOLDER_VERSION
-    restore = Restore(sha256=backup.sha256, at=at, bump=bump_for(version), members=tuple(members))
+    bump = bump_for(version, backup.revision, current_revision)
+    restore = Restore(
+        sha256=backup.sha256, size=backup.size, at=state.taken_at, bump=bump, members=tuple(members)
+    )
     tool = [snapshot_tools(Version.parse(version))[0], "snapshot", "restore", "snapshot.db"]
     revision = backup.revision + restore.bump
     release = f"etcd {backup.etcd}" if backup.etcd else "the etcd version of the snapshot"
@@ -64,12 +73,13 @@ def procedure(state: ClusterState, backup: Backup, at: float) -> list[str]:
         "taken. In a machine group, publish that version first.",
         "8. Restart or replace every worker, so that it discards its caches. No kubelet may be "
         "newer than the control plane. Delete the Nodes of machines that no longer exist.",
+        *revision_warnings(bump, backup.revision, current_revision),
     ]
     return [single_line(line) for line in lines]
 
 
-def script(state: ClusterState, backup: Backup, at: float) -> str:
+def script(state: ClusterState, backup: Backup, current_revision: int | None) -> str:
     """Return the procedure as the comments of a shell script that fails if it is run."""
-    comments = (f"# {line}" for line in procedure(state, backup, at))
+    comments = (f"# {line}" for line in procedure(state, backup, current_revision))
     message = shlex.quote(f"{REASON} Follow the steps in this file.")
     return "\n".join(["#!/bin/sh", *comments, f"echo {message} >&2", "exit 2", ""])

@@ -10,7 +10,7 @@
     verify    check that every member serves the restored data
     start     start the control plane, and restart the components that cache API objects
 
-Every command is safe to repeat, so an interrupted restore continues when it is run again.
+Every command is safe to repeat, and a new restore can start wherever an earlier one stopped.
 Reference: https://etcd.io/docs/v3.6/op-guide/recovery/
 """
 
@@ -49,9 +49,7 @@ second."""
 BUMP_SINCE = {Minor(3, 4): Version.parse("3.4.28"), Minor(3, 5): Version.parse("3.5.10")}
 """The first etcd releases whose snapshot restore supports `--bump-revision` (etcd's CHANGELOG-3.4
 and CHANGELOG-3.5)."""
-UPLOAD = (
-    'umask 077; mkdir -p -- "${1%/*}" && dd bs=1M iflag=fullblock oflag=dsync status=none of="$1"'
-)
+UPLOAD = 'umask 077; dd bs=1M iflag=fullblock oflag=dsync status=none of="$1"'
 """A script that writes an uploaded snapshot to the file $1. It flushes each block, because one
 large flush would stall an etcd member on the same disk."""
 PLACE = (
@@ -85,17 +83,18 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Restore(msgspec.Struct, frozen=True, kw_only=True):
-    """The parameters of one etcd snapshot restore, which must not change when an interrupted
-    restore is resumed.
+    """The parameters of one etcd snapshot restore.
 
     Attributes:
         sha256: The checksum of the snapshot.
+        size: The size of the snapshot in bytes.
         at: The Unix time that identifies this restore.
         bump: The number to add to the snapshot's revision.
         members: The members of the restored cluster.
     """
 
     sha256: str
+    size: int
     at: float
     bump: int
     members: tuple[Member, ...]
@@ -146,14 +145,33 @@ def versions_after_restore(
     return versions
 
 
-def bump_for(version: str, current_revision: int = 0) -> int:
+def bump_for(version: str, snapshot_revision: int, current_revision: int | None) -> int:
     """Return the amount by which to increase etcd's revision during a snapshot restore, or 0 if
     this etcd release does not support that.
 
-    The current revision is included because an earlier restore may already have raised it.
+    The restored revision exceeds the current one, which an earlier restore may have raised.
     """
     release = Version.parse(version)
-    return BUMP + current_revision if release >= BUMP_SINCE.get(release.minor_line, release) else 0
+    if release < BUMP_SINCE.get(release.minor_line, release):
+        return 0
+    return BUMP + max(0, (current_revision or 0) - snapshot_revision)
+
+
+def revision_warnings(bump: int, snapshot_revision: int, current_revision: int | None) -> list[str]:
+    """Return a warning unless the restored revision exceeds every revision that clients have seen.
+
+    A current revision below the snapshot's means that etcd started on empty or old data.
+    """
+    if not bump:
+        cause = "This etcd release cannot raise the revision in a restore"
+    elif current_revision is None or current_revision < snapshot_revision:
+        cause = "The last revision that etcd served is unknown"
+    else:
+        return []
+    return [
+        f"{cause}, so watches may miss writes. After the restore, restart every operator and "
+        "controller that runs in the cluster."
+    ]
 
 
 def member_id(peer_urls: Sequence[str], token: str) -> int:
@@ -166,25 +184,36 @@ def member_id(peer_urls: Sequence[str], token: str) -> int:
     return int.from_bytes(digest.digest()[:8])
 
 
-def members_of(state: ClusterState, config: Config) -> tuple[Member, ...]:
+def members_of(
+    state: ClusterState, config: Config, earlier: Sequence[Member] = ()
+) -> tuple[Member, ...]:
     """Return the etcd members to restore. They are taken from etcd's member list or, if etcd has
     lost quorum, from each member's configuration.
+
+    `earlier` has the members of an interrupted restore. If one of their hosts has been removed
+    from pawl.yaml, it is omitted even if etcd still lists it.
 
     Raises:
         Refused: A member's host, identity or storage is unknown or unsupported.
     """
-    if unknown := [m.name for m in state.members if state.host(m.host) is None]:
+    removed = {m.peer_urls for m in earlier if state.host(m.host) is None}
+    listed = [m for m in state.members if m.peer_urls not in removed]
+    if unknown := [m.name for m in listed if state.host(m.host) is None]:
         raise Refused(
             [
-                f"PAWL-P009 etcd member {name} runs on no host in pawl.yaml. {_ADD_HOST}"
+                f"PAWL-P009 etcd member {name} runs on no host in pawl.yaml. {_ADD_HOST} If it is "
+                "permanently gone, remove the member with `etcdctl member remove`."
                 for name in unknown
             ]
         )
-    hosts = {m.host for m in state.members} | {h.name for h in state.hosts if "etcd" in h.roles}
-    return tuple(_member(host, state, config) for host in sorted(hosts))
+    hosts = {m.host for m in listed} | {h.name for h in state.hosts if "etcd" in h.roles}
+    urls = {m.host: m.peer_urls for m in earlier}
+    return tuple(_member(host, state, config, urls.get(host, ())) for host in sorted(hosts))
 
 
-def _member(host: str, state: ClusterState, config: Config) -> Member:
+def _member(
+    host: str, state: ClusterState, config: Config, earlier_urls: tuple[str, ...]
+) -> Member:
     installed, listed = state.installed(host, "etcd"), state.member(host)
     settings = installed.etcd_settings
     member_dir, wal_dir = settings.member_dir, settings.wal_dir
@@ -193,7 +222,7 @@ def _member(host: str, state: ClusterState, config: Config) -> Member:
         wal_dir = wal_dir or settings.value("--wal-dir") or f"{member_dir}/wal"
     name = listed.name if listed else settings.value("--name") or "default"
     advertised = settings.value("--initial-advertise-peer-urls").split(",")
-    peer_urls = listed.peer_urls if listed else tuple(filter(None, advertised))
+    peer_urls = listed.peer_urls if listed else tuple(filter(None, advertised)) or earlier_urls
     separate = wal_dir != f"{member_dir}/wal"
     problem = None
     if not member_dir.startswith("/") or not wal_dir.startswith("/"):
@@ -299,15 +328,21 @@ def commands(
             yield Command(argv=["ln", "-sfn", order.version, f"{root}/current"])
         case "prepare" | "activate":
             member = next(m for m in restore.members if m.host == order.host)
-            place = [restore.stamp, member.member_dir, member.wal_dir]
             if order.operation == "activate":
-                yield Command(argv=["sh", "-s", "--", "activate", *place], stdin="script")
+                yield member_command("activate", member, restore)
                 return
+            yield member_command("reserve", member, restore, str(restore.size))
             upload = f"{member.member_dir.rpartition('/')[0]}/pawl-{restore.stamp}.db"
             yield Command(argv=["sh", "-c", UPLOAD, "sh", upload], stdin="snapshot")
             source = [tools or f"{root}/{order.version}", restore.sha256]
-            argv = ["sh", "-s", "--", "restore", *place, *source, *identity_flags(member, restore)]
-            yield Command(argv=argv, stdin="script")
+            flags = identity_flags(member, restore)
+            yield member_command("restore", member, restore, *source, *flags)
+
+
+def member_command(verb: str, member: Member, restore: Restore, *arguments: str) -> Command:
+    """Return the command that runs a verb of restore.sh on a member's host."""
+    place = [restore.stamp, member.member_dir, member.wal_dir]
+    return Command(argv=["sh", "-s", "--", verb, *place, *arguments], stdin="script")
 
 
 def identity_flags(member: Member, restore: Restore) -> list[str]:
@@ -336,57 +371,81 @@ def script(
     snapshot: BackupRecord,
     versions: RestoredVersions,
     verifier: Sequence[str] = ("pawl", "etcd", "verify"),
+    current_revision: int | None = None,
 ) -> str:
     """Return the etcd snapshot restore procedure as a shell script that an operator can run from
     their workstation.
 
-    `verifier` is the command line of `pawl etcd verify` for this cluster.
+    `verifier` is the command line of `pawl etcd verify` for this cluster. `current_revision` is
+    etcd's revision, if known. Each script is a separate restore, identified by the time of `state`.
     """
     assert config.ssh is not None  # Otherwise, `manual_restore` applies.
     backup = snapshot.backup
     restore = Restore(
         sha256=backup.sha256,
-        at=snapshot.at,
-        bump=bump_for(backup.etcd),
+        size=backup.size,
+        at=state.taken_at,
+        bump=bump_for(backup.etcd, backup.revision, current_revision),
         members=members_of(state, config),
     )
-    origin = " ".join(f"run {snapshot.run} took at {restore.stamp} (step {backup.step})".split())
+    taken = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(snapshot.at))
+    origin = " ".join(f"run {snapshot.run} took at {taken} (step {backup.step})".split())
     lines = [
         "#!/bin/sh",
         f"# Restores the etcd snapshot that {origin}.",
         "# All later writes are lost, and the API is down for some minutes.",
         "# Review this file, and run it while no other operator is changing the cluster.",
-        "# If it fails, fix the cause and run the same file again to continue.",
+        "# If it fails, fix the cause and run the same file with --finish.",
         "set -eu",
         *openssh.shell_function(config.ssh),
         f"member_script() {{ cat <<'END_OF_SCRIPT'\n{MEMBER_SCRIPT}END_OF_SCRIPT\n}}",
         'if command -v shasum >/dev/null; then sum="shasum -a 256"; else sum=sha256sum; fi',
         f"echo {shlex.quote(f'{backup.sha256}  {backup.path}')} | $sum -c",
     ]
-    configured = {h.name: h for h in config.hosts}
-    for order in restore_steps(state, versions, [m.host for m in restore.members]):
+    members = restore.members
+
+    def line(host: str, command: Command) -> str:
+        return _script_line(state, config, host, command, backup.path)
+
+    lines += [
+        'if [ "${1-}" != --finish ]; then',
+        *(line(m.host, member_command("require-new", m, restore)) for m in members),
+        "fi",
+        "clean() {",
+        *(f"{line(m.host, member_command('clean', m, restore))} || :" for m in members),
+        "}",
+        "trap '[ $? = 0 ] || clean' EXIT",
+    ]
+    configured = {h.name for h in config.hosts}
+    for order in restore_steps(state, versions, [m.host for m in members]):
         host = state.host(order.host)
         is_verified = host and (host.name in configured or host.reachable)
         if not is_verified and order.component in ("kubelet", "kube-proxy"):
             reminder = f"Restart {order.component} on {order.host} yourself: pawl cannot verify it."
             lines += ["", shlex.join(["echo", reminder])]
             continue
-        if host is None:
-            raise Refused([f"PAWL-P009 Host {order.host} is not in pawl.yaml. {_ADD_HOST}"])
         lines += ["", shlex.join(["echo", describe(order)])]
         if order.operation == "verify":
             expected = [f"--revision={backup.revision + restore.bump}", f"--token={restore.token}"]
             lines.append(shlex.join([*verifier, *expected]))
-        login = configured.get(host.name) or HostConfig(
-            name=host.name, address=host.trusted_address, roles=()
-        )
-        for command in commands(order, restore, config):
-            line = shlex.join(["on", *openssh.root_arguments(config.ssh, login, command.argv)])
-            if command.stdin == "script":
-                lines.append(f"member_script | {line}")
-            else:
-                lines.append(
-                    f"{line} <{shlex.quote(backup.path if command.stdin else '/dev/null')}"
-                )
+        lines += [line(order.host, command) for command in commands(order, restore, config)]
     done = "The snapshot is restored and verified. Check `pawl status`, then make a new plan."
-    return "\n".join([*lines, "", shlex.join(["echo", done, *group_reminders(state)]), ""])
+    warnings = revision_warnings(restore.bump, backup.revision, current_revision)
+    ending = shlex.join(["echo", done, *warnings, *group_reminders(state)])
+    return "\n".join([*lines, "", ending, ""])
+
+
+def _script_line(
+    state: ClusterState, config: Config, name: str, command: Command, snapshot: str
+) -> str:
+    """Return the line of the restore script that runs a command on the named host."""
+    assert config.ssh is not None
+    host = state.host(name)
+    if host is None:
+        raise Refused([f"PAWL-P009 Host {name} is not in pawl.yaml. {_ADD_HOST}"])
+    configured = {h.name: h for h in config.hosts}
+    login = configured.get(name) or HostConfig(name=name, address=host.trusted_address, roles=())
+    line = shlex.join(["on", *openssh.root_arguments(config.ssh, login, command.argv)])
+    if command.stdin == "script":
+        return f"member_script | {line}"
+    return f"{line} <{shlex.quote(snapshot if command.stdin else '/dev/null')}"

@@ -1,18 +1,24 @@
-# Restores an etcd snapshot on one member. Both verbs are safe to repeat, and neither deletes data.
+# Restores an etcd snapshot on one member. Every verb is safe to repeat, and none deletes etcd's data.
 #
-# usage: sh -s -- restore STAMP MEMBER_DIR WAL_DIR TOOL_DIR SHA256 FLAG...
-#        sh -s -- activate STAMP MEMBER_DIR WAL_DIR
+# usage: sh -s -- reserve STAMP MEMBER_DIR WAL_DIR SNAPSHOT_BYTES
+#        sh -s -- restore STAMP MEMBER_DIR WAL_DIR TOOL_DIR SHA256 FLAG...
+#        sh -s -- activate|clean|require-new STAMP MEMBER_DIR WAL_DIR
 #
+# reserve   Deletes the temporary files of earlier attempts, and checks the free disk space.
 # restore   Restores the uploaded snapshot next to the member's data, while etcd may still run.
 #           Prints the status of the snapshot as JSON.
 # activate  Moves the current data aside and the restored data into its place. etcd must be stopped.
+#           Prints the directories with previous data, oldest first.
+# clean     Deletes the temporary files of this restore.
+# require-new  Fails if this restore has already replaced the member's data.
 #
 # STAMP identifies the restore. WAL_DIR is "" if the write-ahead log is in MEMBER_DIR.
 set -eu
 umask 077
 verb=$1 stamp=$2 member=$3 wal=$4
 shift 4
-snapshot=${member%/*}/pawl-$stamp.db
+data=${member%/*}
+snapshot=$data/pawl-$stamp.db
 # Renames only work within one file system, so all directories are siblings of the real ones.
 [ ! -L "$member" ] || member=$(readlink -f -- "$member")
 [ ! -L "$wal" ] || wal=$(readlink -f -- "$wal")
@@ -40,6 +46,32 @@ copy_attributes() { # CURRENT RESTORED
 	chcon -R --reference="$reference" -- "$2" 2>/dev/null || true # fails without an SELinux label
 }
 
+remove_staged() { # STAMP_PATTERN
+	# shellcheck disable=SC2086
+	rm -rf -- "$data"/pawl-$1.db "${member%/*}"/pawl-restored-$1
+	# shellcheck disable=SC2086
+	[ -z "$wal" ] || rm -rf -- "$wal".restored-$1
+}
+
+require_space() { # DIRECTORY MIB
+	mkdir -p -- "$1"
+	free=$(($(stat -f -c '%a * %S' -- "$1") / 1048576))
+	[ "$free" -ge "$2" ] ||
+		fail "$1 has $free MiB free, but the restore needs $2 MiB. Free disk space or enlarge the volume."
+}
+
+reserve() {
+	size=$(($1 / 1048576 + 1))
+	segments=128 # etcd preallocates WAL segments of 64 MB: one for the restored data, one for the running member
+	rm -f -- "$snapshot"
+	if [ ! -e "$kept" ]; then
+		remove_staged '????????T??????Z'
+		require_space "${member%/*}" $((2 * size + segments))
+		[ -z "$wal" ] || require_space "${wal%/*}/" "$segments"
+	fi
+	require_space "$data" "$size"
+}
+
 restore() {
 	tools=$1
 	[ "$(sha256sum <"$snapshot" | cut -d' ' -f1)" = "$2" ] || fail "$snapshot has the wrong checksum"
@@ -56,6 +88,7 @@ restore() {
 		sync
 	fi
 	snapshot_tool status "$snapshot" --write-out=json
+	rm -f -- "$snapshot"
 }
 
 replace_directory() { # CURRENT RESTORED KEPT
@@ -74,11 +107,23 @@ replace_directory() { # CURRENT RESTORED KEPT
 activate() {
 	replace_directory "$member" "$staged/member" "$kept"
 	[ -z "$wal" ] || replace_directory "$wal" "$staged_wal" "$kept_wal"
-	rm -rf -- "$staged" "$snapshot"
+	rm -rf -- "$staged"
 	sync
+	ls -d -- "${member%/*}"/before-????????T??????Z*
 }
 
+# A command of a killed pawl process may still be running.
+mkdir -p -- "$data"
+exec 9<"$data"
+flock 9
+
 case $verb in
+reserve) reserve "$@" ;;
+clean) if [ -e "$kept" ]; then rm -f -- "$snapshot"; else remove_staged "$stamp"; fi ;;
+require-new)
+	[ ! -e "$kept" ] || fail "This script has already replaced $member. Run it with --finish to complete the" \
+		"restore and keep any writes since then. To restore the data again afterward, use 'pawl etcd restore'."
+	;;
 restore) restore "$@" ;;
 activate) activate ;;
 *) fail "unknown verb $verb" ;;
