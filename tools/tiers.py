@@ -177,6 +177,12 @@ SHARDS = {
         exclusive_labs=_labs("two_workers"),
         parallel_labs=_labs("restore", "etcd_downgrade"),
     ),
+    "static-pod-restore": Tier(
+        "An etcd restore on one kubeadm node, killed in each phase",
+        exclusive_labs=_labs("kubeadm_restore"),
+        artifacts="cluster",
+        newest=False,
+    ),
     "monitoring": Tier(
         "Probes, pod moves and metric checks",
         exclusive_labs=_labs("probes", "pod_moves", "metric_checks"),
