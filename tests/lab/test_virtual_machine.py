@@ -92,7 +92,9 @@ def test_worker_is_upgraded_rebooted_and_rolled_back(lab_maker: LabMaker, tmp_pa
     before = pawl.complete_status()
     pawl.plan("--to", NEW, "--etcd", "keep", "--reboot", "if-required")
 
-    with traffic({"web": partial(get_web, lab.machine("cp-1").address())}) as responses:
+    request = partial(get_web, lab.machine("cp-1").address())
+    # At four requests per second, some failed while the emulated CPU also started a pod.
+    with traffic({"web": request}, interval=1) as responses:
         run = PawlRun(pawl)
         assert run.finish(timeout=3600) == 0, run.diagnostics()
         assert cluster.ssh(VM, "cat", BOOT_ID) != boot_id

@@ -82,8 +82,10 @@ class Responses:
 
 
 @contextmanager
-def traffic(requests: Mapping[str, Request]) -> Iterator[dict[str, Responses]]:
-    """Send each request at a fixed rate, so that a request that hangs does not delay the next."""
+def traffic(
+    requests: Mapping[str, Request], interval: float = INTERVAL_SECONDS
+) -> Iterator[dict[str, Responses]]:
+    """Send each request every `interval` seconds. One that hangs does not delay the next."""
     results = {name: Responses() for name in requests}
     stop = threading.Event()
 
@@ -92,7 +94,7 @@ def traffic(requests: Mapping[str, Request]) -> Iterator[dict[str, Responses]]:
         times.append(time.time())
 
     def schedule() -> None:
-        while not stop.wait(INTERVAL_SECONDS):
+        while not stop.wait(interval):
             for name in requests:
                 threads.submit(send, name)
 
