@@ -75,6 +75,7 @@ def unit_files(host: str, component: str, flags: list[str]) -> dict[str, str]:
             )
         case _, "kube-scheduler":
             files["/etc/default/scheduler"] = 'OPTS="' + " \\\n  ".join(flags) + '"\n'
+            header = "Wants=kube-apiserver.service\n"
             service = f"EnvironmentFile=-/etc/default/scheduler\n{start} $OPTS"
         case _:
             service = " \\\n  ".join([start, *flags])

@@ -32,7 +32,7 @@ DEFAULT_CONFIG_PATH = "/etc/containerd/certs.d:/etc/docker/certs.d"
 """The `registry.config_path` that some releases print although the file does not set it."""
 REMOVED_IN_2 = ("io.containerd.runtime.v1.linux", "io.containerd.runc.v1", "aufs")
 """The runtimes and the snapshotter that containerd 2.0 removed (its docs/containerd-2.0.md)."""
-MOVED_IN_2 = {
+MOVED_IN_2: dict[tuple[str, ...], tuple[str, ...]] = {
     ("pinned_images", "sandbox"): ("sandbox_image",),
     ("cni", "bin_dirs"): ("cni", "bin_dir"),
     **{
