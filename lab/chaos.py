@@ -1,6 +1,6 @@
-"""Chaos experiments for lab clusters: power loss, network delay, packet loss and pod kills.
+"""Chaos experiments for lab clusters: faults of the network, machines, disks, processes and pods.
 
-Each experiment is a context manager that reverts its fault on exit. Delay and loss use iptables
+Each experiment is a context manager that reverts its fault on exit. Network faults use iptables
 rules in the target machine's network namespace, so they do not affect other machines or labs.
 """
 
@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import contextlib
 import os
+import signal
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
@@ -19,6 +21,7 @@ import anyio
 import anyio.to_thread
 
 from lab.cluster import Lab
+from lab.machines import cgroups, fixed_disks
 from lab.machines.delayline import QUEUE
 from lab.machines.network import netns
 from lab.probe import Prober
@@ -29,8 +32,9 @@ from pawl.core.verify.analysis.pack import Check
 IPTABLES = ("iptables", "-w", "5", "-t", "raw")
 ANY: tuple[str, ...] = ()
 API = ("-p", "tcp", "--dport", "6443")
+WORKSTATION = "workstation"
 START_TIMEOUT = 120.0
-"""Timeout in seconds for the packet delay process to start on a busy host."""
+"""Timeout in seconds for a process to start on a busy host."""
 
 
 class Chaos:
@@ -48,13 +52,8 @@ class Chaos:
                 selector = check.selector or "app=redis"
                 yield await self._kill_pod(check.namespace, selector)
             case "node-power-off":
-                self._require_machine(check.machine)
-                await self._in_thread(self._lab.power_off, check.machine)
-                try:
+                async with self.power_loss(check.machine):
                     yield f"{check.machine} was without power"
-                finally:
-                    with anyio.CancelScope(shield=True):
-                        await self._in_thread(self._lab.power_on, check.machine)
             case "network-delay":
                 async with self._delayed([check.machine], check.milliseconds, ANY):
                     yield f"{check.milliseconds:g} ms of delay to {check.machine}"
@@ -67,6 +66,59 @@ class Chaos:
                     yield f"{check.milliseconds:g} ms of delay to the API of {', '.join(machines)}"
             case None:
                 raise Refused([f"{check.name} is not a chaos experiment"])
+
+    @asynccontextmanager
+    async def power_loss(self, machine: str) -> AsyncIterator[None]:
+        """Kill every process of a machine, and boot it again on exit."""
+        self._require_machine(machine)
+        await self._in_thread(self._lab.power_off, machine)
+        try:
+            yield
+        finally:
+            with anyio.CancelScope(shield=True):
+                await self._in_thread(self._lab.power_on, machine)
+
+    @asynccontextmanager
+    async def partition(self, links: Iterable[tuple[str, str]]) -> AsyncIterator[None]:
+        """Drop the packets of each (sender, receiver) pair. A sender can be `WORKSTATION`."""
+        addresses = {m.name: self._lab.machine(m.name).address() for m in self._lab.dir.machines()}
+        addresses[WORKSTATION] = str(self._lab.spec.network.gateway)
+        async with AsyncExitStack() as stack:
+            for sender, receiver in links:
+                rule = self._rule(receiver, "-s", addresses[sender], "-j", "DROP")
+                await stack.enter_async_context(rule)
+            yield
+
+    @asynccontextmanager
+    async def full_disk(self, machine: str) -> AsyncIterator[None]:
+        """Fill the root disk and the etcd disk of a machine in a lab with `fixed_disks`."""
+        directory = self._lab.machine(machine).dir
+        try:
+            await self._in_thread(fixed_disks.fill, directory)
+            yield
+        finally:
+            fixed_disks.free(directory)
+
+    @asynccontextmanager
+    async def frozen(self, machine: str, process: str) -> AsyncIterator[None]:
+        """Wait until a process with this name runs on a machine, and suspend it with SIGSTOP."""
+        with anyio.fail_after(START_TIMEOUT):
+            while not self._signal(machine, process, signal.SIGSTOP):  # noqa: ASYNC110
+                await anyio.sleep(0.5)
+        try:
+            yield
+        finally:
+            self._signal(machine, process, signal.SIGCONT)
+
+    def _signal(self, machine: str, process: str, number: signal.Signals) -> bool:
+        """Signal the machine's processes with this name, and return whether there were any."""
+        found = False
+        for pid in cgroups.pids(self._lab.name, machine):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                if Path(f"/proc/{pid}/comm").read_text().strip() == process:
+                    os.kill(pid, number)
+                    found = True
+        return found
 
     def _require_machine(self, machine: str) -> None:
         known = [m.name for m in self._lab.dir.machines()]

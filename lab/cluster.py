@@ -23,7 +23,7 @@ from lab.immutable import account
 from lab.kubeadm import image as node_image
 from lab.kubeadm import kubespray, mirror, node
 from lab.kubeadm.releases import plan_options
-from lab.machines import cgroups, cloudinit, host, image, network, vm_image
+from lab.machines import cgroups, cloudinit, fixed_disks, host, image, network, vm_image
 from lab.machines.addressing import MAX_LABS, capacity
 from lab.machines.machine import LabMachine, forget, new_identity
 from lab.machines.vm import VirtualMachine
@@ -205,6 +205,8 @@ class Lab:
             for spec in lab.initial_machines():
                 directory = self.dir.machine(spec.name)
                 if not directory.spec_file.exists():
+                    if spec.has_etcd and lab.fixed_disks:
+                        fixed_disks.mount(directory)
                     if spec.has_etcd:
                         LabMachine(lab, directory).attach_new_disk(spec.layout)
                     directory.save(msgspec.structs.replace(spec, identity=new_identity()))
@@ -518,6 +520,7 @@ class Lab:
                 network.remove_interface(self.name, machine)
                 forget(self.name, machine)
             network.remove_bridges(self.name)
+            fixed_disks.unmount_all(self.dir)
             self.dir.remove()
         if not labs(self.dir.path.parent):
             host.restore_limits()

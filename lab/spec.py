@@ -110,6 +110,8 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
     containerd."""
     vms: tuple[str, ...] = ()
     """The names of the kubeadm nodes that are QEMU virtual machines instead of containers."""
+    fixed_disks: bool = False
+    """Whether the initial etcd hosts have disks of a fixed size, which a test can fill."""
     crictl: bool = True
     """Whether the nodes of a kubeadm lab have the cri-tools package."""
     encryption: bool = False

@@ -18,7 +18,7 @@ MAX_CONTROL_PLANES = 8
 """Workers and control plane nodes share the 32 node ranges, because kubeadm runs a kubelet on
 both."""
 
-# role -> (first host number, how many); .1 is the host itself.
+# role -> (first host number, how many); .1 and .2 are the host itself.
 _HOSTS = {
     "load-balancer": (10, 1),
     "monitoring": (11, 1),
@@ -56,6 +56,11 @@ class Network:
     def gateway(self) -> IPv4Address:
         """The host's own address on the lab's bridge."""
         return self.hosts[1]
+
+    @property
+    def observer(self) -> IPv4Address:
+        """A second address of the host, for clients that keep working while pawl is cut off."""
+        return self.hosts[2]
 
     @property
     def load_balancer(self) -> IPv4Address:

@@ -45,12 +45,13 @@ def used_indexes() -> dict[int, str]:
 
 
 def ensure_bridge(lab: str, network: Network) -> None:
-    """Create or repair the lab's bridge and assign the gateway address to it."""
+    """Create or repair the lab's bridge and assign the host's addresses to it."""
     bridge = network.bridge
     if bridge not in {link["ifname"] for link in _links()}:
         run(["ip", "link", "add", bridge, "type", "bridge"])
     run(["ip", "link", "set", bridge, "up", "alias", _ALIAS + lab])
-    run(["ip", "addr", "replace", f"{network.gateway}/24", "dev", bridge])
+    for address in (network.gateway, network.observer):  # the first is the default source
+        run(["ip", "addr", "replace", f"{address}/24", "dev", bridge])
 
 
 def remove_bridges(lab: str) -> None:

@@ -1,0 +1,95 @@
+"""Upgrade and roll back kubeadm clusters during random faults (docs/project/fault-campaign.md).
+
+Set PAWL_TEST_SEEDS to choose the seeds, for example "3" to repeat one schedule.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+
+from lab.cluster import Lab
+from lab.kubeadm.releases import default_etcd
+from lab.workloads import NAMESPACE
+from support.lab.campaign import checker
+from support.lab.campaign.runner import Campaign, lab_clients, log
+from support.lab.campaign.schedule import HOSTS, schedule
+from support.lab.discovery import initialized_pawl
+from support.lab.fault_injection import NEW as NEW_ETCD
+from support.lab.fault_injection import Cluster
+from support.lab.health import wait_until_healthy
+from support.lab.journal_checks import may_fail
+from support.lab.kubeadm import KUBECTL, images
+from support.lab.machines import LabMaker
+from support.versions import PREBUILT
+
+OLD, NEW = PREBUILT
+SEEDS = [int(seed) for seed in os.environ.get("PAWL_TEST_SEEDS", "1 2 3 4 5 6 7 8").split()]
+pytestmark = pytest.mark.irreversible
+
+
+@pytest.fixture
+def lab(reused_lab: LabMaker, tmp_path: Path) -> Lab:
+    """Return a lab without applications, because the checker covers only the control plane."""
+    created = reused_lab(
+        "campaign",
+        layout="kubeadm",
+        kubernetes=OLD,
+        etcd_to=("3.6",),
+        control_planes=3,
+        fixed_disks=True,
+    )
+    delete = ("delete", "-n", NAMESPACE, "deploy,sts,svc,pdb", "--all")
+    Cluster(created, tmp_path).ssh("cp-1", *KUBECTL, *delete)
+    return created
+
+
+def assert_runs(cluster: Cluster, kubernetes: str, etcd: str) -> None:
+    """Assert, without using pawl, that everything is in service at these versions."""
+    wait_until_healthy(cluster.lab)
+    components = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
+    expected = {f"etcd:{etcd}-0", *(f"{name}:v{kubernetes}" for name in components)}
+    assert images(cluster, "kube-system", "tier=control-plane") == expected
+    nodes = json.loads(cluster.ssh(HOSTS[0], *KUBECTL, "get", "nodes", "-o", "json"))["items"]
+    assert {n["status"]["nodeInfo"]["kubeletVersion"] for n in nodes} == {f"v{kubernetes}"}
+    assert [n["metadata"]["name"] for n in nodes if n["spec"].get("unschedulable")] == []
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_random_faults_violate_no_guarantee(lab: Lab, tmp_path: Path, seed: int) -> None:
+    scenario, faults = schedule(seed)
+    log("\n  ".join([f"PAWL_TEST_SEEDS={seed}: {scenario}", *map(str, faults)]))
+    cluster, pawl = Cluster(lab, tmp_path), initialized_pawl(lab, tmp_path)
+    clients = lab_clients(lab)
+    campaign = Campaign(lab, pawl, faults, clients)
+    is_etcd, old_etcd = scenario.startswith("etcd"), default_etcd(OLD)
+    goal = ("--only", "etcd", "--etcd", NEW_ETCD) if is_etcd else ("--to", NEW, "--etcd", "keep")
+    may_fail("")
+
+    with clients.running():
+        if "rollback" in scenario:
+            campaign.run("run", pawl.plan(*goal, approve=["plan"]))
+            wait_until_healthy(lab)
+            campaign.run("rollback", "--to-step", "preflight", "--yes")
+            assert_runs(cluster, OLD, old_etcd)
+        if "upgrade" in scenario:
+            campaign.run("run", pawl.plan(*goal))
+            assert_runs(cluster, *((OLD, NEW_ETCD) if is_etcd else (NEW, old_etcd)))
+
+    samples = clients.samples
+    (tmp_path / "samples.json").write_text(json.dumps(samples))
+    for fault, span in campaign.injected.items():
+        outages = [f"{c} {s}" for c, s in checker.outages(samples) if s.overlaps(*span)]
+        log(f"OUTCOME {fault}; commands: {campaign.commands[fault]}; outages: {outages}")
+    log(f"{len(campaign.injected)} faults, {len(clients.acknowledged)} acknowledged writes")
+    violations = [
+        *checker.lost_writes(clients.acknowledged, clients.stored()),
+        *checker.avoidable_outages(samples, campaign.events, [*campaign.injected.values()]),
+    ]
+    for run in {event["run"] for event in campaign.events if event["event"] == "run-started"}:
+        violations += checker.unreported_outages(samples, pawl.json("report", run, ok=(0, 1, 3)))
+    assert violations == []
+    assert len(campaign.injected) >= len(faults) // 2, "the runs ended before most of the faults"

@@ -1,0 +1,1 @@
+"""A seeded campaign of random faults during upgrades and rollbacks of a kubeadm lab."""

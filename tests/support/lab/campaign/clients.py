@@ -1,0 +1,102 @@
+"""Records which etcd members and API servers serve requests. Uses only the standard library."""
+
+from __future__ import annotations
+
+import json
+import ssl
+import threading
+import time
+from base64 import b64encode
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from http.client import HTTPException, HTTPSConnection
+from pathlib import Path
+from typing import Any
+
+from support.lab.campaign.checker import API, BALANCER, ETCD, Sample
+
+INTERVAL_SECONDS = 0.5
+TIMEOUT_SECONDS = 2.0
+
+
+def _tls(pki: Path, ca: str, client: str) -> ssl.SSLContext:
+    context = ssl.create_default_context(cafile=pki / f"{ca}.crt")
+    context.load_cert_chain(pki / f"{client}.crt", pki / f"{client}.key")
+    return context
+
+
+def _encode(text: str) -> str:
+    return b64encode(text.encode()).decode()
+
+
+class Clients:
+    """Writes to each etcd member, and reads from each API server and the load balancer.
+
+    Args:
+        addresses: The IP addresses of the control plane hosts and of `BALANCER`.
+        source: The local address, which differs from pawl's.
+        pki: The lab's certificate directory.
+    """
+
+    def __init__(self, addresses: Mapping[str, str], source: str, pki: Path) -> None:
+        self._addresses, self._source = addresses, source
+        self._members = [host for host in addresses if host != BALANCER]
+        self._tls = {2379: _tls(pki, "etcd-ca", "pawl-etcd-client"), 6443: _tls(pki, "ca", "admin")}
+        self.samples: list[Sample] = []
+        self.acknowledged: set[str] = set()
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Send requests for the duration of a `with` block."""
+        stop = threading.Event()
+
+        def repeat(component: str, host: str, request: Callable[[str], None]) -> None:
+            while not stop.wait(INTERVAL_SECONDS):
+                start, ok = time.time(), True
+                try:
+                    request(host)
+                except (OSError, HTTPException):
+                    ok = False
+                self.samples.append(Sample(component, host, start, time.time(), ok))
+
+        with ThreadPoolExecutor(2 * len(self._addresses)) as threads:
+            loops = [threads.submit(repeat, ETCD, host, self._write) for host in self._members]
+            loops += [threads.submit(repeat, API, host, self._read) for host in self._addresses]
+            try:
+                yield
+            finally:
+                stop.set()
+            for loop in loops:
+                loop.result()
+
+    def stored(self) -> dict[str, set[str]]:
+        """Return the written keys that each etcd member has."""
+        query = {"key": _encode("/campaign/"), "range_end": _encode("/campaign0")}
+        replies = {h: self._request(h, 2379, "/v3/kv/range", query, 60) for h in self._members}
+        return {host: {kv["key"] for kv in reply.get("kvs", ())} for host, reply in replies.items()}
+
+    def _write(self, host: str) -> None:
+        key = _encode(f"/campaign/{host}/{time.time_ns()}")
+        self._request(host, 2379, "/v3/kv/put", {"key": key})
+        self.acknowledged.add(key)
+
+    def _read(self, host: str) -> None:
+        self._request(host, 6443, "/api/v1/namespaces/default")  # a linearizable read from etcd
+
+    def _request(
+        self, host: str, port: int, path: str, body: object = None, timeout: float = TIMEOUT_SECONDS
+    ) -> Any:
+        connection = HTTPSConnection(
+            self._addresses[host],
+            port,
+            context=self._tls[port],
+            timeout=timeout,
+            source_address=(self._source, 0),
+        )
+        with closing(connection):
+            connection.request("POST" if body else "GET", path, json.dumps(body) if body else None)
+            response = connection.getresponse()
+            if response.status != 200:
+                raise HTTPException(response.status)
+            return json.load(response)
