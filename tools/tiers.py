@@ -211,6 +211,12 @@ SHARDS = {
         exclusive_labs=_labs("faults_control_plane"),
         parallel_labs=_FAULTS,
     ),
+    "campaign": Tier(
+        "Random faults during kubeadm upgrades and rollbacks, with eight seeds",
+        exclusive_labs=_labs("fault_campaign"),
+        artifacts="cluster",
+        newest=False,
+    ),
     "builds": Tier(
         "Building etcd and regenerating the release data from source",
         suites=(

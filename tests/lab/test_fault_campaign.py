@@ -7,10 +7,14 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
+import time
 from pathlib import Path
 
 import pytest
+from anyio.from_thread import start_blocking_portal
 
+from lab.chaos import Chaos
 from lab.cluster import Lab
 from lab.kubeadm.releases import default_etcd
 from lab.workloads import NAMESPACE
@@ -19,11 +23,12 @@ from support.lab.campaign.runner import Campaign, lab_clients, log
 from support.lab.campaign.schedule import HOSTS, schedule
 from support.lab.discovery import initialized_pawl
 from support.lab.fault_injection import NEW as NEW_ETCD
-from support.lab.fault_injection import Cluster
+from support.lab.fault_injection import Cluster, upgrade_order
 from support.lab.health import wait_until_healthy
 from support.lab.journal_checks import may_fail
 from support.lab.kubeadm import KUBECTL, images
 from support.lab.machines import LabMaker
+from support.lab.pawl_process import PawlRun
 from support.versions import PREBUILT
 
 OLD, NEW = PREBUILT
@@ -93,3 +98,32 @@ def test_random_faults_violate_no_guarantee(lab: Lab, tmp_path: Path, seed: int)
         violations += checker.unreported_outages(samples, pawl.json("report", run, ok=(0, 1, 3)))
     assert violations == []
     assert len(campaign.injected) >= len(faults) // 2, "the runs ended before most of the faults"
+
+
+def without_quorum_check(directory: Path) -> str:
+    """Copy pawl's source without its quorum check, and return a PYTHONPATH for the copy."""
+    shutil.copytree(Path(__file__).parents[2] / "src/pawl", directory / "pawl")
+    with (directory / "pawl/core/steps/etcd_health.py").open("a") as module:
+        module.write("\n_quorum_blocker = lambda *_: None\n")
+    return os.pathsep.join([str(directory), os.environ["PYTHONPATH"]])
+
+
+def test_checker_detects_a_removed_quorum_check(lab: Lab, tmp_path: Path) -> None:
+    cluster, pawl = Cluster(lab, tmp_path), initialized_pawl(lab, tmp_path)
+    pawl.plan("--only", "etcd", "--etcd", NEW_ETCD)
+    pawl.environment["PYTHONPATH"] = without_quorum_check(tmp_path / "mutant")
+    host, clients = upgrade_order(pawl)[0], lab_clients(lab)
+    may_fail("")
+
+    with clients.running(), start_blocking_portal() as portal:
+        run = PawlRun(pawl, hold=[f"after stop {host}/kube-apiserver", f"after stop {host}/etcd"])
+        run.until_held()
+        follower, start = min(set(HOSTS) - {host, cluster.leader()}), time.time()
+        with portal.wrap_async_context_manager(Chaos(lab).frozen(follower, "etcd")):
+            time.sleep(2 * checker.OBSERVABLE_SECONDS)
+            run.go()
+            run.until_held()
+            time.sleep(2 * checker.OUTAGE_SECONDS)
+
+    found = checker.avoidable_outages(clients.samples, run.seen, [checker.Span(start, time.time())])
+    assert f"pawl stopped etcd on {host} while {follower} was down" in "\n".join(found)

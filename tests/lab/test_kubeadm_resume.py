@@ -1,24 +1,48 @@
-"""Upgrade a kubeadm cluster under load, starting from `pawl init`, with pawl killed midway."""
+"""Upgrade a kubeadm cluster from `pawl init`, with a killed pawl, a partition and a bad image."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 
+import anyio
+import pytest
+from anyio.from_thread import start_blocking_portal
+
+from lab.artifacts import lab_store
+from lab.chaos import Chaos
 from lab.cluster import Lab
+from lab.kubeadm import registry
+from lab.kubeadm.mirror import ROOT
+from lab.kubeadm.releases import default_etcd
+from support.lab.campaign import checker
+from support.lab.campaign.runner import lab_clients
+from support.lab.campaign.schedule import HOSTS
 from support.lab.discovery import initialized_pawl
-from support.lab.fault_injection import Cluster
+from support.lab.fault_injection import NEW as NEW_ETCD
+from support.lab.fault_injection import Cluster, upgrade_order
+from support.lab.health import wait_until_healthy
+from support.lab.journal_checks import may_fail
 from support.lab.kubeadm import PROBES, assert_killed_upgrade_resumes, images
+from support.lab.machines import LabMaker
+from support.lab.pawl_process import Event, PawlRun
 from support.versions import NEW, OLD
 
 
-def test_killed_upgrade_resumes_without_losing_writes_or_requests(
-    lab_maker: Callable[..., Lab], tmp_path: Path
-) -> None:
-    """Each etcd member restarts with its kubelet. The fault suites cover etcd upgrades."""
-    lab = lab_maker(
-        "resume", layout="kubeadm", kubernetes=OLD, etcd_to=("3.6",), control_planes=3, workers=2
+@pytest.fixture(scope="module")
+def lab(lab_maker: LabMaker) -> Lab:
+    return lab_maker(
+        "resume",
+        layout="kubeadm",
+        kubernetes=OLD,
+        etcd="3.6.8" if default_etcd(OLD) == NEW_ETCD else default_etcd(OLD),
+        etcd_to=("3.6",),
+        control_planes=3,
+        workers=2,
     )
+
+
+def test_killed_upgrade_resumes_without_losing_writes_or_requests(lab: Lab, tmp_path: Path) -> None:
+    """Each etcd member restarts with its kubelet. The fault suites cover etcd upgrades."""
     cluster = Cluster(lab, tmp_path)
     pawl = initialized_pawl(
         lab,
@@ -29,3 +53,42 @@ def test_killed_upgrade_resumes_without_losing_writes_or_requests(
     )
     assert_killed_upgrade_resumes(cluster, pawl, NEW, etcd="keep")
     assert images(cluster, "kube-system", "k8s-app=kube-proxy") == {f"kube-proxy:v{NEW}"}
+
+
+def publish_bad_etcd_image(cluster: Cluster) -> None:
+    """Serve an etcd image with the real binaries, and a file where the data volume is mounted."""
+    mirror = next(m.name for m in cluster.lab.dir.machines() if m.role == "mirror")
+    etcd = anyio.run(lab_store().resolver.fetch, "etcd", NEW_ETCD)
+    files = {f"{registry.BIN}/{file.name}": file.path for file in etcd.files}
+    root = Path(f"/proc/{cluster.lab.machine(mirror).leader()}/root", ROOT, "images")
+    registry.publish(root, f"etcd:{NEW_ETCD}-0", files | {"/var/lib/etcd": Path(__file__)})
+
+
+def test_step_waits_for_a_partition_and_rolls_back_a_bad_image(lab: Lab, tmp_path: Path) -> None:
+    cluster, clients = Cluster(lab, tmp_path), lab_clients(lab)
+    publish_bad_etcd_image(cluster)
+    pawl = initialized_pawl(lab, tmp_path)
+    before = cluster.etcd_versions()
+    pawl.plan("--only", "etcd", "--etcd", NEW_ETCD)
+    host = upgrade_order(pawl)[0]
+    may_fail(f"/upgrade/{host}")
+
+    def has_rejoined(event: Event) -> bool:
+        return event["event"] == "effect-done" and event["effect"] == "enable-balancer"
+
+    with clients.running(), start_blocking_portal() as portal:
+        run = PawlRun(pawl, hold=[f"after stop {host}/kube-apiserver"])
+        run.until_held()
+        follower = min(set(HOSTS) - {host, cluster.leader()})
+        partition = Chaos(lab).partition((peer, follower) for peer in HOSTS if peer != follower)
+        with portal.wrap_async_context_manager(partition):
+            run.go()
+            run.until(has_rejoined)
+            assert f"{host}/etcd" not in run.done("stop")
+        assert run.finish() == 4, run.diagnostics()
+
+    assert f"Rolled back: etcd {before[host]} is running again" in run.why()
+    wait_until_healthy(lab)
+    assert cluster.etcd_versions() == before
+    assert [*checker.lost_writes(clients.acknowledged, clients.stored())] == []
+    assert checker.ETCD not in dict(checker.outages(clients.samples))

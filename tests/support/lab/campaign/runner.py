@@ -72,7 +72,7 @@ class Campaign:
         while True:
             outcome, message = await self._execute(words)
             log(f"pawl {shlex.join(words)}: {outcome}: {message}")
-            while self._fault_is_active:  # noqa: ASYNC110
+            while self._fault_is_active:
                 await anyio.sleep(0.2)
             if outcome in ("done", "approval"):
                 return
@@ -105,7 +105,7 @@ class Campaign:
                         self._process = process
                     elif event["event"] == "run-ended":
                         self._process, outcome, message = None, event["outcome"], event["why"]
-                    elif event["event"] == "waiting" and "`pawl approve" in event["why"]:
+                    elif event["event"] == "waiting" and event["approval"]:
                         self._process, needs_approval = None, True
                         process.terminate()
             except anyio.IncompleteRead:
