@@ -11,7 +11,7 @@ from lab.shell import run
 from lab.store import LabDir, MachineDir
 from pawl.core.model.errors import Refused
 
-ROOT_SIZE, ETCD_SIZE = "12G", "1G"
+ROOT_SIZE, ETCD_SIZE = "12G", "2560M"
 
 
 def _mount_points(machine: MachineDir) -> tuple[Path, Path]:

@@ -74,7 +74,7 @@ def test_step_waits_for_a_partition_and_rolls_back_a_bad_image(lab: Lab, tmp_pat
     may_fail(f"/upgrade/{host}")
 
     def has_rejoined(event: Event) -> bool:
-        return event["event"] == "effect-done" and event["effect"] == "enable-balancer"
+        return (event["event"], event.get("effect")) == ("effect-done", "enable-balancer")
 
     with clients.running(), start_blocking_portal() as portal:
         run = PawlRun(pawl, hold=[f"after stop {host}/kube-apiserver"])
