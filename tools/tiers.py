@@ -183,6 +183,12 @@ SHARDS = {
         artifacts="cluster",
         newest=False,
     ),
+    "watchdog": Tier(
+        "A kubeadm node that recovers without pawl, also after a reboot",
+        exclusive_labs=_labs("watchdog"),
+        artifacts="cluster",
+        newest=False,
+    ),
     "monitoring": Tier(
         "Probes, pod moves and metric checks",
         exclusive_labs=_labs("probes", "pod_moves", "metric_checks"),

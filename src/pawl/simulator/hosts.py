@@ -23,7 +23,8 @@ from pawl.core.ports.hosts import (
     PlanStatus,
     StagedFile,
 )
-from pawl.simulator.machine import SimHost
+from pawl.simulator import watchdog
+from pawl.simulator.machine import SimHost, Unit
 from pawl.simulator.ports import require_recent_check
 from pawl.simulator.process import SSH, PawlProcess, SimPort
 from pawl.simulator.world import World
@@ -50,8 +51,26 @@ class SimHosts(SimPort):
         found.fence(world.epoch_file, epoch)
         return world, found
 
+    async def changing(self, host: str, epoch: int) -> tuple[World, SimHost]:
+        """Return a host as `guarded` does, but raise `Temporary` once after its watchdog has
+        started components."""
+        world, found = await self.guarded(host, epoch)
+        if found.has_recovered:
+            found.has_recovered = False
+            raise Temporary(f"{host} restarted its components while pawl was disconnected.", 1.0)
+        return world, found
+
+    async def postpone_recovery(self, epoch: int) -> None:
+        world = await self._process.spend(0.0)
+        for host in world.hosts.values():
+            if host.up and epoch >= host.epochs.get(world.epoch_file, 0):
+                watchdog.renew(world, host)
+
     async def claim(self, host: str, epoch: int) -> tuple[OutOfServiceRecord, ...]:
         world, found = await self.guarded(host, epoch)
+        found.has_recovered = False
+        if "kubelet" not in found.stopped:
+            found.previous_kubelet = ""
         stopped = [
             OutOfServiceRecord(what="stopped", name=name, epoch=r.epoch, version=r.version)
             for name, r in found.stopped.items()
@@ -101,7 +120,7 @@ class SimHosts(SimPort):
     async def reboot(
         self, host: str, boot_id: str, epoch: int, *, checked_at_uptime: float | None = None
     ) -> None:
-        world, found = await self.guarded(host, epoch)
+        world, found = await self.changing(host, epoch)
         require_recent_check(world, found, checked_at_uptime)
         if found.boot_id == boot_id and not found.rebooting:
             found.rebooting = True
@@ -275,7 +294,7 @@ class SimRuntime(SimPort):
         )
 
     async def switch(self, host: str, release: HostRelease, epoch: int) -> None:
-        world, found = await self._hosts.guarded(host, epoch)
+        world, found = await self._hosts.changing(host, epoch)
         component, version = release.component, release.version
         target = f"{host}/{component} to {version}"
         world.trigger("before", "switch", target)
@@ -287,10 +306,17 @@ class SimRuntime(SimPort):
             world.changed("switch", target)
         world.trigger("after", "switch", target)
 
+    async def record_kubelet(self, host: str, release: HostRelease, epoch: int) -> None:
+        world = self._process.world
+        found = world.host(host)
+        found.fence(world.epoch_file, epoch)
+        found.previous_kubelet = release.version
+        watchdog.renew(world, found)
+
     async def set_flags(
         self, host: str, component: str, flags: Sequence[str], epoch: int, grace: int = 0
     ) -> None:
-        world, found = await self._hosts.guarded(host, epoch)
+        world, found = await self._hosts.changing(host, epoch)
         if grace and component in found.pods:
             found.grace[component] = grace
         if found.flags.get(component) != tuple(flags):
@@ -307,10 +333,13 @@ class SimRuntime(SimPort):
         restart_release: HostRelease | None = None,
         checked_at_uptime: float | None = None,
     ) -> None:
-        world, found = await self._hosts.guarded(host, epoch)
+        world, found = await self._hosts.changing(host, epoch)
         require_recent_check(world, found, checked_at_uptime)
         target = f"{host}/{component}"
         found.record(component, epoch, restart_release.version if restart_release else "")
+        if component == "kubelet" and restart_release and found.stopped.keys() & found.pods:
+            found.previous_kubelet = restart_release.version
+        watchdog.renew(world, found)
         world.trigger("before", "stop", target)
         world.host(host)
         if component in found.pods and not found.units["kubelet"].up:
@@ -326,7 +355,9 @@ class SimRuntime(SimPort):
             await self._process.spend(0.5)
 
     async def start(self, host: str, component: str, epoch: int) -> None:
-        world, found = await self._hosts.guarded(host, epoch)
+        world, found = await self._hosts.changing(host, epoch)
+        if component == "kubelet":
+            found.set_pod_recovery(rolls_forward=True)
         self._start(world, found, component)
         if component == "containerd" and found.units[component].state != "up":
             raise StepFailed(f"the CRI plugin of containerd on {host} did not load.")
@@ -342,14 +373,17 @@ class SimRuntime(SimPort):
         if world.start(found, component):
             world.changed("start", target)
         found.stopped.pop(component, None)
+        if (
+            not found.stopped
+            and found.units.get("kubelet", Unit()).version != found.previous_kubelet
+        ):
+            found.previous_kubelet = ""  # The record is from before a reboot.
         world.trigger("after", "start", target)
 
     async def recover(self, host: str, component: str, epoch: int) -> None:
         world, found = await self._hosts.guarded(host, epoch)
-        if record := found.stopped.get(component):
-            found.current[component] = record.version
-            found.flags[component] = record.flags
-            found.grace.pop(component, None)
-            if record.grace is not None:
-                found.grace[component] = record.grace
+        if component in found.stopped:
+            found.revert(component)
+            if component == "kubelet":
+                found.set_pod_recovery(rolls_forward=False)
             self._start(world, found, component)

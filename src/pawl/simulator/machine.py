@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from pawl.core.model.errors import Fenced
 from pawl.core.model.facts.cluster import FileChecksums, ProcessState
@@ -58,6 +58,8 @@ class Stopped:
     version: str
     flags: tuple[str, ...]
     grace: float | None = None
+    rolls_forward: bool = False
+    """Whether pawl has started the kubelet since it stopped this static pod."""
 
 
 @dataclass
@@ -105,6 +107,12 @@ class SimHost:
     booted: float = 0.0
     stopped: dict[str, Stopped] = field(default_factory=dict)
     """The temporarily stopped components. An entry is removed when its component starts."""
+    previous_kubelet: str = ""
+    """The kubelet version that the watchdog reinstalls before it starts static pods."""
+    renewed_at: float = 0.0
+    """The time at which the watchdog's countdown last started."""
+    has_recovered: bool = False
+    """Whether the watchdog has started a component, and pawl has not been notified yet."""
 
     def fence(self, file: str, epoch: int) -> None:
         """Reject a fencing token (epoch) that is older than the stored one, and otherwise store it,
@@ -130,6 +138,21 @@ class SimHost:
             self.stopped[component] = Stopped(
                 epoch=epoch, version=version, flags=flags, grace=grace
             )
+
+    def revert(self, component: str) -> None:
+        """Select the version and flags that a stopped component had before its stop."""
+        record = self.stopped[component]
+        self.current[component] = record.version
+        self.flags[component] = record.flags
+        self.grace.pop(component, None)
+        if record.grace is not None:
+            self.grace[component] = record.grace
+
+    def set_pod_recovery(self, *, rolls_forward: bool) -> None:
+        """Record which manifests suit the kubelet that is being started."""
+        self.previous_kubelet = ""
+        for pod in self.stopped.keys() & self.pods:
+            self.stopped[pod] = replace(self.stopped[pod], rolls_forward=rolls_forward)
 
     def install(
         self,

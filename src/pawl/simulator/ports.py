@@ -22,6 +22,7 @@ from pawl.core.ports.artifacts import Artifact, ArtifactFile, ProgressCallback, 
 from pawl.core.ports.etcd import Hash, MemberRevision, Snapshot
 from pawl.core.ports.lease import LeaseRecord
 from pawl.core.ports.observer import ALL_PARTS, StatePart
+from pawl.simulator import watchdog
 from pawl.simulator.kubernetes.workloads import workload_facts
 from pawl.simulator.machine import SimHost
 from pawl.simulator.observe import snapshot
@@ -266,6 +267,8 @@ class SimBalancer(SimPort):
         if entry.admin != "drain":
             entry.admin, entry.drained_at, entry.drained_by = "drain", world.now, epoch
             world.changed("drain", name)
+        if world.balancer_host:
+            watchdog.renew(world, world.hosts[world.balancer_host])
         world.trigger("after", "drain", name)
 
     async def enable(self, name: str, epoch: int) -> None:

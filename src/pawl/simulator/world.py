@@ -26,6 +26,7 @@ from pawl.core.model.version import Minor
 from pawl.core.ports.hosts import PlanStatus
 from pawl.core.ports.lease import LeaseRecord
 from pawl.core.preflight import skew
+from pawl.simulator import watchdog
 from pawl.simulator.etcd import SimEtcd
 from pawl.simulator.group import SimGroup
 from pawl.simulator.health_check_balancer import HealthCheckBalancer, shutdown_seconds
@@ -391,6 +392,9 @@ class World:
         host.stopped = {c: record for c, record in host.stopped.items() if c in host.pods}
         for component in [c for c in host.current if c not in host.stopped]:
             self.start(host, component)
+        if not host.stopped:
+            host.previous_kubelet = ""
+        watchdog.renew(self, host)
 
     def shut_down(self, name: str) -> None:
         """Begin a reboot that pawl requested. The downtime is checked against the invariants."""

@@ -26,7 +26,7 @@ from pawl.core.model.errors import Fenced, PawlError, Refused, StepFailed, Tempo
 from pawl.core.model.facts import epochs
 from pawl.core.model.facts.groups import GroupProgress
 from pawl.core.ports.clock import Clock
-from pawl.core.ports.hosts import Hosts, OutOfServiceRecord
+from pawl.core.ports.hosts import RECOVER_AFTER_SECONDS, Hosts, OutOfServiceRecord
 from pawl.core.ports.lock import LockRecord
 
 RENEW_INTERVAL_SECONDS = 3.0
@@ -36,6 +36,7 @@ a fencing token, such as evictions. This lets concurrent evictions share one ren
 HOST_RENEWAL_TIMEOUT_SECONDS = 2.0
 """The maximum seconds that a change on a host waits for the Lease to be renewed. Without etcd
 quorum every API request hangs, and the change may be the member start that restores quorum."""
+POSTPONE_INTERVAL_SECONDS = RECOVER_AFTER_SECONDS / 6
 MAX_CONCURRENT_CLAIMS = 64
 """The number of hosts on which pawl stores its fencing token (epoch) concurrently when it takes
 control of a cluster."""
@@ -358,6 +359,13 @@ class Fence:
                 continue
             except Fenced:
                 return
+
+    async def postpone_recovery(self) -> None:
+        """Keep the hosts' watchdogs from restarting stopped components, until this task is canceled
+        or the process is fenced. Unlike `keep`, this never waits for the Kubernetes API."""
+        while self.lost is None:
+            await self._hosts.postpone_recovery(self.epoch)
+            await self._clock.sleep(POSTPONE_INTERVAL_SECONDS)
 
     async def release(self) -> None:
         """Release the Lease, so that another process can acquire it immediately."""

@@ -203,6 +203,7 @@ class Runner:
         try:
             async with anyio.create_task_group() as group:
                 group.start_soon(self._fence.keep)
+                group.start_soon(self._fence.postpone_recovery)
                 if (prober := self._tools.prober) and prober.runs():
                     group.start_soon(regulate_prober, prober, self._run)
                 watchers = Monitors(group, self._run)

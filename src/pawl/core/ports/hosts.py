@@ -56,6 +56,11 @@ class OutOfServiceRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 PlanStatus = Literal["running", "ended"]
 
+RECOVER_AFTER_SECONDS, ENABLE_AFTER_SECONDS = 90.0, 150.0
+"""The seconds without a command from pawl after which a host's watchdog starts the temporarily
+stopped components, and re-enables drained HAProxy servers (see guard.sh). After it has started a
+component, the host rejects the next change with `Temporary`, so that the step is repeated."""
+
 
 class Hosts(Protocol):
     async def claim(self, host: str, epoch: int) -> tuple[OutOfServiceRecord, ...]:
@@ -64,6 +69,11 @@ class Hosts(Protocol):
 
         Raises `Fenced` if the host has accepted a higher epoch.
         """
+        ...
+
+    async def postpone_recovery(self, epoch: int) -> None:
+        """Restart the watchdog's countdown on each host where this process has caused or found an
+        outage. Unreachable hosts are skipped, and hosts ignore an outdated `epoch`."""
         ...
 
     async def record_plan(self, host: str, digest: str, status: PlanStatus, epoch: int) -> None:
@@ -245,6 +255,11 @@ class Runtime(Protocol):
 
         Raises `StepFailed` if a file is missing or has the wrong checksum.
         """
+        ...
+
+    async def record_kubelet(self, host: str, release: HostRelease, epoch: int) -> None:
+        """Record the release of the running kubelet, which the host's watchdog reinstalls if pawl
+        installs another one and does not return to start it."""
         ...
 
     async def set_flags(

@@ -377,7 +377,7 @@ async def stop(
             if blocker is not None:
                 since = await ctx.tools.hosts.uptime(host)
                 state = await ctx.observe(parts=parts)
-                if why := blocker(state):
+                if why := blocker(state) or _traffic_blocker(ctx, host, component):
                     raise Temporary(f"{why} {component} on {host} was not stopped.", delay=1.0)
                 if max(len(state.voters), len(state.api_servers)) == 1:
                     since = None  # No other member or server can have failed since the check.
@@ -393,6 +393,17 @@ async def stop(
     await ctx.check_then_act(check_and_stop)
 
 
+def _traffic_blocker(ctx: Context, host: str, component: str) -> str | None:
+    """Return a reason not to stop an API server whose drain was reverted, for example by the
+    watchdog on the load balancer's host."""
+    state = ctx.state
+    if component != "kube-apiserver" or not ctx.tools.balancer or len(state.api_servers) == 1:
+        return None
+    member, server = state.balancer_member(host), state.api_server(host)
+    is_serving = member and member.admin == "ready" and server and server.ready
+    return f"The load balancer sends traffic to {host} again." if is_serving else None
+
+
 def approved_release(ctx: Context, host: str, component: str, version: str) -> HostRelease:
     """Return a component version together with the file checksums that the upgrade plan approves
     for it. Raises `StepFailed` if the plan has none."""
@@ -402,12 +413,17 @@ def approved_release(ctx: Context, host: str, component: str, version: str) -> H
     )
 
 
-async def select_version(ctx: Context, host: str, component: str, version: str) -> None:
+async def select_version(
+    ctx: Context, host: str, component: str, version: str, *, running_kubelet: str = ""
+) -> None:
     """Set the version that a component runs at its next start. Upload its binaries first if they
-    are not on the host."""
+    are not on the host. `running_kubelet` is the version for `Runtime.record_kubelet`, if any."""
     await staging.ensure_staged(ctx, HostComponent(host=host, component=component, version=version))
     selected = approved_release(ctx, host, component, version)
     async with ctx.effect("switch", f"{host}/{component} to {version}") as epoch:
+        if running_kubelet:
+            running = approved_release(ctx, host, "kubelet", running_kubelet)
+            await ctx.tools.runtime.record_kubelet(host, running, epoch)
         await ctx.tools.runtime.switch(host, selected, epoch)
 
 

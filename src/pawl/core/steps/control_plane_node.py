@@ -133,7 +133,9 @@ async def _install_kubelet_package(ctx: Context, action: UpgradeControlPlaneNode
     if (await wait_for_host(ctx, action.host)).component(
         "kubelet"
     ).selected_version != action.target:
-        await component.select_version(ctx, action.host, "kubelet", action.target)
+        await component.select_version(
+            ctx, action.host, "kubelet", action.target, running_kubelet=action.source
+        )
 
 
 async def _write_manifests(

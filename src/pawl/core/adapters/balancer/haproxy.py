@@ -22,7 +22,7 @@ from pawl.core.model.endpoints import with_port
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import BalancerMember
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
-from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.machines import GroupHost, HostConfig
 
 DELETE_ATTEMPTS = 20
 DELETE_WAIT_SECONDS = 0.25
@@ -146,7 +146,14 @@ class HaproxyBalancer:
         self, name: str, state: str, epoch: int, since: float | None = None
     ) -> None:
         command = f"set server {self._server(name)} state {state}"
-        response = await self._execute(command, epoch, state, name, since=since)
+        note = [state, name]
+        # A machine of a group is drained for its deletion, so the watchdog must not re-enable it.
+        is_replaced = any(
+            isinstance(h, GroupHost) and "control-plane" in h.roles for h in self._hosts()
+        )
+        if state == "drain" and not is_replaced:
+            note.append(self._config.backend)
+        response = await self._execute(command, epoch, *note, since=since)
         if response:
             raise StepFailed(f"HAProxy failed to set server {name} to {state}: {response}")
 

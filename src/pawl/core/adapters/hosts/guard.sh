@@ -23,6 +23,10 @@ epoch_file=$1 epoch=$2 seconds=$3 window=$4 verb=$5
 shift 5
 [ "$verb" = hook ] || unset http_proxy https_proxy HTTP_PROXY HTTPS_PROXY # kubeadm only connects to the cluster's own API
 stopped=$epoch_file.stopped drained=$epoch_file.drained
+armed=$epoch_file.watchdog recovered=$epoch_file.recovered backends=$epoch_file.backends
+# The seconds without a command from pawl after which the watchdog starts components, and re-enables HAProxy servers.
+# The difference lets an API server become ready first. ports/hosts.py has the same values.
+recover_after=90 enable_after=150
 read -r boot </proc/sys/kernel/random/boot_id
 
 fail() { code=$1; shift; echo "$*" >&2; exit "$code"; }
@@ -254,7 +258,152 @@ start() {
 	rm -rf -- "${stopped:?}/$1" "$epoch_file.dependents.$1"
 }
 
+# record_unit COMPONENT UNIT DIRECTORY VERSION FLAGS_FILE PLACE: record the version, flags and SHA-256 list (stdin) for `recover`.
+record_unit() {
+	mkdir -p -- "$stopped/$1"
+	cat >"$stopped/$1/checksums"
+	printf '%s\n' "$epoch" "$boot" "$3" "$4" "$5" "$2" "$6" >"$stopped/$1/record"
+	save_flags "$1" "$5"
+	[ "$1" != kubelet ] || find "$stopped/$1" -exec sync -- {} + # the only unit whose record is used after a reboot
+	arm
+}
+
+recover() { # COMPONENT UNIT
+	[ -e "$stopped/$1/record" ] || return 0
+	[ "$1" != kubelet ] || rm -f -- "$stopped"/*/forward
+	{ read -r _; read -r _; read -r directory; read -r version; read -r _; read -r _; read -r place || place=''; } \
+		<"$stopped/$1/record"
+	if [ -z "$directory" ]; then
+		: # the binary was not going to change
+	elif [ -n "$place" ]; then
+		install_binaries "$directory/$version" "$place" "$1" <"$stopped/$1/checksums"
+	else
+		verify "$directory/$version" <"$stopped/$1/checksums"
+		packages=$(sed -n 's/^[^ ]*  \(.*\.\(deb\|rpm\)\)$/\1/p' "$stopped/$1/checksums")
+		if [ -n "$packages" ]; then
+			# shellcheck disable=SC2086
+			install_packages "$directory/$version" $packages
+		else
+			link_current "$directory" "$version"
+		fi
+	fi
+	find "$stopped/$1/flags" -type f -printf '/%P\n' 2>/dev/null | while IFS= read -r flags; do
+		[ "$(digest "$stopped/$1/flags$flags")" != "$(digest "$flags")" ] || continue
+		cp -- "$stopped/$1/flags$flags" "$flags.pawl" # without -p, because systemd detects only a newer mtime
+		install_file "$flags" "$flags.pawl"
+	done
+	start "$1" "$2"
+}
+
+start_pod() { # COMPONENT MANIFEST pod|before
+	[ "$3" = pod ] || [ -e "$stopped/$1/before.yaml" ] || return 0
+	if [ ! -e "$2" ]; then
+		[ -e "$stopped/$1/$3.yaml" ] || fail 74 "$2 does not exist, and there is no saved copy"
+		new=$(dirname -- "$2")/.$1.pawl # the kubelet ignores dot files
+		cp --preserve=all -- "$stopped/$1/$3.yaml" "$new"
+		flush "$new"
+		mv -f -- "$new" "$2"
+		flush "$(dirname -- "$2")"
+		rm -rf -- "${stopped:?}/$1"
+	else
+		rm -f -- "$stopped/$1/record" "$stopped/$1/before.yaml"
+	fi
+}
+
+# The watchdog is a temporary systemd service that returns this host to service if pawl dies or loses its connection.
+# It runs the verb `watch` while the file $armed exists, and each command from pawl updates that file's mtime.
+
+# locate_watchdog: set $watchdog, $unit_file and $boot_link. Fails if systemd is not running.
+locate_watchdog() {
+	unit_directory=$(systemctl show -p UnitPath 2>/dev/null | tr '= ' '[\n*]' | grep -m 1 '/etc/systemd/system$') || return
+	watchdog=pawl-watchdog-$(printf %s "$epoch_file" | cksum | cut -d' ' -f1).service
+	unit_file=$unit_directory/$watchdog boot_link=$unit_directory/multi-user.target.wants/$watchdog
+}
+
+# arm: start the watchdog, now and after a reboot. A new unit needs no slow `daemon-reload`. A failure is only logged,
+# because a full disk must not prevent a rollback.
+arm() {
+	[ ! -e "$armed" ] || return 0
+	locate_watchdog || return 0
+	quoted=$(printf '%s\n' "$0" "$epoch_file" | sed 's/[\\"]/\\&/g; s/[%$]/&&/g; s/.*/"&"/' | tr '\n' ' ')
+	printf '%s\n' '[Unit]' 'Description=Restart the components that pawl stopped if pawl does not return' '[Service]' \
+		"ExecStart=/bin/sh ${quoted}0 60 - watch" Restart=on-failure RestartSec=5 StartLimitInterval=0 >"$unit_file" &&
+		mkdir -p -- "${boot_link%/*}" && ln -sf -- "$unit_file" "$boot_link" &&
+		systemctl restart --no-block -- "$watchdog" && touch -- "$armed" &&
+		flush "$armed" "$unit_file" "${boot_link%/*}" && return
+	rm -f -- "$boot_link" "$unit_file" || true
+	echo "cannot start $watchdog" >&2
+}
+
+last_renewal() { stat -c %y -- "$armed" 2>/dev/null || true; }
+
+has_stopped_pods() {
+	for each in "$stopped"/*/record; do [ ! -e "${each%/*}/before.yaml" ] || return 0; done
+	return 1
+}
+
+# needs_watchdog: succeed if something is out of service. A reboot starts units and resets HAProxy, but starts no stopped pod.
+needs_watchdog() {
+	[ -e "$armed" ] && { has_stopped_pods || grep -qsxF -- "$boot" "$stopped"/*/record "$backends"/*; }
+}
+
+# recover_unattended COMPONENT: start a stopped component without pawl. The recorded version was the last one to use the
+# data, unless a unit has been started since, so such a unit is left unchanged.
+recover_unattended() {
+	{ read -r _ && read -r since && read -r _ && read -r version && read -r manifest && read -r unit; } \
+		<"$stopped/$1/record" || since='' unit=''
+	if [ -e "$stopped/$1/before.yaml" ]; then
+		[ ! -e "$stopped/$1/data" ] || [ -e "$manifest" ] || while IFS= read -r data; do
+			[ -d "$data" ] || fail 74 "$data is missing, and starting an etcd member without its Raft log is unsafe"
+		done <"$stopped/$1/data"
+		if [ -e "$stopped/$1/forward" ]; then start_pod "$1" "$manifest" pod; else start_pod "$1" "$manifest" before; fi
+		[ "$1" != etcd ] || sleep 5 # an API server without etcd would make the kubelet hang
+	elif [ "$1" = kubelet ] && [ -n "$unit" ] && { has_stopped_pods || [ -e "$stopped/$1/running" ]; }; then
+		# A reboot may have started the new kubelet, which must not be newer than the API server.
+		pid=$(systemctl show -p MainPID -- "$unit")
+		"/proc/${pid#*=}/exe" --version 2>/dev/null | grep -qwF -- "v$version" || systemctl stop -- "$unit"
+		recover "$1" "$unit"
+	elif [ "$since" = "$boot" ] && ! systemctl is-active -- "$unit" | grep -q '^activ'; then
+		recover "$1" "$unit"
+	else
+		rm -rf -- "${stopped:?}/$1"
+	fi
+}
+
+# enable_backend RECORD: re-enable an HAProxy server, unless its srv_admin_state is no longer 8 (drained).
+enable_backend() {
+	{ read -r _ && read -r socket && read -r server; } <"$1" || return 0
+	echo "show servers state ${server%/*}" | socat -t 5 - "UNIX-CONNECT:$socket" | cut -d' ' -f4,7 |
+		grep -qxF -- "${server#*/} 8" || return 0
+	echo "set server $server state ready" | socat -t 5 - "UNIX-CONNECT:$socket"
+	rm -f -- "$drained/${1##*/}"
+}
+
 case $epoch in '' | *[!0-9]*) fail 64 "the epoch must be a number" ;; esac
+
+case $verb in # these verbs do not wait for the lock
+postpone) # restart the watchdog's countdown unless the caller is fenced, and print "armed" if there is a watchdog
+	[ -e "$armed" ] || exit 0
+	[ "$epoch" -lt "$(cat -- "$epoch_file")" ] || touch -c -- "$armed"
+	echo armed
+	exit
+	;;
+watch) # the watchdog's main loop. It counts its own sleeps, so a change of the clock has no effect.
+	idle=0 renewal=''
+	while sleep 3; do
+		previous=$renewal renewal=$(last_renewal) idle=$((idle + 3))
+		[ "$renewal" = "$previous" ] || idle=0
+		[ "$idle" -ge "$recover_after" ] || ! needs_watchdog || continue
+		if sh "$0" "$epoch_file" "$(cat -- "$epoch_file" || echo 0)" "$seconds" '' expire "$renewal" "$idle"; then
+			[ -e "$armed" ] || exit 0
+		else
+			sleep 15
+		fi
+	done
+	exit 74
+	;;
+esac
+
 mkdir -p -- "$(dirname -- "$epoch_file")"
 umask 077 # any user who can read the lock file could hold it and block restarts
 exec 9>>"$(dirname -- "$epoch_file")/lock"
@@ -277,8 +426,41 @@ if [ -n "$window" ]; then
 	{ [ "$up" -ge "${window%-*}" ] && [ "$up" -le "${window#*-}" ]; } ||
 		fail 76 "the safety check expired: it was $((up - ${window%-*}))0 ms old when the command arrived, which exceeds policy.timeouts.check_ttl"
 fi
+[ "$verb" = expire ] || [ ! -e "$armed" ] || touch -c -- "$armed" || true
+# The caller may still assume that the components are stopped. One rejection makes it repeat its step and safety checks.
+[ ! -e "$recovered" ] || case $verb in
+claim) rm -f -- "$recovered" ;;
+stop | stop-pod | start | start-pod | switch | replace | package | save-manifest | write | script | reboot)
+	rm -f -- "$recovered"
+	fail 75 "the host restarted its stopped components while pawl was disconnected"
+	;;
+esac
 
 case $verb in
+expire) # RENEWAL IDLE_SECONDS: revert what is overdue, unless pawl has returned. Remove the watchdog if nothing is left.
+	status=0
+	if needs_watchdog && [ "$1" = "$(last_renewal)" ] && [ "$2" -ge "$recover_after" ]; then
+		for component in containerd kubelet etcd kube-apiserver kube-controller-manager kube-scheduler kube-proxy; do
+			[ -e "$stopped/$component/record" ] || continue
+			echo "pawl has sent no command for $2 s; recovering $component"
+			ln -f -- "$armed" "$recovered" # a hard link also works on a full disk
+			recover_unattended "$component" & # `||` would disable `set -e` in the function
+			wait $! || status=74
+		done
+		for backend in "$backends"/*; do
+			if [ -e "$backend" ] && [ "$2" -ge "$enable_after" ]; then
+				enable_backend "$backend"
+				rm -f -- "$backend"
+			fi
+		done
+	fi
+	[ "$status" = 0 ] || exit "$status"
+	if ! needs_watchdog; then
+		locate_watchdog || fail 75 "systemd is not responding"
+		grep -qsxF -- "$boot" "$stopped/kubelet/record" || rm -rf -- "$stopped/kubelet"
+		rm -rf -- "$armed" "$boot_link" "$unit_file" "$backends"
+	fi
+	;;
 claim) # prints the temporary changes that pawl processes have not reverted, one per line:
 	# "stopped COMPONENT EPOCH VERSION" or "drained SERVER EPOCH"
 	for record in "$stopped"/*/record; do
@@ -376,44 +558,25 @@ stop) # COMPONENT UNIT [DIRECTORY VERSION FLAGS_FILE PLACE]: request a stop. The
 	# are recorded first, so that the next pawl process can restart the unit if this one dies (`claim`, `recover`).
 	# PLACE is the directory of the regular file that the unit starts, or "" if there is none.
 	rm -rf -- "${stopped:?}/$1"
-	if [ $# -gt 2 ]; then
-		mkdir -p -- "$stopped/$1"
-		cat >"$stopped/$1/checksums"
-		printf '%s\n' "$epoch" "$boot" "$3" "$4" "$5" "$2" "$6" >"$stopped/$1/record"
-		save_flags "$1" "$5"
-	fi
+	[ $# -le 2 ] || record_unit "$@"
 	save_dependents "$1" "$2"
 	[ "$1" != kube-apiserver ] || stop_controllers "$1" "$2"
 	# An API server with Requires=etcd.service has not been drained, and keeps running with the other members.
 	if [ "$1" = etcd ]; then run_systemctl stop "$2" --job-mode=ignore-requirements; else run_systemctl stop "$2"; fi
 	;;
+record) # like a temporary `stop`, but the unit keeps running while its next version is installed
+	rm -rf -- "${stopped:?}/$1"
+	record_unit "$@"
+	touch -- "$stopped/$1/running"
+	;;
 start) # COMPONENT UNIT
+	if [ "$1" = kubelet ]; then # the previous manifests may be too old for this kubelet, so the watchdog must use the desired ones
+		for pod in "$stopped"/*/before.yaml; do [ ! -e "$pod" ] || ln -f -- "$pod" "${pod%/*}/forward"; done
+	fi
 	start "$1" "$2"
 	;;
 recover) # COMPONENT UNIT: start a stopped unit with its previous version and flags, unless it was already started
-	[ -e "$stopped/$1/record" ] || exit 0
-	{ read -r _; read -r _; read -r directory; read -r version; read -r _; read -r _; read -r place || place=''; } \
-		<"$stopped/$1/record"
-	if [ -z "$directory" ]; then
-		: # the binary was not going to change
-	elif [ -n "$place" ]; then
-		install_binaries "$directory/$version" "$place" "$1" <"$stopped/$1/checksums"
-	else
-		verify "$directory/$version" <"$stopped/$1/checksums"
-		packages=$(sed -n 's/^[^ ]*  \(.*\.\(deb\|rpm\)\)$/\1/p' "$stopped/$1/checksums")
-		if [ -n "$packages" ]; then
-			# shellcheck disable=SC2086
-			install_packages "$directory/$version" $packages
-		else
-			link_current "$directory" "$version"
-		fi
-	fi
-	find "$stopped/$1/flags" -type f -printf '/%P\n' 2>/dev/null | while IFS= read -r flags; do
-		[ "$(digest "$stopped/$1/flags$flags")" != "$(digest "$flags")" ] || continue
-		cp -- "$stopped/$1/flags$flags" "$flags.pawl" # without -p, because systemd detects only a newer mtime
-		install_file "$flags" "$flags.pawl"
-	done
-	start "$1" "$2"
+	recover "$@"
 	;;
 save-manifest) # COMPONENT MANIFEST: save a copy of the manifest for editing, without affecting the running pod
 	save_manifest "$1" "$2"
@@ -424,25 +587,19 @@ stop-pod) # COMPONENT MANIFEST VERSION: remove a static pod's manifest, so that 
 		save_manifest "$1" "$2"
 		cp --preserve=all -- "$stopped/$1/pod.yaml" "$stopped/$1/before.yaml"
 		[ -z "$3" ] || printf '%s\n' "$epoch" "$boot" '' "$3" "$2" '' >"$stopped/$1/record"
+		rm -f -- "$stopped/$1/forward"
+		[ "$1" != etcd ] || sed -n 's/^ *path: *//p' "$2" | tr -d "\"'" | while IFS= read -r volume; do
+			[ ! -d "$volume/member" ] || printf '%s\n' "$volume/member"
+		done >"$stopped/$1/data"
 		flush "$stopped/$1"/*
+		[ -z "$3" ] || arm
 		rm -f -- "$2"
 		flush "$(dirname -- "$2")"
 	fi
 	;;
 start-pod) # COMPONENT MANIFEST pod|before: restore the desired (pod) or previous (before) manifest to start the pod.
 	# An existing manifest is left unchanged, and `before` does nothing if the manifest was already restored.
-	[ "$3" = pod ] || [ -e "$stopped/$1/before.yaml" ] || exit 0
-	if [ ! -e "$2" ]; then
-		[ -e "$stopped/$1/$3.yaml" ] || fail 74 "$2 does not exist, and there is no saved copy"
-		new=$(dirname -- "$2")/.$1.pawl # the kubelet ignores dot files
-		cp --preserve=all -- "$stopped/$1/$3.yaml" "$new"
-		flush "$new"
-		mv -f -- "$new" "$2"
-		flush "$(dirname -- "$2")"
-		rm -rf -- "${stopped:?}/$1"
-	else
-		rm -f -- "$stopped/$1/record" "$stopped/$1/before.yaml"
-	fi
+	start_pod "$@"
 	;;
 address) # leave|join NAME SERVICE: make this host release a virtual IP address, or rejoin its failover group.
 	# SERVICE is the unit or static pod manifest that manages the address. As with a drain, the change is
@@ -538,15 +695,20 @@ cleanup) # PREFIX: delete the temporary directories of earlier pawl processes th
 		case $left in *-"$epoch") ;; */pawl-* | */.pawl-*) rm -rf -- "$left" ;; esac
 	done
 	;;
-socket) # SOCKET [drain|ready SERVER]: send one command from stdin to a Unix socket, and print the response.
-	# As with a stop, the drain of a load balancer backend is recorded before it is made.
+socket) # SOCKET [STATE SERVER [BACKEND]]: send one command from stdin to a Unix socket, and print the response.
+	# As with a stop, the drain of a load balancer backend is recorded before it is made. With BACKEND, the watchdog reverts it.
 	command -v socat >/dev/null || fail 78 "socat is not installed on the host"
 	if [ "${2-}" = drain ]; then
 		mkdir -p -- "$drained"
 		printf '%s\n' "$epoch" "$boot" >"$drained/$3"
 	fi
+	if [ $# -gt 3 ]; then
+		mkdir -p -- "$backends"
+		printf '%s\n' "$boot" "$1" "$4/$3" >"$backends/$3"
+		arm
+	fi
 	socat -t 5 - "UNIX-CONNECT:$1" 2>/dev/null || fail 69 "nothing is listening"
-	[ "${2-}" != ready ] || rm -f -- "$drained/$3"
+	[ "${2-}" != ready ] || rm -f -- "$drained/$3" "$backends/$3"
 	;;
 balancer) # drain|returning|ready SERVER: record that this host is drained in a load balancer that keeps no such
 	# record itself, such as a cloud load balancer. The record remains valid after a reboot.

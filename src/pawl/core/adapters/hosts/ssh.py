@@ -15,6 +15,7 @@ import math
 import posixpath
 import re
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from importlib import resources
 from pathlib import Path
 
@@ -23,7 +24,14 @@ import anyio
 from pawl.core.adapters.hosts import hashing, scripts, v2_store
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.remote_output import RemoteResult
-from pawl.core.model.errors import CheckExpired, Fenced, StepFailed, Temporary, Unreachable
+from pawl.core.model.errors import (
+    CheckExpired,
+    Fenced,
+    PawlError,
+    StepFailed,
+    Temporary,
+    Unreachable,
+)
 from pawl.core.model.facts.etcd_settings import EtcdSettings
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
@@ -66,6 +74,10 @@ _UPTIME = re.compile(r"(\d{1,12}\.\d\d) ")
 _EPOCH = re.compile(r"\d{1,10}\n")
 """Strict patterns for the output of guard.sh, because output from a host is not trusted."""
 EXIT_SILENT, EXIT_AGAIN, EXIT_LATE, EXIT_FENCED = 69, 75, 76, 77
+_ARMING_VERBS = ("stop", "stop-pod", "record", "socket")
+"""The subcommands of guard.sh that can start a host's watchdog."""
+POSTPONE_TIMEOUT_SECONDS = 30.0
+"""The longest time for which an unresponsive host delays the next renewal on the other hosts."""
 MAX_TTL_FACTOR = 4.0
 """The maximum factor by which pawl extends the time for which a safety check stays valid
 (`timeouts.check_ttl`) on a host with high latency."""
@@ -107,6 +119,8 @@ class SshHosts:
         self._extended_ttl: dict[str, float] = {}
         """The extended time in seconds for which a safety check stays valid (`check_ttl`), for each
         host on which a command arrived after its check had expired."""
+        self._armed: set[str] = set()
+        """The hosts on which a watchdog may be running."""
         self.call_seconds = timeouts.ssh
         self._restores = restores
 
@@ -139,7 +153,11 @@ class SshHosts:
         ttl = self._extended_ttl.get(host, self._timeouts.check_ttl)
         window = None if since is None else (since, since + ttl)
         argv = self._argv(epoch, deadline, verb, *args, window=window)
-        result = await self.connections.run(host, argv, timeout=deadline, stdin=stdin)
+        try:
+            result = await self.connections.run(host, argv, timeout=deadline, stdin=stdin)
+        finally:
+            if verb in _ARMING_VERBS:
+                self._armed.add(host)
         if result.code in (2, 127) and self._guard in result.err:  # the guard script is missing
             await self._install(host)
             result = await self.connections.run(host, argv, timeout=deadline, stdin=stdin)
@@ -204,10 +222,24 @@ class SshHosts:
 
     async def claim(self, host: str, epoch: int) -> tuple[OutOfServiceRecord, ...]:
         rows = _PENDING_CHANGE.findall(await self.guarded(host, epoch, "claim"))
+        if rows:
+            self._armed.add(host)
         return tuple(
             OutOfServiceRecord(what=kind, name=name, epoch=int(owner), version=version)
             for kind, name, owner, version in rows
         )
+
+    async def postpone_recovery(self, epoch: int) -> None:
+        async def postpone(host: str) -> None:
+            with suppress(PawlError), anyio.move_on_after(POSTPONE_TIMEOUT_SECONDS):
+                if not await self.guarded(host, epoch, "postpone"):
+                    return
+            self._armed.add(host)
+
+        hosts, self._armed = self._armed, set()
+        async with anyio.create_task_group() as group:
+            for host in hosts:
+                group.start_soon(postpone, host)
 
     async def record_plan(self, host: str, digest: str, status: PlanStatus, epoch: int) -> None:
         await self.guarded(host, epoch, "plan", digest, status)

@@ -49,6 +49,9 @@ second."""
 BUMP_SINCE = {Minor(3, 4): Version.parse("3.4.28"), Minor(3, 5): Version.parse("3.5.10")}
 """The first etcd releases whose snapshot restore supports `--bump-revision` (etcd's CHANGELOG-3.4
 and CHANGELOG-3.5)."""
+DISARM = 'test ! -e "$1" || flock "${1%/*}/lock" rm -f -- "$1"'
+"""A shell script that disarms the watchdog of an interrupted upgrade (see guard.sh), which would
+otherwise start components during the restore. It waits for a recovery that is in progress."""
 UPLOAD = 'umask 077; dd bs=1M iflag=fullblock oflag=dsync status=none of="$1"'
 """A script that writes an uploaded snapshot to the file $1. It flushes each block, because one
 large flush would stall an etcd member on the same disk."""
@@ -310,6 +313,8 @@ def commands(
     """
     layout = config.layout
     root = f"{layout.root}/{order.component}"
+    if order.operation == "stop":
+        yield Command(argv=["sh", "-c", DISARM, "sh", f"{layout.epoch_file}.watchdog"])
     match order.operation:
         case "stop" | "select" | "start" if layout.is_pod(order.component):
             yield Command(

@@ -16,6 +16,7 @@ from pawl.core.adapters.hosts import SshHosts
 from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.ports.hosts import ENABLE_AFTER_SECONDS
 from support.haproxy import HAPROXY, HaproxyEnvironment, running
 from support.sshd import SSHD, USERS, sshd
 
@@ -207,3 +208,21 @@ async def test_stopped_load_balancer_is_unreachable(rig: HaproxyEnvironment) -> 
         Unreachable, match=r"\(nothing is listening\); check that HAProxy is running"
     ):
         await rig.balancer.drain("cp-1", 1)
+
+
+async def test_watchdog_enables_only_servers_that_are_still_drained(
+    rig: HaproxyEnvironment, tmp_path: Path
+) -> None:
+    for name in ("cp-1", "cp-2"):
+        await rig.balancer.drain(name, 1)
+    (record,) = tmp_path.glob("**/*.backends/cp-2")
+    _, socket, server = record.read_text().splitlines()
+    await rig.guard.query_socket("lb", socket, f"set server {server} state maint", 60)
+    armed = record.parent.with_suffix(".watchdog")
+    armed.touch()
+    renewal = (await rig.guard.run("lb", ["stat", "-c", "%y", str(armed)])).strip()
+    await rig.guard.guarded("lb", 1, "expire", renewal, f"{ENABLE_AFTER_SECONDS - 1:.0f}")
+    assert [m.admin for m in await rig.balancer.members()] == ["drain", "maint"]
+    with pytest.raises(Temporary, match="systemd"):  # The fake systemd has no unit to remove.
+        await rig.guard.guarded("lb", 1, "expire", renewal, f"{ENABLE_AFTER_SECONDS:.0f}")
+    assert [m.admin for m in await rig.balancer.members()] == ["ready", "maint"]

@@ -191,6 +191,9 @@ class StaticPods:
             return
         await self._units.switch(host, release, epoch)
 
+    async def record_kubelet(self, host: str, release: HostRelease, epoch: int) -> None:
+        await self._units.record_kubelet(host, release, epoch)
+
     async def set_flags(
         self, host: str, component: str, flags: Sequence[str], epoch: int, grace: int = 0
     ) -> None:

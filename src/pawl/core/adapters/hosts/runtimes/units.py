@@ -346,14 +346,7 @@ class Units:
             hashing.format_checksums(restart_release.files) if restart_release is not None else ""
         )
         if restart_release is not None:
-            directory = posixpath.join(self._layout.root, restart_release.component)
-            command += [
-                directory if restart_release.files else "",
-                restart_release.version,
-                kubeadm_flags.FILE if component == "kubelet" else "",
-            ]
-            binary = await self._replaced_path(host, component, restart_release.files)
-            command.append(posixpath.dirname(binary))
+            command += await self._record_arguments(host, restart_release)
         await self._hosts.guarded(host, epoch, *command, stdin=checksums, since=checked_at_uptime)
         end = time.monotonic() + timeout
         while True:
@@ -375,6 +368,22 @@ class Units:
                     delay=5.0,
                 )
             await asyncio.sleep(POLL_SECONDS)
+
+    async def record_kubelet(self, host: str, release: HostRelease, epoch: int) -> None:
+        command = ["record", "kubelet", self._layout.unit_of("kubelet")]
+        command += await self._record_arguments(host, release)
+        checksums = hashing.format_checksums(release.files)
+        await self._hosts.guarded(host, epoch, *command, stdin=checksums)
+
+    async def _record_arguments(self, host: str, release: HostRelease) -> list[str]:
+        """Return the arguments with which guard.sh records a release for a later recovery."""
+        component = release.component
+        return [
+            posixpath.join(self._layout.root, component) if release.files else "",
+            release.version,
+            kubeadm_flags.FILE if component == "kubelet" else "",
+            posixpath.dirname(await self._replaced_path(host, component, release.files)),
+        ]
 
     async def _was_restarted(self, host: str, unit: str) -> bool:
         """Return whether a unit is active although its stop job is no longer queued."""

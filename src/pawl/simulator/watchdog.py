@@ -1,0 +1,57 @@
+"""The simulated watchdog, which returns a host to service when pawl is gone (see guard.sh)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from pawl.core.ports.hosts import ENABLE_AFTER_SECONDS, RECOVER_AFTER_SECONDS
+from pawl.simulator.machine import SimHost
+
+if TYPE_CHECKING:
+    from pawl.simulator.world import World
+
+
+def renew(world: World, host: SimHost) -> None:
+    """Restart the countdown of a host's watchdog, if the host needs one."""
+    renewed_at = host.renewed_at = world.now
+
+    def recover() -> None:
+        if host.up and host.renewed_at == renewed_at:
+            _start_components(world, host)
+
+    def enable() -> None:
+        if host.up and host.renewed_at == renewed_at:
+            for name in _drained_servers(world, host):
+                world.balancer[name].admin, world.balancer[name].drained_by = "ready", 0
+
+    if host.stopped or host.previous_kubelet:
+        world.later(RECOVER_AFTER_SECONDS, recover)
+    if _drained_servers(world, host):
+        world.later(ENABLE_AFTER_SECONDS, enable)
+
+
+def _drained_servers(world: World, host: SimHost) -> list[str]:
+    if host.name != world.balancer_host:
+        return []
+    drained = (
+        n for n, entry in world.balancer.items() if entry.drained_by and entry.admin == "drain"
+    )
+    return [name for name in drained if name in world.hosts and not world.hosts[name].group]
+
+
+def _start_components(world: World, host: SimHost) -> None:
+    host.has_recovered |= bool(host.stopped or host.previous_kubelet)
+    if version := host.previous_kubelet:
+        host.current["kubelet"] = version
+        host.set_pod_recovery(rolls_forward=False)
+        if host.units["kubelet"].version != version:
+            world.stop(host, "kubelet")
+            world.start(host, "kubelet")
+    for component, record in reversed(list(host.stopped.items())):
+        if component == "etcd" and not host.disk_has_data:
+            continue
+        if not host.units[component].up:
+            if not record.rolls_forward:
+                host.revert(component)
+            world.start(host, component)
+        del host.stopped[component]

@@ -1,0 +1,68 @@
+"""A kubeadm control plane node returns to service by itself when pawl dies after a stop."""
+
+from __future__ import annotations
+
+import signal
+import time
+from pathlib import Path
+
+from support.lab.fault_injection import Cluster, eventually
+from support.lab.health import wait_until_healthy
+from support.lab.kubeadm import KUBECTL
+from support.lab.machines import LabMaker
+from support.lab.pawl_process import PawlRun
+from support.versions import NEW, OLD
+
+HOST = "cp-1"
+LEFTOVERS = (
+    "find /etc/systemd/system /var/lib/pawl -name '*pawl-watchdog*' -o -name '*.watchdog' "
+    "-o -name record; systemctl list-units --no-legend 'pawl-watchdog-*'"
+)
+KUBELETS = "kubelet --version; /proc/$(systemctl show --value -p MainPID kubelet)/exe --version"
+
+
+def test_host_recovers_without_pawl(lab_maker: LabMaker, tmp_path: Path) -> None:
+    lab = lab_maker("watchdog", layout="kubeadm", kubernetes=OLD, workers=0)
+    cluster = Cluster(lab, tmp_path)
+    pawl = cluster.operator()
+    pawl.plan("--to", NEW, "--etcd", "keep")
+
+    def is_serving() -> bool:
+        command = " ".join([*KUBECTL, "--request-timeout=3s get --raw /readyz"])
+        return cluster.ran(HOST, f"sleep 2; {command}").returncode == 0
+
+    def wait_for_recovery(fault: str) -> None:
+        began = time.monotonic()
+        assert not is_serving()
+        assert "pawl-watchdog" in cluster.ssh(HOST, LEFTOVERS)
+        eventually(f"the API serves after {fault}", is_serving, 400)
+        print(f"The API served {time.monotonic() - began:.0f} s after {fault}.")
+        eventually("the watchdog is removed", lambda: not cluster.ssh(HOST, LEFTOVERS))
+
+    run = PawlRun(pawl, hold=[f"before start {HOST}/kube-apiserver", f"after stop {HOST}/etcd"])
+    run.until_held()
+    run.process.send_signal(signal.SIGSTOP)
+    wait_for_recovery("pawl was suspended")
+    assert f'"v{OLD}"' in cluster.ssh(HOST, *KUBECTL, "get", "--raw", "/version")
+    run.process.send_signal(signal.SIGCONT)
+    run.go()
+
+    run.until_held()  # All pods are stopped, and the new kubelet is installed but not running.
+    assert "restarted its stopped components" in run.all_reasons()
+    assert cluster.ssh(HOST, KUBELETS).split()[1::2] == [f"v{NEW}", f"v{OLD}"]
+    renewal = "stat -c %y /var/lib/pawl/*.watchdog"
+    first = cluster.ssh(HOST, renewal)
+    eventually("pawl postpones the recovery", lambda: cluster.ssh(HOST, renewal) != first)
+    run.kill()
+    lab.power_off(HOST)
+    lab.power_on(HOST)
+    wait_for_recovery("a reboot")
+    assert cluster.ssh(HOST, KUBELETS).split()[1::2] == [f"v{OLD}"] * 2
+
+    resumed = PawlRun(pawl, "--no-probe")
+    resumed.finish()  # The exit code also depends on the workloads' downtime on the only node.
+    outcomes = [e["outcome"] for e in resumed.seen if e["event"] == "run-ended"]
+    assert outcomes == ["done"], resumed.diagnostics()
+    wait_until_healthy(lab)
+    assert cluster.ssh(HOST, KUBELETS).split()[1::2] == [f"v{NEW}"] * 2
+    eventually("the watchdog is removed", lambda: not cluster.ssh(HOST, LEFTOVERS))

@@ -1,0 +1,131 @@
+"""How the watchdog in guard.sh is armed, recovers components, and removes itself."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import subprocess
+from importlib import resources
+from pathlib import Path
+
+import pytest
+
+from pawl.core.planning.rollback.restore import DISARM
+from pawl.core.ports.hosts import RECOVER_AFTER_SECONDS
+
+GUARD = str(resources.files("pawl.core.adapters.hosts").joinpath("guard.sh"))
+SYSTEMCTL = """\
+case $* in
+*UnitPath) echo "UnitPath=/etc/systemd/system.control $HOME/etc/systemd/system /run" ;;
+is-active*) cat "$HOME/state" ;;
+start*) echo active >"$HOME/state" ;;
+stop*) echo inactive >"$HOME/state" ;;
+esac
+"""
+
+
+class Host:
+    """A host with a fake systemd, on which `sleep` returns immediately."""
+
+    def __init__(self, at: Path) -> None:
+        self.at, self.manifest, self.armed = at, at / "etcd.yaml", at / "var/epoch.watchdog"
+        for directory in ("bin", "etc/systemd/system", "data/member"):
+            (at / directory).mkdir(parents=True)
+        for name, script in (("systemctl", SYSTEMCTL), ("sleep", "")):
+            (at / "bin" / name).write_text(f"#!/bin/sh\n{script}")
+            (at / "bin" / name).chmod(0o755)
+        self.original = f"  - hostPath:\n      path: {at}/data\n"
+        self.manifest.write_text(self.original)
+
+    def guard(self, *words: object, epoch: int = 5, stdin: str = "") -> int:
+        argv = ["sh", GUARD, f"{self.at}/var/epoch", str(epoch), "5", "", *map(str, words)]
+        env = {"HOME": str(self.at), "PATH": f"{self.at}/bin:{os.environ['PATH']}"}
+        return subprocess.run(
+            argv, input=stdin, text=True, env=env, timeout=300, check=False
+        ).returncode
+
+    def stop_pod(self) -> None:
+        assert self.guard("stop-pod", "etcd", self.manifest, "3.5.33") == 0
+        assert len(self.unit_files()) == 2
+        (self.at / "var/epoch.stopped/etcd/pod.yaml").write_text("upgraded")
+
+    def unit_files(self) -> list[Path]:
+        return list(self.at.glob("etc/**/*.service"))
+
+    def renewal(self) -> str:
+        return subprocess.check_output(["stat", "-c", "%y", self.armed], text=True, env={}).strip()
+
+    def watch(self) -> None:
+        assert self.guard("watch", epoch=0) == 0
+        assert (self.unit_files(), self.armed.exists()) == ([], False)
+
+
+@pytest.fixture
+def host(tmp_path: Path) -> Host:
+    return Host(tmp_path)
+
+
+def test_previous_manifest_is_restored_and_the_next_change_is_rejected(host: Host) -> None:
+    host.stop_pod()
+    host.watch()
+    assert host.manifest.read_text() == host.original
+    assert [host.guard("stop", "kubelet", "kubelet.service") for _ in range(2)] == [75, 0]
+
+
+def test_new_manifest_is_used_after_the_new_kubelet_has_started(host: Host) -> None:
+    host.stop_pod()
+    assert host.guard("start", "kubelet", "kubelet.service") == 0
+    host.watch()
+    assert host.manifest.read_text() == "upgraded"
+
+
+def test_watchdog_is_removed_after_a_normal_start(host: Host) -> None:
+    host.stop_pod()
+    assert host.guard("start-pod", "etcd", host.manifest, "pod") == 0
+    host.watch()
+    assert host.guard("stop", "kubelet", "kubelet.service") == 0
+    assert host.unit_files() == [], "a permanent stop needs no watchdog"
+
+
+@pytest.mark.parametrize(("epoch", "early", "starts"), [(5, 0, False), (4, 0, True), (4, 1, False)])
+def test_only_the_current_epoch_postpones_the_recovery(
+    host: Host, epoch: int, early: int, starts: bool
+) -> None:
+    host.stop_pod()
+    os.utime(host.armed, (0, 0))
+    renewal = host.renewal()
+    assert host.guard("postpone", epoch=epoch) == 0
+    assert host.guard("expire", renewal, int(RECOVER_AFTER_SECONDS) - early) == 0
+    assert host.manifest.exists() is starts
+
+
+def test_member_is_not_started_without_its_data(host: Host) -> None:
+    host.stop_pod()
+    (host.at / "data/member").rmdir()
+    assert host.guard("expire", host.renewal(), 999) == 74
+    assert (host.manifest.exists(), host.armed.exists()) == (False, True)
+
+
+def test_restore_disarms_the_watchdog(host: Host) -> None:
+    host.stop_pod()
+    subprocess.run(["sh", "-c", DISARM, "sh", host.armed], check=True)
+    host.watch()
+    assert not host.manifest.exists()
+
+
+@pytest.mark.parametrize(("state", "version"), [("inactive", "old"), ("active", "new")])
+def test_unit_is_rolled_back_unless_the_new_version_has_started(
+    host: Host, state: str, version: str
+) -> None:
+    directory = host.at / "etcd"
+    (directory / "old").mkdir(parents=True)
+    (directory / "old/etcd").touch()
+    checksums = f"{hashlib.sha256().hexdigest()}  etcd\n"
+    assert (
+        host.guard("stop", "etcd", "etcd.service", directory, "old", "", "", stdin=checksums) == 0
+    )
+    (directory / "current").symlink_to("new")
+    (host.at / "state").write_text(f"{state}\n")
+    host.watch()
+    assert (directory / "current").readlink().name == version
+    assert (host.at / "state").read_text() == "active\n"
