@@ -92,7 +92,9 @@ def measure_upgrade(lab: str, keep: Path | None) -> dict[str, float]:
             metrics[f"{probe['name']}: failed"] = probe["failed"]
         return metrics
     finally:
-        subprocess.run([*PAWL, "probe", "stop", f"--config={LabDir(default_root(), lab).config}"])
+        subprocess.run(
+            [*PAWL, "verify", "probe", "stop", f"--config={LabDir(default_root(), lab).config}"]
+        )
         call(*LAB_COMMAND, "down", "--name", lab, quiet=True)
 
 

@@ -12,7 +12,8 @@ Requires root. Each method upgrades a new lab from Kubernetes 1.36.0 and etcd 3.
 
 `prepared` is the same, but `pawl run --prepare` stages the binaries and images before the run.
 
-`manual` follows the kubeadm documentation (bench/_manual_kubeadm.py) under `pawl watch-upgrade`.
+`manual` follows the kubeadm documentation (bench/_manual_kubeadm.py) under
+`pawl verify watch-upgrade`.
 
 `killed` is the same as `pawl`, but `pawl run` receives SIGKILL at random times and is
 restarted.
@@ -159,10 +160,12 @@ def events(path: Path) -> Sequence[AnyEvent]:
 
 
 def upgrade_manually(path: Path) -> Report:
-    """Follow the kubeadm documentation under `pawl watch-upgrade`, and return the report."""
+    """Follow the kubeadm documentation under `pawl verify watch-upgrade`, and return the report."""
     with tempfile.TemporaryDirectory() as out:
         command = (sys.executable, str(MANUAL_SCRIPT), str(path), TO)
-        run_visibly(*PAWL, "watch-upgrade", "--config", str(path), "--out", out, "--", *command)
+        run_visibly(
+            *PAWL, "verify", "watch-upgrade", "--config", str(path), "--out", out, "--", *command
+        )
         return _decode_report(Path(out, "report.json").read_bytes())
 
 

@@ -143,7 +143,7 @@ class NodeReplacement:
         config = ("--config", self.config)
         self.max_starts = json.loads(
             subprocess.run(
-                [*PAWL, "workloads", "--surge", "all", "-o", "json", *config],
+                [*PAWL, "check", "workloads", "--surge", "all", "-o", "json", *config],
                 text=True,
                 stdout=subprocess.PIPE,
             ).stdout

@@ -1,4 +1,4 @@
-"""Measure the speed and memory usage of `pawl scan`.
+"""Measure the speed and memory usage of `pawl check scan`.
 
 1. Filter a local 1 GB audit log and parse one record in 5,000. Target: 300 MB/s.
 

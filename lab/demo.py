@@ -182,7 +182,7 @@ def demo(
     narrator.stopping = False
     config = LabDir(default_root(), name).config
     if config.exists():  # an interrupted run leaves its prober running, so it can be resumed
-        narrator.run("probe", "stop", "--config", str(config), may_fail=True)
+        narrator.run("verify", "probe", "stop", "--config", str(config), may_fail=True)
     narrator.run("down", "--name", name, command_name="tools/lab", may_fail=True)
     return code
 
@@ -224,7 +224,7 @@ def _plan(narrator: DemoRunner, config: str, releases: Choice, *options: str) ->
             continue
         narrator.title("Acknowledge the release notes (the demo does this for you)")
         narrator.run(
-            *("changelog", releases.source, releases.target),
+            *("check", "changelog", releases.source, releases.target),
             *(f"--ack={note}" for note in notes),
             *("--by", "demo", "--note", "does not apply to the lab", "--config", config),
             may_fail=True,  # exit code 3 without internet access, but the notes are acknowledged
@@ -270,7 +270,7 @@ def _upgrade(
     )
     narrator.title("Rehearse the upgrade and its rollback on a copy of the cluster's data")
     # The approval shows the result. The test cluster is upgraded even if the rehearsal fails.
-    narrator.run("rehearse", digest[:12], "--config", config, may_fail=True)
+    narrator.run("check", "rehearse", digest[:12], "--config", config, may_fail=True)
     narrator.title("Approve the plan (the demo does this for you)")
     narrator.run("approve", digest[:12], "plan", *dict.fromkeys(approvals), "--config", config)
     narrator.title("Run the upgrade while the prober measures user impact")

@@ -50,7 +50,7 @@ meanings are described with each command below.
 | `PAWL_CACHE` | The cache directory. Defaults to `$XDG_CACHE_HOME/pawl` or `~/.cache/pawl`. |
 | `PAWL_SUDO_PASSWORD` | The password for `sudo` on the hosts, if they require one. |
 | `PAWL_DATA` | The data directory. Defaults to `$XDG_DATA_HOME/pawl` or `~/.local/share/pawl`. |
-| `PAWL_DATA_URL` | The default source for `pawl data update`. |
+| `PAWL_DATA_URL` | The default source for `pawl artifact data update`. |
 | `PAWL_KUBERNETES_RELEASES` | An HTTPS mirror with the layout of `https://dl.k8s.io`. |
 | `PAWL_ETCD_RELEASES` | An HTTPS mirror with the layout of etcd's release downloads. |
 | `PAWL_CONTAINERD_RELEASES` | An HTTPS mirror with the layout of containerd's release downloads. |
@@ -62,9 +62,9 @@ pawl sets these variables for [hooks](../how-to/node-maintenance.md#define-hooks
 ## Shell completion
 
 ```shell
-pawl completion bash > /etc/bash_completion.d/pawl
-pawl completion zsh > ~/.zfunc/_pawl                          # a directory in $fpath
-pawl completion fish > ~/.config/fish/completions/pawl.fish
+pawl config completion bash > /etc/bash_completion.d/pawl
+pawl config completion zsh > ~/.zfunc/_pawl                          # a directory in $fpath
+pawl config completion fish > ~/.config/fish/completions/pawl.fish
 ```
 """
 
@@ -75,38 +75,20 @@ PAGES = {
     "upgrade": "../tutorials/first-upgrade.md",
     "maintain": "../how-to/node-maintenance.md",
     "plan": "../explanation/planning.md",
-    "workloads": "../how-to/blocked-drains.md",
-    "rehearse": "../how-to/rehearse.md",
-    "waive": "findings.md",
     "approve": "../how-to/run.md",
     "run": "../how-to/run.md",
-    "pause": "../how-to/run.md",
-    "resume": "../how-to/run.md",
-    "abort": "../how-to/run.md",
     "rollback": "../how-to/rollback.md",
     "runs": "../how-to/run.md",
     "report": "report.md",
     "serve": "../how-to/web-ui.md",
-    "versions": "../how-to/choose-version.md",
-    "changelog": "../how-to/release-notes.md",
     "lint": "../how-to/lint.md",
-    "scan": "../how-to/scan.md",
-    "inventory": "../how-to/inventory.md",
-    "watch": "../how-to/watch.md",
-    "knowledge": "../project/release-tables.md",
+    "check": "../how-to/scan.md",
     "fleet": "../how-to/fleet.md",
     "gitops": "../how-to/gitops.md",
-    "probe": "report.md",
     "verify": "../how-to/metric-checks.md",
-    "watch-upgrade": "report.md",
     "etcd": "../how-to/restore-etcd.md",
     "config": "configuration.md",
     "artifact": "artifacts.md",
-    "data": "../how-to/release-data.md",
-    "support-bundle": "../how-to/troubleshooting.md",
-    "completion": "#shell-completion",
-    "version": "#pawl-version",
-    "help": "#pawl-help-command",
 }
 """The documentation page that explains each command."""
 
@@ -134,7 +116,7 @@ def leaves(command: App, path: str) -> Iterator[tuple[str, App]]:
 
 
 def _section(path: str, command: App) -> str:
-    arguments = command.assemble_argument_collection(parse_docstring=True)
+    arguments = [a for a in command.assemble_argument_collection(parse_docstring=True) if a.show]
     words = [a for a in arguments if not a.names[0].startswith("-")]
     options = [a for a in arguments if a not in words]
     usage = [f"pawl {path}", *(_word(a) for a in words)]

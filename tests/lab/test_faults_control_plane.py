@@ -269,7 +269,7 @@ def test_drain_blocked_by_a_pdb_times_out_and_uncordons_the_node(
         assert run.finish() == 1, run.diagnostics()
         assert f"drain of {node} timed out after 40 s" in run.why(), run.why()
         assert "budget web needs" in run.why()
-        assert "Fix the cause, then run `pawl resume`." in run.why()
+        assert "Fix the cause, then run `pawl run`." in run.why()
         nodes = cluster.complete_status()["nodes"]
         assert not [n["name"] for n in nodes if n["unschedulable"] or n["cordoned_by"]]
         assert {n["kubelet"] for n in nodes} == {OLD}

@@ -72,7 +72,7 @@ def test_second_member_fails_while_one_is_stopped(etcd_cluster: Cluster) -> None
     try:
         assert run.finish() == 4, run.diagnostics()
         assert dead in run.why(), run.why()
-        assert "then run `pawl resume`." in run.why()
+        assert "then run `pawl run`." in run.why()
         versions = cluster.etcd_versions(down={dead})
         assert versions[host] == NEW, "finishing the stopped member restores quorum"
         assert cluster.etcdctl(host, "put", "quorum", "kept") == "OK"

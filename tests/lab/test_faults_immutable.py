@@ -76,7 +76,7 @@ def test_template_that_does_not_boot_stops_at_the_canary(
         run.go()
         assert run.finish() == 4, run.diagnostics()
         assert "pawl reverted the surge, and the old machines keep serving." in run.why()
-        assert "Fix the template, then run `pawl resume`." in run.why()
+        assert "Fix the template, then run `pawl run`." in run.why()
         aws.assert_settled(OLD)
         pawl("rollback", "--yes", "--no-probe")
     assert set(aws.nodes()) == nodes
@@ -94,10 +94,10 @@ def test_template_with_the_wrong_version_stops_at_the_canary(
     with Cluster(aws.lab, tmp_path).api_user():
         why = pawl.run(ok=(4,))
         assert f"runs {OLD}, not {NEW}" in why
-        assert "Fix the template, then run `pawl resume`." in why
+        assert "Fix the template, then run `pawl run`." in why
         aws.assert_settled(OLD)
     assert set(aws.nodes()) == nodes
-    pawl("abort")
+    pawl("runs", "abort")
 
 
 def test_template_change_during_the_run_keeps_the_old_machine(
@@ -115,8 +115,8 @@ def test_template_change_during_the_run_keeps_the_old_machine(
     run.go()
     assert run.finish() == 4, run.diagnostics()
     assert "changed from revision" in run.why()
-    assert "run `pawl abort` and create a new plan" in run.why()
-    pawl("abort")
+    assert "run `pawl runs abort` and create a new plan" in run.why()
+    pawl("runs", "abort")
     assert set(aws.nodes()) == nodes
 
 
@@ -167,7 +167,7 @@ def test_empty_etcd_disk_stops_the_run_and_quorum_holds(
         machine.attach_new_disk("pawl")
         run.go()
         assert run.finish() == 4, run.diagnostics()
-        assert "attach the member's original data disk, then run `pawl resume`." in run.why()
+        assert "attach the member's original data disk, then run `pawl run`." in run.why()
         assert run.done("retire-machine") == [host]
         writer.has_written(10)
 

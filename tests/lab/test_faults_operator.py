@@ -112,7 +112,7 @@ def test_second_concurrent_run_is_rejected_on_any_runner(etcd_cluster: Cluster) 
     run.kill()
     assert run.done("snapshot", "stop", "switch", "start") == []
     assert start_times(etcd_cluster) == before
-    first("abort")  # releases the Lease for the next test
+    first("runs", "abort")  # releases the Lease for the next test
 
 
 def test_upgrade_works_with_a_root_login(etcd_cluster: Cluster) -> None:

@@ -9,7 +9,7 @@ from support.lab.fault_injection import NEW, OLD, Cluster, upgrade_order
 from support.lab.journal_checks import may_fail
 from support.lab.pawl_process import PawlRun
 
-REMEDY = "attach the member's original data disk, then run `pawl resume`."
+REMEDY = "attach the member's original data disk, then run `pawl run`."
 
 
 def detach_disk(cluster: Cluster, host: str) -> Path:

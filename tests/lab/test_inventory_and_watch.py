@@ -1,4 +1,5 @@
-"""`pawl inventory` and `pawl watch` against real API servers with RBAC, Deployments and Helm.
+"""`pawl check inventory` and `pawl check watch` against real API servers with RBAC, Deployments and
+Helm.
 
 The commands run as separate processes and use the API and SSH, as they do in production.
 """
@@ -190,7 +191,9 @@ def pawl(cluster: ScanEnvironment, *argv: str) -> subprocess.CompletedProcess[st
 
 
 def test_inventory_of_a_real_cluster(cluster: ScanEnvironment) -> None:
-    done = pawl(cluster, "inventory", "--to", "1.37", "-o", "json", "--config", "pawl.yaml")
+    done = pawl(
+        cluster, "check", "inventory", "--to", "1.37", "-o", "json", "--config", "pawl.yaml"
+    )
     assert done.stdout, done.stderr
     assert "hunter2" not in done.stdout + done.stderr, "release values must never be printed"
     found = json.loads(done.stdout)
@@ -225,10 +228,10 @@ def test_inventory_of_a_real_cluster(cluster: ScanEnvironment) -> None:
 def test_inventory_works_with_a_kubeconfig_and_reports_missing_permissions(
     cluster: ScanEnvironment,
 ) -> None:
-    admin = pawl(cluster, "inventory", "--to", "1.37", "-o", "csv",
+    admin = pawl(cluster, "check", "inventory", "--to", "1.37", "-o", "csv",
                  "--kubeconfig", str(cluster.kubeconfig()))  # fmt: skip
     assert "widget-operator 0.4.0" in admin.stdout, admin.stderr
-    restricted = pawl(cluster, "inventory", "--to", "1.37", "-o", "json",
+    restricted = pawl(cluster, "check", "inventory", "--to", "1.37", "-o", "json",
                 "--kubeconfig", str(cluster.kubeconfig("eve", "unprivileged")))  # fmt: skip
     assert restricted.returncode == 3, restricted.stderr
     sources = {u["source"] for u in json.loads(restricted.stdout)["unread"]}
@@ -280,15 +283,15 @@ def test_each_owner_is_notified_once_by_email_and_webhook(
 ) -> None:
     box, posts = receivers
     config = watch_config(cluster, box, posts, "once")
-    dry = pawl(cluster, "watch", "--once", "--dry-run", "--config", str(config))
+    dry = pawl(cluster, "check", "watch", "--once", "--dry-run", "--config", str(config))
     assert "To: mail web@example.com" in dry.stdout, dry.stderr
     assert (box.mails, posts.received) == ([], [])
     posts.status = [500]
-    first = pawl(cluster, "watch", "--once", "--config", str(config))
+    first = pawl(cluster, "check", "watch", "--once", "--config", str(config))
     assert "ops returned HTTP 500" in first.stderr
     posts.status = [200]
     for _ in range(2):
-        again = pawl(cluster, "watch", "--once", "--config", str(config))
+        again = pawl(cluster, "check", "watch", "--once", "--config", str(config))
     ((_, recipients, message),) = box.mails
     assert recipients == ["web@example.com"]
     assert "Helm release web/operator" in message.get_content()
@@ -303,7 +306,7 @@ def test_each_owner_is_notified_once_by_email_and_webhook(
     everything = data + (dry.stdout + first.stderr + again.stderr + again.stdout).encode()
     for secret in (b"s3cret", b"T0P", b"hunter2"):
         assert secret not in everything
-    shown = pawl(cluster, "watch", "--show", "-o", "json", "--config", str(config))
+    shown = pawl(cluster, "check", "watch", "--show", "-o", "json", "--config", str(config))
     notified = {f["subject"]: f["notified"] for f in json.loads(shown.stdout)}
     assert notified["Helm release web/operator"] == ["mail web@example.com"]
 
@@ -315,7 +318,7 @@ def test_watch_service_serves_metrics_and_stops_on_sigterm(
     listen = yaml.safe_load(config.read_text())["watch"]["listen"]
     log = (cluster.directory / "watch.log").open("w+")
     process = subprocess.Popen(
-        [sys.executable, "-m", "pawl", "watch", "--config", str(config)],
+        [sys.executable, "-m", "pawl", "check", "watch", "--config", str(config)],
         stderr=log, cwd=cluster.directory, env={**os.environ, "PYTHONPATH": f"{ROOT}/src:{ROOT}"},
     )  # fmt: skip
     try:
@@ -331,7 +334,7 @@ def test_watch_service_serves_metrics_and_stops_on_sigterm(
                 pass
             time.sleep(0.2)
         assert re.search(r'pawl_watch_findings\{[^}]*code="PAWL-A005"[^}]*\} 1', text)
-        second = pawl(cluster, "watch", "--once", "--config", str(config))
+        second = pawl(cluster, "check", "watch", "--once", "--config", str(config))
         assert second.returncode == BUSY
         assert "another pawl" in second.stderr
         process.send_signal(signal.SIGTERM)

@@ -111,7 +111,7 @@ def test_certificate_broken_after_approval_stops_the_run_before_any_stop(
     with expired_kubelet_certificate(cluster, "cp-2"):
         run = PawlRun(pawl, "--no-probe", "--no-wait")
         assert run.finish() == 4, run.diagnostics()
-    pawl("abort")
+    pawl("runs", "abort")
     assert f"PAWL-H003 certificate {KUBELET_CONF} on cp-2" in run.why()
     assert run.done("stop", "switch", "cordon", "drain-balancer") == []
     assert cluster.since("cp-2", "kubelet") == started
@@ -135,7 +135,7 @@ def test_missing_coredns_image_stops_the_run_during_staging(
         pawl.plan("--to", "1.37.0", "--etcd", "3.6.14")
         run = PawlRun(pawl, "--no-probe")
         assert run.finish() == 4, run.diagnostics()
-        pawl("abort")
+        pawl("runs", "abort")
     finally:
         set_kubeadm_config(cluster, config)
     assert "images/1.37.0/stage" in run.why()
@@ -221,7 +221,7 @@ def assert_no_request_fails_if_the_load_balancer_only_checks_readyz(cluster: Clu
         assert run.finish() == 1, run.diagnostics()
         assert "needs the approval control-plane-finalize" in run.why()
         assert run.done("drain-balancer") == []
-        pawl("abort")
+        pawl("runs", "abort")
         servers = {
             (a["version"], a["emulation_version"]) for a in pawl.complete_status()["api_servers"]
         }

@@ -139,7 +139,7 @@ def test_containerd_packages_are_installed_and_rolled_back(
     for node in nodes:
         cluster.ssh(node, "apt-mark", "hold", "containerd")
     out = tmp_path / "plan.json"
-    words = ("maintain", "--containerd", CONTAINERD, "--out", str(out))
+    words = ("plan", "--containerd", CONTAINERD, "--out", str(out))
     wait_until_healthy(lab)
     pawl(*words)
     pawl.digest = json.loads(out.read_text())["digest"]

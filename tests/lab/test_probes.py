@@ -84,7 +84,17 @@ def test_external_upgrade_is_watched_with_only_a_kubeconfig(
     """The command kills one of two API servers, and the other keeps serving."""
     script = f"kill {rig.running['api-1'].pid}; sleep 8; exit 6"
     out = tmp_path / "report"
-    argv = [sys.executable, "-m", "pawl", "watch-upgrade", "--after", "1", "--out", str(out)]
+    argv = [
+        sys.executable,
+        "-m",
+        "pawl",
+        "verify",
+        "watch-upgrade",
+        "--after",
+        "1",
+        "--out",
+        str(out),
+    ]
     argv += ["--kubeconfig", str(rig.directory / "kubeconfig"), "--", "sh", "-c", script]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=STARTUP_TIMEOUT_SECONDS)
     assert done.returncode == 6, done.stderr

@@ -124,11 +124,11 @@ def test_upgrade_restarts_exactly_the_workloads_that_the_rehearsal_predicted(
         pawl = initialized_pawl(lab, tmp_path, policy={"require_rehearsal": True})
         pawl.minors = (OLD.rpartition(".")[0], NEW.rpartition(".")[0])
         digest = pawl.create_plan("--to", NEW, "--only", "control-plane", "--etcd", "keep")
-        assert "pawl rehearse" in pawl.ended("approve", digest).stderr
+        assert "pawl check rehearse" in pawl.ended("approve", digest).stderr
         before = workloads_by_pod(cluster)
         admitted.clear()
 
-        done = pawl.ended("rehearse", "-o", "json")
+        done = pawl.ended("check", "rehearse", "-o", "json")
         output = done.stdout + done.stderr
         assert done.returncode == 2, output
         rehearsal = msgspec.json.decode(done.stdout, type=Rehearsal)

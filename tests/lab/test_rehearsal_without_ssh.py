@@ -23,7 +23,7 @@ def test_rehearsal_passes_and_replaces_no_machine(
     aws.account.set_versions(NEW, NEW_ETCD)
     digest = pawl.create_plan("--to", NEW, "--etcd", NEW_ETCD)
 
-    rehearsal = pawl.json("rehearse", ok=(0, 1))
+    rehearsal = pawl.json("check", "rehearse", ok=(0, 1))
 
     assert (rehearsal["verdict"], rehearsal["plan"]) == ("passed", digest)
     assert {stage["status"] for stage in rehearsal["stages"]} == {"completed"}

@@ -1,4 +1,4 @@
-"""`pawl scan` against real 1.36 API servers finds exactly what 1.37 breaks."""
+"""`pawl check scan` against real 1.36 API servers finds exactly what 1.37 breaks."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ScanEnvironmen
 
 
 def scan(cluster: ScanEnvironment, *more: str, target: str = "1.37") -> tuple[int, dict[str, Any]]:
-    """Run `pawl scan`, and return its exit code and report without the host findings.
+    """Run `pawl check scan`, and return its exit code and report without the host findings.
 
     Host findings are correct but tested elsewhere: the servers enable APIs that 1.37 removes, and
     the test host may have an old container runtime.
     """
-    argv = [sys.executable, "-m", "pawl", "scan", "--to", target, "-o", "json"]
+    argv = [sys.executable, "-m", "pawl", "check", "scan", "--to", target, "-o", "json"]
     if not {"--config", "--kubeconfig"} & set(more):
         argv += ["--config", str(cluster.directory / "pawl.yaml")]
     done = subprocess.run(

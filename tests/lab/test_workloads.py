@@ -10,7 +10,7 @@ from support.lab.pawl_process import Pawl
 def test_the_labs_workloads_are_classified_and_their_edge_is_found(small_lab: Lab) -> None:
     wait_until_healthy(small_lab)
     pawl = Pawl(small_lab)
-    inventory = pawl.json("workloads", "--surge", "all", ok=(0, 1))
+    inventory = pawl.json("check", "workloads", "--surge", "all", ok=(0, 1))
     assert inventory["complete"]
     found = {w["key"].partition("/")[2]: w for w in inventory["workloads"]}
     assert {k: (w["kind"], w["method"]) for k, w in found.items()} == {

@@ -23,19 +23,19 @@ from support.hostile_input import CONTROL_CHARACTERS, TEXTS, restrict_writes_to
 from support.pki import Authority
 
 COMMANDS = (
-    ("scan", "--to", "1.37"),
-    ("scan", "--to", "1.37", "-o", "markdown"),
-    ("inventory", "--to", "1.37"),
-    ("inventory", "--to", "1.37", "-o", "html"),
+    ("check", "scan", "--to", "1.37"),
+    ("check", "scan", "--to", "1.37", "-o", "markdown"),
+    ("check", "inventory", "--to", "1.37"),
+    ("check", "inventory", "--to", "1.37", "-o", "html"),
 )
 WITH_SETTINGS = (
-    ("workloads",),
-    ("workloads", "-o", "json"),
+    ("check", "workloads"),
+    ("check", "workloads", "-o", "json"),
     ("status",),
     ("plan", "--to", "1.37.0"),
-    ("changelog", "1.36", "1.37", "--source", "."),
-    ("versions",),
-    ("watch", "--once", "--dry-run", "--to", "1.37"),
+    ("check", "changelog", "1.36", "1.37", "--source", "."),
+    ("check", "versions"),
+    ("check", "watch", "--once", "--dry-run", "--to", "1.37"),
 )
 """Commands that need a pawl.yaml. Its hosts refuse connections, so only the API is available."""
 ALLOWED_PATH = re.compile(
@@ -119,7 +119,7 @@ def test_tenant_text_is_only_read_and_displayed(
     output = capsys.readouterr()
     assert code in ALLOWED_EXIT_CODES, output.err[-3000:]
     assert not CONTROL_CHARACTERS.search(output.out + output.err)
-    if command[0] == "workloads" and kind in API_TEXTS:
+    if "workloads" in command and kind in API_TEXTS:
         assert "tenant/" in output.out, "the tenant's objects were not read"
     strange = [p for p in paths if not ALLOWED_PATH.fullmatch(p) or "%2F" in p or "%25" in p]
     assert strange == [], "a tenant chose a path that pawl requested as an admin"

@@ -187,7 +187,7 @@ def test_installed_data_is_used_but_cannot_replace_built_in_checksums(site: Publ
 
     site.publish(edit=edit)
     output = python(
-        "-m", "pawl", "data", "update", "--from", str(site.file), "--key", str(site.key)
+        "-m", "pawl", "artifact", "data", "update", "--from", str(site.file), "--key", str(site.key)
     )
     assert f"Installed release data {BUILT_IN + 1}" in output
     latest, *rest = python("-c", PROBE).split()

@@ -1,4 +1,4 @@
-"""Tests that a single `pawl abort` restores service, wherever the previous run was killed."""
+"""Tests that a single `pawl runs abort` restores service, wherever the previous run was killed."""
 
 from __future__ import annotations
 

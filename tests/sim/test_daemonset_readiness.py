@@ -85,7 +85,7 @@ async def test_daemonset_that_fails_only_on_the_new_node_pauses_the_run() -> Non
     (pod,) = [p for p in cluster.world.pods.pods.values() if p.ready_at == float("inf")]
     assert f"pod kube-system/{pod.name} on {pod.node} is not Ready; 3 of 3 pods" in result.why
     assert f"for {DEADLINE:.0f} s" in result.why
-    assert "pawl resume" in result.why
+    assert "pawl run" in result.why
     assert moved_pods(cluster) == []
     pod.ready_at = 0.0
     cluster.world.pods.daemons[0].broken = ()

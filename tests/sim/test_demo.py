@@ -48,12 +48,14 @@ def versions(directory: Path) -> tuple[set[str], set[str]]:
     return {a["version"] for a in state["api_servers"]}, {n["kubelet"] for n in state["nodes"]}
 
 
-def upgrade_on_a_terminal(directory: Path, *answers: str) -> tuple[int, str]:
-    """Run `pawl upgrade` and type one answer per question. Returns its exit code and output."""
+def upgrade_on_a_terminal(
+    directory: Path, *answers: str, argv: tuple[str, ...] = ("upgrade", "--to", NEW)
+) -> tuple[int, str]:
+    """Run a command and type one answer per question. Returns its exit code and output."""
     master, slave = pty.openpty()
     os.write(master, b"y\n")  # typed before any question, so it must be ignored
     process = subprocess.Popen(
-        [*PAWL, "upgrade", "--to", NEW],
+        [*PAWL, *argv],
         cwd=directory, stdin=slave, stdout=slave, stderr=slave, env={**os.environ, "TERM": "xterm"},
     )  # fmt: skip
     os.close(slave)
@@ -113,7 +115,10 @@ def test_prepare_changes_no_version_and_starts_no_run(sandbox: Path) -> None:
 def test_crash_scenario_resumes_the_killed_run(tmp_path: Path) -> None:
     before, _, after = demo(tmp_path, "crash").partition("\nKilled\n")
     assert "$ pawl run" not in before
-    assert "kube-apiserver on cp-2" in after
+    status = after.partition("$ pawl status\n")[2].partition("\n\n")[0]
+    assert status.startswith("Run ")
+    assert "Out of service: kube-apiserver on cp-2" in status
+    assert "To continue, run: pawl run " in status
     assert "resumed 1 time" in after
     assert versions(tmp_path) == ({NEW}, {NEW})
 
@@ -127,15 +132,14 @@ def test_bad_release_scenario_ends_on_the_previous_version(tmp_path: Path) -> No
 def test_maintenance_is_not_mistaken_for_the_upgrade_before_it(sandbox: Path) -> None:
     assert "PAWL-P001" in pawl(sandbox, "maintain", "--renew-certificates", code=2)
     upgrade = pawl(sandbox, "upgrade", "--to", NEW, "--yes").partition("pawl report ")[2].split()[0]
-    digest = json.loads(pawl(sandbox, "maintain", "--defragment-etcd", "-o", "json"))["digest"]
-    pawl(sandbox, "approve", digest)
-    pawl(sandbox, "run")
+    assert "Nothing was changed" in pawl(sandbox, "maintain", "--defragment-etcd", "--dry-run")
+    pawl(sandbox, "maintain", "--defragment-etcd", "--yes")
     report = pawl(sandbox, "report", code=3)
     assert "maintenance (etcd defragmentation)" in report
     assert "The maintenance completed" in report
     refusal = pawl(sandbox, "rollback", code=2)
     assert f"pawl rollback {upgrade}" in refusal
-    assert "pawl abort" not in refusal
+    assert "pawl runs abort" not in refusal
 
 
 def test_blocked_drain_scenario_reports_the_pdb_before_the_run(tmp_path: Path) -> None:
@@ -194,6 +198,15 @@ def test_ctrl_c_at_the_point_of_no_return_stops_the_run_without_approving(sandbo
     code, output = upgrade_on_a_terminal(sandbox, "y", CTRL_C)
     assert (code, "continue with: pawl run" in output) == (130, True)
     assert "needs the approval" in pawl(sandbox, "run", "--no-wait", code=1)
+    code, output = upgrade_on_a_terminal(sandbox, "y", argv=("run",))
+    assert (code, "Point of no return" in output) == (0, True)
+
+
+def test_maintenance_prompts_for_each_selected_node_even_after_a_pause(sandbox: Path) -> None:
+    argv = ("maintain", "--reboot=always", "--node=worker-1,worker-3", "--confirm-nodes", "-y")
+    code, output = upgrade_on_a_terminal(sandbox, "y", "n", argv=argv)
+    assert (code, "node-worker-3 was declined" in output) == (1, True)
+    assert upgrade_on_a_terminal(sandbox, "y", argv=("run",))[0] == 0
 
 
 def test_command_that_needs_a_real_cluster_is_rejected(sandbox: Path) -> None:
@@ -252,7 +265,10 @@ def test_simulated_cluster_is_reported_as_not_rehearsed(sandbox: Path) -> None:
     output = pawl(sandbox, "upgrade", "--to", NEW, "--yes", "--rehearse", code=3)
     assert "The plan was not rehearsed. This cluster is simulated" in output
     assert versions(sandbox) == ({OLD}, {OLD})
-    assert json.loads(pawl(sandbox, "rehearse", "-o", "json", code=3))["verdict"] == "not-rehearsed"
+    assert (
+        json.loads(pawl(sandbox, "check", "rehearse", "-o", "json", code=3))["verdict"]
+        == "not-rehearsed"
+    )
 
 
 def test_gitops_plan_adds_a_rehearsal_only_on_request(sandbox: Path) -> None:

@@ -376,7 +376,7 @@ async def test_loss_of_capacity_pauses_the_run_immediately() -> None:
         assert result.outcome == outcome, result.why
         if outcome == "paused":
             assert "0m CPU free in total" in result.why
-            assert "Free up capacity or add a node, then run `pawl resume`." in result.why
+            assert "Free up capacity or add a node, then run `pawl run`." in result.why
             assert paused_at(cluster) - at[0] < WATCH_SKEW_SECONDS + 0.5
 
 

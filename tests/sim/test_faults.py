@@ -258,7 +258,7 @@ async def test_upgrade_can_continue_without_a_failed_worker(at: tuple[str, str])
     assert result.outcome in ("failed", "paused")
     assert (
         "To continue without the unreachable worker-3: run `kubectl delete node worker-3`, then "
-        "`pawl resume`."
+        "`pawl run`."
     ) in result.why
     del cluster.world.hosts["worker-3"], cluster.world.nodes["worker-3"]
     await asyncio.sleep(120.0)  # wait for its pods to start on other nodes
@@ -741,11 +741,11 @@ async def test_plan_that_needs_a_drained_server_requires_an_abort_first() -> Non
         await run_plan(cluster, plan, hook=KillOnceDrained(), holder="killed")
     assert "PAWL-C008" in [f.code for f in build_plan(cluster, forward).findings]
     back = Target(kubernetes="1.36.0", etcd="3.5.33")
-    with pytest.raises(Refused, match="pawl abort"):
+    with pytest.raises(Refused, match="pawl runs abort"):
         build_plan(cluster, back)
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="enough.", by="test"))
     assert (await run_plan(cluster, plan, holder="aborting")).outcome == "aborted"
-    assert "pawl abort" not in " ".join(f.remedy for f in build_plan(cluster, back).findings)
+    assert "pawl runs abort" not in " ".join(f.remedy for f in build_plan(cluster, back).findings)
 
 
 @virtual

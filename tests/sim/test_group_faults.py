@@ -143,7 +143,7 @@ async def test_wrong_etcd_disk_halts_until_the_original_is_attached(
     ended = await run_plan(cluster, plan, hook=At("after", "retire-machine", inject))
     assert ended.outcome == "failed"
     assert message in ended.why
-    assert "If the disk is lost, run `pawl abort`" in ended.why
+    assert "If the disk is lost, run `pawl runs abort`" in ended.why
     assert world.runs("etcd-2", "etcd") == (fault == "new cluster")
     assert changes(cluster, "remove-machine") == ["etcd-2"]
     assert world.etcd.has_quorum()

@@ -152,12 +152,12 @@ async def test_error_text_from_a_host_cannot_become_markup() -> None:
     cluster = simulated()
     plan = build_plan(cluster, ETCD)
     await run_plan(cluster, plan)
-    why = "```<img src=x>`\n# heading\n[link](https://example.test) `pawl resume`"
+    why = "```<img src=x>`\n# heading\n[link](https://example.test) `pawl run`"
     cluster.journal.append(StepFailed(at=cluster.world.now, run=RUN, step="preflight", why=why))
     report = report_of(cluster, plan)
     text = markdown.render(report)
     assert not re.search(r"(?m)(?<!\\)<img|^ *(- )?# heading|(?<!\\)\[link", text)
-    assert " `pawl resume`" in text
+    assert " `pawl run`" in text
     assert "<img" not in html.render(report)
 
 
@@ -203,7 +203,7 @@ async def test_host_that_stays_unreachable_is_the_first_remaining_task() -> None
     cluster.world.on("after", "stop", "cp-1/kube-apiserver", lambda w: w.reboot("cp-1", 9000.0))
     plan = build_plan(cluster, Target(kubernetes="1.37.0"))
     result = await run_plan(cluster, plan)
-    assert result.why.splitlines()[0].endswith("`pawl resume`.")
+    assert result.why.splitlines()[0].endswith("`pawl run`.")
     report = report_of(cluster, plan)
     assert "left out of service" not in report.verdict.summary
     assert report.follow_ups[0].startswith("Restore SSH access to host cp-1.")

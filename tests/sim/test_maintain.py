@@ -271,7 +271,7 @@ async def test_another_machine_runs_only_the_maintenance_that_it_would_plan(
         return
     forged = replace(stored, hooks=(replace(update, command=("evil",)),)).with_digest()
     worker.journal.save_plan(forged)
-    with pytest.raises(Refused, match=r"Its `hooks` differs.*pawl maintain --reboot always"):
+    with pytest.raises(Refused, match=r"Its `hooks` differs.*pawl plan --reboot always"):
         await run(worker, forged.digest, wait=False)
 
 
@@ -282,3 +282,14 @@ async def test_progress_stops_reporting_a_reboot_once_the_host_responds() -> Non
     assert result.outcome == "done"
     waits = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
     assert waits[waits.index("worker-1 is rebooting.") + 1].startswith("worker-1 has rebooted")
+
+
+@virtual
+async def test_upgrade_includes_requested_renewal_and_defragmentation() -> None:
+    cluster = with_expiring_certificates(cluster_with(kubeadm=True))
+    target = Target(kubernetes="1.37.0", renew_certificates=True, defragment_etcd=True)
+    planned = build_plan(cluster, target)
+    kinds = [type(step.action).__name__ for step in planned.steps]
+    assert (kinds.count("RenewCertificates"), kinds.count("DefragmentEtcd")) == (3, 3)
+    result = await run_plan(cluster, planned)
+    assert result.outcome == "done", result.why

@@ -303,7 +303,7 @@ async def test_missing_data_blocks_the_soak_until_an_operator_resumes() -> None:
     assert result.outcome == "paused"
     assert upgrade.upgraded_node_count == 1
     assert "missing data never counts as a pass" in result.why
-    assert "pawl resume" in result.why
+    assert "pawl run" in result.why
     resume(upgrade.cluster)
     assert (await upgrade.run("resumed")).outcome == "done"
 

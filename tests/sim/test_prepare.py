@@ -99,7 +99,7 @@ async def test_failing_or_unreachable_host_does_not_stop_the_others() -> None:
     class FullDisk(EffectRecorder):
         async def before(self, effect: object) -> None:
             if "worker-2/" in str(effect):
-                raise StepFailed("no space left on device. Fix it, then run `pawl resume`.")
+                raise StepFailed("no space left on device. Fix it, then run `pawl run`.")
 
     ended = (await prepare(session, hook=FullDisk())).ended
     assert ended is not None

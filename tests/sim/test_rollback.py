@@ -141,7 +141,7 @@ def test_machine_left_down_by_a_killed_run_is_the_only_reported_blocker(
             )
         (reason,) = refused.value.reasons
         assert reason.startswith(f"PAWL-P004 {step.rpartition('/')[2]} was left out of service")
-        assert "pawl abort" in reason
+        assert "pawl runs abort" in reason
 
     scenario()
 

@@ -193,7 +193,7 @@ async def test_missing_marker_fails_the_run_with_manual_instructions() -> None:
     assert "cannot revert its temporary change to shop/" in result.why
     assert f"marker (pawl.dev/temporary-change: {what})" in result.why
     assert "restore its unhealthyPodEvictionPolicy" in result.why
-    assert "then run `pawl resume`." in result.why
+    assert "then run `pawl run`." in result.why
     assert (change_count(cluster, verb), change_count(cluster, "evict")) == (1, 0)
 
 

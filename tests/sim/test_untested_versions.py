@@ -55,7 +55,7 @@ async def test_unknown_minor_is_refused_with_one_finding(goal: Goal) -> None:
     [reason] = caught.value.reasons
     assert reason.startswith("PAWL-K003")
     assert "--allow-untested`" in reason
-    assert "pawl waive" not in reason
+    assert "pawl check waive" not in reason
 
 
 @virtual

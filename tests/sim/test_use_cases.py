@@ -143,7 +143,7 @@ async def test_no_prober_or_lock_is_used_until_the_plan_is_approved() -> None:
         approve(session, upgrade_plan, "plan", "etcd-last-member", by="ana")
     assert prober.calls == ["start", "stop"]
     assert recorder.messages == [
-        f"waiting: The plan needs an approval: pawl approve {upgrade_plan.digest[:12]}."
+        f"waiting: The plan needs an approval: pawl approve {upgrade_plan.digest[:12]}"
     ]
 
 
@@ -168,7 +168,7 @@ async def test_wait_for_approval_survives_a_journal_outage(
     assert recorder.results[-1]
     assert recorder.results[-1].done
     prompt, lost, again = recorder.messages
-    assert lost.startswith("waiting: It is away. Press Ctrl-C to stop waiting")
+    assert lost.startswith("waiting: It is away.\nPress Ctrl-C to stop waiting")
     assert prompt == again
 
 

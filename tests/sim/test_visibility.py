@@ -122,7 +122,7 @@ async def test_crash_loop_is_reported_early_with_its_log(
     assert excerpt in failed.why
     assert result.ended
     message = result.ended.why
-    assert (message.count(excerpt), message.count("pawl resume")) == (1, 1)
+    assert (message.count(excerpt), message.count("pawl run")) == (1, 1)
     assert len(message.splitlines()) <= 6
     assert message.splitlines()[-1].startswith(f"Next: fix the {component} error on cp-")
     assert out.getvalue().count(excerpt) == 2  # before the rollback, and in the final message
@@ -136,6 +136,8 @@ async def test_journal_shows_the_current_wait_or_change() -> None:
     events = cluster.journal.events(result.run)
     activities = [current_activity(fold(events[: i + 1]), e.at + 70) for i, e in enumerate(events)]
     text = "\n".join(filter(None, activities))
+    assert "checking the result of " in text
+    assert ":  (" not in text, "an activity has no description"
     assert "/etcd (1 min 10 s)" in text
     assert "does not respond yet (connection refused) (1 min 10 s)" in text
     assert current_activity(read_run_state(cluster.journal, result.run), 0.0) is None

@@ -56,7 +56,7 @@ def test_installed_wheel_runs_the_demo_without_extras(wheel: Path, tmp_path: Pat
     run(*pip, "install", "--no-compile", "--constraint", constraints, wheel, cwd=tmp_path)
 
     pawl = venv / "bin/pawl"
-    assert __version__ in run(pawl, "version", cwd=tmp_path)
+    assert __version__ in run(pawl, "--version", cwd=tmp_path)
     assert "simulated" in run(pawl, "demo", cwd=tmp_path).lower()
     (config,) = tmp_path.glob("*/pawl.yaml")
     # The simulator sends no traffic, so the report is incomplete.

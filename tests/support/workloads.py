@@ -66,7 +66,7 @@ def parse_workloads(manifests: str) -> Workloads:
 
 
 def reader(manifests: str) -> Callable[[], app.WorkloadSnapshot]:
-    """Return a reader for `pawl workloads` that serves the cluster of these manifests."""
+    """Return a reader for `pawl check workloads` that serves the cluster of these manifests."""
     return lambda: app.WorkloadSnapshot(cluster_of(manifests), PolicyConfig())
 
 

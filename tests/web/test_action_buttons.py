@@ -129,7 +129,7 @@ def test_available_actions_describe_their_effect(
             False,
             Wait("dev comes before."),
             True,
-            "dev comes before. After that, it starts automatically.",
+            "After that, it starts automatically. dev comes before.",
         ),
         (False, Wait("dev comes before."), False, "After that, `pawl fleet run` starts it."),
         (False, StartNow(), True, "The upgrade starts automatically. The run starts immediately"),
@@ -200,3 +200,20 @@ def test_plan_lists_the_steps_that_need_another_approval(tmp_path: Path) -> None
         site.plan = replace(site.plan, steps=steps).with_digest()
         site.planned()
         assert expected in anyio.run(page)
+
+
+def test_read_only_plan_page_states_the_consequence_of_the_pending_approval(tmp_path: Path) -> None:
+    site = Site(tmp_path, "shop").planned().approved()
+    index, step = next((i, s) for i, s in enumerate(site.plan.steps) if s.approval)
+    site.with_started_run(index)
+
+    async def page() -> str:
+        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
+            path = f"/cluster/shop/plan/{site.plan.digest}"
+            return (await client.get(path, headers={"X-Forwarded-Groups": "guests"})).text
+
+    text = anyio.run(page)
+    card = text.partition("<h2>Approval</h2>")[2].partition("</section>")[0]
+    assert "use the CLI" in card
+    assert step.action.consequence in card.replace("&#39;", "'")
+    assert f"stops before {step.approval}" not in text

@@ -83,8 +83,8 @@ def test_clusters_that_need_attention_are_listed_first_with_a_reason(tmp_path: P
             assert named == order
             for words in (
                 f"The plan needs an approval: pawl approve --config {unapproved.file} "
-                f"{unapproved.plan.digest[:12]}.",
-                f"To continue, run: pawl run --config {cut.file} {cut.run}.",
+                f"{unapproved.plan.digest[:12]}",
+                f"To continue, run: pawl run --config {cut.file} {cut.run}",
                 "The disk is full.",
                 "2 of 9 pods moved.",
                 "The run begins on" if far else "",
@@ -317,7 +317,7 @@ def test_approval_takes_effect_before_the_next_campaign_decision(tmp_path: Path)
     anyio.run(run)
 
 
-SUGGESTED = re.compile(r"\bpawl (?:approve|resume|rollback|run|report|abort)\b[^<]{0,12}")
+SUGGESTED = re.compile(r"\bpawl (?:approve|rollback|run|report|runs abort)\b[^<]{0,12}")
 
 
 @pytest.mark.parametrize("state", ["approval", "stopped", "failed", "waits"])
@@ -330,7 +330,7 @@ def test_suggested_commands_include_the_config_path(tmp_path: Path, state: str) 
             "etcd-last-member is missing: pawl approve 4f2a91."
         )
     if state == "failed":
-        site.with_started_run(3).ended("failed", "The disk is full: pawl resume.")
+        site.with_started_run(3).ended("failed", "The disk is full: pawl run.")
 
     async def run() -> None:
         async with client_with_decisions(tmp_path, RecordingLauncher()) as client:

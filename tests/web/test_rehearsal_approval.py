@@ -36,7 +36,7 @@ def test_web_ui_shows_the_rehearsal_and_approves_only_after_it_passed(tmp_path: 
             return page.text
 
     page = anyio.run(view_and_approve)
-    assert "pawl rehearse" in page
+    assert "pawl check rehearse" in page
     assert "Approve plan" not in page
     store(site.journal, site.plan, FAILED_ROLLBACK)
     page = anyio.run(view_and_approve)

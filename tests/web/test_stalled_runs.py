@@ -142,7 +142,7 @@ def test_runnable_plan_that_is_not_picked_up_needs_attention(tmp_path: Path) -> 
     anyio.run(run)
 
 
-@pytest.mark.parametrize(("order", "verb"), [(Paused, "resume"), (Aborted, "abort")])
+@pytest.mark.parametrize(("order", "verb"), [(Paused, "run"), (Aborted, "runs abort")])
 def test_suggested_command_matches_the_run_state(
     tmp_path: Path, order: type[Paused | Aborted], verb: str
 ) -> None:

@@ -1,7 +1,8 @@
 """Extract urgent release notes from the CHANGELOG files of the newest releases.
 
 Only notes that can block a plan are included: "urgent", "action required", and breaking changes
-that have a rule in `pawl.check.changelog.decisions`. `pawl changelog` reads the complete files.
+that have a rule in `pawl.check.changelog.decisions`. `pawl check changelog` reads the complete
+files.
 """
 
 from __future__ import annotations

@@ -33,8 +33,8 @@ the next safe point. Canceling the scope ends it immediately, which is also safe
 
 
 async def no_stop_listener(_: StopRequest, __: anyio.CancelScope) -> None:
-    """Do not listen for requests to stop the run, such as Ctrl-C. `pawl pause` and `pawl abort`
-    still work, because the run reads them from its journal."""
+    """Do not listen for requests to stop the run, such as Ctrl-C. `pawl runs pause` and
+    `pawl runs abort` still work, because the run reads them from its journal."""
 
 
 async def execute_plan(
@@ -169,7 +169,7 @@ async def run_with_prober(
     availability from before the first step.
 
     The prober stops when the run finishes. If the run can be resumed, it only reads until
-    the next `pawl run` or `pawl resume` adopts it. Before a new run, a newly started prober
+    the next `pawl run` adopts it. Before a new run, a newly started prober
     measures a baseline for `probes.baseline` seconds. A rollback skips the baseline and proceeds
     even if the prober fails to start.
 
@@ -233,7 +233,8 @@ async def _stop_prober_unless_needed(cluster: Cluster, run: str, progress: Progr
     else:
         cluster.prober.set_load(Load.PAUSED)
         progress.on_message(
-            "the prober sends only reads until the run continues. To stop it: pawl probe stop"
+            "the prober sends only reads until the run continues. To stop it: "
+            "pawl verify probe stop"
         )
 
 

@@ -12,14 +12,14 @@ import msgspec
 
 from pawl.app.fleet.launch import has_live_runner
 from pawl.app.selection import load_plan, require_same_cluster, require_unfinished
-from pawl.core.decision.approvals import approval_names
+from pawl.core.decision.approvals import approval_names, approval_request
 from pawl.core.decision.rehearsal_policy import rehearsal_blocker
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.events import Aborted, AnyEvent, Approved, Evidence, Paused, Resumed
 from pawl.core.model.plan import Plan
 from pawl.core.model.rehearsal import ACCEPT_FAILURE, Verdict
-from pawl.core.model.run_state import APPLICATION_HEALTH, GATES, RunState
+from pawl.core.model.run_state import APPLICATION_HEALTH, ENDED, GATES, RunState
 from pawl.core.scheduling.scheduling import OVERRIDE_APPROVAL
 
 if TYPE_CHECKING:  # importing these at runtime would load the whole upgrade engine
@@ -179,6 +179,20 @@ def is_already_paused(view: RunState) -> bool:
     Until a run that failed a metric check has stopped, a pause prevents its automatic rollback.
     """
     return bool(view.paused) and (bool(view.outcome) or view.paused_by != GATES)
+
+
+def needs_resume(plan: Plan, view: RunState) -> bool:
+    """Return whether a run can continue only after `resume`.
+
+    Resuming also accepts the results of the metric checks. It is therefore not used for a run that
+    was interrupted, that stopped for an approval, or that has yet to report a failed metric check.
+    """
+    if view.aborted or view.outcome in ENDED:
+        return False
+    if view.paused:
+        return is_already_paused(view)
+    requests = (approval_request(plan, step) for step in plan.steps if step.approval)
+    return view.outcome in ("paused", "failed") and view.outcome_why not in requests
 
 
 def resume(cluster: ClusterPorts, run: str = "", *, by: str) -> str:

@@ -77,6 +77,8 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         only: The parts to upgrade. The default is all of them.
         pool: Limits the node upgrade to this pool.
+        nodes: Limits the node upgrade and the maintenance to these nodes or hosts.
+        confirm_nodes: Changes one node at a time, and requires an approval for each.
         single_step: Skips version emulation, and with it the rollback path that it provides.
         allow_untested: Permits a minor version that the release data does not cover.
         releases_by_minor: The exact release to use for a target or intermediate minor version.
@@ -97,6 +99,8 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
     reboot: RebootPolicy | None = None
     renew_certificates: bool = False
     defragment_etcd: bool = False
+    nodes: tuple[str, ...] = ()
+    confirm_nodes: bool = False
 
 
 async def plan(
@@ -342,6 +346,8 @@ def resolve_target(goal: Goal, release_by_minor: Mapping[str, str]) -> Target:
         two_step=not goal.single_step,
         only=goal.only,
         pool=goal.pool,
+        nodes=goal.nodes or msgspec.UNSET,
+        confirm_nodes=goal.confirm_nodes or msgspec.UNSET,
         allow_untested=goal.allow_untested,
         containerd=goal.containerd,
         hooks=goal.hooks,

@@ -90,7 +90,8 @@ def _data_mismatch(plan: Plan) -> list[str]:
         return []
     return [
         f"PAWL-K010 The plan was made with release data {plan.data_version}, and this machine has "
-        f"{bundle.version()}. Install the newer data on both machines with `pawl data update`."
+        f"{bundle.version()}. Install the newer data on both machines with "
+        "`pawl artifact data update`."
     ]
 
 
@@ -109,6 +110,8 @@ async def _replan_upgrade(cluster: Cluster, stored: Plan) -> tuple[Plan, Cluster
         etcd=target.etcd or KEEP,
         only=target.only,
         pool=target.pool,
+        nodes=target.nodes or (),
+        confirm_nodes=bool(target.confirm_nodes),
         single_step=not target.two_step,
         allow_untested=target.allow_untested,
         releases=releases,

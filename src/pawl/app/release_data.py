@@ -116,7 +116,9 @@ def update(
         current = (bundle.load(path) or bundle.built_in()).version
         if new < current:
             reason = f"Release data {new} is older than the data in use ({current})."
-            raise Refused([f"PAWL-K009 {reason} Run `pawl data update` with a newer bundle."])
+            raise Refused(
+                [f"PAWL-K009 {reason} Run `pawl artifact data update` with a newer bundle."]
+            )
         if new > current:
             write_atomic(path, content, mode=0o644)
     return current, new

@@ -16,7 +16,8 @@ NewestReleases = Mapping[Minor, Version]
 def known_releases(tables: ReleaseData) -> tuple[tuple[Release, ...], str]:
     """Return the latest known release of each minor version, and the date of that information.
 
-    The result of the last `pawl versions --refresh` overrides the release data unless it is older.
+    The result of the last `pawl check versions --refresh` overrides the release data unless it is
+    older.
     """
     from pawl.check.adapters.manifests import latest_patches
 

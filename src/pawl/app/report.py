@@ -58,7 +58,7 @@ class PromotionBlocker(msgspec.Struct, frozen=True, kw_only=True):
     def sentence(self) -> str:
         if self.is_data_loss:
             return f"{self.why} Data loss cannot be accepted."
-        return f"{self.why} To continue, accept this with: {self.command}."
+        return f"{self.why} To continue, accept this with: {self.command}"
 
 
 def promotion_blocker(cluster: Cluster, run: str) -> PromotionBlocker | None:

@@ -196,5 +196,5 @@ def _already_rollback_error(run: str, outcome: str) -> str:
         )
     return (
         f"the latest run, {run}, is already a rollback and has not finished. Continue it with "
-        f"pawl resume {run}, or specify another run (see `pawl runs`)."
+        f"`pawl run {run}`, or specify another run (see `pawl runs`)."
     )

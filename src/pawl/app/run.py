@@ -213,7 +213,7 @@ async def _wait_for_approval(
         return None if view.run else approvals.plan_blocker(plan, view, cluster.config.policy)
 
     why, last_reported = missing(), ""
-    hint = " Press Ctrl-C to stop waiting; nothing has started yet." if wait else ""
+    hint = "\nPress Ctrl-C to stop waiting; nothing has started yet." if wait else ""
     while why:
         if why != last_reported:
             progress.on_message(f"waiting: {why}{hint}")

@@ -72,8 +72,9 @@ def _default_plan(journal: Journal, runs: tuple[str, ...]) -> Plan:
             raise Refused(
                 [
                     f"run {runs[0]} is unfinished, and plan {approved[:12]} was approved after it. "
-                    f"Choose one: pawl run {runs[0]} or pawl run {approved[:12]}. Before running "
-                    "the new plan, revert the old run's temporary changes with pawl abort."
+                    f"Choose one: `pawl run {runs[0]}` or `pawl run {approved[:12]}`. Before "
+                    "running the new plan, revert the old run's temporary changes with "
+                    "`pawl runs abort`."
                 ]
             )
         return journal.plan(view.plan)

@@ -1,4 +1,4 @@
-"""Set up monitoring for `pawl watch-upgrade` from a pawl.yaml or a kubeconfig."""
+"""Set up monitoring for `pawl verify watch-upgrade` from a pawl.yaml or a kubeconfig."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ async def open_session(
     Args:
         path: The pawl.yaml to load. Defaults to the file that `find_config` finds.
         offline: Skip the checks of credential files. Use this for commands that need only the
-            journal, so that a missing key cannot block `pawl pause`.
+            journal, so that a missing key cannot block `pawl runs pause`.
         fleet: A fleet.yaml whose maintenance windows and change freezes also apply to this cluster,
             and whose web UI shows its runs.
 

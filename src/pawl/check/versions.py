@@ -85,7 +85,7 @@ class CalendarEvent(msgspec.Struct, frozen=True, kw_only=True, order=True):
 
 
 class VersionAdvice(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of `pawl versions`: support status, recommendations and release calendar."""
+    """The result of `pawl check versions`: support status, recommendations and release calendar."""
 
     today: str
     as_of: str

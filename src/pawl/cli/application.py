@@ -33,9 +33,7 @@ def build() -> App:
     )
     groups = {t: Group(t, sort_key=position) for position, t in enumerate(GROUPS)}
     for position, (group, name, path, _) in enumerate(COMMANDS):
-        app.command(
-            f"pawl.{GROUPS[group]}.{path}", name=name, group=groups[group], sort_key=position
-        )
+        app.command(f"pawl.cli.{path}", name=name, group=groups[group], sort_key=position)
     return app
 
 

@@ -2,71 +2,89 @@
 
 from __future__ import annotations
 
-COMMANDS: tuple[tuple[str, str, str, str], ...] = (
-    # group, name, module and function, one line of help; in the order of use
-    ("Start", "demo", "demo:demo", "Watch an upgrade of a simulated cluster. Needs no root."),
-    ("Start", "init", "init:init", "Generate a pawl.yaml by inspecting a cluster."),
-    ("Start", "status", "status:status", "Show the live version and health of every component."),
-    ("Start", "upgrade", "upgrade:upgrade", "Plan, confirm, run and report in one command."),
-    ("Upgrade", "plan", "plan:plan", "Create an upgrade plan with its risks and rollback paths."),
-    ("Upgrade", "workloads", "workloads:workloads", "Show how and when each pod will be moved."),
-    ("Upgrade", "rehearse", "rehearse:rehearse", "Try a plan on a copy of the cluster's data."),
-    ("Upgrade", "waive", "waive:waive", "Accept a blocker, with an owner and a reason."),
-    ("Upgrade", "approve", "run:approve", "Approve a plan or a point of no return, by digest."),
-    ("Upgrade", "run", "run:run", "Run an approved plan, or continue an unfinished run."),
-    ("Upgrade", "pause", "run:pause", "Pause a run at its next safe point."),
-    ("Upgrade", "resume", "run:resume", "Resume a paused run, or retry a failed step."),
-    ("Upgrade", "abort", "run:abort", "Abort a run and revert its temporary changes."),
-    ("Upgrade", "rollback", "rollback:rollback", "Show or run the nearest available rollback."),
-    ("Upgrade", "runs", "run:runs", "List runs and their status."),
-    ("Upgrade", "report", "report:report", "Report on a run as Markdown, JSON or HTML."),
-    ("Upgrade", "serve", "serve:serve", "Serve the web UI for live status and plan approvals."),
-    ("Check", "versions", "versions:versions", "Show support dates and upgrade targets."),
-    ("Check", "changelog", "changelog:changelog", "Check the urgent release notes."),
-    ("Check", "lint", "lint:lint", "Find removed APIs in manifests."),
-    ("Check", "scan", "scan:scan", "Find what an upgrade will break in a live cluster."),
-    ("Check", "inventory", "inventory:inventory", "List add-ons, charts and API clients."),
-    ("Check", "watch", "watch:watch", "Scan on a schedule and notify owners of findings."),
-    ("Check", "knowledge", "knowledge:app", "Show the release data that the checks use."),
-    ("Automate", "fleet", "fleet:app", "Upgrade many clusters in waves."),
-    ("Automate", "gitops", "gitops:app", "Upgrade by pull request: plan, apply, promote, revert."),
-    ("Measure", "probe", "probe:app", "Measure availability with synthetic requests."),
-    ("Measure", "verify", "verify:app", "Compare the metrics of upgraded nodes and old nodes."),
-    ("Measure", "watch-upgrade", "watch_upgrade:watch_upgrade", "Measure another tool's upgrade."),
-    ("Maintain", "maintain", "maintain:maintain", "Plan reboots, hooks and other maintenance."),
-    ("Maintain", "etcd", "etcd:app", "Save an etcd snapshot, or restore one on every member."),
-    ("Maintain", "config", "config:app", "Check pawl.yaml, or print its schema."),
-    ("Maintain", "artifact", "artifact:app", "Fetch, list and prune verified binaries."),
-    ("Maintain", "data", "data:app", "Show or update the release data."),
-    ("Maintain", "support-bundle", "support_bundle:support_bundle", "Archive logs for debugging."),
-    ("Other", "completion", "completion:completion", "Print a shell completion script."),
-    ("Other", "version", "about:version", "Print the version of pawl."),
-    ("Other", "help", "about:show_help", "Show the options and examples of a command."),
-)
+from typing import TYPE_CHECKING
 
-GROUPS = {
-    "Start": "cli.commands",
-    "Upgrade": "cli.commands",
-    "Check": "cli.check",
-    "Automate": "cli.commands",
-    "Measure": "cli.commands",
-    "Maintain": "cli.commands",
-    "Other": "cli.commands",
+if TYPE_CHECKING:
+    from cyclopts import App
+
+COMMANDS: tuple[tuple[str, str, str, str], ...] = (
+    # group, name, module in `pawl.cli` and function, one line of help; in the order of use
+    ("Everyday", "demo", "commands.demo:demo", "Watch an upgrade of a simulated cluster."),
+    ("Everyday", "init", "commands.init:init", "Generate a pawl.yaml by inspecting a cluster."),
+    ("Everyday", "status", "commands.status:status", "Show the unfinished run and cluster health."),
+    ("Everyday", "upgrade", "commands.upgrade:upgrade", "Plan, confirm and run an upgrade."),
+    (
+        "Everyday",
+        "maintain",
+        "commands.upgrade:maintain",
+        "Plan, confirm and run node maintenance.",
+    ),
+    ("Step by step", "plan", "commands.plan:plan", "Create a plan with its risks and rollbacks."),
+    ("Step by step", "approve", "commands.run:approve", "Approve a plan or a point of no return."),
+    ("Step by step", "run", "commands.run:run", "Run an approved plan, or continue a stopped run."),
+    (
+        "Step by step",
+        "runs",
+        "commands.run:runs_app",
+        "List, pause or abort runs, or archive logs.",
+    ),
+    ("Step by step", "rollback", "commands.rollback:rollback", "Show or run the nearest rollback."),
+    ("Step by step", "report", "commands.report:report", "Report on a run and its user impact."),
+    ("Check", "lint", "check.lint:lint", "Find removed APIs in manifests."),
+    ("Check", "check", "check.group:app", "Choose a version, scan the cluster or rehearse a plan."),
+    ("Check", "verify", "commands.verify:app", "Compare metrics, and measure availability."),
+    ("Automate", "serve", "commands.serve:serve", "Serve the web UI for status and approvals."),
+    ("Automate", "fleet", "commands.fleet:app", "Upgrade many clusters in waves."),
+    ("Automate", "gitops", "commands.gitops:app", "Upgrade by pull request."),
+    ("Administer", "etcd", "commands.etcd:app", "Save or restore an etcd snapshot."),
+    ("Administer", "config", "commands.config:app", "Check pawl.yaml, or set up shell completion."),
+    ("Administer", "artifact", "commands.artifact:app", "Manage binaries and release data."),
+)
+GROUPS = tuple(dict.fromkeys(group for group, *_ in COMMANDS))
+
+SUBCOMMANDS = {
+    "runs": {
+        "pause": "commands.run:pause",
+        "abort": "commands.run:abort",
+        "support-bundle": "commands.support_bundle:support_bundle",
+    },
+    "check": {
+        "versions": "check.versions:versions",
+        "changelog": "check.changelog:changelog",
+        "scan": "check.scan:scan",
+        "inventory": "check.inventory:inventory",
+        "workloads": "commands.workloads:workloads",
+        "rehearse": "commands.rehearse:rehearse",
+        "waive": "commands.waive:waive",
+        "watch": "check.watch:watch",
+    },
+    "verify": {
+        "probe": "commands.probe:app",
+        "watch-upgrade": "commands.watch_upgrade:watch_upgrade",
+    },
+    "config": {"completion": "commands.completion:completion"},
+    "artifact": {"data": "commands.data:app"},
 }
-"""Maps each command group to the subpackage of `pawl` that defines its commands."""
+"""The import paths of the subcommands that are loaded on demand, by parent command and name."""
 
 INTRO = (
     "Upgrade self-hosted Kubernetes clusters, one verified step at a time.",
     "Try `pawl demo`. On your cluster: `pawl init`, then `pawl upgrade --to 1.37`.",
 )
 NOTES = (
-    "Run `pawl help COMMAND` for options and examples. Every command accepts -v, which logs "
+    "Run `pawl COMMAND --help` for options and examples. Every command accepts -v, which logs "
     "changes to standard error, and -vv, which also logs reads. Set NO_COLOR to disable colors.",
     "Exit codes: 0 success, 1 findings or a missing approval, 2 refused or blocked, 3 some data "
     "could not be read, 4 error, 75 another pawl process is running, 130 stopped safely by a "
     "signal.",
 )
 MAX_WIDTH = 100
+
+
+def add_subcommands(parent: App) -> None:
+    """Register the entries of `SUBCOMMANDS` that belong to a command."""
+    for position, (name, path) in enumerate(SUBCOMMANDS[parent.name[0]].items()):
+        parent.command(f"pawl.cli.{path}", name=name, sort_key=position)
 
 
 def print_overview() -> None:

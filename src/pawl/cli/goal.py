@@ -24,6 +24,10 @@ def parse_goal(
     containerd: str = "",
     hook: Sequence[str] = (),
     reboot: RebootPolicy | None = None,
+    node: Sequence[str] = (),
+    confirm_nodes: bool = False,
+    renew_certificates: bool = False,
+    defragment_etcd: bool = False,
     command: str = "pawl plan",
 ) -> Goal:
     """Convert the options of `pawl plan` to a `Goal`, which describes the requested upgrade. Raises
@@ -31,8 +35,18 @@ def parse_goal(
     problems: list[str] = []
     version = "" if etcd == KEEP else etcd
     problems += containerd_problems(containerd)
-    if not (to or version or containerd):
-        problems.append("specify a target: --to 1.37 (Kubernetes), --etcd 3.6, or both")
+    maintains_nodes = hook or containerd or reboot in ("if-required", "always")
+    if not (to or version or maintains_nodes or renew_certificates or defragment_etcd):
+        work = "--hook, --reboot, --containerd, --renew-certificates or --defragment-etcd"
+        problems.append(
+            f"specify the work to do with {work}"
+            if command == "pawl maintain"
+            else f"specify a target: --to 1.37 (Kubernetes), --etcd 3.6, or maintenance ({work})"
+        )
+    nodes = tuple(sorted({*_split_values(node)}))
+    if node and not nodes:  # an unset shell variable must not select every node
+        problems.append("--node: specify the name of a node")
+    selector = "--node" if nodes else "--pool" if pool else ""
     for name, text, product, major in (
         ("--to", to, "Kubernetes", 1),
         ("--etcd", version, "etcd", 3),
@@ -49,9 +63,10 @@ def parse_goal(
             problems.append(f"--only {word}: must be one of {', '.join(PARTS)}")
         else:
             chosen.append(word)
-    if pool and chosen and "nodes" not in chosen:
-        problems.append("--pool selects nodes, but --only excludes nodes")
-    parts: tuple[Part, ...] = ("nodes",) if pool and not chosen else tuple(chosen)
+    if selector and chosen and "nodes" not in chosen:
+        problems.append(f"{selector} selects nodes, but --only excludes nodes")
+    implies_nodes = selector and (to or version) and not chosen
+    parts: tuple[Part, ...] = ("nodes",) if implies_nodes else tuple(chosen)
     option_parts: tuple[tuple[str, set[Part]], ...] = (
         (f"--etcd {etcd}" if version else "", {"etcd"}),
         (f"--to {to}" if to else "", {"control-plane", "nodes"}),
@@ -60,7 +75,7 @@ def parse_goal(
         (f"--reboot {reboot}" if reboot not in (None, "never") else "", {"nodes"}),
     )
     problems += [
-        f"{option}: {'--only' if chosen else '--pool'} excludes {' and '.join(sorted(affected))}"
+        f"{option}: {'--only' if chosen else selector} excludes {' and '.join(sorted(affected))}"
         for option, affected in option_parts
         if option and parts and affected.isdisjoint(parts)
     ]
@@ -86,6 +101,10 @@ def parse_goal(
         containerd=containerd.removeprefix("v"),
         hooks=tuple(hook),
         reboot=reboot,
+        nodes=nodes,
+        confirm_nodes=confirm_nodes,
+        renew_certificates=renew_certificates,
+        defragment_etcd=defragment_etcd,
     )
 
 

@@ -18,9 +18,7 @@ from typing import TYPE_CHECKING
 
 from pawl import __version__
 from pawl.cli import exit_codes
-from pawl.cli.check import plain_lint
-from pawl.cli.check.lint_files import lint_files
-from pawl.cli.command_list import print_overview
+from pawl.cli.command_list import SUBCOMMANDS, print_overview
 from pawl.core.model.errors import Busy, ConfigError, Fenced, PawlError, Refused, Unreachable
 from pawl.output import terminal
 
@@ -166,8 +164,7 @@ def _run(args: list[str], dispatch: Callable[[list[str]], object]) -> None:
 def _dispatch(args: list[str]) -> object:
     """Run the command that the arguments select, and return its exit code.
 
-    Commands that shells and pre-commit hooks call frequently bypass cyclopts, whose import takes
-    more than half of their startup time (`python -X importtime -m pawl …`).
+    The overview bypasses cyclopts, which would import every command to list it.
     """
     if not args or args in (["--help"], ["-h"]):
         print_overview()
@@ -175,8 +172,6 @@ def _dispatch(args: list[str]) -> object:
     if args == ["--version"]:
         print(__version__)
         return exit_codes.DONE
-    if args[0] == "lint" and (given := plain_lint.parse_arguments(args[1:])) is not None:
-        return lint_files(**given)
     from cyclopts import CycloptsError
 
     from pawl.cli.application import app
@@ -185,6 +180,9 @@ def _dispatch(args: list[str]) -> object:
         command, bound, _ = app.parse_args(args, exit_on_error=False, print_error=False)
     except CycloptsError as error:
         raise PawlError(_usage_error(error)) from error
+    if command.__name__ == "help_print":
+        for name in SUBCOMMANDS.get(args[0], ()):
+            _ = app[args[0]][name]  # cyclopts describes only the subcommands that it has loaded
     result = command(*bound.args, **bound.kwargs)
     if not isinstance(result, Coroutine):
         return result
@@ -200,6 +198,10 @@ def _usage_error(error: CycloptsError) -> str:
     if message.startswith("Unused Tokens"):
         extra = " ".join(error.unused_tokens or ())
         message = f"`{command}` got the unexpected argument `{extra}`; is an option name missing?"
+    elif message.startswith("Unknown command") and not error.command_chain:
+        word = next(iter(error.unused_tokens or ()), "")
+        if group := next((g for g, names in SUBCOMMANDS.items() if word in names), None):
+            message = f"`{word}` is a subcommand. Did you mean `{command} {group} {word}`?"
     elif re.match(r"Unknown option\W+--(kubeconfig|context)\b", message):
         message += (
             " Commands use the cluster in pawl.yaml; create that file with "

@@ -7,8 +7,7 @@ from typing import Annotated, Literal
 
 from cyclopts import Parameter
 
-from pawl.cli.check.lint_files import WAIVERS
-
+WAIVERS = ".pawl-waivers.yaml"
 CONFIG = "The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml."
 ConfigFile = Annotated[Path | None, Parameter(name=["--config", "-c"], help=CONFIG)]
 Kubeconfig = Annotated[

@@ -15,7 +15,12 @@ _MAX_LINE_BYTES = 4096
 
 def is_interactive() -> bool:
     """Return whether the operator can both see a question and answer it."""
-    return sys.stdin is not None and sys.stdin.isatty() and sys.stderr.isatty()
+    if sys.stdin is None or not (sys.stdin.isatty() and sys.stderr.isatty()):
+        return False
+    try:  # A background job that uses its terminal is stopped, and could not renew the Lease.
+        return os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
+    except OSError:  # Job control applies only to the controlling terminal.
+        return True
 
 
 async def confirm(question: str) -> bool:

@@ -45,7 +45,8 @@ def exit_code(result: RunResult) -> int:
 
 
 def abort_code(result: RunResult) -> int:
-    """Return the exit code for `pawl abort`, which is 0 if all temporary changes were reverted."""
+    """Return the exit code for `pawl runs abort`, which is 0 if all temporary changes were
+    reverted."""
     code = exit_code(result)
     return exit_codes.DONE if code == EXIT_CODE_BY_OUTCOME["aborted"] else code
 
@@ -107,15 +108,15 @@ class RunScreen(Progress):
             return
         if result.ended is None:
             argument = "--prepare" if result.run == PREPARATION else result.run
+            if result.run != PREPARATION:
+                self.on_message("to list the components that are out of service: pawl status")
             self.on_message(f"stopped immediately; continue with: pawl run {argument}")
             return
         outcome = result.ended.outcome
         if isinstance(self._view, LiveView):  # the other formats have already printed the outcome
             LinePrinter(sys.stdout).print_line(f"{outcome}: {result.ended.why}")
         if outcome not in ENDED and result.run != PREPARATION:
-            self.on_message(
-                f"continue with: {resume_command(result.run, outcome, aborted=result.aborted)}"
-            )
+            self.on_message(f"continue with: {resume_command(result.run, aborted=result.aborted)}")
 
     def on_message(self, line: str) -> None:
         """Print a message on standard error, unless it repeats the previous one."""
@@ -142,7 +143,8 @@ async def stop_on_signals(stop: StopRequest, scope: anyio.CancelScope) -> None:
                     return
                 stop.request(f"{signal.Signals(number).name} was received.")
                 LinePrinter(sys.stderr).print_line(
-                    "stopping at the next safe point; press Ctrl-C again to stop now (also safe)"
+                    "stopping at the next safe point; press Ctrl-C again to stop now, "
+                    "which can leave a component out of service"
                 )
     finally:  # asyncio restores the default handlers, with which SIGTERM would kill the cleanup
         for signum, handler in previous_handlers.items():

@@ -5,7 +5,7 @@ This module only displays the state. The plan's checks decide whether an upgrade
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from rich.console import RenderableType
 from rich.table import Table
@@ -13,32 +13,34 @@ from rich.text import Text
 
 from pawl.core.drain.inventory.quantity import format_bytes
 from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
-from pawl.core.model.facts.cluster import ClusterState, Host
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plural import counted
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.model.similar_findings import merge_unread
 from pawl.core.preflight.access_gaps import access_gaps
+from pawl.output.paragraph import Paragraph
 
 DAY = 86400.0
 
 
-def render(state: ClusterState, config: Config, seconds: float) -> list[RenderableType]:
-    """Render the cluster status as a title, a table of problems, and one table for each part of the
-    cluster, such as etcd or the nodes, that has data."""
+def render(
+    state: ClusterState, config: Config, seconds: float, run: Sequence[str] = ()
+) -> list[RenderableType]:
+    """Render the lines about an unfinished `run`, a title, the problems, and one table for each
+    part of the cluster, such as etcd or the nodes, that has data."""
     title = Text.assemble(
         (state.cluster, "bold"),
         f": status collected in {seconds:.1f} s, ",
         "complete" if state.complete else ("incomplete", "bold red"),
     )
-    parts: list[RenderableType] = [title]
+    parts: list[RenderableType] = [Paragraph(line, "yellow") for line in run]
+    parts += ["", title] if run else [title]
     if found := [*problems(state, config.policy.limits)]:
-        table = _table("Problems", "object", "problem")
-        for subject, problem_text in found:
-            table.add_row(Text(subject, "red"), problem_text)
-        parts += ["", table]
+        parts += ["", Text("Problems", "bold")]
+        parts += [Paragraph(f"{subject}: {text}", "red") for subject, text in found]
     parts += [part for t in _layers(state) if t.row_count for part in ("", t)]
-    if gaps := [Text(str(gap), "dim") for gap in access_gaps(state, config)]:
+    if gaps := [Paragraph(str(gap), "dim") for gap in access_gaps(state, config)]:
         parts += ["", *gaps]
     return parts
 
@@ -81,6 +83,9 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
         for installed in h.installed:
             if installed.state == "failed":
                 yield f"host {h.name}", f"{installed.component} has failed"
+            running, selected = installed.running_version, installed.selected_version
+            if running and selected and installed.version != selected:
+                yield f"host {h.name}", f"{installed.component} would restart as {selected}"
         if h.clock_offset is not None and abs(h.clock_offset) > limits.clock_offset:
             yield f"host {h.name}", f"clock is off by {h.clock_offset:+.1f} s"
         for disk, free in h.disk_free.items():
@@ -114,20 +119,16 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
 
 
 def _layers(state: ClusterState) -> Iterator[Table]:
-    etcd = _table(
-        "etcd", "member", "host", "version", "cluster", "storage", "role", "term", "applied", "db"
-    )
+    etcd = _table("etcd", "host", "version", "cluster", "storage", "role", "applied", "db")
     for m in state.members:
         role = "leader" if m.leader else "learner" if m.learner else "follower"
         etcd.add_row(
-            f"{m.name} {m.member_id}",
-            m.host,
+            m.host or m.name or m.member_id,
             m.version or "?",
             m.cluster_version or "?",
             m.storage_version or "-",
             role,
-            str(m.term),
-            f"{m.applied_index}/{m.raft_index}",
+            str(m.applied_index),
             f"{format_bytes(m.db_in_use)} of {format_bytes(m.db_size)}",
         )
     yield etcd
@@ -159,9 +160,7 @@ def _layers(state: ClusterState) -> Iterator[Table]:
             "yes" if c.leader else "",
         )
     yield controllers
-    nodes = _table(
-        "Nodes", "node", "kubelet", "kube-proxy", "runtime", "kernel", "ready", "pods", "taints"
-    )
+    nodes = _table("Nodes", "node", "kubelet", "kube-proxy", "runtime", "ready", "pods")
     for n in (*state.nodes, *state.unmanaged_nodes):
         cordoned = " cordoned" if n.unschedulable else ""
         nodes.add_row(
@@ -169,20 +168,26 @@ def _layers(state: ClusterState) -> Iterator[Table]:
             n.kubelet or "?",
             n.kube_proxy or (not n.unmanaged_kind and _daemon_set_proxy(state)) or "-",
             n.runtime,
-            n.kernel,
             f"{'yes' if n.ready else 'NO'}{cordoned}",
             str(n.pods),
-            " ".join(f"{t.key}:{t.effect}" for t in n.taints),
         )
     yield nodes
-    hosts = _table("Hosts", "host", "roles", "runs", "cgroup", "clock", "free disk", "certs expire")
+    tainted: dict[str, list[str]] = {}
+    for n in (*state.nodes, *state.unmanaged_nodes):
+        for taint in n.taints:
+            tainted.setdefault(f"{taint.key}:{taint.effect}", []).append(n.name)
+    taints = _table("Taints", "taint", "nodes")
+    taints.columns[0].no_wrap = True
+    for name, members in tainted.items():
+        taints.add_row(name, " ".join(members))
+    yield taints
+    hosts = _table("Hosts", "host", "roles", "cgroup", "clock", "free disk", "certs expire")
     for h in (h for h in state.hosts if h.ssh):
         expiry = min((c.not_after for c in h.certificates if c.expiry != "harmless"), default=None)
         offset = h.clock_offset
         hosts.add_row(
             h.name if h.reachable else f"{h.name} (unreachable)",
             " ".join(h.roles),
-            _components(h),
             f"v{h.cgroup_version}" if h.cgroup_version else "?",
             "?" if offset is None else "ok" if offset == 0 else f"{offset:+.2f} s",
             format_bytes(min(h.disk_free.values())) if h.disk_free else "?",
@@ -209,17 +214,6 @@ def _daemon_set_proxy(state: ClusterState) -> str:
     add_on = state.add_on(KUBE_PROXY)
     version = release_of(add_on)
     return f"{version} (rolling out)" if version and add_on and add_on.rolling else version
-
-
-def _components(host: Host) -> str:
-    """List a host's running components, marking with "next" the version that a restart would
-    run."""
-    return ", ".join(
-        f"{i.component} {i.running_version}"
-        + (f" (next {i.selected_version})" if i.version != i.selected_version else "")
-        for i in host.installed
-        if i.running_version
-    )
 
 
 def _table(title: str, *columns: str) -> Table:

@@ -1,4 +1,4 @@
-"""Render the human-readable output of `pawl workloads`."""
+"""Render the human-readable output of `pawl check workloads`."""
 
 from __future__ import annotations
 

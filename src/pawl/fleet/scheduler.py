@@ -151,7 +151,7 @@ def _wait_for_capacity(
 ) -> Wait:
     """Return the decision to wait because a wave has reached its concurrency limit.
 
-    A run that stopped partway still counts toward the limit, because `pawl resume` bypasses the
+    A run that stopped partway still counts toward the limit, because `pawl run` bypasses the
     scheduler.
     """
     limit = f"{counted(wave.max_concurrent, 'cluster')} of {wave.name}"

@@ -46,7 +46,7 @@ from pawl.core.model.events import (
     Waiting,
 )
 from pawl.core.model.plan import Plan
-from pawl.core.model.run_state import MOVES
+from pawl.core.model.run_state import MOVES, STARTING
 from pawl.core.scheduling.remaining import RemainingTime
 from pawl.output import terminal
 from pawl.output.suggested import with_user_options
@@ -295,6 +295,7 @@ class LiveView(RunListener):
             case StepStarted():
                 self._started[event.step] = event.at
                 self._why.pop(event.step, None)
+                self._effect[event.step] = event.why or STARTING
                 self._wait = ""
                 self._print()
             case StepDone() | StepFailed():

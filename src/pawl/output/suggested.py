@@ -1,6 +1,6 @@
 """Add the user's options to the commands that pawl suggests, so they can be pasted as is.
 
-Messages from the core and the journal contain bare commands such as "pawl resume run-1", because
+Messages from the core and the journal contain bare commands such as "pawl run run-1", because
 those layers do not know how pawl was invoked. This module adds options such as `--config` when the
 text is displayed.
 """
@@ -15,24 +15,25 @@ from types import MappingProxyType
 
 COMMANDS_BY_OPTION = {
     "--config": (
-        "abort", "approve", "artifact fetch", "changelog", "config check",
-        "etcd restore", "etcd snapshot", "etcd verify",
-        "inventory", "maintain", "pause", "plan", "probe start", "probe status", "probe stop",
-        "rehearse", "report", "resume", "rollback", "run", "runs", "scan", "status",
-        "support-bundle", "upgrade", "verify",
-        "verify checks", "verify pack", "versions", "waive", "watch", "watch-upgrade", "workloads",
+        "approve", "artifact fetch", "check changelog", "check inventory", "check rehearse",
+        "check scan", "check versions", "check waive", "check watch", "check workloads",
+        "config check", "etcd restore", "etcd snapshot", "etcd verify", "maintain", "plan",
+        "report", "rollback", "run", "runs", "runs abort", "runs pause", "runs support-bundle",
+        "status", "upgrade", "verify", "verify checks", "verify pack", "verify probe start",
+        "verify probe status", "verify probe stop", "verify watch-upgrade",
     ),
     "--fleet": (
-        "fleet approve", "fleet plan", "fleet run", "fleet status", "fleet work", "resume", "run",
+        "fleet approve", "fleet plan", "fleet run", "fleet status", "fleet work", "run",
     ),
-    "--no-probe": ("gitops apply", "resume", "rollback", "run", "upgrade"),
+    "--no-probe": ("gitops apply", "maintain", "rollback", "run", "upgrade"),
 }  # fmt: skip
 """The command-line options that are copied from the user's command to the commands that pawl
 suggests, each with the commands that accept it."""
 _NAMES = sorted(
     {name for names in COMMANDS_BY_OPTION.values() for name in names}, key=len, reverse=True
 )
-_COMMAND = re.compile(rf"\bpawl ({'|'.join(_NAMES)})(?![-\w]| --config| --fleet)")
+_COMMAND = re.compile(rf"\bpawl (?>({'|'.join(_NAMES)})(?![-\w]))(?! --config| --fleet)")
+"""The group is atomic, so that a subcommand with options is not matched as its parent command."""
 _CURRENT_OPTIONS: ContextVar[dict[str, str]] = ContextVar("given")
 
 

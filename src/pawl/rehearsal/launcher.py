@@ -34,7 +34,8 @@ def platform_blocker(system: str = sys.platform, machine: str = platform.machine
         return None
     return (
         f"A rehearsal needs Linux on amd64 or arm64, and this machine runs {system} on {machine}. "
-        "Run `pawl rehearse` on a Linux machine or in a Linux VM that is not part of the cluster."
+        "Run `pawl check rehearse` on a Linux machine or in a Linux VM that is not part of "
+        "the cluster."
     )
 
 

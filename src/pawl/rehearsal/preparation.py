@@ -69,7 +69,7 @@ def require_same_cluster(snapshot: Observation, machine_ids: frozenset[str]) -> 
     if machine_ids and machine_ids.isdisjoint(stored):
         raise Inconclusive(
             "The snapshot contains none of this cluster's nodes, so it belongs to another cluster "
-            "or is too old. Run `pawl rehearse` without --snapshot to take a new one."
+            "or is too old. Run `pawl check rehearse` without --snapshot to take a new one."
         )
 
 

@@ -77,7 +77,7 @@ def perform_action(
             if form.get("run") and permissions.operate and not isinstance(decision, Wait):
                 _launch(cluster, plan, launcher)
         case "run" if isinstance(decision, Wait) and not run:
-            raise PawlError(f'{decision.why} To start earlier, use "Run now" and give a reason.')
+            raise PawlError(f'To start earlier, use "Run now" and give a reason. {decision.why}')
         case "run":
             _launch(cluster, plan, launcher)
         case "run-now":

@@ -136,7 +136,7 @@ def describe_approval(context: ActionContext) -> str:
         return f"A pawl process is waiting for this approval. {describe_start(context)}"
     if why := scheduler_delay_reason(context.decision, context.status):
         begins = "it starts automatically" if context.starts_runs else "`pawl fleet run` starts it"
-        return f"The run will not start yet. {why} After that, {begins}."
+        return f"The run must wait. After that, {begins}. {why}"
     if context.decision is not None and context.starts_runs:
         return f"The upgrade starts automatically. {describe_start(context)}"
     return "Approving does not start the run. You must start it afterward."

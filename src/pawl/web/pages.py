@@ -343,8 +343,12 @@ def plan_page(
         "concurrency": concurrency(shown_plan),
         "impacts": _impacts(shown_plan),
         "irreversible": irreversible,
-        "later_approvals": approvals.approval_names(shown_plan)[1:],
-        "consequences": {action.approval: action.consequence for _, action in irreversible},
+        "later_approvals": [
+            name
+            for name in approvals.approval_names(shown_plan)[1:]
+            if not (context and name in tracked.status.pending_approvals)
+        ],
+        "consequences": approvals.consequences(shown_plan),
         "findings": _merge_findings(shown_plan.findings),
         "comparison": comparison,
         "new_findings": _merge_findings(comparison.findings),

@@ -33,7 +33,7 @@ from support.pki import Authority
 pytestmark = pytest.mark.anyio
 TOKEN = "T0P-s3cret"
 FINDING = TrackedFinding(
-    key="k1", source="pawl scan", code="api-removed", severity=Severity.BLOCKER, minor="1.37",
+    key="k1", source="pawl check scan", code="api-removed", severity=Severity.BLOCKER, minor="1.37",
     subject="CronJob web/report", message="batch/v1beta1 is <gone> & done", owner="ada",
     remedy="Use batch/v1.",
 )  # fmt: skip
@@ -239,7 +239,7 @@ async def test_run_notification_is_sent_once_by_the_runner_or_the_web_ui(
         "the reason must not repeat the command"
     )
     assert f"https://fleet.example/cluster/shop/plan/{digest}\n" in notifications[0]["text"]
-    assert f"pawl resume --config {site.file} run-shop\n" in notifications[2]["text"]
+    assert f"pawl run --config {site.file} run-shop\n" in notifications[2]["text"]
     assert "https://pawl.example/cluster/shop\n" in notifications[2]["text"]
 
 

@@ -43,7 +43,7 @@ COMMAND_TIMEOUT_SECONDS = 1800.0
 host."""
 RECOVERY_TIMEOUT_SECONDS = 180.0
 """Seconds allowed for a cluster to recover from an injected fault."""
-IN_PROCESS_COMMANDS = ("plan", "changelog", "approve", "waive")
+IN_PROCESS_COMMANDS = (("plan",), ("approve",), ("check", "changelog"), ("check", "waive"))
 """Commands that run inside the test process, because process startup would dominate their time."""
 RUNNING: list[subprocess.Popen[str]] = []
 """The runs that this session started. `kill_all_runs` kills any that a failed test left running."""
@@ -95,7 +95,7 @@ class Pawl:
 
     def ended(self, *words: str) -> subprocess.CompletedProcess[str]:
         argv = self.argv(*words)
-        if words[0] in self._here:
+        if any(words[: len(command)] == command for command in self._here):
             out, errors = io.StringIO(), io.StringIO()
             with redirect_stdout(out), redirect_stderr(errors), pytest.raises(SystemExit) as end:
                 main(argv[3:])
@@ -163,7 +163,7 @@ class Pawl:
         if notes := re.findall(r"PAWL-K001 release note (\S+)", result.stdout + result.stderr):
             acks = [word for note in notes for word in ("--ack", note)]
             ack_options = ("--by", "lab", "--note", "nothing of it here")
-            self("changelog", *self.minors, *acks, *ack_options, ok=(0, 2, 3))
+            self("check", "changelog", *self.minors, *acks, *ack_options, ok=(0, 2, 3))
             result = self.when_healthy(*command)
         assert result.returncode == 0, _describe_failure(words, result)
         plan = json.loads(out.read_text())
@@ -172,12 +172,12 @@ class Pawl:
 
     def waive_control_plane_skew(self) -> None:
         """Add the waiver that every minor upgrade of a control plane group needs."""
-        self("waive", "PAWL-G008", "control plane", "--reason", "this is a test cluster")
+        self("check", "waive", "PAWL-G008", "control plane", "--reason", "this is a test cluster")
 
     def plan_maintenance(self, *words: str) -> None:
-        """Create a plan with `pawl maintain`, and approve it."""
+        """Create a maintenance plan, and approve it."""
         out = self.config.parent / "maintenance.json"
-        self("maintain", *words, "--out", str(out))
+        self("plan", *words, "--out", str(out))
         plan = json.loads(out.read_text())
         self.digest, self.steps = str(plan["digest"]), plan["steps"]
         self("approve", self.digest)

@@ -303,7 +303,7 @@ def test_unsupported_etcd_units_with_static_pods_are_rejected(
     survey = cluster((apiserver(EXTERNAL), *map(pod, CONTROL[1:])), BALANCER | members)
     with pytest.raises(Refused, match=message) as refused:
         draft_config(survey)
-    assert any("pawl scan" in reason for reason in refused.value.reasons)
+    assert any("pawl check scan" in reason for reason in refused.value.reasons)
 
 
 @pytest.mark.parametrize(

@@ -456,7 +456,7 @@ def test_incompatible_add_on_rejects_the_plan_and_names_a_release(tmp_path: Path
         "PAWL-A001 Deployment apps/thing: hop 1.36 to 1.37: thing 1 works only with 1.30 to 1.36; "
         "2 is compatible with 1.35 to 1.37 (its notes, 2026-11-01). Upgrade the add-on to 2 before "
         "the Kubernetes upgrade from 1.36 to 1.37. To accept the risk instead, run "
-        "`pawl waive PAWL-A001 'Deployment apps/thing' --reason TEXT`."
+        "`pawl check waive PAWL-A001 'Deployment apps/thing' --reason TEXT`."
     )
     assert refusal_code(caught.value) == 2
     moved = planned(with_rows(tmp_path, runs("example/thing:2.0.1")))

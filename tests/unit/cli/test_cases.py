@@ -54,8 +54,8 @@ def changelog(document: Any, name: str) -> Iterator[Result]:
 
 COMMANDS: dict[str, tuple[str, Callable[[Any, str], Iterator[Result]]]] = {
     "lint": ("lint --kube-version 1.37 CASE", lint),
-    "workloads": ("workloads --surge all", workloads),
-    "changelog": ("changelog 1.36 1.37 --source CASE", changelog),
+    "workloads": ("check workloads --surge all", workloads),
+    "changelog": ("check changelog 1.36 1.37 --source CASE", changelog),
 }
 """Maps each folder to its default command and the parser for that command's JSON output."""
 
@@ -79,7 +79,7 @@ def test_command_output_matches_expectations(
     (run,) = case.lines("run") or [default_command]
     words = [*(name if word == "CASE" else word for word in shlex.split(run)), "-o", "json"]
     if case.command == "workloads":
-        _, bound, _ = App(default_command=workloads_command).parse_args(words[1:])
+        _, bound, _ = App(default_command=workloads_command).parse_args(words[2:])
         code: object = preview(reader(case.path.read_text()), **bound.arguments)
     else:
         with pytest.raises(SystemExit) as exited:

@@ -58,16 +58,17 @@ def test_dash_is_standard_input_and_output(tmp_path: Path) -> None:
         (["plan", "1.37"], "`pawl plan` got the unexpected argument `1.37`"),
         (["plan", "--too", "1.37"], "`pawl plan --help` lists the options"),
         (["artifact", "prune", "--max-gb", "-1"], "-1 is not a valid size"),
-        (["knowledge", "removals", "--from", "abc"], "'abc' is not a Kubernetes minor"),
-        (["probe", "start", "--max-hours", "0"], "0 is not greater than 0"),
-        (["workloads", "--to", "1.x"], "1.x is neither a release"),
-        (["workloads", "--to", "1.99"], "nor a known minor version"),
+        (["abort"], "Did you mean `pawl runs abort`?"),
+        (["verify", "probe", "start", "--max-hours", "0"], "0 is not greater than 0"),
+        (["check", "workloads", "--to", "1.x"], "1.x is neither a release"),
+        (["check", "workloads", "--to", "1.99"], "nor a known minor version"),
         (["verify", "--days", "nan"], "--days nan: must be greater than 0"),
         (["verify", "--windows", "0", "--minutes", "-3"], "--minutes -3: must be greater than 0"),
-        (["scan", "--to", "1.37", "--audit-days", "nan"], "--audit-days nan"),
-        (["inventory", "--audit-days", "nan"], "--audit-days nan"),
-        (["watch-upgrade", "--after", "5"], "pass the command to run after `--`"),
-        (["watch-upgrade", "--", "kubeadmm", "--yes", "-c", "x"], "'kubeadmm' was not found"),
+        (["check", "scan", "--to", "1.37", "--audit-days", "nan"], "--audit-days nan"),
+        (["check", "inventory", "--audit-days", "nan"], "--audit-days nan"),
+        (["verify", "watch-upgrade", "--after", "5"], "pass the command to run after `--`"),
+        (["verify", "watch-upgrade", "--", "kubeadmm", "--yes", "-c", "x"],
+         "'kubeadmm' was not found"),
     ],
 )  # fmt: skip
 def test_usage_error_exits_4(
@@ -88,11 +89,11 @@ def test_missing_output_directory_gives_a_clear_error(tmp_path: Path) -> None:
 
 
 def test_bash_completion_offers_choices_and_falls_back_to_files() -> None:
-    _, script, _ = pawl("completion", "bash")
+    _, script, _ = pawl("config", "completion", "bash")
     request = (
         'COMP_WORDS=(pawl lint -o "s"); COMP_CWORD=3; _pawl; echo ${COMPREPLY[*]}; complete -p pawl'
     )
-    result = subprocess.run(["bash", "-c", f"{script}\n{request}"], capture_output=True, text=True)
+    result = subprocess.run(["bash"], input=f"{script}\n{request}", capture_output=True, text=True)
     assert result.stdout == "sarif\ncomplete -o default -F _pawl pawl\n"
 
 
@@ -143,7 +144,7 @@ def test_host_list_may_start_with_a_byte_order_mark(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("command", ["scan", "inventory"])
 def test_missing_config_suggests_the_kubeconfig_option(command: str, tmp_path: Path) -> None:
-    code, _, err = pawl(command, at=tmp_path)
+    code, _, err = pawl("check", command, at=tmp_path)
     assert code == 4
     assert "or pass --kubeconfig FILE" in err
 
@@ -155,7 +156,7 @@ def test_internal_error_exits_4(capsys: pytest.CaptureFixture[str]) -> None:
         raise ZeroDivisionError("so it is")
 
     with pytest.raises(SystemExit) as exited:
-        main(["versions", "--current", "1.36"], broken)
+        main(["check", "versions", "--current", "1.36"], broken)
     assert exited.value.code == 4
     output = capsys.readouterr().err
     assert "ZeroDivisionError: so it is" in output
@@ -197,7 +198,7 @@ def test_broken_pipe_does_not_exit_with_success(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "argv", [["--version"], ["lint", "--help"], ["versions", "--current", "1.36"]]
+    "argv", [["--version"], ["lint", "--help"], ["check", "versions", "--current", "1.36"]]
 )
 def test_broken_pipe_with_short_output_exits_141(argv: list[str]) -> None:
     """The output is still buffered when the command returns, so Python would exit with 1 or 120."""
@@ -211,7 +212,9 @@ def test_broken_pipe_with_short_output_exits_141(argv: list[str]) -> None:
     assert result.returncode == 141
 
 
-@pytest.mark.parametrize("argv", [["--version"], ["knowledge", "releases"], ["config", "schema"]])
+@pytest.mark.parametrize(
+    "argv", [["--version"], ["artifact", "data", "status"], ["config", "schema"]]
+)
 def test_full_disk_is_not_reported_as_a_bug(argv: list[str]) -> None:
     with open("/dev/full", "w") as full:
         result = subprocess.run(
@@ -259,7 +262,7 @@ def test_suggested_command_is_not_wrapped_on_a_narrow_terminal(
     """Regression test: `pawl runs` wrapped the stop reason and resume command inside a column."""
     monkeypatch.setenv("COLUMNS", "80")
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True, raising=False)
-    why = "failed: worker-1 is not Ready. Fix that, then: pawl resume 20261223-010000-5f1bf8"
+    why = "failed: worker-1 is not Ready. Fix that, then: pawl run 20261223-010000-5f1bf8"
     print_table([["20261223-010000-5f1bf8", why]], ("run", "stands"))
     head, row, below = capsys.readouterr().out.splitlines()
     assert (head, row, below) == ("RUN", "20261223-010000-5f1bf8", f"  {why}")
@@ -267,8 +270,8 @@ def test_suggested_command_is_not_wrapped_on_a_narrow_terminal(
 
 TABLES = (
     ["artifact", "list"],
-    ["knowledge", "releases"],
-    ["versions", "--current", "1.36.0"],
+    ["artifact", "data", "status"],
+    ["check", "versions", "--current", "1.36.0"],
 )
 
 
@@ -293,10 +296,10 @@ def test_every_table_command_supports_json_and_yaml() -> None:
         seen.add(name)
         if "table" in choices and name not in LIVE:
             assert {"json", "yaml"} <= set(choices), f"pawl {name} -o takes {choices}"
-    assert {"status", "runs", "workloads", "inventory", "probe status"} <= seen
+    assert {"status", "runs", "check workloads", "check inventory", "verify probe status"} <= seen
 
 
-LIVE = {"run", "resume", "rollback", "gitops apply"}
+LIVE = {"run", "rollback", "gitops apply"}
 """Commands whose table is a live view. Their `json` output has one event per line."""
 
 

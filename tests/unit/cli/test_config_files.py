@@ -42,7 +42,7 @@ def _binary_garbage(file: Path) -> None:
     file.write_bytes(b"\xff\xfe\x00\x80")
 
 
-@pytest.mark.parametrize("command", ["status", "probe start"])
+@pytest.mark.parametrize("command", ["status", "verify probe start"])
 @pytest.mark.parametrize("name", ["ca.crt", "etcd.crt", "etcd.key", "key", "kubeconfig"])
 @pytest.mark.parametrize("breaks", [_delete, _empty, _directory, _binary_garbage])
 def test_unusable_credential_file_is_named(

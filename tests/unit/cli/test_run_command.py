@@ -31,6 +31,7 @@ from pawl.cli.main import exit_code as code_of
 from pawl.cli.main import main
 from pawl.cli.screen import RunScreen, abort_code, exit_code, stop_on_signals
 from pawl.core.adapters.store import FileLock, SqliteJournal
+from pawl.core.decision.approvals import approval_request, consequences
 from pawl.core.engine.identity import holder_identity
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.engine.runner import StopRequest
@@ -125,12 +126,12 @@ def test_approving_a_paused_run_accepts_its_regressions(workspace: Workspace) ->
     data = '[{"subject": "shop/Deployment/web", "problem": "It is down."}]'
     workspace.journal.append(Evidence(at=1e9, run="r1", name="regressions", data=data))
     code, out, _ = workspace.pawl("approve", "r1", "--reason", "INC-1234")
-    assert (code, out.splitlines()[-1]) == (0, "next: pawl resume r1")
+    assert (code, out.splitlines()[-1]) == (0, "next: pawl run r1")
     accepted = read_run_state(workspace.journal, "r1").accepted_regressions
     assert accepted == {"shop/Deployment/web": 0}
 
 
-@pytest.mark.parametrize("words", [("pause", "--reason"), ("approve", "abcdef", "--by")])
+@pytest.mark.parametrize("words", [("runs", "pause", "--reason"), ("approve", "abcdef", "--by")])
 def test_non_utf_8_argument_is_rejected(workspace: Workspace, words: tuple[str, ...]) -> None:
     """A Latin-1 terminal sends bytes that the journal cannot store as text."""
     workspace.add_run("run-1", "paused")
@@ -140,31 +141,30 @@ def test_non_utf_8_argument_is_rejected(workspace: Workspace, words: tuple[str, 
     assert workspace.journal.events("run-1") == before
 
 
-@pytest.mark.parametrize("verb", ["pause", "resume", "abort"])
+@pytest.mark.parametrize("verb", ["pause", "abort"])
 @pytest.mark.parametrize("outcome", ["done", "aborted"])
 def test_finished_run_rejects_further_commands(
     workspace: Workspace, verb: str, outcome: str
 ) -> None:
     workspace.add_run("run-1", outcome)
     before = workspace.journal.events("run-1")
-    code, _, err = workspace.pawl(verb)
+    code, _, err = workspace.pawl("runs", verb)
     assert (code, f"run-1 has already ended ({outcome})" in err) == (2, True)
     assert workspace.journal.events("run-1") == before
 
 
 def test_run_that_stopped_may_still_be_paused(workspace: Workspace) -> None:
     workspace.add_run("run-1", "failed")
-    code, out, _ = workspace.pawl("pause", "--reason", "lunch")
-    assert (code, "pawl resume run-1" in out) == (0, True)
+    code, out, _ = workspace.pawl("runs", "pause", "--reason", "lunch")
+    assert (code, "pawl run run-1" in out) == (0, True)
     assert isinstance(workspace.journal.events("run-1")[-1], Paused)
 
 
 @pytest.mark.parametrize(("outcome", "status"), [("", "will pause"), ("paused", "is paused")])
 def test_repeated_pause_is_recorded_once(workspace: Workspace, outcome: str, status: str) -> None:
-    """A run that stopped for an approval needs the first pause, or `pawl run` would continue it."""
     workspace.add_run("run-1", outcome)
-    assert f"run-1 {status}" in workspace.pawl("pause", "--reason", "lunch")[1]
-    code, out, _ = workspace.pawl("pause")
+    assert f"run-1 {status}" in workspace.pawl("runs", "pause", "--reason", "lunch")[1]
+    code, out, _ = workspace.pawl("runs", "pause")
     assert (code, "was already paused by" in out, "(lunch)" in out) == (0, True, True)
     assert [e.why for e in workspace.journal.events("run-1") if isinstance(e, Paused)] == ["lunch."]
 
@@ -172,7 +172,7 @@ def test_repeated_pause_is_recorded_once(workspace: Workspace, outcome: str, sta
 def test_pause_overrides_a_failed_metric_check_before_its_rollback(workspace: Workspace) -> None:
     workspace.add_run("run-1", "")
     workspace.journal.append(Paused(at=1e9 + 1, run="run-1", why="Errors.", by=GATES))
-    workspace.pawl("pause")
+    workspace.pawl("runs", "pause")
     pauses = [e.by for e in workspace.journal.events("run-1") if isinstance(e, Paused)]
     assert pauses == [GATES, current_operator()]
 
@@ -202,27 +202,28 @@ def busy(workspace: Workspace) -> Iterator[FileLock]:
 @pytest.mark.parametrize(
     ("order", "message"),
     [
-        ("abort", "will be aborted by the pawl process"),
-        ("resume", "will be resumed by the pawl process"),
+        ("runs abort", "will be aborted by the pawl process"),
+        ("run --no-probe", "will be resumed by the pawl process"),
     ],
 )
 def test_command_for_an_active_run_is_left_to_its_process(
     workspace: Workspace, busy: FileLock, order: str, message: str
 ) -> None:
     busy.note(LockRecord(holder="here", run="run-1"))
-    code, out, _ = workspace.pawl(order, *(["--no-probe"] if order == "resume" else []))
+    workspace.pawl("runs", "pause")
+    code, out, _ = workspace.pawl(*order.split())
     assert (code, message in out) == (0, True)
     event = workspace.journal.events("run-1")[-1]
     assert isinstance(event, Aborted | Resumed)
 
 
-@pytest.mark.parametrize("order", ["abort", "resume"])
+@pytest.mark.parametrize("order", ["runs abort", "run --no-probe"])
 def test_command_fails_if_no_process_will_execute_it(
     workspace: Workspace, busy: FileLock, order: str
 ) -> None:
     """The active pawl process is executing another run and does not read this run's journal."""
     busy.note(LockRecord(holder="here", run="run-0"))
-    code, out, err = workspace.pawl(order, *(["--no-probe"] if order == "resume" else []))
+    code, out, err = workspace.pawl(*order.split())
     assert (code, out, "another pawl process (here, run run-0) is running" in err) == (
         exit_codes.BUSY,
         "",
@@ -232,12 +233,11 @@ def test_command_fails_if_no_process_will_execute_it(
 
 @pytest.mark.parametrize(
     ("outcome", "order", "code"),
-    [("paused", "resume", 1), ("failed", "resume", 4), ("interrupted", "run", 130)],
+    [("paused", "run", 1), ("failed", "run", 4), ("interrupted", "run", 130)],
 )
 def test_stopped_run_suggests_the_right_command_to_continue(
     workspace: Workspace, outcome: str, order: str, code: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """`pawl run` would immediately stop again for a paused run."""
     result = _ended(outcome)
     assert exit_code(result) == code
     screen = RunScreen("lines")
@@ -282,7 +282,7 @@ def test_second_rollback_does_not_go_forward_again(workspace: Workspace, outcome
     workspace.add_run("run-1-rollback", outcome, rollback)
     code, _, err = workspace.pawl("rollback", "--yes")
     assert (code, "run-1-rollback, is already a rollback" in err) == (2, True)
-    assert ("pawl resume run-1-rollback" in err) == (outcome == "failed")
+    assert ("pawl run run-1-rollback" in err) == (outcome == "failed")
 
 
 def test_restore_script_is_not_printed_as_json_output(
@@ -336,8 +336,8 @@ def test_runs_are_listed_one_per_line_without_truncation_in_a_pipe(workspace: Wo
 
 @pytest.mark.parametrize(
     ("order", "verb"),
-    [(None, "run"), (Paused(at=2e9, run="run-1", why="w", by="b"), "resume"),
-     (Aborted(at=2e9, run="run-1", why="w", by="b"), "abort")],
+    [(None, "run"), (Paused(at=2e9, run="run-1", why="w", by="b"), "run"),
+     (Aborted(at=2e9, run="run-1", why="w", by="b"), "runs abort")],
 )  # fmt: skip
 def test_run_without_a_process_suggests_the_right_command(
     workspace: Workspace, order: Paused | Aborted | None, verb: str
@@ -345,7 +345,7 @@ def test_run_without_a_process_suggests_the_right_command(
     workspace.add_run("run-1", "")
     if order is not None:
         workspace.journal.append(order)
-    assert f"pawl {verb} run-1." in workspace.pawl("runs")[1]
+    assert f"pawl {verb} run-1\n" in workspace.pawl("runs")[1]
 
 
 def test_plan_from_another_pawl_version_gives_a_clear_error(workspace: Workspace) -> None:
@@ -402,7 +402,7 @@ def test_unfinished_run_and_newer_plan_require_an_explicit_choice(workspace: Wor
     workspace.add_run("run-1", "failed")
     newer = _approved(workspace, "newer")
     code, _, err = workspace.pawl("run", "--no-probe")
-    reported = f"pawl run --no-probe run-1 or pawl run --no-probe {newer.digest[:12]}"
+    reported = f"pawl run --no-probe run-1` or `pawl run --no-probe {newer.digest[:12]}"
     assert (code, reported in err) == (2, True)
     assert select_run(workspace.journal, newer.digest, 0.0)[0] == newer
     assert select_run(workspace.journal, "run-1", 0.0)[1] == "run-1"
@@ -514,7 +514,7 @@ def test_prober_stops_with_a_completed_run_and_is_reported_otherwise(
     prober = Prober()
     reported = _run_with_prober(workspace, workspace.plan, outcome, prober)
     assert prober.orders == orders
-    assert any("pawl probe stop" in line for line in reported) == prober.runs()
+    assert any("pawl verify probe stop" in line for line in reported) == prober.runs()
     assert (prober.load is Load.PAUSED) == prober.runs()
 
 
@@ -579,18 +579,18 @@ def test_empty_run_list_prints_a_hint(workspace: Workspace) -> None:
 def test_approval_prints_the_next_command(workspace: Workspace) -> None:
     digest = workspace.plan.digest[:12]
     *_, line = workspace.pawl("approve", digest, "control-plane-finalize")[1].splitlines()
-    assert line == f"The plan needs an approval: pawl approve {digest}."
+    assert line == f"The plan needs an approval: pawl approve {digest}"
     *_, line = workspace.pawl("approve", digest)[1].splitlines()
     assert line == f"next: pawl run {digest}"
     other = _approved(workspace, "other").digest[:12]
-    *_, line = workspace.pawl("approve", other)[1].splitlines()
-    assert line.endswith(f"it will wait for: pawl approve {other} control-plane-finalize")
+    *_, line, _ = workspace.pawl("approve", other)[1].splitlines()
+    assert line.endswith(f"To approve it: pawl approve {other} control-plane-finalize")
 
 
 @pytest.mark.parametrize(
     ("outcome", "message"),
     [
-        ("failed", "continue with: pawl resume run-1\n"),
+        ("failed", "continue with: pawl run run-1\n"),
         ("interrupted", "continue with: pawl run run-1\n"),
         ("done", ""),
     ],
@@ -605,14 +605,14 @@ def test_run_list_suggests_the_command_to_continue(
 def test_active_run_is_distinguished_from_one_whose_process_died(
     workspace: Workspace, busy: FileLock
 ) -> None:
-    assert "To continue, run: pawl run run-1." in workspace.pawl("runs")[1]
+    assert "To continue, run: pawl run run-1" in workspace.pawl("runs")[1]
     busy.note(LockRecord(holder=holder_identity(), run="run-1"))
-    assert "running: between two steps" in workspace.pawl("runs")[1]
+    assert "running: reading the cluster state" in workspace.pawl("runs")[1]
     code, _, err = workspace.pawl("rollback")
     assert (code, f"(process {os.getpid()} on " in err) == (exit_codes.BUSY, True)
     where = SimpleNamespace(store="", state=str(workspace.at / ".pawl" / "test"))
     cluster = SimpleNamespace(config=where, journal=workspace.journal, lock=busy)
-    assert active_run_notice(cluster).startswith("a pawl run is in progress (between two steps)")  # type: ignore[arg-type]
+    assert active_run_notice(cluster).startswith("a run is in progress (between two steps)")  # type: ignore[arg-type]
     workspace.add_run("run-1", "waiting")
     assert active_run_notice(cluster) is None, "a waiting run changes nothing until its next window"  # type: ignore[arg-type]
 
@@ -627,9 +627,45 @@ def test_runs_shows_the_current_wait(workspace: Workspace, busy: FileLock) -> No
 def test_support_bundle_is_written_when_the_cluster_is_down(workspace: Workspace) -> None:
     workspace.add_run("run-1", "failed")
     archive = workspace.at / "bundle.tar.gz"
-    code, _, err = workspace.pawl("support-bundle", "--out", str(archive))
+    code, _, err = workspace.pawl("runs", "support-bundle", "--out", str(archive))
     assert (code, "warning: not collected: " in err) == (0, True)
     assert archive.stat().st_mode & 0o777 == 0o600
     with tarfile.open(archive) as tar:
         names = {Path(name).name for name in tar.getnames()}
     assert names >= {"config.json", "plan.json", "events.jsonl", "report.md", "errors.txt"}
+
+
+@pytest.mark.parametrize(
+    ("outcome", "paused_by", "option", "resumes"),
+    [
+        ("failed", "", "--resume", 1),
+        ("paused", "", "--resume", 1),
+        ("paused", GATES, "--resume", 1),
+        ("", "ana", "--resume", 1),
+        ("paused", "ana", "--no-resume", 0),
+        ("", GATES, "--resume", 0),
+        ("interrupted", "", "--resume", 0),
+        ("approval", "", "--resume", 0),
+    ],
+)
+def test_run_records_a_resume_only_if_the_run_needs_one(
+    workspace: Workspace, busy: FileLock, outcome: str, paused_by: str, option: str, resumes: int
+) -> None:
+    """A resume accepts the results of the metric checks."""
+    plan, journal, why = workspace.plan, workspace.journal, "Stopped."
+    if outcome == "approval":
+        outcome, why = "paused", approval_request(plan, next(s for s in plan.steps if s.approval))
+    if paused_by:
+        journal.append(Paused(at=2e9, run="run-1", why=why, by=paused_by))
+    if outcome:
+        journal.append(RunEnded(at=2e9, run="run-1", outcome=outcome, why=why))
+    assert workspace.pawl("run", "--no-probe", option)[0] == exit_codes.BUSY
+    assert read_run_state(journal, "run-1").resumes == resumes
+
+
+@pytest.mark.parametrize("name", ["plan", "control-plane-finalize"])
+def test_approve_states_the_consequence_of_the_point_of_no_return(
+    workspace: Workspace, name: str
+) -> None:
+    (consequence,) = consequences(workspace.plan).values()
+    assert consequence in workspace.pawl("approve", workspace.plan.digest, name)[1]

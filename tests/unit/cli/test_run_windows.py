@@ -70,7 +70,7 @@ def test_waiting_run_survives_a_temporarily_unreadable_config_or_journal(
 
     async def scenario() -> None:
         screen = Screen("table")
-        if lost.endswith("ran"):  # `pawl resume` ran until the window closed
+        if lost.endswith("ran"):  # `pawl run` ran until the window closed
             site.file.write_text(f"{original}hosst: []")
             output.append("waiting: No maintenance window is open.")
         await run_in_windows("", site.file, screen, wait=True, probe=False, poll_seconds=0.0)
@@ -125,7 +125,7 @@ def test_resumed_fleet_run_obeys_fleet_freezes(tmp_path: Path) -> None:
     frozen = "freeze: [{from: 2020-01-01, until: 9999-12-31, reason: Christmas trade}]"
     fleet.write_text(f"{fleet.read_text()}{frozen}\n")
     command = with_user_options(
-        f"pawl resume {site.run}", {"--config": str(site.file), "--fleet": str(fleet)}
+        f"pawl run {site.run}", {"--config": str(site.file), "--fleet": str(fleet)}
     )
     process = subprocess.run(
         [sys.executable, "-m", *shlex.split(command)], capture_output=True, text=True, check=False

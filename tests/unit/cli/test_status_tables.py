@@ -20,7 +20,7 @@ from pawl.core.model.facts.cluster import (
 from pawl.core.model.facts.workloads import AddOn, ApiService
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.output.plain_console import PlainConsole
-from support.cluster_states import config
+from support.cluster_states import cluster, config
 
 GOOD = ClusterState(
     cluster="shop",
@@ -106,3 +106,20 @@ def test_status_shows_the_version_of_the_kube_proxy_daemon_set() -> None:
     assert [line.split()[0] for line in out.getvalue().splitlines() if "1.35.7" in line] == [
         "linux"
     ]
+
+
+def test_status_fits_80_columns_without_wrapping_a_table_row() -> None:
+    def lines(width: int) -> list[str]:
+        console = PlainConsole(file=(out := io.StringIO()), width=width)
+        console.print(Group(*status_tables.render(cluster(), config(cluster()), 0.0)))
+        return out.getvalue().splitlines()
+
+    assert lines(80) == lines(200)
+
+
+def test_status_does_not_wrap_a_command() -> None:
+    command = f"pawl run --config /{'long/' * 20}pawl.yaml run-1"
+    console = PlainConsole(file=(out := io.StringIO()), width=80)
+    run = [f"To continue, run: {command}"]
+    console.print(Group(*status_tables.render(GOOD, config(GOOD), 0.0, run)), crop=False)
+    assert f" {command}\n" in out.getvalue()

@@ -7,6 +7,7 @@ import shlex
 from pathlib import Path
 
 import pytest
+from command_reference import leaves
 
 from pawl.cli.application import app
 from pawl.cli.command_list import COMMANDS
@@ -58,7 +59,7 @@ def _record_run(place: Workspace, outcome: str) -> None:
     digest = place.plan.digest
     place.journal.append(Approved(at=1e9, run="", digest=digest, name="plan", by="ana"))
     place.journal.append(RunStarted(at=1e9, run="run-1", plan=digest, operator="o"))
-    why = "Fix that, then: pawl resume."
+    why = "Fix that, then: pawl run."
     place.journal.append(RunEnded(at=1e9 + 60, run="run-1", outcome=outcome, why=why))
 
 
@@ -69,12 +70,11 @@ def _record_run(place: Workspace, outcome: str) -> None:
         (("approve", "DIGEST", "control-plane-finalize"), ""),
         (("run", "DIGEST", "--no-wait"), ""),
         (("run",), ""),
-        (("resume",), ""),
         (("runs",), ""),
         (("runs",), "failed"),
-        (("pause",), "interrupted"),
-        (("pause",), "done"),
-        (("abort",), "aborted"),
+        (("runs", "pause"), "interrupted"),
+        (("runs", "pause"), "done"),
+        (("runs", "abort"), "aborted"),
         (("report", "run-2"), "done"),
         (("rollback",), ""),
     ],
@@ -103,16 +103,16 @@ def test_suggested_command_runs_unchanged(place: Workspace) -> None:
 def test_suggested_commands_include_other_required_options(place: Workspace) -> None:
     _record_run(place, "failed")
     options = {"--config": "a.yaml", "--fleet": "fleet.yaml", "--no-probe": ""}
-    text = "pawl run run-1 or `pawl resume`; pawl lint"
+    text = "pawl run run-1 or `pawl run`; pawl lint"
     assert suggested.with_user_options(text, options) == (
-        "pawl run --config a.yaml --fleet fleet.yaml --no-probe run-1 or `pawl resume --config "
+        "pawl run --config a.yaml --fleet fleet.yaml --no-probe run-1 or `pawl run --config "
         "a.yaml --fleet fleet.yaml --no-probe`; pawl lint"
     )
 
 
 def test_json_output_is_not_rewritten(place: Workspace) -> None:
     _record_run(place, "failed")
-    assert '"Fix that, then: pawl resume."' in place.pawl(
+    assert '"Fix that, then: pawl run."' in place.pawl(
         "runs", "-o", "json", "--config", str(place.file)
     )
 
@@ -129,12 +129,14 @@ def test_init_suggests_commands_with_the_new_config(place: Workspace) -> None:
 def test_option_table_lists_every_command_with_that_option() -> None:
     has: dict[str, set[str]] = {name: set() for name in suggested.COMMANDS_BY_OPTION}
     for _, name, _, _ in COMMANDS:
-        noun = app[name]
-        verbs = {f"{name} {verb}": noun[verb] for verb in noun if not verb.startswith("-")}
-        for command, found in ({name: noun} | verbs).items():
-            if found.default_command is not None:
-                for argument in found.assemble_argument_collection():
-                    for option in set(argument.names) & has.keys():
-                        has[option].add(command)
+        for command, found in leaves(app[name], name):
+            for argument in found.assemble_argument_collection():
+                for option in set(argument.names) & has.keys():
+                    has[option].add(command)
     for option, commands in has.items():
         assert commands ^ {*suggested.COMMANDS_BY_OPTION[option]} == set(), option
+
+
+def test_options_are_added_to_a_subcommand_only_once() -> None:
+    text = "pawl runs abort --config a.yaml run-1"
+    assert suggested.with_user_options(text, {"--config": "a.yaml"}) == text

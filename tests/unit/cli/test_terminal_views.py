@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from rich.console import Console
 
 from pawl import __version__
+from pawl.cli.command_list import SUBCOMMANDS
 from pawl.cli.commands.plan import format_plan, print_plan, wrap
 from pawl.cli.main import main
 from pawl.core.model.actions import StageBinaries
@@ -168,28 +169,21 @@ def run(capsys: pytest.CaptureFixture[str], *argv: str) -> tuple[object, str]:
     return ended.value.code, "".join(capsys.readouterr())
 
 
-@pytest.mark.parametrize("command", [(), ("plan",), ("fleet", "run")])
-def test_help_command_equals_the_help_option(
-    capsys: pytest.CaptureFixture[str], command: tuple[str, ...]
-) -> None:
-    code, text = run(capsys, "help", *command)
-    assert (code, text) == run(capsys, *command, "--help")
-    assert f"Usage: {' '.join(('pawl', *command))}" in text
-
-
-def test_help_rejects_an_unknown_command(capsys: pytest.CaptureFixture[str]) -> None:
-    code, text = run(capsys, "help", "nonsense")
-    assert (code, "there is no command `nonsense`" in text) == (4, True)
+@pytest.mark.parametrize("group", SUBCOMMANDS)
+def test_help_describes_every_subcommand(capsys: pytest.CaptureFixture[str], group: str) -> None:
+    _, text = run(capsys, group, "--help")
+    assert [name for name in SUBCOMMANDS[group] if not re.search(rf" {name} +[A-Z]", text)] == []
 
 
 def test_help_lists_commands_in_order_of_use(capsys: pytest.CaptureFixture[str]) -> None:
-    listed = re.findall(r"(?m)^  ([a-z-]+)  ", run(capsys, "help")[1])
+    listed = re.findall(r"(?m)^  ([a-z-]+)  ", run(capsys, "--help")[1])
+    assert len(listed) <= 20
     expected = ["demo", "init", "status", "upgrade", "plan", "approve", "run", "report"]
     assert [name for name in listed if name in expected] == expected
 
 
-def test_version_command_prints_the_version(capsys: pytest.CaptureFixture[str]) -> None:
-    assert run(capsys, "version") == (0, f"{__version__}\n")
+def test_version_option_prints_the_version(capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(capsys, "--version") == (0, f"{__version__}\n")
 
 
 def test_context_option_of_a_cluster_command_points_to_init(

@@ -1,4 +1,4 @@
-"""`pawl waive` writes a waiver that the next plan accepts."""
+"""`pawl check waive` writes a waiver that the next plan accepts."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def pawl(*words: str) -> object:
 def test_command_in_a_refusal_waives_exactly_that_finding(file: Path, subject: str) -> None:
     blocker = finding("W105", subject, "has no controller.", "Delete the pod.")
     other = finding("W105", subject.replace("*", "y").replace("debug", "db"), "", "")
-    (command,) = re.findall(r"`pawl (waive .*)`", accept.format_blocker(blocker))
+    (command,) = re.findall(r"`pawl (check waive .*)`", accept.format_blocker(blocker))
     assert pawl(*shlex.split(command), "--expires", "2099-01-01") == 0
     marked, _ = accept.apply([blocker, other], waivers.load(file).by_code, "2027-01-01")
     assert [f.is_blocking for f in marked] == [False, True]
@@ -45,7 +45,9 @@ def test_command_in_a_refusal_waives_exactly_that_finding(file: Path, subject: s
 
 @pytest.mark.parametrize("code", ["E001", "K001"])
 def test_refusal_offers_no_waiver_for_a_finding_that_cannot_be_waived(code: str) -> None:
-    assert "pawl waive" not in accept.format_blocker(finding(code, "etcd", "is down.", "Start it."))
+    assert "pawl check waive" not in accept.format_blocker(
+        finding(code, "etcd", "is down.", "Start it.")
+    )
 
 
 @pytest.mark.parametrize(
@@ -60,7 +62,7 @@ def test_existing_entries_and_comments_are_kept(file: Path, text: str) -> None:
     file.write_text(text)
     before = waivers.load(file).by_code
     for _ in range(2):
-        assert pawl("waive", "w105", "pod a/b", "--reason", "yes: # 1", "--by", "bo") == 0
+        assert pawl("check", "waive", "w105", "pod a/b", "--reason", "yes: # 1", "--by", "bo") == 0
     *kept, added = waivers.load(file).by_code
     assert tuple(kept) == before
     assert (added.code, added.owner, added.reason) == ("PAWL-W105", "bo", "yes: # 1")
@@ -83,7 +85,7 @@ def test_invalid_input_leaves_the_file_unchanged(
     file: Path, capsys: pytest.CaptureFixture[str], arguments: list[str], text: str, error: str
 ) -> None:
     file.write_text(text)
-    assert pawl("waive", *arguments, "--reason", "accepted") == 4
+    assert pawl("check", "waive", *arguments, "--reason", "accepted") == 4
     assert error in capsys.readouterr().err
     assert file.read_text() == text
 

@@ -1,4 +1,4 @@
-"""Exit codes, options and output formats of `pawl workloads`."""
+"""Exit codes, options and output formats of `pawl check workloads`."""
 
 from __future__ import annotations
 

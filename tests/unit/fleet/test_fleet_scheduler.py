@@ -416,7 +416,7 @@ def test_run_without_a_live_process_is_shown_as_stopped(
     orphaned, running = json.loads(capsys.readouterr().out)
     assert (orphaned["status"], running["status"]) == ("stopped", "running")
     given = f"--config {tmp_path}/dev-1/pawl.yaml --fleet {tmp_path}/fleet.yaml"
-    assert f"To continue, run: pawl run {given} run-dev-1." in orphaned["reason"]
+    assert f"To continue, run: pawl run {given} run-dev-1" in orphaned["reason"]
 
 
 @pytest.mark.anyio

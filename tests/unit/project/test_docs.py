@@ -17,7 +17,6 @@ from support_matrix import REAL, support_page
 
 from pawl.cli.application import app
 from pawl.cli.command_list import COMMANDS
-from pawl.cli.commands.completion import scripts
 from pawl.cli.main import split_verbosity
 from pawl.core.model.settings.config import Config
 from pawl.core.verify.analysis.catalog import CATALOG
@@ -58,11 +57,6 @@ def test_support_matrix_marks_only_recorded_clean_runs_as_real(
     assert re.search(r"(?m)^\| `faults` .* No record \|$", page)
     rows = [row for row in page.splitlines() if f"{REAL} | simulated" in row]
     assert rows == [f"| 1.27 → 1.28 | simulated | {REAL} | simulated |"] * real_cells
-
-
-def test_completion_scripts_are_up_to_date() -> None:
-    folder = ROOT / "src/pawl/cli/completions"
-    assert {p.name: p.read_text() for p in folder.iterdir()} == scripts(), "run `make pages`"
 
 
 def test_every_variable_that_the_code_reads_is_documented() -> None:
@@ -203,9 +197,16 @@ def test_documented_command_lines_parse(line: str) -> None:
 def test_inline_command_mentions_parse() -> None:
     """An inline mention may omit required arguments."""
     text = re.sub(r"(?s)```.*?```", "", DOCS + (ROOT / "README.md").read_text())
-    names = {name for _, name, _, _ in COMMANDS}
-    mentioned = {m for m in re.findall(r"`pawl ([a-z][^`|>]*)", text) if m.split()[0] in names}
+    mentioned = set(re.findall(r"`pawl\s+([a-z][^`|>]*)", text))
     assert len(mentioned) > 50
     for words in mentioned:
         with suppress(MissingArgumentError):
             app.parse_args(shlex.split(words), exit_on_error=False, print_error=False)
+
+
+def test_shell_blocks_and_docstrings_name_only_existing_commands() -> None:
+    blocks = re.findall(r"(?s)```shell\n(.*?)```", DOCS + (ROOT / "README.md").read_text())
+    named = set(re.findall(r"(?m)(?:^ *|[|&$] )pawl ([a-z][\w-]*)", "".join(blocks)))
+    for path in (ROOT / "src").rglob("*.py"):
+        named.update(re.findall(r"`pawl\s+([a-z][\w-]*)", path.read_text()))
+    assert named == {name for _, name, _, _ in COMMANDS}

@@ -16,7 +16,7 @@ import pytest
 from cyclopts import CoercionError, CycloptsError, MissingArgumentError
 
 from pawl.cli.application import app
-from pawl.cli.command_list import COMMANDS
+from pawl.cli.command_list import COMMANDS, SUBCOMMANDS
 from pawl.core.model import waivers
 from pawl.core.model.settings.config import Config
 from support.paths import ROOT
@@ -24,7 +24,9 @@ from support.paths import ROOT
 SOURCE = ROOT / "src" / "pawl"
 VALUE = "\N{OBJECT REPLACEMENT CHARACTER}"
 """Replaces each interpolated expression of an f-string."""
-NAMES = "|".join(name for _, name, _, _ in COMMANDS)
+NAMES = "|".join([*(name for _, name, _, _ in COMMANDS), *map("|".join, SUBCOMMANDS.values())])
+"""Includes subcommands, so that a message that omits their parent command is detected."""
+BARE = re.compile(rf"(?m)(?:^|: |&& )pawl ((?:{NAMES})(?: [a-z-]+){{0,2}}(?: {VALUE})*)$")
 QUOTED = re.compile(r"`pawl ([a-z][^`]*)`")
 UNQUOTED = re.compile(rf"(?<!`)\bpawl ((?:{NAMES})(?: [^\s,;()`]+){{0,3}}?(?: --[a-z][\w-]*)+)")
 SETTING = re.compile(r"(?<![\w./-])(?:policy|load_balancer|layout|probes)(?:\.[a-z_]+)+")
@@ -50,7 +52,7 @@ MESSAGES = [(f"{path}:{n}", text) for path, tree in TREES.items() for n, text in
 
 
 def commands(text: str) -> list[str]:
-    return [*QUOTED.findall(text), *UNQUOTED.findall(text)]
+    return sorted({c for pattern in (QUOTED, UNQUOTED, BARE) for c in pattern.findall(text)})
 
 
 def parse_error(command: str) -> str | None:
@@ -88,6 +90,14 @@ def test_every_command_in_a_message_is_accepted_by_the_parser() -> None:
 def test_command_that_does_not_exist_is_detected(message: str) -> None:
     (command,) = commands(message)
     assert parse_error(command)
+
+
+def test_no_punctuation_is_attached_to_an_unquoted_command() -> None:
+    """An operator who copies the command would pass the punctuation as part of an argument."""
+    argument = rf'(?:--[\w-]+|"?[A-Z]+"?|{VALUE})'
+    attached = re.compile(rf"(?<!`)\bpawl (?:{NAMES})(?: [a-z]+)?(?: {argument})*[.,;)](?!\S)")
+    assert attached.search(f"Approve it: pawl approve {VALUE} {VALUE}.")
+    assert [place for place, text in MESSAGES if attached.search(text)] == []
 
 
 def test_every_setting_in_a_message_exists() -> None:

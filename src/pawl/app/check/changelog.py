@@ -78,10 +78,12 @@ def _parse_range(since: str, to: str) -> tuple[Version, Version]:
     try:
         first, last = version(since), version(to)
     except ValueError as error:
-        raise ConfigError("pawl changelog", [str(error)]) from error
+        raise ConfigError("pawl check changelog", [str(error)]) from error
     if not first < last:
         newest = " (its latest patch)" if first.patch == NEWEST_PATCH else ""
-        raise ConfigError("pawl changelog", [f"{to} is not newer than {since}{newest}"])
+        raise ConfigError("pawl check changelog", [f"{to} is not newer than {since}{newest}"])
     if first.major != last.major:
-        raise ConfigError("pawl changelog", [f"{to} and {since} have different major versions"])
+        raise ConfigError(
+            "pawl check changelog", [f"{to} and {since} have different major versions"]
+        )
     return first, last

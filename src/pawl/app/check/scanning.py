@@ -1,4 +1,4 @@
-"""Scan a cluster. Shared by `pawl scan`, `pawl plan` and `pawl watch`."""
+"""Scan a cluster. Shared by `pawl check scan`, `pawl plan` and `pawl check watch`."""
 
 from __future__ import annotations
 

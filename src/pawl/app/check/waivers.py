@@ -19,8 +19,8 @@ class WaiverSet(NamedTuple):
     """The contents of a waivers file.
 
     Attributes:
-        by_code: Waivers for the findings of `pawl plan` and `pawl inventory`.
-        by_rule: Waivers for the findings of `pawl lint` and `pawl scan`.
+        by_code: Waivers for the findings of `pawl plan` and `pawl check inventory`.
+        by_rule: Waivers for the findings of `pawl lint` and `pawl check scan`.
     """
 
     by_code: tuple[waivers.Waiver, ...] = ()
@@ -28,7 +28,7 @@ class WaiverSet(NamedTuple):
 
     @property
     def for_inventory(self) -> tuple[waivers.Waiver, ...]:
-        """The waivers whose codes `pawl inventory` can report."""
+        """The waivers whose codes `pawl check inventory` can report."""
         return tuple(w for w in self.by_code if w.code in inventory_checks.CODES)
 
 
@@ -71,8 +71,8 @@ def add(path: Path, waiver: waivers.Waiver, today: str) -> None:
         waivers.decode([entry], str(path), known_codes())
     except ConfigError as error:
         problems = [problem.removeprefix("waiver 1: ") for problem in error.problems]
-        raise ConfigError("pawl waive", problems) from error
+        raise ConfigError("pawl check waive", problems) from error
     if waiver.expires < today:
-        raise ConfigError("pawl waive", [f"--expires {waiver.expires} is in the past"])
+        raise ConfigError("pawl check waive", [f"--expires {waiver.expires} is in the past"])
     if waiver not in load_if_exists(path).by_code:
         append_entry(path, "waivers", entry)

@@ -1,4 +1,5 @@
-"""Set up `pawl watch` for a cluster: the scan function, the ownership file and the watcher."""
+"""Set up `pawl check watch` for a cluster: the scan function, the ownership file and the
+watcher."""
 
 from __future__ import annotations
 

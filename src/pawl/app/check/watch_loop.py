@@ -1,4 +1,4 @@
-"""The main loop of `pawl watch`: scan, compare, record, notify, wait.
+"""The main loop of `pawl check watch`: scan, compare, record, notify, wait.
 
 A scan is read-only and can be canceled at any time. The steps after it are shielded from
 cancellation, and each delivered notification is recorded immediately. A stop or a crash therefore
@@ -28,8 +28,8 @@ from pawl.core.ports.clock import Clock
 
 @dataclass(frozen=True, slots=True)
 class WatcherSettings:
-    """Settings for the periodic cluster scan of `pawl watch`. `mail` maps each email notifier to
-    its allowed recipient domains."""
+    """Settings for the periodic cluster scan of `pawl check watch`. `mail` maps each email notifier
+    to its allowed recipient domains."""
 
     cluster: str
     target: str = ""

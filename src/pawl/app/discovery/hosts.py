@@ -88,7 +88,8 @@ def discover_hosts(survey: Survey) -> list[DiscoveredHost]:
         if machine.surveyed is None and machine.roles != ("worker",):
             external_etcd_hint = (
                 ". If another team manages etcd and you have no SSH access, upgrade with kubeadm. "
-                "`pawl watch-upgrade -- kubeadm upgrade apply VERSION` reports the user impact"
+                "`pawl verify watch-upgrade -- kubeadm upgrade apply VERSION` reports the "
+                "user impact"
             )
             raise Unreachable(
                 f"{machine.name} ({' and '.join(machine.roles)}) could not be inspected: "

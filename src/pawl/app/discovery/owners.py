@@ -31,13 +31,14 @@ OWNERS: tuple[tuple[str, str, str], ...] = (
 READ_ONLY_COMMAND_HINTS = (
     "pawl can still help. After `pawl init --no-ssh`, `pawl status` and `pawl plan` check the "
     "cluster, and pawl can replace its machines (docs/how-to/without-ssh.md)",
-    "`pawl scan --to MINOR --kubeconfig FILE` lists objects and clients that "
+    "`pawl check scan --to MINOR --kubeconfig FILE` lists objects and clients that "
     "the new minor version breaks",
-    "`pawl watch-upgrade --kubeconfig FILE -- COMMAND` runs the other tool's upgrade and reports "
+    "`pawl verify watch-upgrade --kubeconfig FILE -- COMMAND` runs the other tool's "
+    "upgrade and reports "
     "the user impact",
-    "`pawl inventory --to MINOR --kubeconfig FILE` lists incompatible add-ons and charts",
+    "`pawl check inventory --to MINOR --kubeconfig FILE` lists incompatible add-ons and charts",
     "`pawl lint --kube-version MINOR DIRECTORY` lists incompatible manifests and charts",
-    "`pawl changelog MINOR MINOR` lists release notes that require action",
+    "`pawl check changelog MINOR MINOR` lists release notes that require action",
 )
 """Suggestions for pawl commands that need only a kubeconfig, or no cluster at all."""
 

@@ -1,4 +1,4 @@
-"""Build the live data sources for `pawl scan` and `pawl inventory`."""
+"""Build the live data sources for `pawl check scan` and `pawl check inventory`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 def scan_source(
     session: Session, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
 ) -> ScanSource:
-    """Return the data source for `pawl scan`, using `state` to locate the audit logs."""
+    """Return the data source for `pawl check scan`, using `state` to locate the audit logs."""
     config, inventory = session.config, session.inventory
     flags = (h.component("kube-apiserver").flags for h in state.hosts if "control-plane" in h.roles)
     store = storage_versions.layout_from_flags(next(filter(None, flags), ()))
@@ -46,7 +46,7 @@ def scan_source(
 def inventory_source(
     session: Session, state: ClusterState | None, logs: AuditLogs, *, clients: bool
 ) -> InventorySource:
-    """Return the data source for `pawl inventory`.
+    """Return the data source for `pawl check inventory`.
 
     `state` is used to locate audit logs and binaries, which are skipped if it is None. If `clients`
     is false, the API servers' request counts are skipped too.

@@ -56,6 +56,7 @@ class Launcher:
         if self.is_alive(state_dir):
             return
         argv = [sys.executable, "-m", "pawl", "run", plan_or_run, "--config", str(config)]
+        argv += ["--no-resume"]  # An operator can pause the run while the process starts.
         if self._fleet:
             argv += ["--fleet", str(self._fleet.resolve())]
         try:
@@ -68,7 +69,7 @@ class Launcher:
             ]
             (state_dir / LAUNCH_FILE).write_text("\n".join(tries))
         except OSError as error:
-            raise PawlError(f"pawl run could not be started: {error.strerror}") from error
+            raise PawlError(f"`pawl run` could not be started: {error.strerror}") from error
 
     def is_alive(self, state_dir: Path) -> bool:
         """Return whether a launched process is alive, even if it is only waiting for a maintenance
@@ -150,8 +151,7 @@ def active_run_notice(cluster: Cluster) -> str | None:
         return None
     steps = ", ".join(view.running) or "between two steps"
     return (
-        f"a pawl run is in progress ({steps}) and may have stopped components; check it with "
-        "`pawl runs`"
+        f"a run is in progress ({steps}) and may have stopped components; check it with `pawl runs`"
     )
 
 

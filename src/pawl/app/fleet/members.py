@@ -294,7 +294,7 @@ def _build_member(
             raise JournalLost(cluster.status.why)
         else:
             return replace(
-                member, required_action="No plan exists yet: pawl plan --to VERSION."
+                member, required_action="No plan exists yet: pawl plan --to VERSION"
             ), None
     except JournalLost:
         raise

@@ -347,7 +347,7 @@ class TrackedCluster:
         action = "resume" if view.run else "start"
         command = "fleet work" if session.config.store else f"run {view.run or plan.digest[:12]}"
         why = f"The run has been ready to {action} since {since}, but no process has picked it up"
-        return replace(current, kind="stopped", why=f"{why}: pawl {command}.")
+        return replace(current, kind="stopped", why=f"{why}: pawl {command}")
 
 
 def _file_fingerprint(path: Path) -> tuple[int, ...]:

@@ -306,7 +306,7 @@ async def hand_over(cluster: Cluster, result: RunResult) -> None:
     """Mark a run or rollback that this worker interrupted as waiting, so that another worker
     resumes it.
 
-    Unlike `pawl resume`, this does not clear pauses, failures or metric check results. The prober
+    Unlike `pawl run`, this does not clear pauses, failures or metric check results. The prober
     is stopped, because the next worker starts its own.
     """
     for part in (result, result.rollback):

@@ -38,7 +38,7 @@ def conflicting_run_errors(journal: Journal, desired: DesiredVersions) -> tuple[
         f"{versions_file.format_versions(desired)}. Let that run finish, roll it back (pawl "
         "rollback "
         f"{run}), or abort "
-        f"it (pawl abort {run})",
+        f"it (`pawl runs abort {run}`)",
     )
 
 

@@ -1,4 +1,4 @@
-"""The CustomResourceDefinition fields that `pawl scan` and `pawl inventory` decode.
+"""The CustomResourceDefinition fields that `pawl check scan` and `pawl check inventory` decode.
 
 The OpenAPI schemas are omitted, because they can be a megabyte in size.
 """

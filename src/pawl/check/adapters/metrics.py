@@ -22,7 +22,7 @@ MAX_CONNECTIONS = 16
 
 
 class MetricsServer:
-    """Serves the metrics endpoint of `pawl watch`.
+    """Serves the metrics endpoint of `pawl check watch`.
 
     Args:
         listen: The listen address, such as "127.0.0.1:9464". Port 0 selects a free port.

@@ -1,4 +1,4 @@
-"""Store the event history of `pawl watch` in an append-only SQLite file."""
+"""Store the event history of `pawl check watch` in an append-only SQLite file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The logic of `pawl changelog`, without I/O.
+"""The logic of `pawl check changelog`, without I/O.
 
 CHANGELOG text ──parse──> notes ──evaluate (cluster facts)──> checklist ──render──> report
                                                                   │

@@ -315,7 +315,7 @@ def _libraries(api_clients: Sequence[Client], path: Sequence[str]) -> Iterator[F
                 subject=client.ref,
                 message=f"its binary is built with client-go {client.client_go}, {behind} minor "
                 f"versions older than {path[-1]}, and may depend on a removed API.",
-                remedy="Check the client's requests in the audit log or with `pawl scan`, or "
+                remedy="Check the client's requests in the audit log or with `pawl check scan`, or "
                 "upgrade the client.",
             )
 

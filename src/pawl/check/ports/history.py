@@ -1,4 +1,4 @@
-"""The interface to the append-only event history of `pawl watch`."""
+"""The interface to the append-only event history of `pawl check watch`."""
 
 from __future__ import annotations
 

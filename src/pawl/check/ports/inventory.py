@@ -1,4 +1,4 @@
-"""Interfaces for reading the data that `pawl inventory` evaluates."""
+"""Interfaces for reading the data that `pawl check inventory` evaluates."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class InventorySource(Protocol):
 
 
 class InventoryCluster(Protocol):
-    """A cluster that provides the data for `pawl inventory`."""
+    """A cluster that provides the data for `pawl check inventory`."""
 
     @property
     def config(self) -> Config: ...

@@ -1,4 +1,4 @@
-"""The pure logic of `pawl scan`, which turns facts about a live cluster into graded findings.
+"""The pure logic of `pawl check scan`, which turns facts about a live cluster into graded findings.
 
     ScanSource (ports/scan) ──facts──> Collector ──┬─ objects     last-applied, managedFields
       adapters/scan, page by page                  ├─ requests    metrics joined with audit logs

@@ -183,7 +183,7 @@ class Collector:
         findings = self.findings()
         explained = set(filter(None, map(_unreadable_path, findings)))
         return Report(
-            tool="pawl scan",
+            tool="pawl check scan",
             target=self._checker.target,
             knowledge_as_of=knowledge.as_of,
             findings=findings,

@@ -1,4 +1,5 @@
-"""The pure logic of `pawl watch`: tracking findings, routing notifications and building metrics.
+"""The pure logic of `pawl check watch`: tracking findings, routing notifications and building
+metrics.
 
     inventory, scan ──> Sighting ──> state.compare ──> events ──> history (append-only)
                                                          │

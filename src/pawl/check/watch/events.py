@@ -1,4 +1,4 @@
-"""The events that `pawl watch` records in its append-only history."""
+"""The events that `pawl check watch` records in its append-only history."""
 
 from __future__ import annotations
 

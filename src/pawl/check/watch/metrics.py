@@ -1,4 +1,4 @@
-"""Prometheus metrics for `pawl watch`.
+"""Prometheus metrics for `pawl check watch`.
 
 Findings are exported as counts, because a label per finding would cause high cardinality.
 """
@@ -17,7 +17,7 @@ from pawl.core.model.exposition import render_metrics
 
 
 def exposition(state: WatchState, *, version: str, cluster: str, deadline: str = "") -> str:
-    """Render the `/metrics` response of `pawl watch` in the Prometheus text format."""
+    """Render the `/metrics` response of `pawl check watch` in the Prometheus text format."""
     return render_metrics(_families(state, version, deadline), cluster=cluster)
 
 

@@ -65,7 +65,10 @@ class FindingsNotification(Notification, frozen=True, kw_only=True):
         rest = [(s, day) for s, day in zip(self.open, self.since, strict=True) if s not in self.new]
         if rest:
             out += ["", "Still open:", *(f"{_format_finding(s)}\n  since {day}" for s, day in rest)]
-        out += ["", "`pawl watch` sends each finding once, and repeats open findings in a digest."]
+        out += [
+            "",
+            "`pawl check watch` sends each finding once, and repeats open findings in a digest.",
+        ]
         return "\n".join(out) + "\n"
 
     def _deadline_text(self) -> str:

@@ -1,4 +1,5 @@
-"""Rebuild the state of `pawl watch` from its history, and compute the changes from a new scan."""
+"""Rebuild the state of `pawl check watch` from its history, and compute the changes from a new
+scan."""
 
 from __future__ import annotations
 
@@ -30,7 +31,7 @@ class OpenFinding:
 
 @dataclass(slots=True)
 class WatchState:
-    """The state of `pawl watch`, derived from its event history.
+    """The state of `pawl check watch`, derived from its event history.
 
     Attributes:
         open: The unresolved findings, by key.

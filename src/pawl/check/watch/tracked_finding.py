@@ -1,4 +1,4 @@
-"""Findings as `pawl watch` tracks them, with keys that are stable across scan rounds."""
+"""Findings as `pawl check watch` tracks them, with keys that are stable across scan rounds."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def from_inventory(inventory: Inventory) -> tuple[TrackedFinding, ...]:
         if client.release:
             owners.setdefault(f"Helm release {client.release}", client.owner)
     return tuple(
-        _from_finding("pawl inventory", f, owners)
+        _from_finding("pawl check inventory", f, owners)
         for f in inventory.findings
         if f.effective_severity is not Severity.INFO
     )
@@ -69,7 +69,7 @@ def from_scan(
     return tuple(
         TrackedFinding(
             key=_key(f.rule, str(f.counts), f.path, f.object, f.api_version, f.minor),
-            source="pawl scan",
+            source="pawl check scan",
             code=f.rule,
             severity=f.counts,
             subject=f"{f.object} ({f.path})" if f.path else f.object,

@@ -1,4 +1,4 @@
-"""`pawl changelog`: list the release notes between versions and check which ones apply."""
+"""`pawl check changelog`: list the release notes between versions and check which ones apply."""
 
 from __future__ import annotations
 
@@ -75,10 +75,10 @@ def changelog(
 
     For example:
 
-        pawl changelog 1.35 1.37 --config pawl.yaml
-        pawl changelog 1.35 1.37 --state status.json --manifests deploy/
-        pawl changelog 1.36.3 1.37.2 -o html > notes.html
-        pawl changelog 1.36 1.37 --ack 138572-57d9d1 --by Ada --note "none in use"
+        pawl check changelog 1.35 1.37 --config pawl.yaml
+        pawl check changelog 1.35 1.37 --state status.json --manifests deploy/
+        pawl check changelog 1.36.3 1.37.2 -o html > notes.html
+        pawl check changelog 1.36 1.37 --ack 138572-57d9d1 --by Ada --note unused
     """
     from pawl.app.check.changelog import notes_between
     from pawl.check.changelog import render
@@ -92,7 +92,7 @@ def changelog(
     if ack:
         store.add(_build_acknowledgments(ack, {i.id for i in notes.items}, by, note))
     elif by or note:
-        raise ConfigError("pawl changelog", ["--by and --note require --ack ID"])
+        raise ConfigError("pawl check changelog", ["--by and --note require --ack ID"])
     facts = _load_facts(state, config, manifests, to)
     checklist = Checklist(
         source=since,
@@ -140,7 +140,7 @@ def _build_acknowledgments(
     if not by.strip():
         problems.append("--ack requires --by NAME to record who acknowledged the note")
     if problems:
-        raise ConfigError("pawl changelog", problems)
+        raise ConfigError("pawl check changelog", problems)
     today = iso_date(time.time())
     return tuple(Acknowledgement(item=name, by=by, at=today, note=note) for name in ids)
 

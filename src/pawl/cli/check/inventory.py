@@ -1,4 +1,5 @@
-"""`pawl inventory`: list Kubernetes API clients, their owners and their upgrade compatibility."""
+"""`pawl check inventory`: list Kubernetes API clients, their owners and their upgrade
+compatibility."""
 
 from __future__ import annotations
 
@@ -64,11 +65,11 @@ def inventory(
 
     For example:
 
-        pawl inventory --to 1.37
-        pawl inventory --to 1.37 --audit audit.log -o csv > clients.csv
-        pawl inventory --to 1.37 --kubeconfig ~/.kube/config
-        pawl inventory --to 1.37 -o html > inventory.html
-        pawl inventory --binary ./controller --binary image.tar
+        pawl check inventory --to 1.37
+        pawl check inventory --to 1.37 --audit audit.log -o csv > clients.csv
+        pawl check inventory --to 1.37 --kubeconfig ~/.kube/config
+        pawl check inventory --to 1.37 -o html > inventory.html
+        pawl check inventory --binary ./controller --binary image.tar
     """
     import anyio
 
@@ -162,7 +163,7 @@ def print_build_info(paths: tuple[Path, ...], output: Output) -> int:
     from pawl.core.model.go_build_info import client_go_minor
 
     if output not in ("table", "json", "yaml"):
-        raise ConfigError("pawl inventory --binary", ["only supports -o table, json or yaml"])
+        raise ConfigError("pawl check inventory --binary", ["only supports -o table, json or yaml"])
     build_info: list[Binary] = []
     errors: list[ConfigError] = []
     for path in paths:

@@ -1,4 +1,4 @@
-"""`pawl scan`: find upgrade incompatibilities in a live cluster, with graded evidence."""
+"""`pawl check scan`: find upgrade incompatibilities in a live cluster, with graded evidence."""
 
 from __future__ import annotations
 
@@ -57,10 +57,10 @@ def scan(
 
     For example:
 
-        pawl scan --to 1.37
-        pawl scan --to 1.37 --context prod
-        pawl scan --to 1.37 --kubeconfig ~/.kube/config -o markdown
-        pawl scan --kubeconfig admin.conf --audit-log audit.log --audit-log old.log.gz
+        pawl check scan --to 1.37
+        pawl check scan --to 1.37 --context prod
+        pawl check scan --to 1.37 --kubeconfig ~/.kube/config -o markdown
+        pawl check scan --audit-log audit.log --audit-log old.log.gz
     """
     import anyio
 

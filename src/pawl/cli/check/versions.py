@@ -1,4 +1,4 @@
-"""`pawl versions`: show the cluster's support status and recommend the next upgrade."""
+"""`pawl check versions`: show the cluster's support status and recommend the next upgrade."""
 
 from __future__ import annotations
 
@@ -64,9 +64,9 @@ def versions(
 
     For example:
 
-        pawl versions --current 1.35.3
-        pawl versions --state status.json -o ics > kubernetes.ics
-        pawl versions --current 1.35 --refresh
+        pawl check versions --current 1.35.3
+        pawl check versions --state status.json -o ics > kubernetes.ics
+        pawl check versions --current 1.35 --refresh
     """
     from pawl.app.check.release_data import load_release_data, release_data_for
     from pawl.app.releases import known_releases
@@ -89,7 +89,7 @@ def versions(
     elif at >= MAX_DATE:
         problems.append(f"--at {at} is too far in the future; use a date before {MAX_DATE}")
     if problems:
-        raise ConfigError("pawl versions", problems)
+        raise ConfigError("pawl check versions", problems)
     settings = load_config(config) if config else None
     release_data = (
         release_data_for(settings, corrections) if settings else load_release_data(corrections)
@@ -109,7 +109,7 @@ def versions(
         current = current or next(iter(running_versions.get("kube-apiserver", ())), "")
     if not current:
         raise ConfigError(
-            "pawl versions",
+            "pawl check versions",
             ["specify the current version: --current 1.35.3, --state FILE or --config pawl.yaml"],
         )
     try:
@@ -128,7 +128,7 @@ def versions(
             f"covers {release_data.oldest} to {newest} (use --refresh to check for newer releases)"
         )
         raise ConfigError(
-            "pawl versions", [f"{current!r} is not in the release data, which {covered}"]
+            "pawl check versions", [f"{current!r} is not in the release data, which {covered}"]
         ) from error
     match output:
         case "json" | "yaml":

@@ -1,4 +1,4 @@
-"""`pawl watch`: scan periodically, keep a history, and notify owners once per finding."""
+"""`pawl check watch`: scan periodically, keep a history, and notify owners once per finding."""
 
 from __future__ import annotations
 
@@ -56,10 +56,10 @@ def watch(
 
     For example:
 
-        pawl watch
-        pawl watch --once --to 1.37
-        pawl watch --once --dry-run
-        pawl watch --show -o json
+        pawl check watch
+        pawl check watch --once --to 1.37
+        pawl check watch --once --dry-run
+        pawl check watch --show -o json
     """
     if show:
         return show_history(_history_path(config), output)
@@ -154,7 +154,8 @@ def _log(line: str) -> None:
 
 
 class _ReadOnlyHistory:
-    """A wrapper around the history of `pawl watch` that discards all writes, for --dry-run."""
+    """A wrapper around the history of `pawl check watch` that discards all writes, for
+    --dry-run."""
 
     def __init__(self, history: object) -> None:
         self.events = history.events  # type: ignore[attr-defined]
@@ -191,7 +192,7 @@ def show_history(file: Path, output: Output) -> int:
     if not file.exists():
         if output == "json":
             print("[]")
-        print("no history yet: `pawl watch` has not run for this cluster", file=sys.stderr)
+        print("no history yet: `pawl check watch` has not run for this cluster", file=sys.stderr)
         return 0
     with closing(SqliteHistory(file)) as history:
         state = replay_history(history.events())

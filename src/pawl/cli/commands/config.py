@@ -8,6 +8,7 @@ from typing import Annotated
 from cyclopts import App
 
 from pawl.app import wiring
+from pawl.cli.command_list import add_subcommands
 from pawl.cli.options import SWITCH, ConfigFile
 from pawl.core.adapters.config import find_config, load_config
 from pawl.core.adapters.config.reference import json_schema
@@ -16,6 +17,7 @@ from pawl.core.model.errors import ConfigError
 from pawl.core.model.plural import counted
 
 app = App(name="config", help="Validate pawl.yaml, or print its schema or settings reference.")
+add_subcommands(app)
 
 
 @app.command

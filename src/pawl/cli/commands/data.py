@@ -1,4 +1,4 @@
-"""`pawl data`: show and update the release data."""
+"""`pawl artifact data`: show and update the release data."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ def status(*, output: Output = "table") -> int:
 
     For example:
 
-        pawl data status
-        pawl data status -o json
+        pawl artifact data status
+        pawl artifact data status -o json
     """
     from pawl.app import release_data
 
@@ -36,7 +36,7 @@ def status(*, output: Output = "table") -> int:
         print(f"Newest releases: Kubernetes {found.kubernetes}, etcd {found.etcd}")
         print(f"As of {found.as_of} ({counted(found.age_days, 'day')} ago)")
         if found.outdated:
-            print("The data is outdated. Install a newer bundle with `pawl data update`.")
+            print("The data is outdated. Install a newer bundle with `pawl artifact data update`.")
     else:
         print(document(found, output).rstrip())
     return exit_codes.FINDINGS if found.outdated else exit_codes.DONE
@@ -61,8 +61,8 @@ def update(
 
     For example:
 
-        pawl data update --from release-data.json --key publisher.pem
-        pawl data update --from https://mirror.example.com/release-data.json
+        pawl artifact data update --from release-data.json --key publisher.pem
+        pawl artifact data update --from https://mirror.example.com/release-data.json
     """
     from pawl.app import release_data
     from pawl.core.release_data.bundle import installed_path
@@ -70,7 +70,7 @@ def update(
     source = from_ or os.environ.get("PAWL_DATA_URL", "")
     if not source:
         problem = "pass --from URL|FILE or set PAWL_DATA_URL (see docs/how-to/release-data.md)"
-        raise ConfigError("pawl data update", [problem])
+        raise ConfigError("pawl artifact data update", [problem])
     path = installed_path()
     before, after = release_data.update(source, path, sha256=sha256, key=key)
     if output != "table":

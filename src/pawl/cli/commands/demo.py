@@ -121,7 +121,7 @@ def _blocked_drain(show: Presenter) -> None:
         "The PodDisruptionBudget of shop/checkout allows no eviction, so `kubectl drain` would "
         "hang. pawl finds this before it changes anything."
     )
-    show.pawl("workloads", expect=exit_codes.FINDINGS)
+    show.pawl("check", "workloads", expect=exit_codes.FINDINGS)
     show.explain("The upgrade starts each replacement pod first, and never violates the PDB.")
     show.pawl("upgrade", *TARGET, "--yes")
     show.suggest(("pawl report", "the full report"), ("pawl rollback", "preview a rollback"))

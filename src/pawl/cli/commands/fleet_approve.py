@@ -91,7 +91,7 @@ def approve_wave(
         print(f"pawl: not approved: {each}", file=sys.stderr)
     print(f"approved {part}{counted(len(pending.plans) - len(failed), 'plan')} by {by}")
     later = dict.fromkeys(name for each in pending.plans for name in each.later)
-    hint = f"; they will wait for: pawl fleet approve {wave} {' '.join(later)}" if later else ""
+    hint = f"\nthey will wait for: pawl fleet approve {wave} {' '.join(later)}" if later else ""
     print(f"each cluster starts according to the schedule: pawl fleet status{hint}")
     return exit_codes.ERROR if failed else exit_codes.DONE
 

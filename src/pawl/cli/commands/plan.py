@@ -42,6 +42,22 @@ Reboot = Annotated[
     RebootPolicy | None,
     Parameter(help="Whether to reboot the hosts. By default, `policy.reboot` applies to drains."),
 ]
+Pool = Annotated[
+    str, Parameter(help="Change only this node pool, `control-plane` or (for maintenance) `etcd`.")
+]
+Nodes = Annotated[
+    list[str] | None,
+    Parameter(help="Change only these nodes. Repeatable, or comma-separated.", negative=()),
+]
+ConfirmNodes = Annotated[
+    bool, SWITCH, Parameter(help="Change one node at a time, and require an approval for each.")
+]
+RenewCertificates = Annotated[
+    bool, SWITCH, Parameter(help="Renew the control plane certificates that kubeadm manages.")
+]
+DefragmentEtcd = Annotated[
+    bool, SWITCH, Parameter(help="Defragment the etcd members, one at a time.")
+]
 
 UNAVAILABLE_DATA_CODES = {
     f"PAWL-{c}" for c in ("H001", "H002", "U012", "W000", "S000", "A000", "K002", "K003")
@@ -186,10 +202,14 @@ def plan(
         list[str] | None,
         Parameter(help="Upgrade only these parts: etcd, control-plane, nodes.", negative=()),
     ] = None,
-    pool: Annotated[str, Parameter(help="Upgrade only the nodes in this pool.")] = "",
+    pool: Pool = "",
+    node: Nodes = None,
+    confirm_nodes: ConfirmNodes = False,
     containerd: Containerd = "",
     hook: Hooks = None,
     reboot: Reboot = None,
+    renew_certificates: RenewCertificates = False,
+    defragment_etcd: DefragmentEtcd = False,
     single_step: Annotated[
         bool,
         Parameter(
@@ -244,6 +264,7 @@ def plan(
         pawl plan --to 1.37 --only nodes -o json
         pawl plan --to 1.37 --containerd 2.2.0          # one drain for both
         pawl plan --to 1.37 --hook os-update --reboot if-required
+        pawl plan --reboot always --node worker-1       # only maintenance
         pawl plan --etcd 3.5 --only etcd                # an online downgrade
         pawl plan --to 1.37 --only nodes --pool default
         pawl plan --to 1.37 --from-state status.json    # offline, for a review
@@ -270,6 +291,10 @@ def plan(
         containerd=containerd,
         hook=hook or (),
         reboot=reboot,
+        node=node or (),
+        confirm_nodes=confirm_nodes,
+        renew_certificates=renew_certificates,
+        defragment_etcd=defragment_etcd,
     )
     return create_and_print(
         requested,

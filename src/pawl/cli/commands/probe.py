@@ -1,5 +1,5 @@
-"""`pawl probe`: manually control the process that probes the cluster's availability. `pawl run`
-starts and stops that process automatically."""
+"""`pawl verify probe`: manually control the process that probes the cluster's availability.
+`pawl run` starts and stops that process automatically."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def start(
 
     For example:
 
-        pawl probe start --max-hours 1
+        pawl verify probe start --max-hours 1
     """
     if max_hours is not None and not max_hours > 0:
         raise ConfigError(
@@ -71,7 +71,7 @@ def stop(*, config: ConfigFile = None) -> int:
 
     For example:
 
-        pawl probe stop
+        pawl verify probe stop
     """
     _, out_dir = _load_cluster(config)
     handle = process.running(out_dir)
@@ -92,7 +92,7 @@ def status(*, output: Output = "table", config: ConfigFile = None) -> int:
 
     For example:
 
-        pawl probe status -o json
+        pawl verify probe status -o json
     """
     _, out_dir = _load_cluster(config)
     handle = process.running(out_dir)

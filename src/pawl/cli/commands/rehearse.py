@@ -1,4 +1,4 @@
-"""`pawl rehearse`: run a plan's upgrade and rollback on a copy of the cluster's data."""
+"""`pawl check rehearse`: run a plan's upgrade and rollback on a copy of the cluster's data."""
 
 from __future__ import annotations
 
@@ -41,9 +41,9 @@ async def rehearse(
 
     For example:
 
-        pawl rehearse                       # the newest plan
-        pawl rehearse 4f2a91c0 -o json
-        pawl rehearse --snapshot backups/shop-manual-etcd-2-4711.db
+        pawl check rehearse                       # the newest plan
+        pawl check rehearse 4f2a91c0 -o json
+        pawl check rehearse --snapshot backups/shop-manual-etcd-2-4711.db
 
     Parameters
     ----------

@@ -38,7 +38,7 @@ async def rollback(
     By default, only the latest phase of the run (for example, the nodes) is rolled back. pawl also
     lists the commands that roll back more of the run. Without --yes, the rollback is saved as a
     plan that you can approve and run like any other plan. Pass -o json to print that plan. If the
-    run is in progress, run `pawl pause` first.
+    run is in progress, run `pawl runs pause` first.
 
     If the rollback requires an etcd snapshot, the restore commands are printed as a script. pawl
     does not run the script, because all writes since the snapshot would be lost.

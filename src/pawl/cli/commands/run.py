@@ -1,6 +1,6 @@
-"""The commands that control a run: approve, run, pause, resume, abort and runs.
+"""The commands that control a run: `pawl approve`, `pawl run` and `pawl runs`.
 
-The upgrade engine is imported only by the commands that need it, so that `pawl pause` is fast.
+The upgrade engine is imported only by the commands that need it, so that `pawl runs pause` is fast.
 """
 
 from __future__ import annotations
@@ -14,12 +14,20 @@ from typing import TYPE_CHECKING, Annotated
 
 import anyio
 import msgspec
+from cyclopts import App
 
 from pawl.app import operator_commands, wiring
 from pawl.app.fleet.launch import has_live_runner
-from pawl.app.selection import load_plan, require_unfinished, run_reference, select_run
+from pawl.app.selection import (
+    load_plan,
+    require_same_cluster,
+    require_unfinished,
+    run_reference,
+    select_run,
+)
 from pawl.app.session import complete
 from pawl.cli import exit_codes
+from pawl.cli.command_list import add_subcommands
 from pawl.cli.identity import current_operator
 from pawl.cli.options import OUTPUT, SWITCH, ConfigFile, Output, ProgressFormat
 from pawl.cli.tabular import emit, print_table
@@ -38,6 +46,9 @@ if TYPE_CHECKING:
 
 WINDOW_POLL_SECONDS = 20.0
 """Interval at which a run that is waiting for its maintenance window reloads the settings."""
+
+runs_app = App(name="runs")
+add_subcommands(runs_app)
 
 
 async def approve(
@@ -80,7 +91,7 @@ async def approve(
                 by = by or current_operator()
                 accepted = operator_commands.accept_regressions(session, digest, by=by, why=reason)
                 print(f"{by} accepted the regression of {', '.join(accepted)}")
-                print(f"next: {resume_command(digest, 'paused')}")
+                print(f"next: {resume_command(digest)}")
                 return 0
             if (blocker := promotion_blocker(session, digest)) is None:
                 raise Refused(
@@ -97,28 +108,31 @@ async def approve(
             from pawl.core.report.rehearsal import text
 
             print_text(text(rehearsal))
+        consequences = approvals.consequences(plan)
         for approval in operator_commands.approve(
             session, plan, *names, by=by or current_operator(), why=reason
         ):
             part = "" if approval.name == "plan" else f"{approval.name} of "
             print(f"approved {part}plan {approval.digest[:12]} by {approval.by}")
+            if consequence := consequences.get(approval.name):
+                print(f"  {consequence}")
         print(_next_step_hint(session, approval.digest))
     return 0
 
 
 def _next_step_hint(session: complete.Session, digest: str) -> str:
-    """Return the next command to run after an approval, and any approvals still missing."""
+    """Return the next command to run after an approval, and the next approval that is missing."""
     plan, run_id = select_run(session.journal, digest, session.clock.now())
     view = read_run_state(session.journal, run_id)
     if missing := approvals.plan_blocker(plan, view, session.config.policy):
         return missing
-    later = dict.fromkeys(s.approval for s in plan.steps if approvals.step_blocker(plan, s, view))
-    suffix = f"; it will wait for: pawl approve {digest[:12]} {' '.join(later)}" if later else ""
+    later = (approvals.step_blocker(plan, step, view) for step in plan.steps)
+    prefix = next((f"later, {request}\n" for request in later if request), "")
     if has_live_runner(session.lock, run_id):
-        return f"{run_id} continues automatically{suffix}"
+        return f"{prefix}{run_id} continues automatically"
     if view.run:
-        return f"next: {resume_command(run_id, 'paused' if view.paused else view.outcome)}{suffix}"
-    return f"next: pawl run {digest[:12]}{suffix}"
+        return f"{prefix}next: {resume_command(run_id)}"
+    return f"{prefix}next: pawl run {digest[:12]}"
 
 
 async def run(
@@ -126,6 +140,7 @@ async def run(
     /,
     *,
     wait: bool = True,
+    resume: bool = True,
     dry_run: Annotated[bool, SWITCH] = False,
     prepare: Annotated[bool, SWITCH] = False,
     probe: bool = True,
@@ -134,7 +149,10 @@ async def run(
     output: Annotated[ProgressFormat, OUTPUT] = "table",
     config: ConfigFile = None,
 ) -> int:
-    """Run an approved plan, or continue a run that was stopped or killed.
+    """Run an approved plan, or continue a run that was paused, failed or was killed.
+
+    A failed step is retried. Continuing a run that a metric check has paused accepts that check's
+    result. On a terminal, pawl prompts at each point of no return that is not approved yet.
 
     Ctrl-C stops the run at the next safe point and prints how to continue. A second Ctrl-C stops
     the run immediately, and you can still resume it. `-o table` shows a live view, or plain lines
@@ -160,8 +178,11 @@ async def run(
         A plan file, a plan digest or a run ID. Defaults to the unfinished run, or else to the
         latest approved plan.
     wait
-        Wait for approval at a point of no return (run `pawl approve` in another shell), and for the
-        next maintenance window in `policy.window`.
+        Prompt or wait for approval at a point of no return, and wait for the next maintenance
+        window in `policy.window`.
+    resume
+        End a pause, and reset the attempts of a failed step. Pass --no-resume in jobs that retry
+        automatically, so that they cannot override an operator or a metric check.
     probe
         Send small synthetic requests during the run to measure the user impact.
     dry_run
@@ -176,6 +197,7 @@ async def run(
         A fleet.yaml whose windows and freezes also apply to this run, and whose `web_ui.url` is
         used for links in notifications.
     """
+    from pawl.cli.prompting_screen import PromptingScreen
     from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
 
     if prepare and (dry_run or now):
@@ -184,19 +206,33 @@ async def run(
         if prepare:
             from pawl.app.prepare import prepare as stage
 
-            screen = RunScreen(output)
+            progress = RunScreen(output)
             return exit_code(
-                await stage(session, plan_or_run, progress=screen, stop_listener=stop_on_signals)
+                await stage(session, plan_or_run, progress=progress, stop_listener=stop_on_signals)
             )
         if dry_run:
             from pawl.app.dry_run import simulate_run
 
             return print_dry_run(await simulate_run(session, plan_or_run), output)
-        plan, _ = select_run(session.journal, plan_or_run, session.clock.now())
+        plan, run_id = select_run(session.journal, plan_or_run, session.clock.now())
+        require_same_cluster(plan, session.config.cluster)
         if now:
             operator_commands.run_now(session, plan, why=now, by=current_operator())
-    plan_or_run, screen = plan_or_run or plan.digest, RunScreen(output)
-    return await run_in_windows(plan_or_run, config, screen, wait=wait, probe=probe, fleet=fleet)
+        view = read_run_state(session.journal, run_id)
+        if is_resumed := resume and operator_commands.needs_resume(plan, view):
+            operator_commands.resume(session, run_id, by=current_operator())
+            reason = (view.paused or view.outcome_why).partition("\n")[0]
+            print(f"resuming {run_id}, which had stopped with: {reason}", file=sys.stderr)
+    screen, reference = PromptingScreen(output, plan, config), plan_or_run or plan.digest
+    try:
+        return await screen.prompt_during(
+            lambda: run_in_windows(reference, config, screen, wait=wait, probe=probe, fleet=fleet)
+        )
+    except Locked as other:
+        if not is_resumed:
+            raise
+        _report_delegated(other, run_id, "will be resumed by")
+        return 0
 
 
 async def run_in_windows(
@@ -302,8 +338,8 @@ async def pause(run: str = "", /, *, reason: str = "", config: ConfigFile = None
 
     For example:
 
-        pawl pause
-        pawl pause 20261124-002530-4f2a91 --reason "incident in payments"
+        pawl runs pause
+        pawl runs pause 20261124-002530-4f2a91 --reason "incident in payments"
 
     Parameters
     ----------
@@ -320,57 +356,8 @@ async def pause(run: str = "", /, *, reason: str = "", config: ConfigFile = None
         status = f"was already paused by {view.paused_by} ({view.paused.rstrip('.')})"
     else:
         status = "is paused" if view.outcome else "will pause at its next safe point"
-    print(f"{run_id} {status}; continue with: pawl resume {run_id}")
+    print(f"{run_id} {status}; continue with: pawl run {run_id}")
     return 0
-
-
-async def resume(
-    run: str = "",
-    /,
-    *,
-    probe: bool = True,
-    fleet: Path | None = None,
-    output: Annotated[ProgressFormat, OUTPUT] = "table",
-    config: ConfigFile = None,
-) -> int:
-    """Resume a paused or failed run. A failed step is retried, and its retry count is reset.
-
-    For example:
-
-        pawl resume
-        pawl resume 20261124-002530-4f2a91
-
-    Parameters
-    ----------
-    run
-        The ID of the run. Defaults to the latest run.
-    probe
-        Measure the user impact, as in `pawl run`.
-    fleet
-        A fleet.yaml whose windows and freezes also apply, as in `pawl run`.
-    """
-    from pawl.app import run as run_service
-    from pawl.app.fleet.notifications import run_notifications
-    from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
-
-    async with wiring.open_session(config, fleet=fleet) as session:
-        run_id, screen = require_unfinished(session.journal, run), RunScreen(output)
-        try:
-            async with run_notifications(session):
-                result = await run_service.resume(
-                    session,
-                    run_id,
-                    by=current_operator(),
-                    progress=screen,
-                    stop_listener=stop_on_signals,
-                    probe=probe,
-                )
-        except Locked as other:
-            _report_delegated(other, run_id, "will be resumed by")
-            return 0
-    if result.until is None:
-        return exit_code(result)
-    return await run_in_windows(run_id, config, screen, wait=True, probe=probe, fleet=fleet)
 
 
 async def abort(run: str = "", /, *, reason: str = "", config: ConfigFile = None) -> int:
@@ -382,7 +369,7 @@ async def abort(run: str = "", /, *, reason: str = "", config: ConfigFile = None
 
     For example:
 
-        pawl abort --reason "wrong window"
+        pawl runs abort --reason "wrong window"
 
     Parameters
     ----------
@@ -422,6 +409,7 @@ def _report_delegated(locked: Locked, run_id: str, action: str) -> None:
     print(f"{run_id} {action} the pawl process that is running it; `pawl runs` shows its status")
 
 
+@runs_app.default
 async def runs(
     *,
     output: Output = "table",
@@ -448,8 +436,7 @@ async def runs(
         columns = ("run", "plan", "started (UTC)", "duration", "steps", "status")
         print_table([_row(view, alive=view.run in alive) for view in views], columns)
         if (newest := views[0]).outcome not in ("", *ENDED) and newest.run not in alive:
-            state = "paused" if newest.paused else newest.outcome
-            command = resume_command(newest.run, state, aborted=bool(newest.aborted))
+            command = resume_command(newest.run, aborted=bool(newest.aborted))
             print(f"continue with: {command}", file=sys.stderr)
     elif output != "table":
         emit([_with_own_rehearsal(view) for view in views], (), output)
@@ -463,7 +450,7 @@ def _with_own_rehearsal(view: RunState) -> RunState:
 
 def _row(view: RunState, *, alive: bool) -> tuple[str, ...]:
     started = view.started_at or 0.0
-    activity = current_activity(view, time.time()) or "between two steps"
+    activity = current_activity(view, time.time()) or "reading the cluster state"
     if view.outcome:
         state = f"{view.outcome}: {view.outcome_why}"
     else:

@@ -13,12 +13,12 @@ from rich.console import Console, Group
 from rich.live import Live
 
 from pawl.app import wiring
-from pawl.app.fleet.launch import active_run_notice
+from pawl.app.cluster import Cluster
 from pawl.app.status import status as read_status
+from pawl.app.unfinished_run import describe_unfinished_run
 from pawl.cli import exit_codes, status_tables
 from pawl.cli.options import SWITCH, ConfigFile, Format, Output
 from pawl.cli.tabular import document
-from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.output import terminal
 
@@ -31,6 +31,7 @@ def status(
 ) -> int:
     """Show the live version and health of every component, querying each one directly.
 
+    The output starts with the unfinished run, if any, and what it has taken out of service.
     The exit code is 3 if some data could not be read.
 
     For example:
@@ -47,23 +48,26 @@ def status(
 
     async def execute() -> int:
         async with wiring.open_session(config) as session:
-            if output == "table" and (run := active_run_notice(session)):
-                print(run, file=sys.stderr)
             return await (show_continuously if watch else show)(session, output)
 
     return anyio.run(execute)
 
 
-async def show(cluster: ClusterPorts, output: Format) -> int:
+async def show(cluster: Cluster, output: Format) -> int:
     """Print the current cluster state once, and return the exit code."""
     started = time.monotonic()
     state = await read_status(cluster)
     seconds = time.monotonic() - started
     if output == "table":
-        _print_tables(_console(), Group(*status_tables.render(state, cluster.config, seconds)))
+        _print_tables(_console(), _render(cluster, state, seconds))
     else:
         sys.stdout.write(document(state, output))
     return 0 if state.complete else exit_codes.INCOMPLETE
+
+
+def _render(cluster: Cluster, state: ClusterState, seconds: float) -> Group:
+    run = describe_unfinished_run(cluster, state)
+    return Group(*status_tables.render(state, cluster.config, seconds, run))
 
 
 def _console() -> Console:
@@ -74,15 +78,15 @@ def _console() -> Console:
 def _print_tables(console: Console, tables: Group) -> None:
     """Print the status tables, without trailing spaces if the output is not a terminal."""
     if console.is_terminal:
-        console.print(tables)
+        console.print(tables, crop=False)
         return
     with console.capture() as drawn:
-        console.print(tables)
+        console.print(tables, crop=False)
     print("\n".join(line.rstrip() for line in drawn.get().splitlines()))
 
 
 async def show_continuously(
-    cluster: ClusterPorts, output: Format, interval_seconds: float = REFRESH_SECONDS
+    cluster: Cluster, output: Format, interval_seconds: float = REFRESH_SECONDS
 ) -> int:
     """Print the cluster state every `interval_seconds` seconds until Ctrl-C, and return the last
     exit code.
@@ -101,7 +105,7 @@ async def show_continuously(
                 state = await read_status(cluster)
                 seconds = time.monotonic() - started
                 if output == "table":
-                    tables = Group(*status_tables.render(state, cluster.config, seconds))
+                    tables = _render(cluster, state, seconds)
                     if live is not None:
                         live.update(tables, refresh=True)
                     else:

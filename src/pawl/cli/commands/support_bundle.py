@@ -1,4 +1,4 @@
-"""`pawl support-bundle`: write diagnostics to one archive for a bug report."""
+"""`pawl runs support-bundle`: write diagnostics to one archive for a bug report."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ async def support_bundle(
 
     For example:
 
-        pawl support-bundle
-        pawl support-bundle 20261124-002530-4f2a91 --out bundle.tar.gz
+        pawl runs support-bundle
+        pawl runs support-bundle 20261124-002530-4f2a91 --out bundle.tar.gz
 
     Parameters
     ----------

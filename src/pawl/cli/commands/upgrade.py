@@ -1,13 +1,13 @@
-"""`pawl upgrade`: plan, confirm, run and report in one command."""
+"""`pawl upgrade` and `pawl maintain`: plan, confirm, run and report in one command."""
 
 from __future__ import annotations
 
 import sys
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Annotated
 
-import anyio
 from cyclopts import Parameter
 
 from pawl.app import operator_commands, wiring
@@ -15,35 +15,54 @@ from pawl.app.report import report_on
 from pawl.cli import exit_codes
 from pawl.cli.commands import plan as plan_command
 from pawl.cli.commands.rehearse import offer_rehearsal
-from pawl.cli.commands.run import run_in_windows
+from pawl.cli.commands.run import print_dry_run, run_in_windows
 from pawl.cli.goal import parse_goal
 from pawl.cli.identity import current_operator
-from pawl.cli.options import ConfigFile
+from pawl.cli.options import SWITCH, ConfigFile
 from pawl.cli.prompt import confirm, is_interactive
-from pawl.cli.screen import RunScreen
-from pawl.core.decision import approvals
-from pawl.core.engine.concurrent import with_background_task
+from pawl.cli.prompting_screen import PromptingScreen
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions import PointOfNoReturn
 from pawl.core.model.errors import Refused
-from pawl.core.model.events import AnyEvent, Waiting
-from pawl.core.model.plan import Plan, Step
+from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, RunState, resume_command
 from pawl.core.report import markdown
-from pawl.output import terminal
 from pawl.output.markdown import print_markdown
+
+
+@Parameter(name="*")
+@dataclass(frozen=True, kw_only=True)
+class Options:
+    """The options that `pawl upgrade` and `pawl maintain` share."""
+
+    pool: plan_command.Pool = ""
+    node: plan_command.Nodes = None
+    confirm_nodes: plan_command.ConfirmNodes = False
+    containerd: plan_command.Containerd = ""
+    hook: plan_command.Hooks = None
+    reboot: plan_command.Reboot = None
+    renew_certificates: plan_command.RenewCertificates = False
+    defragment_etcd: plan_command.DefragmentEtcd = False
+    yes: Annotated[
+        bool,
+        SWITCH,
+        Parameter(alias="-y", help="Approve the plan and its points of no return without prompts."),
+    ] = False
+    dry_run: Annotated[
+        bool, SWITCH, Parameter(help="Print the plan and list its changes, without making any.")
+    ] = False
+    probe: Annotated[bool, Parameter(help="Measure the user impact, as in `pawl run`.")] = True
+
+
+DEFAULTS = Options()
 
 
 async def upgrade(
     *,
     to: str = "",
     etcd: str = "",
-    containerd: plan_command.Containerd = "",
-    hook: plan_command.Hooks = None,
-    reboot: plan_command.Reboot = None,
-    yes: Annotated[bool, Parameter(name=["--yes", "-y"], negative=())] = False,
     rehearse: bool | None = None,
-    probe: bool = True,
+    options: Options = DEFAULTS,
     config: ConfigFile = None,
 ) -> int:
     """Plan an upgrade, prompt for confirmation, run it, and print a summary of the report.
@@ -53,8 +72,8 @@ async def upgrade(
     at each point of no return, and pauses the run if you decline. Without a terminal and without
     --yes, pawl prints the plan and exits with code 1.
 
-    Before the confirmation, pawl offers to rehearse the plan (see `pawl rehearse`). If the
-    rehearsal does not pass, the command ends with the exit code of `pawl rehearse`.
+    Before the confirmation, pawl offers to rehearse the plan (see `pawl check rehearse`). If the
+    rehearsal does not pass, the command ends with the exit code of `pawl check rehearse`.
 
     The exit codes are those of `pawl run`, except that a completed run also returns 1 if it missed
     an availability or latency target.
@@ -64,6 +83,8 @@ async def upgrade(
         pawl upgrade --to 1.37
         pawl upgrade --to 1.37 --etcd keep    # do not upgrade etcd
         pawl upgrade --to 1.37 --yes          # unattended
+        pawl upgrade --to 1.37 --confirm-nodes
+        pawl upgrade --to 1.37 --node gpu-1   # after the control plane
 
     Parameters
     ----------
@@ -71,21 +92,52 @@ async def upgrade(
         The target Kubernetes minor version (1.37) or release (1.37.0).
     etcd
         The target etcd minor version or release, or `keep`, as in `pawl plan`.
-    yes
-        Approve the plan and all of its points of no return without prompting.
     rehearse
         Rehearse the plan without prompting, or do not offer a rehearsal. With --yes, the default is
         to rehearse only if `policy.require_rehearsal` is set.
-    probe
-        Measure the user impact, as in `pawl run`.
     """
+    return await _plan_and_run("pawl upgrade", options, config, to=to, etcd=etcd, rehearse=rehearse)
+
+
+async def maintain(*, options: Options = DEFAULTS, config: ConfigFile = None) -> int:
+    """Plan, confirm and run rolling maintenance, such as reboots, without a Kubernetes upgrade.
+
+    The prompts and exit codes are those of `pawl upgrade`. Each node is drained once for all the
+    requested work. Control plane and etcd hosts are maintained one at a time. To only create the
+    plan, use `pawl plan`.
+
+    For example:
+
+        pawl maintain --reboot if-required  # only hosts with a pending reboot
+        pawl maintain --reboot always --node worker-1 --yes
+        pawl maintain --hook os-update --reboot if-required --confirm-nodes
+        pawl maintain --containerd 2.1.9 --pool default
+        pawl maintain --renew-certificates --defragment-etcd
+    """
+    return await _plan_and_run("pawl maintain", options, config)
+
+
+async def _plan_and_run(
+    command: str,
+    options: Options,
+    config: Path | None,
+    *,
+    to: str = "",
+    etcd: str = "",
+    rehearse: bool | None = None,
+) -> int:
     goal = parse_goal(
         to=to,
         etcd=etcd,
-        containerd=containerd,
-        hook=hook or (),
-        reboot=reboot,
-        command="pawl upgrade",
+        pool=options.pool,
+        node=options.node or (),
+        confirm_nodes=options.confirm_nodes,
+        containerd=options.containerd,
+        hook=options.hook or (),
+        reboot=options.reboot,
+        renew_certificates=options.renew_certificates,
+        defragment_etcd=options.defragment_etcd,
+        command=command,
     )
     async with wiring.open_session(config, offline=True) as session:
         for run in session.journal.runs()[:1]:
@@ -98,15 +150,21 @@ async def upgrade(
         return exit_codes.DONE
     print(flush=True)
     async with wiring.open_session(config) as session:
-        prompt = confirm if is_interactive() and not yes else None
+        if options.dry_run:
+            from pawl.app.dry_run import simulate_run
+
+            return print_dry_run(await simulate_run(session, plan.digest), "table")
+        prompt = confirm if is_interactive() and not options.yes else None
         if code := await offer_rehearsal(session, plan, requested=rehearse, prompt=prompt):
             return code
-    if not (yes or await _confirm_plan(plan)):
+    if not (options.yes or await _confirm_plan(plan)):
         return exit_codes.FINDINGS
-    await _approve(config, plan, *(approvals.approval_names(plan) if yes else ()))
-    screen = PromptingScreen(plan, config)
-    execute = partial(run_in_windows, plan.digest, config, screen, wait=True, probe=probe)
-    code = await (execute() if yes else with_background_task(screen.prompt_forever, execute))
+    points = [s.approval for s in plan.steps if isinstance(s.action, PointOfNoReturn)]
+    await _approve(config, plan, "plan", *filter(None, points if options.yes else ()))
+    screen = PromptingScreen("table", plan, config)
+    code = await screen.prompt_during(
+        partial(run_in_windows, plan.digest, config, screen, wait=True, probe=options.probe)
+    )
     if screen.result is None or not screen.result.done:
         return code
     async with wiring.open_session(config, offline=True) as session:
@@ -120,21 +178,21 @@ async def upgrade(
 def _require_finished(latest: RunState) -> None:
     """Raise `Refused` if the latest run can still be continued."""
     if latest.outcome not in ENDED:
-        outcome = "paused" if latest.paused else latest.outcome
-        command = resume_command(latest.run, outcome, aborted=bool(latest.aborted))
+        command = resume_command(latest.run, aborted=bool(latest.aborted))
         raise Refused(
             [
                 f"run {latest.run} is unfinished. Continue it with `{command}`, undo it with "
-                "`pawl rollback`, or end it with `pawl abort`."
+                "`pawl rollback`, or end it with `pawl runs abort`."
             ]
         )
 
 
 async def _confirm_plan(plan: Plan) -> bool:
     """Return whether the operator confirms the plan. If not, print how to run it later."""
+    verb = "Upgrade" if plan.target.kubernetes or plan.target.etcd else "Maintain"
     if not is_interactive():
         print("Cannot prompt for confirmation without a terminal; pass --yes.", file=sys.stderr)
-    elif await confirm(f"Upgrade the cluster {plan.cluster}?"):
+    elif await confirm(f"{verb} the cluster {plan.cluster}?"):
         return True
     digest = plan.digest[:12]
     print(f"Nothing was changed. To run this plan: pawl approve {digest} && pawl run {digest}")
@@ -144,54 +202,3 @@ async def _confirm_plan(plan: Plan) -> bool:
 async def _approve(config: Path | None, plan: Plan, *names: str) -> None:
     async with wiring.open_session(config, offline=True) as session:
         operator_commands.approve(session, plan, *names, by=current_operator())
-
-
-class PromptingScreen(RunScreen):
-    """Displays the progress of an upgrade, and prompts the operator for approval when the upgrade
-    reaches a point of no return."""
-
-    def __init__(self, plan: Plan, config: Path | None) -> None:
-        super().__init__("table")
-        self._plan, self._config = plan, config
-        self._points = {
-            s.id: s for s in plan.steps if s.approval and isinstance(s.action, PointOfNoReturn)
-        }
-        self._reached: list[Waiting] = []
-        self._changed = anyio.Event()
-
-    def event(self, event: AnyEvent) -> None:
-        if isinstance(event, Waiting) and event.approval:
-            self._reached.append(event)
-            self._changed.set()
-        super().event(event)
-
-    async def prompt_forever(self) -> None:
-        """Approve each point of no return that the operator confirms, or else pause the run.
-
-        The run keeps its Lease and keeps monitoring the cluster while the question is open.
-        """
-        while True:
-            await self._changed.wait()
-            self._changed = anyio.Event()
-            while self._reached:
-                waiting = self._reached.pop(0)
-                if step := self._points.pop(waiting.step, None):
-                    await self._prompt(step, waiting.run)
-
-    async def _prompt(self, step: Step, run: str) -> None:
-        assert isinstance(step.action, PointOfNoReturn)
-        with self.suspended():
-            console = terminal.console(stderr=True)
-            console.print(f"\nPoint of no return: {step.approval}", style="bold yellow")
-            console.print(step.action.consequence)
-            is_confirmed = await confirm("Continue? If not, pawl pauses the run.")
-        if is_confirmed:
-            await _approve(self._config, self._plan, step.approval)
-            return
-        async with wiring.open_session(self._config, offline=True) as session:
-            why = (
-                f"{step.approval} was declined. To continue, first run `pawl approve "
-                f"{self._plan.digest[:12]} {step.approval}`. To undo the upgrade, run "
-                "`pawl rollback`"
-            )
-            operator_commands.pause(session, run, why=why, by=current_operator())

@@ -13,6 +13,7 @@ from pawl.app import wiring
 from pawl.app.session.complete import Session
 from pawl.app.verify import evaluate_now, run_backtest
 from pawl.cli import exit_codes, tabular
+from pawl.cli.command_list import add_subcommands
 from pawl.cli.options import ConfigFile, Format, Output
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import ConfigError
@@ -41,6 +42,7 @@ app = App(
         "    pawl verify pack shop.yaml --phase after"
     ),
 )
+add_subcommands(app)
 
 EXIT_CODE_BY_VERDICT = {
     "pass": exit_codes.DONE,

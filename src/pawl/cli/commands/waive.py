@@ -1,4 +1,4 @@
-"""`pawl waive`: accept a blocker by adding an entry to the waiver file."""
+"""`pawl check waive`: accept a blocker by adding an entry to the waiver file."""
 
 from __future__ import annotations
 
@@ -44,8 +44,8 @@ def waive(
 
     For example:
 
-        pawl waive PAWL-W105 'pod default/debug' --reason 'no longer needed'
-        pawl waive U003 'kubelet on w-*' --reason 'rebuilt' --expires 2030-01-31
+        pawl check waive PAWL-W105 'pod default/debug' --reason 'no longer needed'
+        pawl check waive U003 'kubelet on w-*' --reason 'rebuilt' --expires 2030-01-31
     """
     from pawl.app.check import waivers
     from pawl.core.adapters.config import find_config, load_config

@@ -1,4 +1,4 @@
-"""`pawl watch-upgrade`: measure the user impact of an upgrade that another tool performs."""
+"""`pawl verify watch-upgrade`: measure the user impact of an upgrade that another tool performs."""
 
 from __future__ import annotations
 
@@ -36,9 +36,9 @@ async def watch_upgrade(
 
     For example:
 
-        pawl watch-upgrade -- kubeadm upgrade apply v1.37.0
-        pawl watch-upgrade --kubeconfig admin.conf -- kops rolling-update cluster -y
-        pawl watch-upgrade --after 300 -- ansible-playbook upgrade-cluster.yml
+        pawl verify watch-upgrade -- kubeadm upgrade apply v1.37.0
+        pawl verify watch-upgrade --context prod -- kops rolling-update cluster -y
+        pawl verify watch-upgrade --after 300 -- ansible-playbook upgrade-cluster.yml
 
     Parameters
     ----------
@@ -52,7 +52,7 @@ async def watch_upgrade(
     from pawl.app.watched import open_watched
 
     if not command:
-        raise ConfigError("pawl watch-upgrade", ["pass the command to run after `--`"])
+        raise ConfigError("pawl verify watch-upgrade", ["pass the command to run after `--`"])
     if not 0 <= after < math.inf:
         raise ConfigError("--after", [f"{after:g} is not a valid number of seconds"])
     process = Foreground(command)

@@ -1,4 +1,5 @@
-"""`pawl workloads`: show the workloads, their dependencies, and how each pod would be moved."""
+"""`pawl check workloads`: show the workloads, their dependencies, and how each pod would be
+moved."""
 
 from __future__ import annotations
 
@@ -39,8 +40,8 @@ def workloads(
 
     For example:
 
-        pawl workloads
-        pawl workloads --to 1.37.0 --surge all -o json
+        pawl check workloads
+        pawl check workloads --to 1.37.0 --surge all -o json
 
     Parameters
     ----------

@@ -1,4 +1,4 @@
-"""Run the prober. `pawl probe start` launches this module as a background process."""
+"""Run the prober. `pawl verify probe start` launches this module as a background process."""
 
 from __future__ import annotations
 

@@ -33,7 +33,7 @@ def fetch_verified(source: str, *, sha256: str = "", public_key: bytes | None = 
     """
     if not sha256 and public_key is None:
         problem = "pass --key FILE or --sha256 HEX: pawl does not install unverified release data"
-        raise ConfigError("pawl data update", [problem])
+        raise ConfigError("pawl artifact data update", [problem])
     content = _read(source)
     actual = hashlib.sha256(content).hexdigest()
     if sha256 and actual != sha256.lower():
@@ -53,7 +53,7 @@ def _ed25519(pem: bytes) -> Ed25519PublicKey:
         key = None
     if not isinstance(key, Ed25519PublicKey):
         raise ConfigError(
-            "pawl data update", ["the key is not an Ed25519 public key in PEM format"]
+            "pawl artifact data update", ["the key is not an Ed25519 public key in PEM format"]
         )
     return key
 

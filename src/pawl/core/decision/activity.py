@@ -16,7 +16,7 @@ def current_activity(view: RunState, now: float) -> str | None:
     oldest = sorted(view.activities.items(), key=lambda item: item[1].since)
     parts = []
     for step, activity in oldest[:MAX_STEPS]:
-        what = activity.description.partition("\n")[0].rstrip(".") or "in progress"
+        what = activity.description.partition("\n")[0].rstrip(".")
         label = f"{step}: " if step and not what.startswith(step) else ""
         parts.append(f"{label}{what} ({format_duration(max(0.0, now - activity.since))})")
     if len(oldest) > MAX_STEPS:

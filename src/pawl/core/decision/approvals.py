@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable
 from itertools import takewhile
 
 from pawl.core.decision.rehearsal_policy import rehearsal_blocker
+from pawl.core.model.actions import PointOfNoReturn
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.policy import PolicyConfig
@@ -40,17 +41,34 @@ def plan_blocker(plan: Plan, view: RunState, policy: PolicyConfig) -> str | None
         return unrehearsed
     if "plan" not in policy.approvals or view.approved(plan.digest, "plan"):
         return None
-    return f"The plan needs an approval: pawl approve {plan.digest[:12]}."
+    return f"The plan needs an approval: pawl approve {plan.digest[:12]}"
 
 
 def step_blocker(plan: Plan, step: Step, view: RunState) -> str | None:
     """Return a message if the step still needs approval to start, otherwise None."""
     if not step.approval or view.approved(plan.digest, step.approval):
         return None
+    return approval_request(plan, step)
+
+
+def approval_request(plan: Plan, step: Step) -> str:
+    """Return a message with a step's approval, its consequence and the command that grants it."""
     return (
-        f"{step.id} needs the approval {step.approval}: pawl approve {plan.digest[:12]} "
-        f"{step.approval}."
+        f"{step.id} needs the approval {step.approval}. {consequence(step)} To approve it: "
+        f"pawl approve {plan.digest[:12]} {step.approval}"
     )
+
+
+def consequence(step: Step) -> str:
+    """Describe what the operator accepts by approving a step."""
+    if isinstance(step.action, PointOfNoReturn):
+        return step.action.consequence
+    return f"{step.why} User impact: {step.disruption or 'none'}."
+
+
+def consequences(plan: Plan) -> dict[str, str]:
+    """Return the consequence of each step's approval, by approval name."""
+    return {step.approval: consequence(step) for step in plan.steps if step.approval}
 
 
 def missing(plan: Plan, view: RunState, policy: PolicyConfig) -> dict[str, str]:

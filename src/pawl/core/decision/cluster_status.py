@@ -15,7 +15,7 @@ from pawl.core.decision.activity import MAX_STEPS
 from pawl.core.model.holder import describe_holder
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import counted
-from pawl.core.model.run_state import WAITING, RunState, resume_command
+from pawl.core.model.run_state import STARTING, WAITING, RunState, resume_command
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.scheduling import scheduling
 
@@ -55,7 +55,7 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     steps: int = 0
 
 
-NO_PLAN = ClusterStatus(kind="idle", why="No plan exists. Make one with: pawl plan --to VERSION.")
+NO_PLAN = ClusterStatus(kind="idle", why="No plan exists. Make one with: pawl plan --to VERSION")
 
 
 def status_of_plan(
@@ -112,8 +112,8 @@ def orphaned_run_message(view: RunState, *, alive: bool) -> str | None:
         f"No local pawl process is running it; it was last run by {describe_holder(view.operator)}."
     )
     hint = "To complete the abort, run" if view.aborted else "To continue, run"
-    command = resume_command(view.run, "paused" if view.paused else "", aborted=bool(view.aborted))
-    return f"{problem} {hint}: {command}."
+    command = resume_command(view.run, aborted=bool(view.aborted))
+    return f"{problem} {hint}: {command}"
 
 
 def _classify(
@@ -138,7 +138,7 @@ def _classify(
         return ("waiting" if held.until else "stopped"), held.why
     if view.outcome and view.outcome != WAITING:
         return "stopped", view.outcome_why
-    return "waiting", f"Ready to start: pawl run {view.run or plan.digest[:12]}."
+    return "waiting", f"Ready to start: pawl run {view.run or plan.digest[:12]}"
 
 
 def _progress_message(plan: Plan, view: RunState) -> str:
@@ -147,4 +147,4 @@ def _progress_message(plan: Plan, view: RunState) -> str:
     steps = [plan.step(s) for s in view.running if any(s == known.id for known in plan.steps)]
     if len(steps) > MAX_STEPS:
         return f"{counted(len(steps), 'step', 'are')} running, including {steps[0].id}."
-    return " ".join(f"{s.id}: {s.why or 'in progress.'}" for s in steps) or "Between two steps."
+    return " ".join(f"{s.id}: {s.why or STARTING}" for s in steps) or "Reading the cluster state."

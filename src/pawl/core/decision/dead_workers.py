@@ -83,7 +83,7 @@ def verification_blocker(
     problems = " ".join(f"Node {w.node} {w.problem} after this run changed it." for w in down)
     return (
         f"{problems} The change may be the cause. Repair the node or run `kubectl delete node "
-        f"{shlex.join(w.node for w in down)}`, then run `pawl resume`."
+        f"{shlex.join(w.node for w in down)}`, then run `pawl run`."
     )
 
 
@@ -138,5 +138,5 @@ def dead_worker_advice(plan: Plan, view: RunState, state: ClusterState, config: 
     names, nodes = ", ".join(dead.values()), shlex.join(dead)
     return (
         f"{excluded.refusal} To continue without the unreachable {names}: run `kubectl delete node "
-        f"{nodes}`, then `pawl resume`."
+        f"{nodes}`, then `pawl run`."
     ).lstrip()

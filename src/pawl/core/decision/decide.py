@@ -192,7 +192,7 @@ def _may_start(
     if history.failures >= policy.attempts:
         return Halt(
             why=f"{step.id} failed {counted(history.failures, 'time')}. Last error: "
-            f"{history.last_failure} Fix the cause, then run `pawl resume`.",
+            f"{history.last_failure} Fix the cause, then run `pawl run`.",
             outcome="failed",
         )
     # A failure time in the future predates a clock correction, so the delay has already passed.
@@ -272,7 +272,7 @@ def _wait_for_metric_checks(
         return Halt(
             why=f"{step.id} has waited for {now - since:.0f} s, and the metric checks are still "
             f"inconclusive: {gates.why} Review them with `pawl verify`. To continue, run "
-            "`pawl resume`.",
+            "`pawl run`.",
         )
     return Wait(
         why=f"{step.id} is waiting for conclusive metric checks: {gates.why}",
@@ -290,7 +290,7 @@ def _wait_for_recovery(
     if since is not None and now - since >= policy.recovery_timeout:
         return Halt(
             why=f"{step.id} has waited for {now - since:.0f} s: {problem} Fix the cause, then run "
-            "`pawl resume`.",
+            "`pawl run`.",
             outcome="failed",
         )
     why = f"{step.id} is waiting: {problem}"

@@ -54,10 +54,12 @@ def rehearsal_blocker(plan: Plan, view: RunState, policy: PolicyConfig) -> str |
         return None
     digest, rehearsal = plan.digest[:12], view.rehearsals.get(plan.digest)
     if rehearsal is None or rehearsal.verdict is Verdict.NOT_REHEARSED:
-        return f"The plan needs a rehearsal (policy.require_rehearsal): pawl rehearse {digest}."
+        return (
+            f"The plan needs a rehearsal (policy.require_rehearsal): pawl check rehearse {digest}"
+        )
     if rehearsal.verdict is Verdict.PASSED or view.approved(plan.digest, ACCEPT_FAILURE):
         return None
     return (
         "The plan failed its rehearsal (policy.require_rehearsal). Fix the findings and rehearse "
-        f"again, or accept them: pawl approve {digest} {ACCEPT_FAILURE} --reason REASON."
+        f"again, or accept them: pawl approve {digest} {ACCEPT_FAILURE} --reason REASON"
     )

@@ -1,7 +1,7 @@
 """Builds the notifications for a run that needs an operator, has stopped, or has finished.
 
 Each event is announced once. A pause is still the same event after its runner process dies or after
-another `pawl run`. A pause that follows `pawl resume` is a new event.
+a restart. If an operator resumes the run, its next pause is a new event.
 """
 
 from __future__ import annotations
@@ -67,11 +67,11 @@ def alert_for(status: ClusterStatus, view: RunState) -> RunAlert | None:
     if not run:
         return RunAlert(key=f"{plan} stopped", status="cannot start", command=f"pawl run {plan}")
     if status.kind == "stopped":
-        resume = resume_command(run, "paused" if view.paused else "", aborted=bool(view.aborted))
+        resume = resume_command(run, aborted=bool(view.aborted))
         return RunAlert(key=f"{run} stopped {view.epoch}", status="has stopped", command=resume)
     what = "has failed" if status.kind == "failed" else "is paused"
     key = f"{run} {status.kind} {view.resumes}"
-    return RunAlert(key=key, status=what, command=f"pawl resume {run}")
+    return RunAlert(key=key, status=what, command=f"pawl run {run}")
 
 
 def notification(

@@ -40,7 +40,7 @@ class LeaseHeld(Busy):
     def __init__(self, holder: str, alive: bool, duration: float) -> None:
         self.holder, self.alive, self.duration = holder, alive, duration
         super().__init__(
-            f"{holder} is working on this cluster. Wait for it to finish, or run `pawl pause`."
+            f"{holder} is working on this cluster. Wait for it to finish, or run `pawl runs pause`."
         )
 
 

@@ -94,7 +94,8 @@ class RunFinalizer:
             summary = " ".join([why, *notes])
             return await self.end(
                 "failed",
-                f"{summary} Some changes could not be reverted: {error} Run `pawl abort` again.",
+                f"{summary} Some changes could not be reverted: {error} Run "
+                "`pawl runs abort` again.",
             )
         except Interrupted as stop:
             summary = " ".join([why, *notes])

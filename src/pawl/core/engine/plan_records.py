@@ -35,7 +35,7 @@ async def write(
     """Record the plan's status on these hosts. A host on which the write fails is skipped, because
     a record on one host is enough.
 
-    A plan without steps is not recorded; `pawl abort` uses one in place of an unverified plan.
+    A plan without steps is not recorded; `pawl runs abort` uses one in place of an unverified plan.
     """
     digest = digest_of(plan)
 

@@ -53,7 +53,7 @@ async def prepare(run: RunScope, steps: StepRunner, stage: Stage) -> tuple[str, 
                     note = await steps.with_retries(step, state, stage)
                 except (StepFailed, Unreachable, ArtifactError) as error:
                     # These errors are written for a run, but there is no run to resume yet.
-                    why = str(error).replace("`pawl resume`", "`pawl run --prepare`")
+                    why = str(error).replace("`pawl run`", "`pawl run --prepare`")
                     journal.append(events.StepFailed(step=step.id, why=why, **journal.stamp()))
                     failures.append(f"{step.id}: {why}")
                     return

@@ -51,8 +51,8 @@ class WorkerSkips:
                 # The pause comes first, so that a crash between the two events cannot lose it.
                 why = (
                     f"The canary node {worker.node} {worker.problem}, so its soak cannot test the "
-                    "new version. To choose another canary, run `pawl abort` and create a new "
-                    "plan. To continue without one, run `pawl resume`."
+                    "new version. To choose another canary, run `pawl runs abort` and create a new "
+                    "plan. To continue without one, run `pawl run`."
                 )
                 journal.append(Paused(why=why, by="pawl", **journal.stamp()))
             why, stamp = f"It {worker.problem}.", journal.stamp()
@@ -76,7 +76,7 @@ class WorkerSkips:
         why = (
             f"Nodes {abbreviate(suspects)} were deleted after this run changed them, so the change "
             "may have broken them. If the deletions were intended, for example by an autoscaler, "
-            "run `pawl resume`. Otherwise, run `pawl abort`."
+            "run `pawl run`. Otherwise, run `pawl runs abort`."
         )
         # The pause comes first, so that a crash between the two events cannot lose it.
         journal.append(Paused(why=why, by="pawl", **journal.stamp()))

@@ -17,7 +17,7 @@ import msgspec
 from pawl.core.model.actions import AnyAction
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.downtime import AnnouncedDowntime
-from pawl.core.model.facts.cluster import Host
+from pawl.core.model.facts.cluster import ClusterState, Host, Node
 from pawl.core.model.facts.indexed import indexed
 from pawl.core.model.findings import Finding
 from pawl.core.model.graceful_stop import GracefulStop
@@ -106,6 +106,28 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """Whether to reboot every host, or None to apply `policy.reboot` to the drained nodes."""
     renew_certificates: bool = False
     defragment_etcd: bool = False
+    nodes: tuple[Name, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The names of the only nodes or hosts to change, if the operator selected any."""
+    confirm_nodes: bool | msgspec.UnsetType = msgspec.UNSET
+    """Whether each node needs its own approval."""
+
+    @property
+    def selection(self) -> list[str]:
+        """Describe the pool and the nodes that the plan is limited to. Empty if it has no limit."""
+        pool = [f"pool {self.pool}"] if self.pool else []
+        return [*pool, *(f"node {name}" for name in self.nodes or ())]
+
+    def selects(self, pool: str, *names: str) -> bool:
+        """Return whether the plan includes the member of a pool that has one of these names.
+        Without names, return whether it includes the whole pool."""
+        return self.pool in ("", pool) and (not self.nodes or any(n in self.nodes for n in names))
+
+    def selects_node(self, node: Node, state: ClusterState) -> bool:
+        return self.selects(state.pool_of(node), node.name, node.host)
+
+    def selects_host(self, host: Host, state: ClusterState) -> bool:
+        node = state.node_on(host.name)
+        return self.selects(host.maintenance_pool, host.name, node.name if node else "")
 
     @property
     def requested(self) -> dict[str, str]:
@@ -129,7 +151,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def command(self) -> str:
         """Return the command that creates a plan for this target."""
-        return f"pawl {'plan' if self.kubernetes or self.etcd else 'maintain'} {self.options}"
+        return f"pawl plan {self.options}"
 
     @property
     def options(self) -> str:
@@ -139,7 +161,9 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         given += [("--containerd", self.containerd)]
         given += [("--reboot", self.reboot or ""), *(("--hook", name) for name in self.hooks)]
         given += [("--only", part) for part in self.only]
+        given += [("--node", name) for name in self.nodes or ()]
         words = [word for option, value in given if value for word in (option, value)]
+        words += ["--confirm-nodes"] if self.confirm_nodes else []
         words += ["--allow-untested"] if self.allow_untested else []
         words += ["--renew-certificates"] if self.renew_certificates else []
         words += ["--defragment-etcd"] if self.defragment_etcd else []

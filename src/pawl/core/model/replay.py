@@ -39,6 +39,7 @@ from pawl.core.model.run_state import (
     ENDED,
     GATES,
     MOVES,
+    STARTING,
     UNANNOUNCED_DOWNTIME,
     USED_UP,
     WAITING,
@@ -323,9 +324,9 @@ def _activities(view: RunState, event: AnyEvent) -> dict[str, Activity]:
         case EffectIntended() if event.effect not in MOVES:
             description = f"{event.effect} {event.target}"
         case EffectDone() if event.effect not in MOVES:
-            description = ""
+            description = f"checking the result of {event.effect} {event.target}"
         case StepStarted():
-            description = ""
+            description = event.why or STARTING
         case _:
             return activities
     return {**activities, event.step: Activity(description=description, since=event.at)}

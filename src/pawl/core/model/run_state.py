@@ -18,6 +18,8 @@ ENDED = ("done", "aborted")
 """The final outcomes, after which a run cannot be resumed."""
 WAITING = "waiting"
 """The outcome of a run that has stopped and will resume in its next maintenance window."""
+STARTING = "checking the preconditions"
+"""The activity of a step that has not yet recorded a change or a wait."""
 MOVES = ("evict", "restart")
 """The names under which the journal records operations that remove a pod from its node."""
 NODE_BOUND = "node-bound"
@@ -51,7 +53,7 @@ class Effect(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Activity(msgspec.Struct, frozen=True, kw_only=True):
-    """A description of what a step is currently doing or waiting for ("" if unknown), and the Unix
+    """A description of what a step is currently doing or waiting for, and the Unix
     time at which that activity began."""
 
     description: str
@@ -61,7 +63,7 @@ class Activity(msgspec.Struct, frozen=True, kw_only=True):
 class MetricCheckState(msgspec.Struct, frozen=True, kw_only=True):
     """The latest result of a run's metric checks.
 
-    Running `pawl resume` after the checks paused or timed out the run acknowledges that result. The
+    Running `pawl run` after the checks paused or timed out the run acknowledges that result. The
     failures known at that time become `accepted`, and an inconclusive result is `waived`.
     """
 
@@ -86,7 +88,7 @@ class MetricCheckState(msgspec.Struct, frozen=True, kw_only=True):
 class StepState(msgspec.Struct, frozen=True, kw_only=True):
     """The execution history of one step of a run. All timestamps are Unix times.
 
-    `failures` counts from the last resume, so `pawl resume` restores the full number of attempts.
+    `failures` counts from the last resume, so `pawl run` restores the full number of attempts.
     """
 
     id: str
@@ -213,10 +215,6 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
         return tuple(s.id for s in self.steps.values() if s.running)
 
 
-def resume_command(run: str, outcome: str, *, aborted: bool = False) -> str:
-    """Return the command that continues a run that stopped with this outcome.
-
-    Only `pawl resume` ends a pause and resets the attempts of a failed step.
-    """
-    verb = "resume" if outcome in ("paused", "failed") else "run"
-    return f"pawl {'abort' if aborted else verb} {run}"
+def resume_command(run: str, *, aborted: bool = False) -> str:
+    """Return the command that continues a stopped run, or that completes its abort."""
+    return f"pawl runs abort {run}" if aborted else f"pawl run {run}"

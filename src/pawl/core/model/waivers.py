@@ -65,13 +65,13 @@ def format_blocker(blocker: Finding) -> str:
         return text
     # The subject comes from the cluster. It must be neither a wildcard, an option nor shell syntax.
     pattern = re.sub(r"[*?[]|^-", r"[\g<0>]", blocker.subject)
-    command = f"pawl waive {blocker.code} {shlex.quote(pattern)} --reason TEXT"
+    command = f"pawl check waive {blocker.code} {shlex.quote(pattern)} --reason TEXT"
     return f"{text} To accept the risk instead, run `{command}`."
 
 
 class BaseWaiver(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, order=True):
     """The fields that all waivers share. Waivers for `pawl plan` identify a finding by its code,
-    and waivers for `pawl lint` and `pawl scan` identify it by its rule.
+    and waivers for `pawl lint` and `pawl check scan` identify it by its rule.
 
     `expires` is the last UTC day on which the waiver applies, such as "2027-01-31".
     """
@@ -161,7 +161,7 @@ def decode(data: object, where: str, codes: Iterable[str]) -> tuple[Waiver, ...]
         if waiver.code not in known:
             return f"there is no finding {waiver.code}"
         if waiver.code == RELEASE_NOTE:
-            command = "pawl changelog FROM TO --ack ID --by NAME"
+            command = "pawl check changelog FROM TO --ack ID --by NAME"
             return f"a release note is acknowledged (`{command}`), not waived"
         if waiver.code == UNKNOWN_TARGET:
             return f"{waiver.code} cannot be waived: pass --allow-untested to `pawl plan`"

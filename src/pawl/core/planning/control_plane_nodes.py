@@ -20,7 +20,6 @@ from pawl.core.model.actions import (
 )
 from pawl.core.model.facts import stacked
 from pawl.core.model.facts.cluster import (
-    CONTROL_PLANE_POOL,
     ApiServer,
     ClusterState,
     Controller,
@@ -50,7 +49,8 @@ def combined_restart_node(draft: Draft, host: str, target: Version) -> Node | No
     node = state.node_on(host)
     current = version_of("kubelet", node, state) if node else None
     last_hop = emulates(goal, target) and target == Version.parse(goal.kubernetes)
-    in_scope = draft.includes("nodes") and goal.pool in ("", CONTROL_PLANE_POOL) and last_hop
+    is_selected = node is not None and goal.selects_node(node, state)
+    in_scope = draft.includes("nodes") and is_selected and last_hop
     clients = ("kubelet", *(c.component for c in _controllers(host, state)))
     return (
         node

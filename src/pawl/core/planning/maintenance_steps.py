@@ -35,7 +35,7 @@ def plan_maintenance(draft: Draft) -> None:
     _validate(draft)
     state = draft.state
     nodes = {n.host or n.name: n for n in state.nodes}
-    hosts = [h for h in state.hosts if target.pool in ("", h.maintenance_pool) and not h.group]
+    hosts = [h for h in state.hosts if target.selects_host(h, state) and not h.group]
     control_plane = {h.name for h in hosts if maintenance.components_of(h.name, state)}
 
     def order(host: Host) -> tuple[bool, bool, bool, str]:
@@ -110,8 +110,13 @@ def _control_plane_host(draft: Draft, host: Host, node: Node | None) -> None:
     name, is_due = host.name, _is_due(draft, host, node)
     phase: Phase = "etcd" if host.maintenance_pool == "etcd" else "control-plane"
     work = maintenance.for_host(draft, name, node) if is_due else NO_MAINTENANCE
-    if draft.target.renew_certificates and renewal.due(
-        host, draft.state, draft.target, draft.config
+    is_renewed = any(
+        isinstance(s.action, RenewCertificates) and s.action.host == name for s in draft.steps
+    )
+    if (
+        draft.target.renew_certificates
+        and not is_renewed
+        and renewal.due(host, draft.state, draft.target, draft.config)
     ):
         draft.add(
             f"{phase}/maintain/renew/{name}",
@@ -173,6 +178,9 @@ def _defragment(draft: Draft) -> None:
     """Add a snapshot and one step per member. The leader is last, so leadership moves only once."""
     back_up(draft, "etcd/defragment/backup", "Takes an etcd snapshot before any member changes.")
     for member in sorted(draft.state.members, key=lambda m: (m.leader, m.host)):
+        host = draft.state.host(member.host)
+        if draft.target.nodes and not (host and draft.target.selects_host(host, draft.state)):
+            continue
         draft.add(
             f"etcd/defragment/member/{member.host}",
             DefragmentEtcd(host=member.host),

@@ -55,6 +55,8 @@ def plan_nodes(draft: Draft, target: Version) -> None:
             )
             return
         pools = [draft.target.pool]
+    if draft.target.nodes:
+        pools = [pool for pool in pools if _selected(draft, pool)]
     pools.sort(key=lambda p: (p != CONTROL_PLANE_POOL, p))
     rolled_back, earlier = False, None
     for pool in pools:
@@ -62,7 +64,7 @@ def plan_nodes(draft: Draft, target: Version) -> None:
             roll_back_nodes(draft, newer, target)
             rolled_back = True
         _in_place(draft, pool, target, earlier)
-        if pool in workers:
+        if pool in workers and draft.target.selects(pool):
             groups.plan_worker_group(draft, workers[pool], target)
         earlier = _add_ons(draft, target) if pool == CONTROL_PLANE_POOL else None
     for pool in pools:
@@ -95,9 +97,15 @@ def _in_pool(draft: Draft, pool: str) -> list[Node]:
     ]
 
 
+def _selected(draft: Draft, pool: str) -> list[Node]:
+    """Return the nodes of `_in_pool` that `--node` does not exclude."""
+    target, state = draft.target, draft.state
+    return [n for n in _in_pool(draft, pool) if not target.nodes or target.selects_node(n, state)]
+
+
 def _nodes_to_upgrade(draft: Draft, pool: str, target: Version) -> list[Node]:
     todo = []
-    for node in _in_pool(draft, pool):
+    for node in _selected(draft, pool):
         current = version_of("kubelet", node, draft.state)
         if current is None or current < target or markers.is_cordoned_by_pawl(node):
             todo.append(node)
@@ -139,7 +147,7 @@ def _too_new(draft: Draft, pool: str, target: Version) -> list[Node]:
     }
     return [
         n
-        for n in _in_pool(draft, pool)
+        for n in _selected(draft, pool)
         if (v := versions.get(n.name, target)) > target
         and not keeps_newer_patch(v, target, versions.values())
     ]
@@ -182,7 +190,7 @@ def stage_nodes_early(draft: Draft, target: Version) -> None:
 def _stage(draft: Draft, phase: Phase, pool: str, target: Version, why: str) -> None:
     """Add the staging steps of a pool that the plan does not have yet."""
     planned = {s.action for s in draft.steps if isinstance(s.action, StageBinaries)}
-    for node in sorted(_in_pool(draft, pool), key=lambda n: n.name):
+    for node in sorted(_selected(draft, pool), key=lambda n: n.name):
         for component in ("kubelet", "kube-proxy"):
             host, current = node.host or node.name, version_of(component, node, draft.state)
             action = StageBinaries(host=host, component=component, version=str(target))
@@ -301,7 +309,7 @@ def _kubelet_version(node: Node, draft: Draft) -> str:
 
 def _plan_kube_proxies(draft: Draft, pool: str, target: Version) -> None:
     todo = []
-    for node in _in_pool(draft, pool):
+    for node in _selected(draft, pool):
         current = version_of("kube-proxy", node, draft.state)
         kubelet = version_of("kubelet", node, draft.state)
         stays = kubelet is not None and kubelet > target

@@ -43,6 +43,7 @@ from pawl.core.planning.draft import Draft
 from pawl.core.planning.etcd import complete_etcd, plan_etcd
 from pawl.core.planning.kubespray import uses_kubespray, with_inventory
 from pawl.core.planning.maintenance_steps import plan_maintenance
+from pawl.core.planning.node_selection import add_node_approvals, validate_selected_nodes
 from pawl.core.planning.nodes import plan_nodes
 from pawl.core.planning.rollback.paths import with_rollback_paths
 from pawl.core.preflight import checks, interrupted, skew
@@ -154,7 +155,10 @@ def plan(
     )
     if evidence and evidence.kubeadm:
         draft.kubeadm_flags = evidence.kubeadm.extra_args.get("kube-apiserver", ())
+    validate_selected_nodes(draft)
     _steps(draft)
+    if target.confirm_nodes:
+        add_node_approvals(draft)
     kubeadm.prepend_image_staging(draft, state)
     expired_waivers = (
         [f.sentence() for f in findings if f.code == waiver_model.EXPIRED] if blockers else []

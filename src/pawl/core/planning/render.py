@@ -81,8 +81,9 @@ def describe_target(plan: Plan) -> str:
         parts.append("etcd defragmentation")
     if t.only:
         parts.append(f"only {', '.join(t.only)}")
-    if t.pool:
-        parts.append(f"pool {t.pool}")
+    parts += t.selection
+    if t.confirm_nodes:
+        parts.append("an approval for each node")
     if t.allow_untested:
         parts.append("untested versions allowed")
     return ", ".join(parts) or "no changes requested"

@@ -88,7 +88,7 @@ def roll_out(
 def _record_limit(draft: Draft, nodes: Sequence[Node], setting: LimitSetting) -> int:
     """Return the concurrency limit of the nodes' pool, and record it for the plan's summary."""
     pool = draft.state.pool_of(nodes[0])
-    if pool == CONTROL_PLANE_POOL:
+    if pool == CONTROL_PLANE_POOL or draft.target.confirm_nodes:
         return 1
     size = sum(draft.state.pool_of(n) == pool for n in draft.state.nodes)
     value = draft.config.policy.limits.for_pool(pool, setting)

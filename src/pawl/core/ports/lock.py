@@ -29,7 +29,7 @@ class Locked(Busy):
         who = f" ({describe_holder(note.holder)}, run {note.run})" if note.holder else ""
         super().__init__(
             f"another pawl process{who} is running for this cluster. `pawl runs` shows its "
-            "status, and `pawl pause` stops it at its next safe point."
+            "status, and `pawl runs pause` stops it at its next safe point."
         )
 
 

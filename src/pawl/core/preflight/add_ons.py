@@ -20,7 +20,7 @@ def add_ons_in_scope(target: Target, config: Config) -> list[AddOnConfig]:
     def in_scope(add_on: AddOnConfig) -> bool:
         part = "control-plane" if add_on.when == "before" else "nodes"
         included = not target.only or part in target.only
-        return bool(target.kubernetes) and included and not (part == "nodes" and target.pool)
+        return bool(target.kubernetes) and included and not (part == "nodes" and target.selection)
 
     return [add_on for add_on in config.add_ons if in_scope(add_on)]
 

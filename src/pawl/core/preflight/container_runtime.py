@@ -12,7 +12,7 @@ from pawl.core.model.settings.layout import CONTAINERD
 def is_selected(node: Node, state: ClusterState, target: Target) -> bool:
     """Return whether `target` requests a containerd version for this node."""
     has_nodes = not target.only or "nodes" in target.only
-    return bool(target.containerd) and has_nodes and target.pool in ("", state.pool_of(node))
+    return bool(target.containerd) and has_nodes and target.selects_node(node, state)
 
 
 def skip_reason(node: Node, state: ClusterState, target: Target) -> str | None:

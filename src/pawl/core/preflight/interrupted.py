@@ -31,7 +31,9 @@ NEEDED = (
     "was left out of service by an interrupted upgrade, and this plan needs it before the step "
     "that would restore it."
 )
-END_FIRST = "Restore it by ending that run with `pawl abort`, or continue the run with `pawl run`."
+END_FIRST = (
+    "Restore it by ending that run with `pawl runs abort`, or continue the run with `pawl run`."
+)
 """The message and remedy that are shown when an interrupted step of an earlier run prevents a new
 plan."""
 RESUMED_BY_PLAN = "No action is required: the plan completes the interrupted step first."

@@ -124,7 +124,8 @@ def load(path: Path) -> Bundle | None:
             return None
         return msgspec.json.decode(content, type=Bundle)
     except msgspec.DecodeError as error:
-        problem = f"the release data is corrupt ({error}). Delete it, then run `pawl data update`."
+        remedy = "Delete it, then run `pawl artifact data update`."
+        problem = f"the release data is corrupt ({error}). {remedy}"
         raise ConfigError(str(path), [problem]) from error
 
 

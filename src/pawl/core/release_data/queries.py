@@ -10,57 +10,9 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-import msgspec
-from msgspec.structs import replace
-
 from pawl.core.model.errors import ConfigError
 from pawl.core.release_data.rows import Api, Flag, ReplacementApi, minor_sort_key
 from pawl.core.release_data.store import ReleaseData
-
-
-class Removal(msgspec.Struct, frozen=True, kw_only=True):
-    """A removed API, as listed by `pawl knowledge removals`."""
-
-    group: str
-    version: str
-    kind: str
-    stage: str
-    default_served: bool
-    introduced: str
-    deprecated: str
-    removed: str
-    replacement: str
-    field_compatible: bool | None
-    source: str
-
-
-class UnreadableStorageVersion(msgspec.Struct, frozen=True, kw_only=True):
-    """An API version in which objects may be stored in etcd, and which API servers can no longer
-    read starting with the minor version `unreadable`.
-
-    `pawl knowledge storage-versions` lists these rows.
-    """
-
-    group: str
-    version: str
-    kind: str
-    resource: str
-    removed: str
-    unreadable: str
-    source: str
-
-
-class Coverage(msgspec.Struct, frozen=True, kw_only=True):
-    """The completeness, sources and date of the release data for one minor version."""
-
-    target: str
-    as_of: str
-    sources: dict[str, str]
-    missing: tuple[str, ...]
-    removed: dict[str, int]
-    verdict: str
-    disagreements: int
-
 
 _MINOR = re.compile(r"v?(\d+)\.(\d+)(?:\.\d+(?:[-+].*)?)?", re.ASCII)
 """Matches a minor version or a release, including vendor builds such as "v1.36.2+k3s1"."""
@@ -84,81 +36,10 @@ def require_known_minor(knowledge: ReleaseData, minor: str) -> str:
             [
                 f"no release data for Kubernetes {normalized}: the data covers {knowledge.oldest} "
                 f"to {knowledge.newest} (as of {knowledge.as_of}). Install newer release "
-                "data with `pawl data update`."
+                "data with `pawl artifact data update`."
             ],
         )
     return normalized
-
-
-def require_known_range(knowledge: ReleaseData, since: str, to: str) -> tuple[str, str]:
-    """Validate and normalize a range of minor versions. Either end can be "" for unbounded.
-
-    The range excludes `since`, so `since` can be one minor version older than the release data.
-
-    Raises:
-        ConfigError: The release data does not cover a version, or the range is empty.
-    """
-    if to:
-        to = require_known_minor(knowledge, to)
-    major, oldest = minor_sort_key(knowledge.oldest)
-    before = f"{major}.{oldest - 1}"
-    if since.strip().removeprefix("v") != before:
-        since = require_known_minor(knowledge, since) if since else ""
-    else:
-        since = before
-    if since and to and minor_sort_key(since) >= minor_sort_key(to):
-        raise ConfigError("--from, --to", [f"{to} is not newer than {since}: the range is empty"])
-    return since, to
-
-
-def removals(
-    knowledge: ReleaseData, since: str = "", to: str = "", *, subresources: bool = False
-) -> tuple[Removal, ...]:
-    """Return the APIs removed after minor version `since`, up to and including minor version `to`.
-
-    Both ends default to the limits of the release data. Subresource kinds are only included if
-    `subresources` is set.
-    """
-    floor = minor_sort_key(since) if since else (0, 0)
-    ceiling = minor_sort_key(to or knowledge.newest)
-    removed = [
-        row
-        for row in knowledge.apis
-        if row.removed
-        and floor < minor_sort_key(row.removed) <= ceiling
-        and (subresources or row.what != "subresource")
-    ]
-    removed.sort(key=lambda r: (minor_sort_key(r.removed), r.group, r.version, r.kind))
-    return tuple(as_removal(row, to or knowledge.newest) for row in removed)
-
-
-def unreadable_storage_versions(
-    knowledge: ReleaseData, to: str = ""
-) -> tuple[UnreadableStorageVersion, ...]:
-    """Return the API versions in which objects may be stored in etcd, but which an API server at
-    minor version `to` cannot read.
-
-    `to` defaults to the newest known minor version.
-    """
-    ceiling = minor_sort_key(to or knowledge.newest)
-    apis = [r for r in knowledge.apis if r.unreadable and minor_sort_key(r.unreadable) <= ceiling]
-    apis.sort(key=lambda r: (minor_sort_key(r.unreadable), r.group, r.version, r.kind))
-    rows = msgspec.convert(apis, tuple[UnreadableStorageVersion, ...], from_attributes=True)
-    return tuple(
-        replace(r, source=f"not registered in the scheme of kube-apiserver v{r.unreadable}.0")
-        for r in rows
-    )
-
-
-def as_removal(row: Api, target: str) -> Removal:
-    """Convert the release data entry for a removed API to a `Removal`, which includes the best
-    replacement API at the target version."""
-    best = replacement(row, target)
-    return replace(
-        msgspec.convert(row, Removal, from_attributes=True),
-        replacement=best.api if best else "",
-        field_compatible=best.compatible if best else None,
-    )
 
 
 def replacement(row: Api, target: str) -> ReplacementApi | None:
@@ -234,38 +115,3 @@ def best_config_version(knowledge: ReleaseData, group: str, kind: str, target: s
         )
     )
     return f"{group}/{supported[-1].version} {kind}" if supported else ""
-
-
-def coverage(knowledge: ReleaseData, target: str) -> Coverage:
-    """Summarize the release data for a minor version. Raises ConfigError if it is not covered."""
-    minor = require_known_minor(knowledge, target)
-    read = next(dict(s["read"]) for s in knowledge.sources if s["minor"] == minor)
-    expected = {name for s in knowledge.sources for name in s["read"]}
-    if minor_sort_key(minor) < (1, 20):
-        expected.discard("k8s.io/controller-manager")  # split off in 1.20
-    if minor_sort_key(minor) < (1, 38):
-        expected.discard("k8s.io/apiextensions-api")  # split off in 1.38
-    apis = [r for r in knowledge.apis if r.removed == minor and r.what != "subresource"]
-    counts = {
-        "APIs on by default": sum(r.default_served for r in apis),
-        "APIs off by default": sum(not r.default_served for r in apis),
-        "feature gates": sum(g.removed == minor for g in knowledge.gates),
-        "flags": sum(f.removed == minor and f.component != "etcd" for f in knowledge.flags),
-        "fields": sum(f.minor == minor and f.change == "removed" for f in knowledge.fields),
-        "admission plugins": sum(p.removed == minor for p in knowledge.plugins),
-        "configuration kinds": sum(c.removed == minor for c in knowledge.configurations),
-        "in-tree plugins": sum(i.removed == minor for i in knowledge.in_tree),
-    }
-    missing = tuple(sorted(expected - read.keys()))
-    verdict = "complete" if not missing else f"complete except for {', '.join(missing)}"
-    if not apis:
-        verdict += ", no APIs removed"  # `counts` lists other removals
-    return Coverage(
-        target=minor,
-        as_of=knowledge.as_of,
-        sources=read,
-        missing=missing,
-        removed=counts,
-        verdict=verdict,
-        disagreements=sum(d.minor == minor for d in knowledge.disagreements),
-    )

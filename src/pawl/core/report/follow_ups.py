@@ -48,7 +48,7 @@ def follow_ups(
     if open_changes := [f"{c.kind} {c.target}" for c in changes if c.reverted_at is None]:
         task = f"Revert the temporary changes that remain: {abbreviate(open_changes, 5)}."
         resumable = not completed and not _aborted(events)
-        tasks.append(f"{task} `pawl resume` or `pawl abort` does that." if resumable else task)
+        tasks.append(f"{task} `pawl run` or `pawl runs abort` does that." if resumable else task)
     tasks += [
         f"Node {e.node} is still cordoned and was not upgraded. Fix its drain, then plan again."
         for e in events
@@ -56,7 +56,7 @@ def follow_ups(
     ]
     tasks += _remaining_workers(plan, events)
     if plan.kubespray_inventory:
-        is_partial = bool(plan.target.kubernetes and (plan.target.only or plan.target.pool))
+        is_partial = bool(plan.target.kubernetes and (plan.target.only or plan.target.selection))
         is_partial |= any(_remaining_workers(plan, events)) or any(
             isinstance(e, Quarantined) for e in events
         )
@@ -124,12 +124,12 @@ def _aborted(events: Sequence[AnyEvent]) -> bool:
 def _next_command(events: Sequence[AnyEvent]) -> str:
     if _aborted(events):
         return "The run was aborted. Check the versions with `pawl status`, then make a new plan."
-    return "Finish the run with `pawl resume`, or review the rollback with `pawl rollback`."
+    return "Finish the run with `pawl run`, or review the rollback with `pawl rollback`."
 
 
 def _after_completion(plan: Plan, layout: LayoutConfig) -> Iterator[str]:
     target = plan.target
-    if target.kubernetes and (target.only or target.pool) and not plan.is_rollback:
+    if target.kubernetes and (target.only or target.selection) and not plan.is_rollback:
         yield (
             "This plan covered only part of the cluster. Check what remains with "
             f"`pawl plan --to {target.kubernetes}`."

@@ -45,7 +45,7 @@ def describe_goal(plan: Plan) -> str:
     if not goal:
         return f"{'rollback' if plan.is_rollback else 'maintenance'} ({describe_target(plan)})"
     if not plan.is_rollback:
-        scope = [*t.only, *([f"pool {t.pool}"] if t.pool else [])]
+        scope = [*t.only, *t.selection]
         return f"{goal} (only {', '.join(scope)})" if scope else goal
     servers = plan.source.releases.get("kubernetes", "")
     changed = {component for s in plan.steps for component, _, _ in versions_after(s.action)}

@@ -30,7 +30,7 @@ from pawl.core.scheduling.windows import (
 OVERRIDE_APPROVAL = "outside-windows"
 """The name of the approval that lets a plan run regardless of windows and freezes."""
 
-_OVERRIDE_HINT = 'or override the schedule: pawl run --now "REASON".'
+_OVERRIDE_HINT = 'or override the schedule: pawl run --now "REASON"'
 
 
 class ScheduleDelay(msgspec.Struct, frozen=True, kw_only=True):

@@ -139,7 +139,7 @@ async def _wait_for_rollout(ctx: Context, workload: str) -> str:
                 return f" The rollout is stalled until {abbreviate(dead)} is Ready or deleted."
             remedy = f"Repair or delete {abbreviate(dead)}, or raise the DaemonSet's maxUnavailable"
         raise StepFailed(
-            f"{reason}, with no progress for {seconds:.0f} s. {remedy}, then run `pawl resume`. "
+            f"{reason}, with no progress for {seconds:.0f} s. {remedy}, then run `pawl run`. "
             f"{ctx.rollback_advice()}"
         )
     return ""

@@ -245,7 +245,7 @@ async def leave_balancer(ctx: Context, host: str) -> None:
                 ctx,
                 (host, "drain"),
                 f"The load balancer sends traffic to {host} again, although pawl has drained it "
-                "twice. Find out what re-enables it, then run `pawl resume`.",
+                "twice. Find out what re-enables it, then run `pawl run`.",
             )
             drained = False
 

@@ -57,7 +57,7 @@ def pause_for(ctx: Context, regressions: Sequence[Regression]) -> NoReturn:
     why = (
         f"The application health check failed:\n{details}{ctx.rollback_advice()}\n"
         f"To continue instead, fix the cause or accept it with `{accept_command(ctx.run)}`, then "
-        "run `pawl resume`."
+        "run `pawl run`."
     )
     ctx.evidence(Regression.EVIDENCE, regressions)
     ctx.pause(why, by=APPLICATION_HEALTH)

@@ -66,7 +66,7 @@ async def require_approved(ctx: Context, place: HostComponent) -> None:
     """Raise `StepFailed` unless the checksum of a running binary matches the one that the upgrade
     plan approves."""
     if mismatch := await checksum_mismatch(ctx, place):
-        raise StepFailed(f"{mismatch} Find out what changed it, then run `pawl resume`.")
+        raise StepFailed(f"{mismatch} Find out what changed it, then run `pawl run`.")
 
 
 async def all_mismatches(ctx: Context, state: ClusterState) -> list[str]:

@@ -250,7 +250,7 @@ async def soak(action: Soak, ctx: Context) -> str:
         if blocker and not is_final and remaining <= -extension:
             ctx.pause(
                 f"The soak is over, but {blocker} Check with `pawl verify`, and if the cluster is "
-                "healthy, run `pawl resume`.",
+                "healthy, run `pawl run`.",
                 by="metric-checks",
             )
         ctx.safe_point()
@@ -405,8 +405,8 @@ async def _require_machines(ctx: Context) -> None:
         reason := await ctx.poll(blocker, ctx.timeouts.machine_ready, CHECK_INTERVAL_SECONDS)
     ):
         raise StepFailed(
-            f"{reason} Check its size and its failed launches, then run `pawl resume`. If the "
-            "smaller size is intended, run `pawl abort`, which keeps the upgrade."
+            f"{reason} Check its size and its failed launches, then run `pawl run`. If the "
+            "smaller size is intended, run `pawl runs abort`, which keeps the upgrade."
         )
 
 
@@ -449,8 +449,7 @@ async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | No
     ]
     if incomplete:
         return (
-            f"these steps are incomplete: {', '.join(incomplete)}. Check them, then run `pawl "
-            "resume`."
+            f"these steps are incomplete: {', '.join(incomplete)}. Check them, then run `pawl run`."
         )
     if unavailable := ctx.unavailable_worker_blocker():
         return unavailable
@@ -463,7 +462,7 @@ async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | No
         return f"node {', '.join(marked)} is still cordoned or tainted by pawl."
     if changes := await ownership.temporary_changes(ctx):
         changed = ", ".join(x.name for x in changes)
-        return f"{changed} still has a temporary change. Run `pawl resume` to revert it."
+        return f"{changed} still has a temporary change. Run `pawl run` to revert it."
     if mismatches := await binaries.all_mismatches(ctx, state):
         return " ".join(mismatches)
     drained = [b.name for b in state.balancer if b.admin != "ready"]

@@ -247,7 +247,7 @@ class Upgrade:
             await _wait_until_stopped(self._ctx, self._host_name, self._name)
         raise StepFailed(
             f"{self._label} keeps being changed outside pawl. Find out what changes it, then run "
-            "`pawl resume`."
+            "`pawl run`."
         )
 
     @property
@@ -330,7 +330,7 @@ async def wait_for_package_manager(ctx: Context, host: str) -> None:
     if reason := await ctx.poll(blocker, seconds, every=1.0):
         raise StepFailed(
             f"{reason} It did not finish within {seconds:.0f} s. Nothing was stopped on {host}. "
-            "Find out why it is stuck, then run `pawl resume`."
+            "Find out why it is stuck, then run `pawl run`."
         )
 
 

@@ -122,7 +122,7 @@ async def _wait_for_leader(ctx: Context, name: str, host: str, former_leader: st
         raise WaitTimeout(
             f"{name} has had no leader for {LEADER_ELECTION_SECONDS:.0f} s. Check "
             f"{ctx.state.installed(host, name).log_hint} on the control plane nodes, then run "
-            "`pawl resume`."
+            "`pawl run`."
         )
 
 

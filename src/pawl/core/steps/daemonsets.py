@@ -30,7 +30,7 @@ async def wait_for_daemonsets(ctx: Context, node: str) -> str:
     if only_here:
         reason = (
             f"{only_here[0]}. This did not change for {seconds:.0f} s, so pawl does not move pods "
-            f"to {node}. Fix it, then run `pawl resume`."
+            f"to {node}. Fix it, then run `pawl run`."
         )
         ctx.pause(reason, by="pawl")
         raise Interrupted(reason)

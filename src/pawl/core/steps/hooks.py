@@ -33,12 +33,12 @@ async def run(ctx: Context, action: HookedAction, when: HookPoint) -> None:
         if hook not in ctx.tools.config.hooks:
             raise StepFailed(
                 f"the hook {hook.name} in pawl.yaml differs from the approved one. Restore it and "
-                "run `pawl resume`, or run `pawl abort` and create a new plan."
+                "run `pawl run`, or run `pawl runs abort` and create a new plan."
             )
         if when == "after_drain":
             await require_drained(ctx, action)
         if failure := await _run_with_retries(ctx, action, hook):
-            why = f"{failure} Fix the cause, then run `pawl resume`."
+            why = f"{failure} Fix the cause, then run `pawl run`."
             ctx.pause(why, by="pawl")
             raise Interrupted(why)
         if when != "before_drain":

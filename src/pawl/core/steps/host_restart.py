@@ -108,7 +108,7 @@ async def _needs_reboot(ctx: Context, action: NodeAction, host: Host) -> bool:
         if not any(
             (f.code, f.subject) == (unknown.code, unknown.subject) for f in ctx.plan.findings
         ):
-            raise StepFailed(f"{unknown.sentence()} After the fix, run `pawl resume`.")
+            raise StepFailed(f"{unknown.sentence()} After the fix, run `pawl run`.")
     return bool(host.awaits_reboot)
 
 
@@ -137,7 +137,7 @@ async def _require_restartable(
         raise StepFailed(
             f"{host.name} would restart with kubelet {kubelet.selected_version} instead of "
             f"{kubelet.version}. Reinstall {kubelet.version} and exclude the Kubernetes packages "
-            "from operating system updates, then run `pawl resume`."
+            "from operating system updates, then run `pawl run`."
         )
 
 
@@ -182,7 +182,7 @@ async def _reboot(ctx: Context, action: NodeAction, boot_id: str) -> None:
         # A pause, unlike a failure, never lets the run skip the host and reboot the next one.
         why = (
             f"{reason} The reboot did not complete within {ctx.timeouts.reboot:.0f} s "
-            "(`policy.timeouts.reboot`). Check the host's console, then run `pawl resume`."
+            "(`policy.timeouts.reboot`). Check the host's console, then run `pawl run`."
         )
         ctx.pause(why, by="pawl")
         raise Interrupted(why)
@@ -195,7 +195,7 @@ async def _start_components(ctx: Context, action: NodeAction) -> None:
     if "etcd" in components and (mismatch := etcd_health.disk_mismatch(ctx, host)):
         raise StepFailed(
             f"{name} has {mismatch} after its restart, and starting an etcd member without its "
-            "Raft log is unsafe. Mount the original disk, then run `pawl resume`."
+            "Raft log is unsafe. Mount the original disk, then run `pawl run`."
         )
     node = ctx.state.node(action.node)
     try:

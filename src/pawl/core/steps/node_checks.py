@@ -68,7 +68,7 @@ async def require_drained(ctx: Context, action: NodeAction | ReplaceMachine) -> 
         ctx,
         (node.name, "cordon"),
         f"Node {node.name} was uncordoned again after its drain. Find out what uncordons it, then "
-        "run `pawl resume`.",
+        "run `pawl run`.",
     )
     raise NotDrained(f"node {node.name} was uncordoned after its drain.", 1.0)
 
@@ -113,7 +113,7 @@ async def require_no_local_data(ctx: Context, node: str) -> None:
         if not ctx.plan.accepts(found.code, found.subject, found.uid):
             why = (
                 f"{found.code} {found.subject} {found.message} Move the data and delete the "
-                "volume, then run `pawl resume`. To keep the node, run `pawl abort`."
+                "volume, then run `pawl run`. To keep the node, run `pawl runs abort`."
             )
             ctx.pause(why, by="pawl")
             raise Interrupted(why)

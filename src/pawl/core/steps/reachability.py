@@ -48,7 +48,7 @@ async def wait_for_host(
     try:
         state = await ctx.until(blocker, host, seconds=timeout, every=1.0, parts=parts)
     except WaitTimeout as error:
-        raise WaitTimeout(f"{error} Restore the host, then run `pawl resume`.") from error
+        raise WaitTimeout(f"{error} Restore the host, then run `pawl run`.") from error
     found = state.host(host)
     assert found is not None
     return found

@@ -73,7 +73,7 @@ def rejection(place: HostComponent, errors: Sequence[str]) -> str:
     settings = "settings" if place.component == CONTAINERD else "flags"
     return (
         f"{place.component} {place.version} does not accept the {settings} in use on {place.host}: "
-        f"{' '.join(dict.fromkeys(errors))} Fix them on that host, then run `pawl resume`."
+        f"{' '.join(dict.fromkeys(errors))} Fix them on that host, then run `pawl run`."
     )
 
 

@@ -40,5 +40,5 @@ async def require_restartable(
     if blockers := [f.sentence() for f in found if (f.code, f.subject) not in waived]:
         raise StepFailed(
             f"{' '.join(blockers)} Nothing was stopped on {', '.join(names)}. After the fix, run "
-            "`pawl resume`."
+            "`pawl run`."
         )

@@ -54,11 +54,11 @@ async def diagnose(
     except (StepFailed, Unreachable):
         lines = []
     if not lines:
-        return Failure(summary, f"check {source}, fix the cause, then run `pawl resume`.")
+        return Failure(summary, f"check {source}, fix the cause, then run `pawl run`.")
     excerpt = "".join(f"\n  | {text}" for text in lines)
     return Failure(
         f"{summary}\nLast relevant lines of {source}:{excerpt}",
-        f"fix the {culprit} error on {host}, then run `pawl resume`.",
+        f"fix the {culprit} error on {host}, then run `pawl run`.",
     )
 
 

@@ -202,7 +202,7 @@ async def check_not_auto_terminated(aws: Aws, instance: str) -> None:
         if "ELB" in group.health_check_type and replaces_unhealthy:
             raise StepFailed(
                 f"the group {group.name} would terminate {instance} once it is out of the load "
-                'balancer: set its health_check_type to "EC2", then run `pawl resume`.'
+                'balancer: set its health_check_type to "EC2", then run `pawl run`.'
             )
 
 

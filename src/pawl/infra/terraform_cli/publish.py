@@ -72,7 +72,7 @@ class CheckedCommands(GroupCommands):
                     raise StepFailed(
                         f"Terraform's plan to publish the template of group {self._group.name} is "
                         f"not allowed, so nothing was applied: {'; '.join(blockers)}. See "
-                        "docs/how-to/terraform.md, then run `pawl resume`."
+                        "docs/how-to/terraform.md, then run `pawl run`."
                     )
                 await terraform.apply()
         finally:

@@ -83,7 +83,7 @@ def webhook(rule: Object | None = None, **fields: Any) -> list[Object]:
 
 
 class Verdicts(NamedTuple):
-    """The findings of a plan, of a scan, and of `pawl workloads`."""
+    """The findings of a plan, of a scan, and of `pawl check workloads`."""
 
     plan: list[Finding]
     scan: list[LintFinding]

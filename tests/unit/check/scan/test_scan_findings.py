@@ -1,4 +1,4 @@
-"""The pure part of `pawl scan`: grading evidence and avoiding false findings."""
+"""The pure part of `pawl check scan`: grading evidence and avoiding false findings."""
 
 from __future__ import annotations
 

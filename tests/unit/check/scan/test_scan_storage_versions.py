@@ -16,7 +16,6 @@ from pawl.check.scan.collect import Collector
 from pawl.check.scan.facts import RunningVersion, UnreadableObjects
 from pawl.check.scan.rules import plan_findings
 from pawl.check.scan.storage_versions import at_risk_resources
-from pawl.core.release_data.queries import unreadable_storage_versions
 from pawl.core.release_data.rows import minor_sort_key
 from pawl.core.release_data.store import default_release_data
 
@@ -57,11 +56,10 @@ def test_no_version_is_unreadable_while_it_is_served() -> None:
         assert minor_sort_key(row.removed) <= minor_sort_key(row.unreadable), row.name
 
 
-def test_unreadable_storage_versions_can_be_queried() -> None:
-    rows = unreadable_storage_versions(default_release_data(), "1.34")
+def test_release_data_lists_unreadable_storage_versions() -> None:
+    rows = [row for row in default_release_data().apis if row.unreadable]
     assert {(r.kind, r.unreadable) for r in rows} >= {("ServiceCIDR", "1.34"), ("CronJob", "1.21")}
-    assert all(minor_sort_key(r.unreadable) <= minor_sort_key("1.34") for r in rows)
-    assert all(r.source and r.resource for r in unreadable_storage_versions(default_release_data()))
+    assert all(r.resource for r in rows)
 
 
 def protobuf(version: str, kind: str) -> bytes:

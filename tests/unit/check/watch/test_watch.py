@@ -1,4 +1,4 @@
-"""`pawl watch`: new and resolved findings, notifications, and the polling loop."""
+"""`pawl check watch`: new and resolved findings, notifications, and the polling loop."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def make_finding(
     key: str, owner: str = "ada", severity: Severity = Severity.WARNING
 ) -> TrackedFinding:
     return TrackedFinding(
-        key=key, source="pawl scan", code="api-removed", severity=severity,
+        key=key, source="pawl check scan", code="api-removed", severity=severity,
         subject=f"CronJob web/{key}", message="gone", owner=owner,
     )  # fmt: skip
 

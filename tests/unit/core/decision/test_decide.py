@@ -205,7 +205,7 @@ def test_waiting_ends_after_the_recovery_timeout() -> None:
     decision = next_decision(events, unhealthy, NOW + POLICY.recovery_timeout)
     assert isinstance(decision, Halt)
     assert decision.outcome == "failed"
-    assert "pawl resume" in decision.why
+    assert "pawl run" in decision.why
 
 
 def test_failures_are_retried_up_to_a_limit_that_resume_resets() -> None:

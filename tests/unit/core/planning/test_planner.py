@@ -299,7 +299,7 @@ def test_api_server_rollback_can_be_planned_until_finalization() -> None:
 
 def test_replacing_the_control_plane_needs_a_skew_waiver() -> None:
     target = replacing(Target(kubernetes="1.37.0"), "control-plane")
-    assert "pawl waive PAWL-G008" in rejection_message(cluster(), target)
+    assert "pawl check waive PAWL-G008" in rejection_message(cluster(), target)
 
 
 def test_multi_hop_plan_upgrades_workers_only_when_skew_requires_it() -> None:

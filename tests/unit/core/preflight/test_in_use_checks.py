@@ -254,7 +254,7 @@ URGENT = EvaluatedNote(
 def test_urgent_note_blocks_until_acknowledged() -> None:
     (note,) = found(None, notes=(URGENT,))
     assert (note.code, note.severity) == ("PAWL-K001", B)
-    assert "pawl changelog" in note.remedy
+    assert "pawl check changelog" in note.remedy
     assert found(None, notes=(replace(URGENT, acknowledged="Ada on 2026-11-24"),)) == ()
     assert found(None, notes=(replace(URGENT, verdict="does not apply"),)) == ()
 

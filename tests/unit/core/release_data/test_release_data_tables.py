@@ -8,11 +8,10 @@ from typing import Any
 
 import pytest
 
-from pawl.cli.check.knowledge import gates
 from pawl.core.model.errors import ConfigError
 from pawl.core.release_data import queries
 from pawl.core.release_data.corrections import decode_corrections
-from pawl.core.release_data.rows import minor_sort_key
+from pawl.core.release_data.rows import Api, minor_sort_key
 from pawl.core.release_data.store import ReleaseData, default_release_data
 from support.paths import ROOT
 
@@ -41,11 +40,13 @@ def served(kind: str, minor: str) -> bool:
     return on and resource not in facts["served"]["off"]
 
 
-def removed_rows() -> list[queries.Removal]:
+def removed_rows() -> list[Api]:
     return [
         r
-        for r in queries.removals(default_release_data())
-        if minor_sort_key("1.16") <= minor_sort_key(r.removed) <= minor_sort_key("1.37")
+        for r in default_release_data().apis
+        if r.removed
+        and r.what != "subresource"
+        and minor_sort_key("1.16") <= minor_sort_key(r.removed) <= minor_sort_key("1.37")
     ]
 
 
@@ -225,13 +226,10 @@ def test_remaining_tables_contain_known_facts() -> None:
     assert all(row.source for row in (*tables.apis, *tables.gates, *tables.flags))
 
 
-def test_coverage_reports_completeness_and_rejects_unknown_minors() -> None:
-    assert queries.coverage(default_release_data(), "1.28").verdict == "complete, no APIs removed"
-    assert queries.coverage(default_release_data(), "v1.37").removed["APIs off by default"] > 0
-    assert queries.coverage(default_release_data(), "1.27").missing
-    for unknown in ("1.38", "1.12", "2.0", "new"):
-        with pytest.raises(Exception, match=r"1\.37|minor"):
-            queries.coverage(default_release_data(), unknown)
+@pytest.mark.parametrize("unknown", ["1.38", "1.12", "2.0", "new", ""])
+def test_unknown_minor_is_rejected(unknown: str) -> None:
+    with pytest.raises(ConfigError, match=r"1\.37|minor"):
+        queries.require_known_minor(default_release_data(), unknown)
 
 
 def test_gates_are_read_from_the_flags_in_use() -> None:
@@ -317,38 +315,6 @@ def test_invalid_minor_is_rejected_rather_than_rounded(word: str) -> None:
     with pytest.raises(ConfigError, match="is not a Kubernetes minor"):
         queries.require_known_minor(default_release_data(), word)
     assert queries.require_known_minor(default_release_data(), " v1.36.2+k3s1 ") == "1.36"
-
-
-def test_range_may_start_one_minor_before_the_oldest() -> None:
-    assert queries.require_known_range(default_release_data(), "v1.15", "1.37.2") == (
-        "1.15",
-        "1.37",
-    )
-    assert queries.removals(default_release_data(), "1.15", "1.37") == queries.removals(
-        default_release_data()
-    )
-    with pytest.raises(
-        ConfigError, match="'' is not a Kubernetes minor"
-    ):  # for example, an unset CI variable
-        queries.require_known_minor(default_release_data(), "")
-    for since, to in (("1.14", "1.37"), ("1.15", "1.15"), ("1.37", "1.30"), ("1.30", "1.30")):
-        with pytest.raises(ConfigError):
-            queries.require_known_range(default_release_data(), since, to)
-
-
-def test_gates_are_listed_as_of_a_given_minor(capsys: pytest.CaptureFixture[str]) -> None:
-    """APIListChunking: beta in 1.15, GA in 1.29, removed in 1.33."""
-
-    def line(**options: Any) -> list[str]:
-        gates(**options)
-        rows = [row.split() for row in capsys.readouterr().out.splitlines()]
-        return next((row for row in rows if row[0] == "APIListChunking"), [])
-
-    assert line(at="1.28")[1] == "beta"
-    assert line(at="1.30")[1] == "GA"
-    assert not line(at="1.33")
-    assert line(at="1.33", removed=True)
-    assert not line(at="1.32", removed=True)
 
 
 def test_correction_with_invalid_minor_is_rejected_with_its_path() -> None:

@@ -231,7 +231,7 @@ def test_run_slightly_longer_than_its_windows_is_explained() -> None:
         "No maintenance window is open. The run begins on Sat 2027-10-30 22:00 CEST. No window "
         "before then is long enough: it is predicted to take 8 h 30 min. Extend policy.window, "
         "plan a smaller upgrade (--only, --pool), or override the schedule: "
-        'pawl run --now "REASON".'
+        'pawl run --now "REASON"'
     )
     frozen = Freeze(begin="2027-01-06", until="2027-03-06", reason="Moving house")
     later = delay_for(Schedule(windows=(nights,), freezes=(frozen,)), HOUR, at("2027-01-07"))
@@ -263,5 +263,5 @@ def test_freeze_may_be_indefinite() -> None:
     assert found.until is None
     assert found.why == (
         "Frozen until Fri 9999-12-31 00:00 CET: Sold. No maintenance window opens within a year. "
-        'Correct the windows and freezes, or override the schedule: pawl run --now "REASON".'
+        'Correct the windows and freezes, or override the schedule: pawl run --now "REASON"'
     )

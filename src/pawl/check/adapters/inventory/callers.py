@@ -1,6 +1,6 @@
 """Collect API clients from audit logs, and deprecated API requests from API server metrics.
 
-These are the same sources that `pawl scan` reads, aggregated by client. Requests made by pawl
+These are the same sources that `pawl check scan` reads, aggregated by client. Requests made by pawl
 itself are excluded.
 """
 

@@ -2,7 +2,7 @@
 
 If one source fails, it is reported as unavailable and the others are still read. Requests use
 pawl's own user agent, and only API versions that every supported API server serves by default.
-Taking an inventory therefore never adds to the deprecated API usage that `pawl scan` reports.
+Taking an inventory therefore never adds to the deprecated API usage that `pawl check scan` reports.
 """
 
 from __future__ import annotations

@@ -41,8 +41,8 @@ def uses(paths: Sequence[str], target: str = "") -> tuple[tuple[Use, ...], tuple
 class _ApiUseCollector(ManifestReader):
     """Collects the apiVersion and kind of every object and of the objects that it references."""
 
-    stdin_command = "pawl changelog … --manifests -"
-    cluster_command = "pawl changelog … --config pawl.yaml"
+    stdin_command = "pawl check changelog … --manifests -"
+    cluster_command = "pawl check changelog … --config pawl.yaml"
 
     def __init__(self, versions: Versions) -> None:
         super().__init__(versions)

@@ -46,7 +46,7 @@ class Linter(ManifestReader):
         super().__init__(checker.versions, exclude=exclude, helm=helm)
         target = checker.versions.target
         self.stdin_command = f"pawl lint --kube-version {target} -"
-        self.cluster_command = f"pawl scan --to {target}"
+        self.cluster_command = f"pawl check scan --to {target}"
         self._checker = checker
         self._owners, self._root = owners or Owners(), root.resolve()
         self.findings: list[LintFinding] = []

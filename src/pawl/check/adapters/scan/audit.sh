@@ -1,5 +1,5 @@
 # Extract records from an API server audit log and its rotated files, newest file first, for
-# `pawl scan` and `pawl inventory`. The script is read-only, runs at the lowest CPU priority and
+# `pawl check scan` and `pawl check inventory`. The script is read-only, runs at the lowest CPU priority and
 # spends at most SECONDS on each file.
 #
 # usage: sh -s -- LOG DAYS SECONDS MAX_RECORDS [-e STRING]...

@@ -37,13 +37,13 @@ async def restore_locally(snapshot: Snapshot, tool: Path, timeout: float) -> str
     except (OSError, msgspec.DecodeError) as error:
         raise StepFailed(
             f"the test restore of {snapshot.path} failed: {str(error) or 'timed out'}. Check the "
-            "free disk space, then run `pawl resume`."
+            "free disk space, then run `pawl run`."
         ) from error
     contents = f"{status.total_key} keys at revision {status.revision}"
     if status.revision < snapshot.revision or not status.total_key:
         raise StepFailed(
             f"the restored snapshot contains {contents}, but revision {snapshot.revision} was "
-            "expected. Run `pawl resume` to take a new snapshot."
+            "expected. Run `pawl run` to take a new snapshot."
         )
     return f"Test restore on the runner: {contents}"
 

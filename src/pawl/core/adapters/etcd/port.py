@@ -93,7 +93,7 @@ class GatewayEtcd:
         except (EtcdRefused, Unreachable) as error:
             raise StepFailed(
                 f"the defragmentation of etcd member {host} failed: {error}. Check the member's "
-                "log and free disk space, then run `pawl resume`."
+                "log and free disk space, then run `pawl run`."
             ) from error
 
     async def snapshot(self, host: str, directory: Path, cluster: str) -> Snapshot:

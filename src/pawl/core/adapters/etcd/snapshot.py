@@ -48,7 +48,7 @@ class SnapshotWriter:
             raise StepFailed(
                 f"the snapshot cannot be written to {self._directory} on this machine: "
                 f"{error.strerror or error}. Free disk space or fix the directory (or change "
-                "backup.directory), then run `pawl resume`."
+                "backup.directory), then run `pawl run`."
             ) from error
 
     def write(self, chunk: bytes) -> None:

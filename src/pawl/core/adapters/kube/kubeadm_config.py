@@ -136,5 +136,5 @@ def _mapping(**fields: str) -> yaml.MappingNode:
 def _invalid(why: str) -> StepFailed:
     return StepFailed(
         f"cannot use the ClusterConfiguration in the kubeadm-config ConfigMap: {why}. Fix it with "
-        "`kubectl -n kube-system edit configmap kubeadm-config`, then run `pawl resume`."
+        "`kubectl -n kube-system edit configmap kubeadm-config`, then run `pawl run`."
     )

@@ -122,7 +122,7 @@ async def config_file(
         name = "kubelet-config" if part == "apply" else part
         raise StepFailed(
             f"the ConfigMap {NAMESPACE}/{name} is missing or empty, so kubeadm would reset its "
-            "settings. Restore it, then run `pawl resume`."
+            "settings. Restore it, then run `pawl run`."
         )
     annotations = (await client.get(node_path(node), Json))["metadata"].get("annotations", {})
     socket = annotations.get("kubeadm.alpha.kubernetes.io/cri-socket", "")

@@ -90,7 +90,7 @@ class LiveKubeadm:
             settings = msgspec.json.decode(text, type=cluster.AddOnSettings)
         except msgspec.DecodeError as error:
             raise StepFailed(
-                f"{record} on {host} is damaged: {error}. Delete it, then run `pawl resume`."
+                f"{record} on {host} is damaged: {error}. Delete it, then run `pawl run`."
             ) from error
 
         async def restore() -> None:
@@ -132,7 +132,7 @@ class LiveKubeadm:
             if skipped := _SKIPPED.search(output):
                 raise StepFailed(
                     f"kubeadm on {host} did not upgrade {part}: {skipped[0]}. Fix that, then run "
-                    "`pawl resume`."
+                    "`pawl run`."
                 )
 
     async def _config_file(self, host: str, part: KubeadmPart, version: str) -> str:

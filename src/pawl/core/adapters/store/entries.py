@@ -11,7 +11,7 @@ from pawl.core.model.plan import Plan, decode
 JOURNAL_FAILURE_ADVICE = (
     "The cluster is not affected: a run reads its state from the cluster, and without a journal it "
     "only restarts the components that it had stopped. Fix the journal, then resume any "
-    "interrupted run with: pawl run."
+    "interrupted run with: pawl run"
 )
 
 _EVENTS: msgspec.json.Decoder[AnyEvent] = msgspec.json.Decoder(AnyEvent)

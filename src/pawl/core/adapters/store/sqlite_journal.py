@@ -1,7 +1,7 @@
 """The journal as an append-only SQLite file that several processes can use concurrently.
 
-For example, `pawl pause` writes to the journal while `pawl run` reads it. The journal records who
-did what, attempts and timing; it is never the source of truth for cluster state. If the journal
+For example, `pawl runs pause` writes to the journal while `pawl run` reads it. The journal records
+who did what, attempts and timing; it is never the source of truth for cluster state. If the journal
 fails, the run restarts the components that it stopped, and can resume from the observed cluster
 state once a journal is available. Every error message explains this.
 """

@@ -259,7 +259,7 @@ class _Drain:
         if bare:
             raise StepFailed(
                 f"{pod_names(bare)} on {self.node} has no controller to recreate it on another "
-                "node. Delete or move the pod, then run `pawl resume`."
+                "node. Delete or move the pod, then run `pawl run`."
             )
 
     # -- selecting pods ----------------------------------------------------------------------
@@ -459,7 +459,7 @@ class _Drain:
                         uid,
                         f"Pod {status.pending} It has been unschedulable for "
                         f"{ctx.drains.pace.unschedulable_timeout:.0f} s. Add capacity, then run "
-                        "`pawl resume`.",
+                        "`pawl run`.",
                     )
                     continue
                 unavailable_pods.record_node_bound(ctx, workload, move.ready)

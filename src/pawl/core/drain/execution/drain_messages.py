@@ -10,7 +10,7 @@ from pawl.core.ports.kube import Pod, ReplicaStatus
 
 EVICT_REMEDY = (
     f"Fix the cause, or accept downtime by annotating the workload with {MOVE_ANNOTATION}=evict. "
-    "Then run `pawl resume`."
+    "Then run `pawl run`."
 )
 
 
@@ -27,13 +27,13 @@ def timeout_message(
         budgets = {f"{p.namespace}/{b}" for p in guarded for b in order.of(p).budgets}
         return (
             f"{timed_out} Check why the operator has not relaxed PodDisruptionBudget "
-            f"{abbreviate(sorted(budgets))}, then run `pawl resume`."
+            f"{abbreviate(sorted(budgets))}, then run `pawl run`."
         )
     if pods:
-        return f"{timed_out} Fix the cause, then run `pawl resume`."
+        return f"{timed_out} Fix the cause, then run `pawl run`."
     return (
         f"{node} is drained, but the replacement pods are not Ready after {timeout:.0f} s: "
-        f"{reasons}. Check these pods, then run `pawl resume`."
+        f"{reasons}. Check these pods, then run `pawl run`."
     )
 
 

@@ -1,7 +1,7 @@
 """Decides the order in which workloads leave a draining node, and how each of them moves.
 
 The workloads are read after the node is cordoned, and passed to the same planner that `pawl
-workloads` uses. Drains that begin together share the read, but each has its own plan.
+check workloads` uses. Drains that begin together share the read, but each has its own plan.
 
 If a resource list cannot be read, pods are evicted in no particular order. The journal records
 every method that differs from the approved plan.

@@ -67,7 +67,7 @@ async def restore_markers(ctx: Context, node: str) -> None:
 def _removed_twice_message(node: str, marker: str) -> str:
     return (
         f"pawl's {marker} was removed from node {node} again during the drain. Find out what "
-        "removes it, then run `pawl resume`."
+        "removes it, then run `pawl run`."
     )
 
 

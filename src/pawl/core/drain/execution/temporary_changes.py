@@ -71,7 +71,7 @@ def _lost_marker_message(name: str) -> str:
         f"pawl cannot revert its temporary change to {name}: another client removed or modified "
         f"the marker ({TEMPORARY_CHANGE}: always-allow), so the original value is unknown. Stop "
         "the client that rewrites the object's labels, restore its unhealthyPodEvictionPolicy "
-        "(pawl set it to AlwaysAllow), then run `pawl resume`."
+        "(pawl set it to AlwaysAllow), then run `pawl run`."
     )
 
 

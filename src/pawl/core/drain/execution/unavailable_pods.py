@@ -80,4 +80,4 @@ async def wait_for_node_bound_pods(ctx: Context, node: str) -> None:
 
     timeout = max(ctx.timeouts.eviction, MIN_READY_TIMEOUT_SECONDS)
     if (why := await ctx.poll(blocker, timeout, every=1.0)) and not ctx.plan.is_rollback:
-        ctx.pause(f"{why.rstrip('.')}. Check its pods, then run `pawl resume`.", by="pawl")
+        ctx.pause(f"{why.rstrip('.')}. Check its pods, then run `pawl run`.", by="pawl")

@@ -43,7 +43,8 @@ if TYPE_CHECKING:
     from pawl.core.model.plan import Target
 
 ADVICE = ("W116", "W119")
-"""The codes of the obstacles that do not affect the plan. Only `pawl workloads` reports them."""
+"""The codes of the obstacles that do not affect the plan. Only `pawl check workloads` reports
+them."""
 
 
 class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
@@ -93,7 +94,7 @@ def _replaced(state: ClusterState, target: Target) -> dict[str, bool]:
         part = "nodes" if group.role == "worker" else group.role
         if part not in (target.only or ("nodes", "control-plane")):
             continue
-        for machine in group.active if part != "nodes" or target.pool in ("", group.name) else ():
+        for machine in group.active if part != "nodes" or target.selects(group.name) else ():
             node = state.node_on(machine.name)
             if node and (
                 machine.outdated or not machines.is_release(node.kubelet or "", target.kubernetes)
@@ -107,7 +108,7 @@ def _maintained(state: ClusterState, target: Target) -> Iterator[str]:
         host = state.host(node.host or node.name)
         changes_runtime = target.containerd and node.containerd not in ("", target.containerd)
         is_due = target.hooks or changes_runtime or (host is not None and target.reboots(host))
-        if is_due and target.pool in ("", state.pool_of(node)):
+        if is_due and target.selects_node(node, state):
             yield node.name
 
 
@@ -122,7 +123,7 @@ def nodes_to_upgrade(state: ClusterState, target: Target) -> tuple[str, ...]:
         for n in state.nodes
         if (v := versions.get(n.name)) != goal
         and not (v and keeps_newer_patch(v, goal, versions.values()))
-        and target.pool in ("", state.pool_of(n))
+        and target.selects_node(n, state)
     )
 
 

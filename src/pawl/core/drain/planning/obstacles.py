@@ -51,7 +51,7 @@ CODES: dict[str, str] = {
     "W123": "a requested move method cannot be used",
     "W124": "a restarted pod may be Ready only as the leader",
 }
-"""The title of each finding code that `pawl workloads` reports. The codes are described in
+"""The title of each finding code that `pawl check workloads` reports. The codes are described in
 docs/reference/findings.md."""
 DEGRADED_REMEDY = "Fix the workload, or leave it as it is: the run does not wait for these pods."
 RETRY_REMEDY = (

@@ -1,4 +1,5 @@
-"""Formats the plan for moving pods off drained nodes as text or JSON, for `pawl workloads`."""
+"""Formats the plan for moving pods off drained nodes as text or JSON, for
+`pawl check workloads`."""
 
 from __future__ import annotations
 
@@ -97,7 +98,7 @@ def dependency_lines(move_plan: MovePlan) -> Iterator[str]:
 
 
 def document(facts: Workloads, move_plan: MovePlan) -> dict[str, object]:
-    """Return the document that `pawl workloads` prints as JSON or YAML."""
+    """Return the document that `pawl check workloads` prints as JSON or YAML."""
     return {
         "complete": facts.complete,
         "unread": facts.unread,

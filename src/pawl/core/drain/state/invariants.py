@@ -132,7 +132,7 @@ class DrainInvariants:
             del self._not_ready_since[node]  # The operator checks the node before resuming.
             if node in self._skipped_nodes():
                 return
-            self._pause(f"Node {node} is no longer Ready. Check the node, then run `pawl resume`.")
+            self._pause(f"Node {node} is no longer Ready. Check the node, then run `pawl run`.")
 
     def _check_placement(self, pod: Pod) -> None:
         bypasses = pod.tolerates_cordon or pod.workload in self.pinned
@@ -169,4 +169,4 @@ class DrainInvariants:
         await anyio.sleep(WATCH_SKEW_SECONDS)
         self._confirming_shortage = False
         if short := self.capacity.shortage(self._leaving_nodes() - self._skipped_nodes()):
-            self._pause(f"{short} Free up capacity or add a node, then run `pawl resume`.")
+            self._pause(f"{short} Free up capacity or add a node, then run `pawl run`.")

@@ -58,12 +58,13 @@ class FindingsConfig(Section, frozen=True, kw_only=True):
 
     skip: tuple[Literal["scan", "hosts", "binaries", "changelog", "inventory"], ...] = ()
     """Checks to disable. `scan` inspects API objects, Helm releases, metrics and audit logs, like
-    `pawl scan`. `hosts` checks the flags and configuration files on the hosts. `binaries` validates
-    those flags and files against the target version's binaries. `changelog` reports urgent release
-    notes. `inventory` checks the compatibility of add-ons and charts, like `pawl inventory`."""
+    `pawl check scan`. `hosts` checks the flags and configuration files on the hosts. `binaries`
+    validates those flags and files against the target version's binaries. `changelog` reports
+    urgent release notes. `inventory` checks the compatibility of add-ons and charts, like
+    `pawl check inventory`."""
     addons: tuple[LocalFile, ...] = ()
-    """Files with your own add-on compatibility entries. `pawl inventory` and `pawl watch` also use
-    these files."""
+    """Files with your own add-on compatibility entries. `pawl check inventory` and
+    `pawl check watch` also use these files."""
     waivers: LocalPath = ".pawl-waivers.yaml"
     """File that lists accepted findings, each with an owner and an expiry date."""
     corrections: LocalFile = ""

@@ -188,8 +188,8 @@ class PolicyConfig(Section, frozen=True, kw_only=True):
     """Whether a node reboots while pawl has drained it. `if-required` reboots the node if
     a reboot is pending after its `after_drain` hooks. `--reboot` overrides this setting."""
     require_rehearsal: bool = False
-    """Whether a plan that upgrades the control plane must pass `pawl rehearse` before it can be
-    approved or started. See docs/how-to/rehearse.md."""
+    """Whether a plan that upgrades the control plane must pass `pawl check rehearse` before it can
+    be approved or started. See docs/how-to/rehearse.md."""
     soak: SoakConfig = field(default_factory=SoakConfig)
     timeouts: TimeoutConfig = field(default_factory=TimeoutConfig)
     limits: LimitConfig = field(default_factory=LimitConfig)

@@ -1,4 +1,4 @@
-"""The `watch` section of pawl.yaml: periodic checks by `pawl watch`, and notifications."""
+"""The `watch` section of pawl.yaml: periodic checks by `pawl check watch`, and notifications."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class RunSubscriberConfig(Section, frozen=True, kw_only=True):
 
 
 class WatchConfig(Section, frozen=True, kw_only=True):
-    """The target version, check interval and notifications of `pawl watch`."""
+    """The target version, check interval and notifications of `pawl check watch`."""
 
     to: str = ""
     """Target Kubernetes minor version. Defaults to the next minor version."""
@@ -71,8 +71,8 @@ class WatchConfig(Section, frozen=True, kw_only=True):
     """Days after an owner's last notification until pawl sends a digest of all open findings. 0
     disables digests."""
     listen: str = "127.0.0.1:9464"
-    """Address and port on which `pawl watch` serves Prometheus metrics. An empty value disables the
-    metrics endpoint."""
+    """Address and port on which `pawl check watch` serves Prometheus metrics. An empty value
+    disables the metrics endpoint."""
     notifiers: tuple[NotifierConfig, ...] = ()
     """Notification channels."""
     runs: tuple[RunSubscriberConfig, ...] = ()

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from pawl.core.decision import leftovers
@@ -90,7 +91,7 @@ def plan_rollback(
     )
     rollback_plan = _plan(plan, view, kept, actions, state, config, warnings=warnings)
     if rollback_plan is None:
-        abort = " Run `pawl abort` to end the run and revert its temporary changes."
+        abort = " Run `pawl runs abort` to end the run and revert its temporary changes."
         raise Refused(
             [
                 f"PAWL-P008 There is nothing to roll back: nothing was changed after "
@@ -272,6 +273,9 @@ def _target(plan: Plan, actions: list[AnyAction]) -> Target:
         containerd="",
         hooks=(),
         reboot="never",
+        renew_certificates=False,
+        defragment_etcd=False,
+        confirm_nodes=UNSET,
     )
 
 

@@ -82,7 +82,7 @@ def _reboot_policy(facts: Facts, host: Host, drained: Collection[str]) -> Reboot
     target, node = facts.target, facts.state.node_on(host.name)
     pool = host.maintenance_pool
     has_hook = any(h.name in target.hooks and pool in h.pools for h in facts.config.hooks)
-    is_selected = target.pool in ("", pool) and host.roles != ("load-balancer",)
+    is_selected = target.selects_host(host, facts.state) and host.roles != ("load-balancer",)
     if (node and node.name in drained) or (is_selected and (target.reboot or has_hook)):
         return target.reboot or facts.config.policy.reboot
     return "never"

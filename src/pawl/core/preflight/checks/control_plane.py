@@ -119,7 +119,7 @@ def balanced(facts: Facts) -> Iterator[Finding]:
             f"has {len(serving)} API servers in service ({', '.join(serving) or 'none'}), but "
             f"{minimum} must remain while one restarts.",
             f"Re-enable {', '.join(drained)} in the load balancer. If an interrupted run drained "
-            "it, use `pawl run` or `pawl abort`."
+            "it, use `pawl run` or `pawl runs abort`."
             if drained
             else "Add API servers, or lower policy.limits.min_api_servers.",
         )
@@ -154,7 +154,7 @@ def _upgraded(facts: Facts) -> ClusterState:
         servers = (replace(a, version=target, emulation_version=minor) for a in state.api_servers)
         controllers = (replace(c, version=target) for c in state.controllers)
         state = replace(state, api_servers=tuple(servers), controllers=tuple(controllers))
-    if facts.touches_nodes and not facts.target.pool:
+    if facts.touches_nodes and not facts.target.selection:
         nodes = (
             replace(n, kubelet=target, kube_proxy=n.kube_proxy and target) for n in state.nodes
         )
@@ -394,7 +394,8 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
                 f"node {node.name}",
                 f"runs its static pods in {node.runtime.replace('://', ' ')}. pawl can inspect "
                 "images only in containerd, CRI-O and Docker, so it could not verify new images.",
-                "Upgrade with `kubeadm upgrade`. You can still use pawl scan, lint and inventory.",
+                "Upgrade with `kubeadm upgrade`. You can still use "
+                "`pawl check scan` and `pawl lint`.",
             )
 
 

@@ -452,7 +452,7 @@ def downgrade(facts: Facts) -> Iterator[Finding]:
         "E013",
         "etcd",
         f"a downgrade to {targets[0]} is enabled.",
-        f"Complete it (pawl plan --only etcd --etcd {minor}), or cancel it "
+        f"Complete it (`pawl plan --only etcd --etcd {minor}`), or cancel it "
         "(etcdctl downgrade cancel).",
     )
 

@@ -122,7 +122,7 @@ class Facts:
         """Return the version that the plan gives a group, or "" if the plan excludes the group."""
         if group.role == "etcd":
             return self.target.etcd if self.touches_etcd else ""
-        has_pool = self.touches_nodes and self.target.pool in ("", group.name)
+        has_pool = self.touches_nodes and self.target.selects(group.name)
         is_included = has_pool if group.role == "worker" else self.touches_control_plane
         return self.target.kubernetes if is_included else ""
 

@@ -201,7 +201,7 @@ def maintenance(facts: Facts) -> Iterator[Finding]:
     for group in facts.state.groups:
         hosts = [h for h in facts.state.hosts if h.group == group.name]
         pool = hosts[0].maintenance_pool if hosts else group.name
-        if (target.maintains_nodes or target.renew_certificates) and target.pool in ("", pool):
+        if (target.maintains_nodes or target.renew_certificates) and target.selects(pool):
             yield finding(
                 "G016",
                 _subject(group),

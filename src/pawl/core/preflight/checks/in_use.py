@@ -38,9 +38,11 @@ def upgraded_components(facts: Facts) -> Iterator[tuple[HostUse, str]]:
     version."""
     for use in facts.evidence.uses if facts.evidence else ():
         host = facts.state.host(use.host)
-        in_pool = not facts.target.pool or (host and host.node_pool == facts.target.pool)
+        is_selected = (
+            facts.target.selects_host(host, facts.state) if host else not facts.target.selection
+        )
         parts: tuple[str, ...] = CONTROL_PLANE if facts.touches_control_plane else ()
-        parts += WORKER if facts.touches_nodes and in_pool else ()
+        parts += WORKER if facts.touches_nodes and is_selected else ()
         yield from ((use, component) for component in use.components if component in parts)
 
 

@@ -1,5 +1,5 @@
-"""Reports the results of the release note review, `pawl scan` and `pawl inventory`, which run
-before a plan is made."""
+"""Reports the results of the release note review, `pawl check scan` and `pawl check inventory`,
+which run before a plan is made."""
 
 from __future__ import annotations
 
@@ -29,7 +29,8 @@ def notes_read(facts: Facts) -> Iterator[Finding]:
     """
     known = facts.evidence or PlanEvidence()
     remedy = (
-        "Download them with `pawl changelog FROM TO --refresh`, then plan again. Without internet "
+        "Download them with "
+        "`pawl check changelog FROM TO --refresh`, then plan again. Without internet "
         "access, copy CHANGELOG-1.N.md from the Kubernetes repository to the changelog directory "
         "in pawl's cache (by default, ~/.cache/pawl/changelog)."
     )
@@ -40,7 +41,8 @@ def notes_read(facts: Facts) -> Iterator[Finding]:
 
 
 def _unreadable_source(code: str, command: str, unread: Unread) -> Finding:
-    """Return the finding for a data source that `pawl scan` or `pawl inventory` could not read.
+    """Return the finding for a data source that `pawl check scan` or `pawl check inventory` could
+    not read.
 
     `command` is "scan" or "inventory", which is also the name of its docs page and its --no-
     option.
@@ -58,28 +60,29 @@ def _unreadable_source(code: str, command: str, unread: Unread) -> Finding:
 
 @check(S000="the scan could not read a source")
 def scan_read(facts: Facts) -> Iterator[Finding]:
-    """Report the data sources that `pawl scan` could not read."""
+    """Report the data sources that `pawl check scan` could not read."""
     for unread in facts.evidence.scan_unread if facts.evidence else ():
         yield _unreadable_source("S000", "scan", unread)
 
 
 @check()
 def scanned(facts: Facts) -> Iterator[Finding]:
-    """Yield the findings of `pawl scan`. Their codes are declared in `pawl.check.scan.rules`."""
+    """Yield the findings of `pawl check scan`. Their codes are declared in
+    `pawl.check.scan.rules`."""
     yield from facts.evidence.scan if facts.evidence else ()
 
 
 @check(A000="the inventory could not read a source")
 def inventory_read(facts: Facts) -> Iterator[Finding]:
-    """Report the data sources that `pawl inventory` could not read, because an installed add-on may
-    have been missed as a result."""
+    """Report the data sources that `pawl check inventory` could not read, because an installed
+    add-on may have been missed as a result."""
     for unread in facts.evidence.inventory_unread if facts.evidence else ():
         yield _unreadable_source("A000", "inventory", unread)
 
 
 @check()
 def inventoried(facts: Facts) -> Iterator[Finding]:
-    """Yield the findings of `pawl inventory`. Their codes are declared in
+    """Yield the findings of `pawl check inventory`. Their codes are declared in
     `pawl.check.inventory.inventory_checks`."""
     yield from facts.evidence.inventory if facts.evidence else ()
 
@@ -106,7 +109,7 @@ def note_findings(notes: Iterable[EvaluatedNote]) -> Iterator[Finding]:
     """
     for note in notes:
         item, minor = note.item, Minor.parse(note.item.version)
-        command = f"pawl changelog {minor.major}.{minor.minor - 1} {minor}"
+        command = f"pawl check changelog {minor.major}.{minor.minor - 1} {minor}"
         if note.warns:
             remedy = f"This note concerns {note.advisory}. `{command}` prints the full text."
             yield finding("K006", item.subject, item.title, remedy, warn=True, minor=str(minor))

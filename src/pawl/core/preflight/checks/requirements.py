@@ -89,7 +89,7 @@ def _nodes(facts: Facts) -> Iterator[Node]:
     """Yield the nodes whose kubelet the plan upgrades, with the runtime that it will use."""
     nodes = with_planned_runtimes(facts.state, facts.target).nodes
     for node in nodes if facts.touches_nodes else ():
-        if facts.target.pool in ("", facts.state.pool_of(node)):
+        if facts.target.selects_node(node, facts.state):
             yield node
 
 

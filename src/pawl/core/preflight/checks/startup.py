@@ -60,7 +60,7 @@ def _restart_test(facts: Facts) -> Callable[[Host, str], bool]:
             return False
         if component == "kubelet":
             return host.name in upgraded
-        return facts.target.pool in ("", host.node_pool)
+        return facts.target.selects_host(host, facts.state)
 
     return restarts
 

@@ -1,9 +1,9 @@
 """Find removed feature gates, flags, admission plugins and configuration kinds that are in use.
 
 A component does not start with any of these, so one matching line in a file is conclusive. The same
-rules check host files (`pawl plan`, `pawl scan`) and manifests (`pawl lint`), using the release
-data in `pawl.core.release_data`. A removed configuration field is not fatal: the kubelet and
-kube-proxy log it and continue ("Using lenient decoding as strict decoding failed").
+rules check host files (`pawl plan`, `pawl check scan`) and manifests (`pawl lint`), using the
+release data in `pawl.core.release_data`. A removed configuration field is not fatal: the kubelet
+and kube-proxy log it and continue ("Using lenient decoding as strict decoding failed").
 """
 
 from __future__ import annotations
@@ -234,7 +234,8 @@ def served_apis(upgrade: ComponentUpgrade) -> Iterator[Finding]:
                 upgrade.subject,
                 f"{ONE_RELEASE} is set: the API server still serves APIs that were removed in its "
                 "minor version, but the next minor version cannot serve them.",
-                "Run pawl scan to find the clients of these APIs, migrate them, and unset the "
+                "Run `pawl check scan` to find the clients of these APIs, migrate them, "
+                "and unset the "
                 "variable.",
                 minor=upgrade.target,
                 where=upgrade.place(variable.path, variable.line),

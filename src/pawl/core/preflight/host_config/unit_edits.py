@@ -45,7 +45,7 @@ def with_flags(unit: Unit, flags: Sequence[str]) -> dict[str, str]:
         edited = _replace(edited, old, text) if old else _append(edited, text)
     raise StepFailed(
         f"cannot edit the flags of {unit.component} in {unit.flags_file or 'its systemd unit'}. "
-        f"Make ExecStart run the {unit.component} binary directly, then run `pawl resume`."
+        f"Make ExecStart run the {unit.component} binary directly, then run `pawl run`."
     )
 
 

@@ -21,7 +21,7 @@ class GroupControl:
     def __init__(self, ctx: Context, name: str, step: str = "") -> None:
         if name not in ctx.tools.groups:
             raise StepFailed(
-                f"pawl.yaml no longer defines the group {name}. Restore it, then run `pawl resume`."
+                f"pawl.yaml no longer defines the group {name}. Restore it, then run `pawl run`."
             )
         self.name, self.driver = name, ctx.tools.groups[name]
         self._ctx, self._step = ctx, step or ctx.step.id

@@ -146,11 +146,11 @@ class MachineReplacement:
                 outcome += " The other etcd members keep serving."
                 remedy = "Fix the template or attach the member's original data disk"
                 rollback += (
-                    " If the disk is lost, run `pawl abort`, remove and add the member with "
+                    " If the disk is lost, run `pawl runs abort`, remove and add the member with "
                     "`etcdctl member`, start it on an empty data directory, and create a new plan."
                 )
         self._step_ctx.reach(FAILED, FAILED)
-        return f"{report}{outcome}{NEXT_ACTION}{remedy}, then run `pawl resume`.{rollback}"
+        return f"{report}{outcome}{NEXT_ACTION}{remedy}, then run `pawl run`.{rollback}"
 
     async def revert(self, *, has_failed: bool = False) -> None:
         """Return the old machine to service, and remove the machine that was added for it."""

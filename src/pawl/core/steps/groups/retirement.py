@@ -169,7 +169,7 @@ async def _require_no_pods(ctx: Context, name: str) -> None:
     if moving:
         raise StepFailed(
             f"node {name} is not Ready and still has {counted(len(moving), 'pod')}, which may "
-            "still be running. Recover or delete the node, then run `pawl resume`."
+            "still be running. Recover or delete the node, then run `pawl run`."
         )
 
 
@@ -199,6 +199,6 @@ async def _wait_for_detach(ctx: Context, name: str) -> None:
                 raise StepFailed(
                     f"{counted(count, 'volume', 'are')} still attached to {name} after "
                     f"{timeout:.0f} s, so the machine was kept. Check the VolumeAttachments, then "
-                    "run `pawl resume`."
+                    "run `pawl run`."
                 )
             await subscription.wait(deadline - ctx.now())

@@ -42,7 +42,7 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
     if not any(g.name == name and g.publish == action.command for g in ctx.tools.config.groups):
         raise StepFailed(
             f"the publish command of group {name} differs from the approved one. Restore it and "
-            "run `pawl resume`, or run `pawl abort` and create a new plan."
+            "run `pawl run`, or run `pawl runs abort` and create a new plan."
         )
     span = skew.api_range(await ctx.observe())
     if action.role == "worker" and (span is None or span[0] < Minor.parse(action.target)):
@@ -58,13 +58,13 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
         raise StepFailed(
             f"group {name} lost {abbreviate(lost)} while its template was published. Check that "
             "the publish command neither resizes the group nor replaces machines, then run "
-            "`pawl resume`."
+            "`pawl run`."
         )
     if changed := dict((await _other_revisions(ctx, action)).items() - others.items()):
         raise StepFailed(
             f"the publish command of group {name} also changed the template of "
             f"{abbreviate(sorted(changed))}, whose new machines could violate the version skew "
-            "policy. Restore that template, limit the command to one role, then run `pawl resume`."
+            "policy. Restore that template, limit the command to one role, then run `pawl run`."
         )
     _require_no_blocker(group)
     old = machines.remaining(await ctx.observe(), group, action.source, action.target)
@@ -74,7 +74,7 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
     if not all(m.outdated for m in old) and not (action.command and group.surges):
         why = (
             f"The template of group {name} is unchanged. Update it to {action.target} without "
-            "replacing any machine, then run `pawl resume`."
+            "replacing any machine, then run `pawl run`."
         )
         ctx.pause(why, by="pawl")
         raise Interrupted(why)
@@ -103,7 +103,7 @@ def require_published(ctx: Context, action: GroupAction, group: Group) -> None:
     if expected and group.revision not in ("", expected[-1]):
         raise StepFailed(
             f"the template of group {group.name} changed from revision {expected[-1]} to "
-            f"{group.revision} during the run. Check the template, then run `pawl abort` and "
+            f"{group.revision} during the run. Check the template, then run `pawl runs abort` and "
             "create a new plan."
         )
     _require_no_blocker(group)
@@ -112,5 +112,5 @@ def require_published(ctx: Context, action: GroupAction, group: Group) -> None:
 def _require_no_blocker(group: Group) -> None:
     for problem in (p for p in group.problems if p.kind in ("rollout-active", "unsafe-change")):
         raise StepFailed(
-            f"group {group.name}: {problem.message} {problem.remedy} Then run `pawl resume`."
+            f"group {group.name}: {problem.message} {problem.remedy} Then run `pawl run`."
         )

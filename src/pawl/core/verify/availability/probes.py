@@ -53,7 +53,7 @@ class ProbeHealth:
             return {}
         records = _tail(self._prober)
         if not is_running:
-            problem = "has exited unexpectedly. `pawl resume` starts it again"
+            problem = "has exited unexpectedly. `pawl run` starts it again"
             crashed = Availability(desired=1, has_failed=True, problem=problem)
             return {} if any(isinstance(r, Stopped) for r in records) else {PROBER: crashed}
         sent, failed = Counter[str](), Counter[str]()

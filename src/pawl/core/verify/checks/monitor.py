@@ -227,7 +227,7 @@ class MetricCheckMonitor:
                 self._pause(
                     f"Metrics have been unavailable for {format_duration(outage)}: "
                     f"{evaluation.errors[0]}. This does not mean that the cluster is unhealthy. "
-                    "Run `pawl resume` when monitoring is back, or now to continue without it."
+                    "Run `pawl run` when monitoring is back, or now to continue without it."
                 )
 
     def _pause(self, why: str) -> None:

@@ -1,7 +1,8 @@
 """Decide how fast the probes run, and whether they may write to the cluster.
 
 pawl keeps writing the current `Load` to a file. If it stops doing so, for example because it was
-killed, the run counts as paused. Without the file, as after `pawl probe start`, the load is "full".
+killed, the run counts as paused. Without the file, as after `pawl verify probe start`, the load is
+"full".
 """
 
 from __future__ import annotations

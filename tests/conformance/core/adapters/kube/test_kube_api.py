@@ -294,7 +294,7 @@ async def test_temporary_changes_are_marked_and_reverted(client: KubeClient) -> 
 
 
 async def test_tampered_marker_is_still_removed(client: KubeClient) -> None:
-    """Every drain and `pawl abort` revert all marked changes, so a bad marker must not fail
+    """Every drain and `pawl runs abort` revert all marked changes, so a bad marker must not fail
     them."""
     temporary_changes = ApiTemporaryChanges(client)
     pdbs = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"

@@ -103,12 +103,12 @@ async def require_staged(
         raise StepFailed(
             f"{image} was removed from {host} after it was staged and cannot be pulled: {error}. "
             "The kubelet removes unused images under disk pressure. Load the image on the host, "
-            "then run `pawl resume`."
+            "then run `pawl run`."
         ) from error
     if output.strip() == "other":
         raise StepFailed(
             f"the tag {image} on {host} now refers to a different image from the one that was "
-            "verified against the plan. Find out why the tag changed, then run `pawl resume`."
+            "verified against the plan. Find out why the tag changed, then run `pawl run`."
         )
 
 
@@ -119,7 +119,7 @@ async def pull(hosts: SshHosts, host: str, image: str, seconds: float) -> None:
     except StepFailed as error:
         raise StepFailed(
             f"cannot pull {image} on {host}: {error}. Push the image to that registry or load it "
-            "on the node, then run `pawl resume`."
+            "on the node, then run `pawl run`."
         ) from error
 
 
@@ -136,6 +136,6 @@ async def list_with_kubeadm(hosts: SshHosts, host: str, kubeadm: str, config: st
         raise StepFailed(
             f"`kubeadm config images list` failed on {host}: "
             f"{ran.error_line or 'unexpected output'}. "
-            "Check the kubeadm-config ConfigMap, then run `pawl resume`."
+            "Check the kubeadm-config ConfigMap, then run `pawl run`."
         )
     return listed

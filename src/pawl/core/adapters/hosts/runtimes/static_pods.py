@@ -110,7 +110,7 @@ class StaticPods:
                 if file.path is None:
                     raise StepFailed(
                         f"{image} does not contain {file.name}, and there is no local copy. Run "
-                        f"`pawl artifact fetch {component} {version}`, then `pawl resume`."
+                        f"`pawl artifact fetch {component} {version}`, then `pawl run`."
                     )
                 await self._hosts.send(host, file.path, posixpath.join(directory, file.name))
 

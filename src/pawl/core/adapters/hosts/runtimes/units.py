@@ -166,7 +166,7 @@ class Units:
         if lacking := "; ".join(installable.unmet_dependencies(output, packages)):
             raise StepFailed(
                 f"the packages of {component} {version} cannot be installed on {host}: {lacking}. "
-                "Install the missing dependencies on the host, then run `pawl resume`."
+                "Install the missing dependencies on the host, then run `pawl run`."
             )
 
     async def _upload_files(
