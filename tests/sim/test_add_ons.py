@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from itertools import count
+from itertools import count, groupby
 
 import pytest
 from msgspec.structs import replace
@@ -20,6 +20,7 @@ from pawl.core.model.settings.config import Config
 from pawl.core.planning import render
 from pawl.simulator import dry_run
 from pawl.simulator.cluster import SimCluster
+from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.virtual import run_virtual
 from support.sim.add_ons import CILIUM, INGRESS, OLD, with_add_ons
 from support.sim.harness import (
@@ -257,3 +258,62 @@ def test_plan_warns_when_a_kube_proxy_upgrade_affects_the_only_worker(
 
     (step,) = [s for s in run_virtual(scenario()).steps if s.id == "add-ons/1.37.0/kubeadm"]
     assert step.disruption.startswith(expected)
+
+
+CCM = replace(
+    INGRESS,
+    workload="kube-system/Pod/ccm",
+    version="",
+    versions={"1.36": "1.36.1", "1.37": "v1.37.1", "1.38": "1.38.0"},
+)
+CNI = replace(CILIUM, version="", versions={"1.36": "1.18.0", "1.37": "1.19.0"})
+
+
+@virtual
+async def test_add_on_versions_are_installed_once_around_each_hop() -> None:
+    cluster = SimCluster(kubeadm=True, elections=None, workers=1, kubernetes="1.35.0")
+    with_add_ons(cluster, CCM, CNI).world.add_ons[CCM.workload].instances = 3
+    plan = build_plan(cluster, TARGET, releases={"1.36": "1.36.0"})
+    steps = [s for s in plan.steps if s.phase == "control-plane" or s.id in install_step_ids(plan)]
+    assert [
+        name for name, _ in groupby(s.id.split("/")[1] for s in steps if "add-flags" not in s.id)
+    ] == [
+        *("cilium-1.18.0", "1.36.0", "ccm-1.36.1"),
+        *("cilium-1.19.0", "1.37.0", "ccm-1.37.1"),
+    ]
+    assert render.describe_target(plan).endswith(f"cilium {OLD} -> 1.19.0, ccm {OLD} -> 1.37.1")
+    for holder in ("first", "after the journal is lost"):
+        cluster.journal = MemoryJournal()
+        result = await run_plan(cluster, plan, holder=holder)
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+    assert sum(c.verb == "install-add-on" for c in cluster.world.changes) == 4
+
+
+@virtual
+async def test_missed_add_on_version_is_installed_first_and_rolled_back_last() -> None:
+    cluster = small_cluster(CCM, CNI)
+    policy = replace(cluster.config.policy, approvals=("control-plane-finalize",))
+    cluster.config = replace(cluster.config, policy=policy)
+    before = releases(cluster)
+    assert (await run_plan(cluster, build_plan(cluster, TARGET), wait=False)).outcome == "paused"
+    assert releases(cluster) == {**before, "ccm": "1.36.1", "cilium": "1.19.0"}
+    session = cluster.session("back")
+    options = await find_rollback_options(session, RUN)
+    back = (await prepare_rollback(options, session, "preflight")).plan
+    assert back is not None
+    names = [s.id.split("/")[2] for s in back.steps[-5:-1]]
+    assert names == ["1.36.0", "cilium-1.18.0", f"cilium-{OLD}", f"ccm-{OLD}"]
+    result = await run_plan(cluster, back, holder="back", run="run-back")
+    assert (result.outcome, releases(cluster)) == ("done", before), result.why
+
+
+@virtual
+async def test_static_pod_that_does_not_return_fails_the_run() -> None:
+    cluster = small_cluster(CCM)
+    pods = cluster.world.add_ons[CCM.workload]
+    pods.instances = 3
+    plan = build_plan(cluster, TARGET)
+    pods.instances = 2
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "failed"
+    assert "has fewer instances than the planned 3" in result.why

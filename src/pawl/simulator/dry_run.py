@@ -116,7 +116,7 @@ def simulate_cluster(
         )
     for add_on in state.add_ons:
         world.add_ons[add_on.workload] = SimAddOn(
-            add_on.workload, add_on.images, add_on.externally_managed
+            add_on.workload, add_on.images, add_on.externally_managed, instances=add_on.instances
         )
     world.pods.deployments.extend(
         Deployment(

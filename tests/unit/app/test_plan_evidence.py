@@ -38,7 +38,9 @@ from pawl.core.adapters.store.acknowledgements import JournalAcknowledgements
 from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import ConfigError, Refused, Unreachable
-from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.add_ons import CLOUD_CONTROLLER_UNIT, unit_add_ons
+from pawl.core.model.facts.cluster import ClusterState, Controller, Installed, Unread
 from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.findings import finding
 from pawl.core.model.plan import Plan, Target
@@ -478,6 +480,88 @@ def test_add_on_is_checked_at_the_version_that_the_plan_installs_before_the_hop(
     session.upgraded = (replace(own, when="after"),)
     with pytest.raises(Refused, match="PAWL-A001"):
         planned(session)
+
+
+AWS_CCM = "example/provider-aws/cloud-controller-manager:v1.35.1"
+PER_HOP = AddOnConfig(
+    workload="apps/Deployment/thing",
+    versions={"1.36": "1.36.2", "1.37": "1.37.3"},
+    when="after",
+    install=("x",),
+    dry_run=("-n",),
+)
+
+
+@pytest.mark.parametrize(
+    ("image", "upgrade", "expected"),
+    [
+        (AWS_CCM, None, "would run version 1.35.1 when the API servers reach 1.37"),
+        ("example/cloud-provider-gcp/cloud-controller-manager:v35.0.0", None, "reach 1.37"),
+        (AWS_CCM, replace(PER_HOP, versions={"1.37": "1.37.3"}), "reach 1.37"),
+        (AWS_CCM, replace(PER_HOP, versions={}, version="1.37.3"), "reach 1.37"),
+        (AWS_CCM, replace(PER_HOP, when="before"), "1.36.2 while the API servers run 1.35"),
+        (AWS_CCM, replace(PER_HOP, versions={"1.36": "1.37.3"}), "while the API servers run 1.36"),
+    ],
+)
+def test_cloud_controller_skew_is_a_blocker(
+    image: str, upgrade: AddOnConfig | None, expected: str
+) -> None:
+    session = ScriptedSession(cluster(kubernetes="1.35.2"), depends=runs(image))
+    session.upgraded = (upgrade,) if upgrade else ()
+    (blocker,) = [f for f in found(session).evidence.inventory if f.is_blocking]
+    assert (blocker.code, blocker.subject) == ("PAWL-A011", "Deployment apps/thing")
+    assert expected in blocker.message
+
+
+@pytest.mark.parametrize("image", [AWS_CCM, "example/cluster-autoscaler:v1.35.0"])
+def test_add_on_with_a_version_for_each_hop_has_no_findings(image: str) -> None:
+    session = ScriptedSession(cluster(kubernetes="1.35.2"), depends=runs(image))
+    assert found(session).evidence.inventory
+    session.upgraded = (PER_HOP,)
+    assert found(session).evidence.inventory == ()
+
+
+@pytest.mark.parametrize(
+    ("image", "release"),
+    [(AWS_CCM.replace("35", "36"), "1.37 after"), ("x/amazon-k8s-cni:v1.19.0-eksbuild.1", "1.23")],
+)
+def test_plan_recommends_a_release_of_the_aws_add_ons(image: str, release: str) -> None:
+    (advice,) = planned(ScriptedSession(cluster(), depends=runs(image))).findings
+    assert advice.remedy.startswith(f"Upgrade the add-on to {release}")
+
+
+def test_unrecognized_cloud_controller_is_reported_without_blocking() -> None:
+    flags = ("--cloud-provider=external",)
+    state = edits.installed(cluster(), "cp-1", "kube-controller-manager", flags=flags)
+    session = ScriptedSession(state, depends=runs("x/hcloud-cloud-controller-manager:v1.26.0"))
+    assert [f.code for f in planned(session).findings] == ["PAWL-A003"]
+
+
+def test_cloud_controller_unit_is_upgraded_by_its_install_command() -> None:
+    state, name = cluster(kubernetes="1.35.2"), "cloud-controller-manager"
+    unit = Installed(
+        component=name, state="up", selected_version="1.35.1", running_version="1.35.1"
+    )
+    hosts = tuple(
+        replace(h, installed=(*h.installed, unit)) if h.name == "cp-1" else h for h in state.hosts
+    )
+    controller = Controller(component=name, host="cp-1", version="1.35.1", healthy=True)
+    state = replace(state, hosts=hosts, controllers=(*state.controllers, controller))
+    session = ScriptedSession(replace(state, add_ons=unit_add_ons(hosts)))
+
+    async def scenario() -> Plan:
+        goal = parse_goal(to="1.37.0", release=["1.36=1.36.0"])
+        collector = make_collector(session, changelog="not needed")
+        return await compute_plan(
+            goal, session.config, session.state, check_compatibility=collector
+        )
+
+    with pytest.raises(Refused) as refused:
+        anyio.run(scenario)
+    assert [f.code for f in refused.value.blockers] == ["PAWL-A011"]
+    session.upgraded = (replace(PER_HOP, workload=CLOUD_CONTROLLER_UNIT),)
+    kinds = [step.action.kind for step in anyio.run(scenario).steps if name in step.id]
+    assert kinds == ["install-add-on", "soak"] * 2
 
 
 def test_each_hop_has_its_own_verdict(tmp_path: Path) -> None:

@@ -34,7 +34,7 @@ from pawl.core.model.findings import Finding
 from pawl.core.model.plan import SkippedCheck, Target
 from pawl.core.model.release_notes import URGENT, Acknowledgement, ReleaseNote
 from pawl.core.model.settings.config import Config
-from pawl.core.model.settings.layout import WORKER
+from pawl.core.model.settings.layout import CLOUD_CONTROLLER, WORKER
 from pawl.core.model.version import Minor, Version
 from pawl.core.preflight import skew
 from pawl.core.preflight.add_ons import add_ons_in_scope, is_outdated
@@ -236,6 +236,7 @@ class PreflightCollector:
             return (), ()
         minor = Minor.parse(covered)
         from pawl.app.check.release_data import load_addon_table
+        from pawl.check.inventory.cloud_controller import skew_findings
         from pawl.check.inventory.inventory import build_inventory, plan_findings
 
         addons = load_addon_table(self.session.config.findings.addons)
@@ -246,10 +247,17 @@ class PreflightCollector:
         facts = with_upgraded_addons(facts, state, target, self.session.config)
         span = skew.api_range(state)
         start = min(span[0], minor) if span else minor
+        upgrades = add_ons_in_scope(target, self.session.config)
         inventory = build_inventory(
-            facts, to=str(minor), knowledge=self.knowledge, addons=addons, start=str(start)
+            facts,
+            to=str(minor),
+            knowledge=self.knowledge,
+            addons=addons,
+            start=str(start),
+            upgrades=upgrades,
         )
-        return plan_findings(inventory), inventory.unread
+        violations = skew_findings(inventory, addons, state, upgrades)
+        return (*plan_findings(inventory), *violations), inventory.unread
 
     async def _validate_flags_on_hosts(
         self, state: ClusterState, target: Target, readings: Sequence[HostConfigSnapshot]
@@ -276,7 +284,7 @@ class PreflightCollector:
             (component, version)
             for version in versions
             for component in components_to_upgrade(target)
-            if any(r.use.of(component) for r in readings)
+            if component != CLOUD_CONTROLLER and any(r.use.of(component) for r in readings)
         ]
         return await validate_flags_locally(
             self.session.flag_validator, readings, binaries, target.kubernetes
@@ -328,7 +336,7 @@ def with_upgraded_addons(
     new_releases = {
         addon.workload: addon.release
         for addon in add_ons_in_scope(target, config)
-        if addon.when == "before" and is_outdated(addon, state)
+        if addon.version and addon.when == "before" and is_outdated(addon, state, target)
     }
 
     def upgraded(w: WorkloadFact) -> WorkloadFact:

@@ -21,14 +21,16 @@ import msgspec
 
 from pawl.check.inventory.images import Image
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.version import Minor, Version
+from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.release_data.bundle import table_json
 
 Basis = Literal["supported", "required", "tested", "client-go"]
-Rule = Literal["", "same-minor", "kube-proxy", "independent"]
+Rule = Literal["", "same-minor", "cloud-controller", "kube-proxy", "independent"]
 Verdict = Literal["supported", "unsupported", "untested", "breaks", "independent", "unknown"]
 When = Literal["", "before", "with", "after"]
 
+OLDEST_CLOUD_CONTROLLER_MINOR = 18
+"""Lower numbers are a provider's own, such as cloud-provider-azure 1.1 for Kubernetes 1.22."""
 MAX_KUBE_PROXY_SKEW = 3
 """Maximum number of minor versions by which kube-proxy may be older than the API server. It must
 never be newer.
@@ -96,6 +98,7 @@ class Addon(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         charts: The names of its Helm charts.
         rule: `same-minor` or `kube-proxy` if its version tracks the Kubernetes version, or
             `independent` if the project deliberately publishes no compatibility matrix.
+            `cloud-controller` is like `same-minor`, and a plan also enforces the skew policy.
         source: The source of `rule`.
         as_of: The date on which `source` was current.
     """
@@ -209,6 +212,8 @@ def evaluate_hops(addon: Addon, version: str, path: Sequence[str]) -> tuple[Hop,
             hops.append(_kube_proxy(hop, installed, start, minor))
         elif addon.rule == "same-minor":
             hops.append(_same_minor(hop, installed, minor))
+        elif addon.rule == "cloud-controller":
+            hops.append(_cloud_controller(hop, installed, minor))
         else:
             evaluation = _by_rows(hop, addon, installed, minor)
             hops.append(
@@ -249,6 +254,29 @@ def _same_minor(hop: functools.partial[Hop], installed: Version, minor: Minor) -
         return hop(verdict="supported", why=f"its minor version matches Kubernetes {minor}")
     why = f"its minor version must match Kubernetes: install {minor}.x after the control plane"
     return hop(verdict="untested", why=why, upgrade_to=str(minor), when="after")
+
+
+def cloud_controller_minor(version: str) -> Minor | None:
+    """Return the Kubernetes minor version of a cloud controller manager release, if it is known.
+
+    Most providers release 1.33.x for Kubernetes 1.33, and cloud-provider-gcp releases 33.x.y.
+    """
+    line = minor_of(version)
+    if line is None:
+        return None
+    number = line.minor if line.major == 1 else line.major
+    return Minor(1, number) if number >= OLDEST_CLOUD_CONTROLLER_MINOR else None
+
+
+def _cloud_controller(hop: functools.partial[Hop], installed: Version, minor: Minor) -> Hop:
+    built_for = cloud_controller_minor(str(installed))
+    if built_for is None:
+        return hop(verdict="unknown", why="its version does not follow the Kubernetes version")
+    why = f"the cloud controller manager is built for Kubernetes {built_for}"
+    if built_for >= minor:
+        return hop(verdict="supported" if built_for == minor else "unsupported", why=why)
+    line = str(minor if installed.major == 1 else minor.minor)
+    return hop(verdict="untested", why=why, upgrade_to=line, when="after")
 
 
 def _by_rows(hop: functools.partial[Hop], addon: Addon, installed: Version, minor: Minor) -> Hop:

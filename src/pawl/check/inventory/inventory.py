@@ -6,10 +6,12 @@ from collections.abc import Sequence
 
 from pawl.check.inventory import assemble, compat, inventory_checks, rbac
 from pawl.check.inventory.facts import InventoryFacts
+from pawl.check.inventory.planned import with_planned_hops
 from pawl.check.inventory.report import Inventory
 from pawl.check.ownership import Ownership
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import Finding
+from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.version import Minor
 from pawl.core.release_data.queries import require_known_minor
 from pawl.core.release_data.store import ReleaseData
@@ -23,12 +25,14 @@ def build_inventory(
     ownership: Ownership | None = None,
     addons: Sequence[compat.Addon] | None = None,
     start: str = "",
+    upgrades: Sequence[AddOnConfig] = (),
 ) -> Inventory:
     """Build the inventory of API clients and add-ons for an upgrade to the minor version `to`.
 
     Args:
         start: The minor version that the API servers emulate, if it differs from their binary
             version.
+        upgrades: The add-ons that the plan upgrades.
 
     Raises:
         ConfigError: The target is not in the release data or is older than the cluster.
@@ -36,6 +40,7 @@ def build_inventory(
     addons = compat.shipped() if addons is None else addons
     hops = path(start or facts.server, require_known_minor(knowledge, to))
     found = assemble.clients(facts, ownership or Ownership(), addons, hops)
+    found = tuple(with_planned_hops(client, upgrades, addons, hops) for client in found)
     notes = [*rbac.resolve(facts).dangling]
     if not facts.calls_read:
         notes.append(

@@ -56,6 +56,11 @@ class Client(msgspec.Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
 
     @property
+    def workload(self) -> str:
+        """The workload's name in the format of `add_ons` in pawl.yaml."""
+        return f"{self.namespace}/{self.kind}/{self.name}"
+
+    @property
     def ref(self) -> str:
         return f"{self.kind} {self.namespace}/{self.name}"
 

@@ -1,7 +1,7 @@
 """Plans add-on upgrades and their rollbacks.
 
 The add-ons that kubeadm manages are upgraded after the last API server. Add-ons that are configured
-in pawl.yaml are upgraded either at the start of the plan or after the last node.
+in pawl.yaml are upgraded at the start of the plan, after the last node, or in each hop.
 """
 
 from __future__ import annotations
@@ -14,11 +14,16 @@ from msgspec.structs import replace
 
 from pawl.core.model.actions import InstallAddOn, SetAddOnImages, Soak, UpgradeAddOns
 from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS, name_of, release_of, workers
-from pawl.core.model.settings.add_ons import with_version
+from pawl.core.model.settings.add_ons import AddOnConfig, with_version
 from pawl.core.model.version import Version
 from pawl.core.planning.draft import Draft
 from pawl.core.preflight import coredns
-from pawl.core.preflight.add_ons import add_ons_in_scope, is_outdated
+from pawl.core.preflight.add_ons import (
+    add_ons_in_scope,
+    is_outdated,
+    pending_releases,
+    releases_before_hop,
+)
 
 _ROLLING_UPDATE_RISK = "A rolling update replaces the add-on's pods on all nodes."
 
@@ -84,11 +89,34 @@ def plan_configured_add_ons(draft: Draft, when: Literal["before", "after"]) -> N
     """Add an install step and a soak step to the plan for each add-on in pawl.yaml that is upgraded
     at this stage. `when` is "before" or "after" the rest of the upgrade."""
     for add_on in add_ons_in_scope(draft.target, draft.config):
-        if add_on.when != when or not is_outdated(add_on, draft.state):
-            continue
-        old = release_of(draft.state.add_on(add_on.workload))
+        if (
+            add_on.version
+            and add_on.when == when
+            and is_outdated(add_on, draft.state, draft.target)
+        ):
+            _upgrade(draft, add_on, [add_on.release])
+
+
+def plan_hop_add_ons(draft: Draft, hop: Version, when: Literal["before", "after"]) -> None:
+    """Add the upgrades of the add-ons with `versions` that are due before or after the control
+    plane reaches `hop`. This includes the releases that an interrupted upgrade did not install."""
+    due = releases_before_hop if when == "before" else pending_releases
+    for add_on in draft.config.add_ons:
+        if add_on.versions:
+            running = release_of(draft.state.add_on(add_on.workload))
+            _upgrade(draft, add_on, due(add_on, running, hop.minor_line))
+
+
+def _upgrade(draft: Draft, add_on: AddOnConfig, releases: list[str]) -> None:
+    for release in releases:
+        found = draft.state.add_on(add_on.workload)
         action = InstallAddOn(
-            workload=add_on.workload, old=old, new=add_on.release, install=add_on.install, when=when
+            workload=add_on.workload,
+            old=release_of(found),
+            new=release,
+            install=add_on.install,
+            when=add_on.when,
+            instances=found.instances if found else 0,
         )
         _install(draft, action)
         draft.add(
@@ -100,7 +128,7 @@ def plan_configured_add_ons(draft: Draft, when: Literal["before", "after"]) -> N
 
 def roll_back_configured_add_on(draft: Draft, action: InstallAddOn) -> None:
     """Add the step that reinstalls the previous release of an add-on configured in pawl.yaml."""
-    _install(draft, replace(action, old=action.new, new=action.old))
+    _install(draft, replace(action, old=action.new, new=action.old, later=()))
 
 
 def _step_id_prefix(action: InstallAddOn) -> str:
@@ -108,6 +136,10 @@ def _step_id_prefix(action: InstallAddOn) -> str:
 
 
 def _install(draft: Draft, action: InstallAddOn) -> None:
+    for index, step in enumerate(draft.steps):
+        if isinstance(step.action, InstallAddOn) and step.action.workload == action.workload:
+            superseded = replace(step.action, later=(*step.action.later, action.new))
+            draft.steps[index] = replace(step, action=superseded)
     command = shlex.join(with_version(action.install, action.new))
     dry_runs = "" if action.is_rollback else f", after dry runs with {action.old} and {action.new}"
     draft.add(

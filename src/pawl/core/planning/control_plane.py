@@ -9,7 +9,7 @@ then, a rollback to the old binary is safe, because nothing unknown to it has be
 Without emulation, one canary API server is upgraded first and soaks (`pawl.core.preflight.canary`).
 The point of no return comes before the second API server.
 
-kube-controller-manager, kube-scheduler and cloud-controller-manager are upgraded after *every* API
+kube-controller-manager and kube-scheduler are upgraded after *every* API
 server is finalized. The skew policy forbids them to be newer than the version that the oldest API
 server emulates (KEP-4330), and always allows them to be one minor version older, so an earlier
 upgrade has no benefit. The exception is a kubeadm node whose kubelet and controllers connect only
@@ -35,6 +35,7 @@ from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller, Node
 from pawl.core.model.facts.effective_version import effective_api_server_minor
+from pawl.core.model.settings.layout import CLOUD_CONTROLLER
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import groups
 from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgrade_order
@@ -71,9 +72,9 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
         return
     if target < max(versions):
         servers = [(API_SERVER, a.host) for a in draft.state.api_servers]
-        controllers = [(c.component, c.host) for c in draft.state.controllers]
+        controllers = [(c.component, c.host) for c in _controllers(draft)]
         roll_back_control_plane(draft, dict.fromkeys((*servers, *controllers), target))
-        running = [version_of(c.component, c, draft.state) for c in draft.state.controllers]
+        running = [version_of(c.component, c, draft.state) for c in _controllers(draft)]
         if any(
             v is not None and v < target for v in running
         ):  # Only the API servers were upgraded.
@@ -92,6 +93,11 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
     plan_config_update(draft, "control-plane")
     _finalize(draft, target, old, vip_holders)
     _upgrade_controllers(draft, target)
+
+
+def _controllers(draft: Draft) -> list[Controller]:
+    """Return the controllers that are part of a Kubernetes release."""
+    return [c for c in draft.state.controllers if c.component != CLOUD_CONTROLLER]
 
 
 def _oldest_effective(state: ClusterState, versions: list[Version]) -> Minor:
@@ -131,7 +137,7 @@ def _stage(draft: Draft, target: Version) -> None:
     with draft.parallel(earlier):
         for server in sorted(draft.state.api_servers, key=lambda a: a.host):
             components: dict[str, ApiServer | Controller | Node] = {API_SERVER: server}
-            components |= {c.component: c for c in draft.state.controllers if c.host == server.host}
+            components |= {c.component: c for c in _controllers(draft) if c.host == server.host}
             if node := combined_restart_node(draft, server.host, target):
                 components["kubelet"] = node
             for component, fact in sorted(components.items()):
@@ -324,7 +330,7 @@ def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: s
 
 def _upgrade_controllers(draft: Draft, target: Version) -> None:
     for component in CONTROLLERS:
-        instances = [c for c in draft.state.controllers if c.component == component]
+        instances = [c for c in _controllers(draft) if c.component == component]
         for c in sorted(instances, key=lambda c: (c.healthy, c.leader, c.host)):
             current = version_of(c.component, c, draft.state)
             if current is not None and current > target:

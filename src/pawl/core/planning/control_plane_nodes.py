@@ -26,6 +26,7 @@ from pawl.core.model.facts.cluster import (
     Node,
 )
 from pawl.core.model.plan import Target
+from pawl.core.model.settings.layout import CLOUD_CONTROLLER
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import maintenance
 from pawl.core.planning.draft import Draft
@@ -122,4 +123,4 @@ def finalize_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: V
 
 
 def _controllers(host: str, state: ClusterState) -> list[Controller]:
-    return [c for c in state.controllers if c.host == host]
+    return [c for c in state.controllers if c.host == host and c.component != CLOUD_CONTROLLER]

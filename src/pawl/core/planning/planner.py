@@ -225,6 +225,8 @@ def _with_skip_refusal(blockers: list[Finding], refusal: str, state: ClusterStat
 def _is_already_reported(problem: Finding, blockers: Sequence[Finding]) -> bool:
     """Return whether a problem that the planner found has already been reported by a preflight
     check."""
+    if problem.code == "PAWL-P004" and any(f.code == "PAWL-A011" for f in blockers):
+        return True  # The skew of a cloud controller manager unit makes many steps unsafe.
     # While a component is down, its version can be unknown, and stopping another one is unsafe.
     causes = (*OUTAGES, "PAWL-C008")
     return problem.code in ("PAWL-P002", "PAWL-P004") and any(f.code in causes for f in blockers)
@@ -298,7 +300,9 @@ def _kubernetes(draft: Draft, target: Version) -> None:
     for hop in path:
         if draft.includes("nodes"):
             _upgrade_lagging_nodes(draft, hop)
+        add_ons.plan_hop_add_ons(draft, hop, "before")
         plan_control_plane(draft, hop)
+        add_ons.plan_hop_add_ons(draft, hop, "after")
     complete_etcd(draft)
     if draft.includes("nodes"):
         plan_nodes(draft, target)

@@ -61,9 +61,11 @@ def describe_target(plan: Plan) -> str:
     if t.etcd:
         current = ", ".join(plan.source.versions.get("etcd", ())) or "unknown"
         parts.append(f"etcd {current} -> {t.etcd}")
+    first_versions: dict[str, str] = {}
     for action in (s.action for s in plan.steps):
         if isinstance(action, InstallAddOn):
-            parts.append(f"{name_of(action.workload)} {action.old} -> {action.new}")
+            old = first_versions.setdefault(action.workload, action.old)
+            parts += [] if action.later else [f"{name_of(action.workload)} {old} -> {action.new}"]
         elif isinstance(action, SetAddOnImages):
             parts.append(f"{name_of(action.workload)} -> previous image")
     runtimes = [s.action.maintenance for s in plan.steps if s.action.maintenance.containerd]

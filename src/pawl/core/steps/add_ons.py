@@ -5,15 +5,19 @@ from __future__ import annotations
 from pawl.core.engine.context import Context
 from pawl.core.model.actions import InstallAddOn, SetAddOnImages, UpgradeAddOns
 from pawl.core.model.binaries import HostComponent
-from pawl.core.model.errors import StepFailed
+from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS, name_of, release_of
 from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.run_state import STALLED_ROLLOUT
 from pawl.core.model.settings.add_ons import AddOnConfig
+from pawl.core.model.similar_findings import describe_unread
 from pawl.core.steps import component, staging
 from pawl.core.steps.executors import performs
 from pawl.core.steps.pod_network import require_pod_network
+
+INSTANCE_POLL_SECONDS = 5.0
+"""Static pods and systemd units are polled slowly, because each poll observes the whole cluster."""
 
 
 @performs(UpgradeAddOns)
@@ -66,6 +70,8 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
         _approved_settings(action, ctx),
     )
     running = release_of(await _read(ctx, workload))
+    if running in action.later:  # The journal was lost.
+        return f"{name} already runs {running}."
     if running not in (action.old, action.new):
         raise StepFailed(
             f"{name} runs {running or 'an image without a version'}, but the plan changes it from "
@@ -80,6 +86,8 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
     ctx.waiting(f"the command that installs {name} {action.new} is running.")
     async with ctx.effect("install-add-on", f"{workload} {action.new}", on_host=False):
         await ctx.tools.add_ons.install(settings, action.new)
+    if action.instances:
+        await _wait_for_instances(action, ctx)
     if (running := release_of(await _read(ctx, workload))) != action.new:
         raise StepFailed(
             f"the command that installs {name} {action.new} succeeded, but {workload} runs "
@@ -102,8 +110,41 @@ def _approved_settings(action: InstallAddOn, ctx: Context) -> AddOnConfig:
     )
 
 
+async def _find(ctx: Context, workload: str) -> AddOn | None:
+    if workload.split("/")[1] not in ("Pod", "Unit"):
+        return await ctx.tools.add_ons.read(workload)
+    await ctx.observe_all()
+    found = ctx.state.add_on(workload)
+    if found is None and not ctx.state.complete:
+        raise Temporary(f"cannot read {workload}: {describe_unread(ctx.state.unread)}", 5.0)
+    return found
+
+
+async def _wait_for_instances(action: InstallAddOn, ctx: Context) -> None:
+    """Wait until all static pods or systemd units of the add-on run the new version.
+
+    The kubelet replaces a mirror pod some time after its manifest has changed, and does not
+    recreate the pod if the manifest is invalid.
+    """
+
+    async def blocker() -> str | None:
+        ctx.safe_point()
+        found = await _find(ctx, action.workload)
+        if found is None or found.instances < action.instances:
+            return f"{action.workload} has fewer instances than the planned {action.instances}"
+        if release_of(found) != action.new:
+            return f"{action.workload} does not run {action.new}"
+        return found.rolling or None
+
+    if reason := await ctx.poll(blocker, ctx.timeouts.daemonsets_ready, INSTANCE_POLL_SECONDS):
+        raise StepFailed(
+            f"{reason}. Check its manifest or systemd unit on each host, then run `pawl run`. "
+            f"{ctx.rollback_advice()}"
+        )
+
+
 async def _read(ctx: Context, workload: str) -> AddOn:
-    found = await ctx.tools.add_ons.read(workload)
+    found = await _find(ctx, workload)
     if found is None:
         raise StepFailed(f"{workload} no longer exists. Find out why, then create a new plan.")
     return found

@@ -1,4 +1,4 @@
-"""Upgrade the controller manager, scheduler, cloud controller manager or kube-proxy on one host.
+"""Upgrade the controller manager, scheduler or kube-proxy on one host.
 
 These components need no drain. Another replica takes over a controller's Lease, and kube-proxy's
 rules stay in place during its restart. A controller manager does not release its Lease when it

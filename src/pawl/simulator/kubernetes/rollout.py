@@ -23,6 +23,7 @@ class SimAddOn:
     """The versions of the simulated add-on whose pods never become Ready."""
     unknown: set[str] = field(default_factory=set)
     """The versions of the simulated add-on for which the install command fails."""
+    instances: int = 0
     max_unavailable: int = 1
     """The number of dead nodes that stall a DaemonSet's rollout."""
 
@@ -52,6 +53,7 @@ class SimAddOn:
             externally_managed=self.externally_managed,
             unready=dead + (self.complete_at == inf) if is_daemonset else 0,
             outdated=outdated if is_daemonset else 0,
+            instances=self.instances,
         )
 
     def _pods(self, nodes: int) -> int:

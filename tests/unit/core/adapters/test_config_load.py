@@ -441,3 +441,23 @@ def test_invalid_concurrency_limit_names_the_valid_forms(
     (problem,) = problems(valid_config, tmp_path)
     assert problem.startswith("policy.limits.pools.web.max_unavailable: invalid value")
     assert "percentage from 1% to 100%" in problem
+
+
+@pytest.mark.parametrize(
+    ("versions", "error"),
+    [
+        ({}, "set either `version` or `versions`"),
+        ({1.30: "1.30.0"}, "quote the Kubernetes versions"),
+        ({"1.33.1": "1.33.0"}, "is not a Kubernetes minor version"),
+        ({"1.33": "latest"}, "is not a release version"),
+        ({"1.33": "2.0.0", "1.34": "1.0.0"}, "has an older add-on version"),
+    ],
+)
+def test_invalid_add_on_versions_are_reported(
+    valid_config: dict[str, Any], tmp_path: Path, versions: object, error: str
+) -> None:
+    add_on = {"workload": "kube-system/Pod/ccm", "install": ["{version}"], "dry_run": ["-n"]}
+    valid_config["add_ons"] = [{**add_on, "versions": {"1.33": "v1.33.0"}}]
+    assert load(valid_config, tmp_path).add_ons[0].versions
+    valid_config["add_ons"] = [{**add_on, "versions": versions}]
+    assert error in " ".join(problems(valid_config, tmp_path))

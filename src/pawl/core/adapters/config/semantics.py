@@ -22,14 +22,14 @@ from pawl.core.adapters.config.structure import convert, local_paths, spelling_h
 from pawl.core.model.actions import KINDS
 from pawl.core.model.dates import is_iso_date
 from pawl.core.model.endpoints import is_host, is_ip
-from pawl.core.model.facts.add_ons import name_of
+from pawl.core.model.facts.add_ons import CLOUD_CONTROLLER_UNIT, name_of
 from pawl.core.model.settings.add_ons import VERSION, AddOnConfig
 from pawl.core.model.settings.artifacts import SOURCES
 from pawl.core.model.settings.config import CLUSTER_NAME, Config
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.settings.layout import COMPONENTS
 from pawl.core.model.settings.schedule import Freeze, Window
-from pawl.core.model.version import parse_reported_version
+from pawl.core.model.version import Minor, Version, minor_of, parse_reported_version
 from pawl.core.scheduling import windows
 
 _PRIVATE = tuple(
@@ -37,7 +37,7 @@ _PRIVATE = tuple(
     for n in ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "198.18.0.0/15")
 )
 """Private networks (RFC 1918) and the benchmarking range that test clusters use (RFC 2544)."""
-_WORKLOAD = re.compile(r"[a-z0-9-]+/(DaemonSet|Deployment|StatefulSet)/[a-z0-9][a-z0-9.-]*")
+_WORKLOAD = re.compile(r"[a-z0-9-]+/(DaemonSet|Deployment|StatefulSet|Pod)/[a-z0-9][a-z0-9.-]*")
 
 
 def resolve_path(base: Path, given: str) -> Path:
@@ -338,18 +338,28 @@ def _terraform_problems(at: str, parent: Mapping[str, Any]) -> Iterator[str]:
 def _add_on_problems(add_ons: list[Any]) -> Iterator[str]:
     names: set[str] = set()
     for index, each in enumerate(add_ons):
+        versions = section(each, "versions") if isinstance(each, Mapping) else {}
+        if not all(isinstance(minor, str) for minor in versions):  # YAML reads 1.30 as 1.3
+            yield f'add_ons[{index}].versions: quote the Kubernetes versions, as in "1.30"'
         with contextlib.suppress(msgspec.ValidationError):
             add_on, at = convert(each, AddOnConfig), f"add_ons[{index}]"
-            if not _WORKLOAD.fullmatch(add_on.workload):
+            if (
+                not _WORKLOAD.fullmatch(add_on.workload)
+                and add_on.workload != CLOUD_CONTROLLER_UNIT
+            ):
                 yield (
                     f"{at}.workload: `{add_on.workload}` is not NAMESPACE/KIND/NAME of a "
                     "DaemonSet, "
-                    "Deployment or StatefulSet, such as kube-system/DaemonSet/cilium"
+                    "Deployment, StatefulSet or static Pod, such as kube-system/DaemonSet/cilium"
                 )
             if (name := name_of(add_on.workload)) in names:
                 yield f"{at}.workload: `{name}` is listed twice; remove one entry"
             names.add(name)
-            if parse_reported_version(add_on.version) != add_on.release:
+            if bool(add_on.version) == bool(add_on.versions):
+                yield f"{at}: set either `version` or `versions`"
+            elif add_on.versions:
+                yield from _add_on_version_problems(f"{at}.versions", add_on.versions)
+            elif parse_reported_version(add_on.version) != add_on.release:
                 yield f"{at}.version: `{add_on.version}` is not a release version, such as 1.18.3"
             if not any(VERSION in word for word in add_on.install):
                 yield (
@@ -358,6 +368,19 @@ def _add_on_problems(add_ons: list[Any]) -> Iterator[str]:
                 )
             if not add_on.dry_run:
                 yield f"{at}.dry_run: is empty; list the arguments that make the command a dry run"
+
+
+def _add_on_version_problems(at: str, versions: Mapping[str, str]) -> Iterator[str]:
+    valid = {}
+    for minor, version in versions.items():
+        if not minor_of(minor) or str(minor_of(minor)) != minor:
+            yield f'{at}: `{minor}` is not a Kubernetes minor version, such as "1.33"'
+        elif parse_reported_version(version) != version.removeprefix("v"):
+            yield f"{at}: `{version}` is not a release version, such as 1.18.3"
+        else:
+            valid[Minor.parse(minor)] = Version.parse(version)
+    if [valid[minor] for minor in sorted(valid)] != sorted(valid.values()):
+        yield f"{at}: a later Kubernetes version has an older add-on version; correct the entry"
 
 
 def _hook_problems(hooks: list[Any]) -> Iterator[str]:

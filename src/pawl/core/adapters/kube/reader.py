@@ -15,6 +15,7 @@ from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.objects import LeaseObject, WorkloadObject
 from pawl.core.adapters.kube.pods import CORDONED_BY
 from pawl.core.adapters.kube.rollouts import as_add_on
+from pawl.core.adapters.kube.static_add_ons import read_static_add_ons
 from pawl.core.drain.inventory.api_objects import BudgetPart, BudgetStatusPart, NodePart
 from pawl.core.drain.inventory.api_pods import PlacedPod
 from pawl.core.drain.inventory.facts import ZONE
@@ -132,6 +133,9 @@ class KubeReader:
                 for kind in WORKLOAD_KINDS
             )
         )
+        static = await read_source(
+            "static pods", read_static_add_ons(self._client, self._add_ons), []
+        )
         pod_counts = Counter(p.node for p in pods if not p.finished)
         by_kind = dict(zip(WORKLOAD_KINDS, sets, strict=True))
         return KubeFacts(
@@ -143,7 +147,8 @@ class KubeReader:
                 for kind, objects in sorted(by_kind.items())
                 for o in objects
                 if f"{o.metadata.namespace}/{kind}/{o.metadata.name}" in self._add_ons
-            ),
+            )
+            + tuple(static),
             leases=_holders(leaders),
             unread=tuple(unread),
         )

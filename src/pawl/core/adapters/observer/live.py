@@ -36,7 +36,7 @@ from pawl.core.adapters.observer.controllers import controllers_of, leaders_in
 from pawl.core.drain.inventory.api_objects import NodePart
 from pawl.core.kubeconfig.credential import CredentialsUnavailable
 from pawl.core.model.errors import InspectionFailed, PawlError
-from pawl.core.model.facts.add_ons import add_on_workloads
+from pawl.core.model.facts.add_ons import add_on_workloads, unit_add_ons
 from pawl.core.model.facts.cluster import (
     ApiServer,
     BalancerMember,
@@ -153,7 +153,7 @@ class LiveObserver:
             unavailable_apis=unavailable_apis,
             budgets=kube.budgets,
             workloads=kube.workloads,
-            add_ons=kube.add_ons,
+            add_ons=(*kube.add_ons, *unit_add_ons(hosts)),
             unread=(*failures, *etcd_unread, *kube.unread, *unlisted),
         )
 

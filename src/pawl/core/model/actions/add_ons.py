@@ -96,7 +96,9 @@ class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
     """Run an add-on's install command to change the add-on from version `old` to version `new`, and
     wait for its rollout.
 
-    `install` is the approved command from pawl.yaml, with the placeholder `{version}`.
+    `install` is the approved command from pawl.yaml, with the placeholder `{version}`. `later`
+    lists the versions that later steps of the plan install. `instances` is `AddOn.instances` at
+    planning time.
     """
 
     SECONDS = 10.0
@@ -107,6 +109,12 @@ class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
     new: VersionText
     install: tuple[str, ...]
     when: Literal["before", "after"]
+    later: tuple[VersionText, ...] = ()
+    instances: int = 0
+
+    def is_applied(self, state: ClusterState) -> bool:
+        """Return whether the add-on runs the version of this step or of a later step."""
+        return add_ons.release_of(state.add_on(self.workload)) in (self.new, *self.later)
 
     @property
     def is_rollback(self) -> bool:
@@ -119,7 +127,7 @@ class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
         Only the journal shows whether the command has also updated the add-on's other objects.
         """
         running = add_ons.release_of(state.add_on(self.workload))
-        return False if running and running != self.new else None
+        return False if running and not self.is_applied(state) else None
 
     def after(self, state: ClusterState) -> ClusterState:
         found = state.add_on(self.workload)

@@ -12,7 +12,7 @@ CONTROLLERS = ("kube-controller-manager", "kube-scheduler", "cloud-controller-ma
 
 
 class UpgradeController(ComponentAction, frozen=True, kw_only=True, tag="upgrade-controller"):
-    """Upgrade kube-controller-manager, kube-scheduler or cloud-controller-manager on one host."""
+    """Upgrade kube-controller-manager or kube-scheduler on one host."""
 
     SECONDS = 1.5
     ON_CONTROL_PLANE = True

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Literal
 
 from msgspec.structs import replace
 
-from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.facts.images import (
     FROZEN_REGISTRY,
     REGISTRY,
@@ -17,11 +19,13 @@ from pawl.core.model.facts.images import (
 )
 from pawl.core.model.facts.workloads import AddOn, Images
 from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.layout import CLOUD_CONTROLLER
 from pawl.core.model.version import Version
 from pawl.core.model.version_table import KUBEADM_NEW_REGISTRY_SINCE
 
 KubeadmName = Literal["kube-proxy", "coredns"]
 KUBE_PROXY = "kube-system/DaemonSet/kube-proxy"
+CLOUD_CONTROLLER_UNIT = f"systemd/Unit/{CLOUD_CONTROLLER}"
 KUBEADM_ADD_ONS: dict[str, KubeadmName] = {
     KUBE_PROXY: "kube-proxy",
     "kube-system/Deployment/coredns": "coredns",
@@ -68,8 +72,42 @@ def as_kubeadm_names(images: Images, kubeadm: str) -> Images:
 def with_add_on(state: ClusterState, add_on: AddOn) -> ClusterState:
     """Return a copy of the cluster state in which this add-on replaces the existing entry for the
     same workload."""
+    if add_on.workload == CLOUD_CONTROLLER_UNIT:
+        for host in {c.host for c in state.controllers if c.component == CLOUD_CONTROLLER}:
+            state = edits.controller(state, CLOUD_CONTROLLER, host, version=release_of(add_on))
+            state = edits.started(state, host, CLOUD_CONTROLLER, release_of(add_on))
     add_ons = (add_on if a.workload == add_on.workload else a for a in state.add_ons)
     return replace(state, add_ons=tuple(add_ons))
+
+
+def from_instances(workload: str, instances: Sequence[tuple[Images, bool]]) -> AddOn:
+    """Combine one or more static pods or systemd units, each as (images, is ready), into an add-on.
+
+    The newest instance defines the version, so that a partial upgrade can be rolled back.
+    """
+
+    def version(images: Images) -> Version:
+        return Version.parse(release_of(AddOn(workload=workload, images=images)) or "0.0.0")
+
+    newest = max((images for images, _ in instances), key=version)
+    updated = sum(ready and version(images) == version(newest) for images, ready in instances)
+    status = f"{workload}: {updated} of {len(instances)} instances are updated and ready"
+    rolling = status if updated < len(instances) else ""
+    return AddOn(workload=workload, images=newest, rolling=rolling, instances=len(instances))
+
+
+def unit_add_ons(hosts: Sequence[Host]) -> tuple[AddOn, ...]:
+    """Return the cloud controller manager as an add-on if systemd runs it, with the version of
+    its binary in the place of an image tag."""
+    instances = [
+        (
+            ((CLOUD_CONTROLLER, f"{CLOUD_CONTROLLER}:{unit.selected_version}"),),
+            unit.up and unit.running_version == unit.selected_version,
+        )
+        for unit in (host.component(CLOUD_CONTROLLER) for host in hosts)
+        if unit.state and not unit.pod
+    ]
+    return (from_instances(CLOUD_CONTROLLER_UNIT, instances),) if instances else ()
 
 
 def workers(state: ClusterState) -> list[str]:

@@ -50,6 +50,7 @@ class AddOn(Fact, frozen=True, kw_only=True):
     `rolling` is the reason why its rollout is incomplete, or "". `externally_managed` is true if
     another tool manages the add-on, in which case kubeadm must not update it. For a DaemonSet,
     `unready` counts its pods that are not Ready, and `outdated` counts those that are not updated.
+    `instances` counts the static pods or systemd units of an add-on that has no controller.
     """
 
     workload: str
@@ -58,6 +59,7 @@ class AddOn(Fact, frozen=True, kw_only=True):
     externally_managed: bool = False
     unready: int = 0
     outdated: int = 0
+    instances: int = 0
 
     def is_rolled_out(self, dead_nodes: int) -> bool:
         """Return whether the rollout is complete, except for one pod on each dead node."""

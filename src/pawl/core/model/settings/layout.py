@@ -14,7 +14,9 @@ CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 WORKER = ("kubelet", "kube-proxy")
 COMPONENTS_BY_ROLE = {"control-plane": CONTROL_PLANE, "worker": WORKER}
 """The Kubernetes components that run on a host of each role."""
-COMPONENTS = ("etcd", *CONTROL_PLANE, "cloud-controller-manager", *WORKER)
+CLOUD_CONTROLLER = "cloud-controller-manager"
+"""Each cloud provider releases this component separately, so pawl upgrades it as an add-on."""
+COMPONENTS = ("etcd", *CONTROL_PLANE, CLOUD_CONTROLLER, *WORKER)
 CONTAINERD = "containerd"
 """The only container runtime that pawl upgrades. Its unit and paths do not follow the layout."""
 MANAGED_COMPONENTS = (CONTAINERD, *COMPONENTS)

@@ -281,8 +281,14 @@ def _target(plan: Plan, actions: list[AnyAction]) -> Target:
 
 def _add_ons(draft: Draft, actions: list[AnyAction], when: str) -> None:
     """Roll back the add-ons that were upgraded `when` ("before" or "after") the control plane."""
+    precedes_api_servers = False  # An add-on that follows one hop also precedes the next one.
     for action in actions:
-        if isinstance(action, InstallAddOn) and action.when == when:
+        precedes_api_servers |= isinstance(action, UpgradeApiServer) or (
+            isinstance(action, GroupAction) and action.role == "control-plane"
+        )
+        if isinstance(action, InstallAddOn) and when == (
+            "before" if precedes_api_servers else action.when
+        ):
             plan_add_ons.roll_back_configured_add_on(draft, action)
         elif isinstance(action, UpgradeAddOns) and when == "after":
             plan_add_ons.roll_back_kubeadm_add_ons(draft, action)

@@ -36,7 +36,7 @@ from pawl.core.model.actions.etcd_member import EtcdMemberAction
 from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
 from pawl.core.model.facts import machines
-from pawl.core.model.facts.add_ons import name_of, release_of
+from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.effective_version import effective_api_server_minor
 from pawl.core.model.plan import RollbackPath, Step
@@ -119,7 +119,7 @@ def _kubernetes_rollback(action: Action, state: ClusterState) -> StepRollback | 
         case UpgradeAddOns() if changed := action.changed(state):
             names = " and ".join(map(name_of, changed))
             return _available("old-add-on", f"The previous images of {names} are restored.")
-        case InstallAddOn() if release_of(state.add_on(action.workload)) == action.new:
+        case InstallAddOn() if action.is_applied(state):
             how = f"{name_of(action.workload)} is rolled back to {action.old} by its installer."
             return _available("old-add-on", how)
     return None

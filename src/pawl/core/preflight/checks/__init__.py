@@ -61,6 +61,7 @@ SUBJECTS = (
 
 CODES: dict[str, str] = {
     **REGISTRY.codes,
+    "PAWL-A011": "the cloud controller manager would violate the version skew policy",
     "PAWL-C029": "the rollback is best effort",
     "PAWL-G012": "a template would skip an intermediate version",
     "PAWL-P001": "the target cannot be reached as requested",

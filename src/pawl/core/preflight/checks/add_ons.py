@@ -32,5 +32,5 @@ def upgradable(facts: Facts) -> Iterator[Finding]:
                 subject,
                 f"is not rolled out ({installed.rolling.partition(': ')[2]}).",
                 "Wait for the rollout or fix its pods. Otherwise pawl cannot verify the upgrade.",
-                warn=not is_outdated(add_on, facts.state),
+                warn=not is_outdated(add_on, facts.state, facts.target),
             )

@@ -336,6 +336,28 @@ async def test_daemonset_rollout_is_reported_until_it_completes(
         assert bool(expected) is bool(await rolled_out())
 
 
+async def test_mirror_pods_are_read_as_one_add_on(client: KubeClient) -> None:
+    pods, names = "/api/v1/namespaces/kube-system/pods", []
+    for name, node, tag in (("ccm", "a", "1.9.0"), ("ccm", "b", "1.10.0"), ("ccm-x", "a", "2.0.0")):
+        names.append(f"{name}-{node}")
+        owner = {"apiVersion": "v1", "kind": "Node", "name": node, "uid": node, "controller": True}
+        mirror = {"kubernetes.io/config.mirror": "1"}
+        pod = {
+            "metadata": {"name": names[-1], "ownerReferences": [owner], "annotations": mirror},
+            "spec": {"nodeName": node, "containers": [{"name": "c", "image": f"ccm:{tag}"}]},
+        }
+        await client.send("POST", pods, pod, IgnoredResponse)
+        ready = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
+        await client.send("PATCH", f"{pods}/{names[-1]}/status", ready, IgnoredResponse, patch=True)
+    reader = KubeReader(client, ("kube-system/Pod/ccm",))
+    (found,) = (await reader.read(())).add_ons
+    for name in names:
+        await client.send("DELETE", f"{pods}/{name}", {"gracePeriodSeconds": 0}, IgnoredResponse)
+    assert (found.images, found.instances) == ((("c", "ccm:1.10.0"),), 2)
+    assert "1 of 2 instances" in found.rolling
+    assert (await reader.read(())).add_ons == ()
+
+
 async def test_add_ons_are_read_and_their_images_are_updated(
     client: KubeClient, tmp_path: Path
 ) -> None:
