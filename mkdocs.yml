@@ -64,6 +64,7 @@ nav:
           - how-to/watch.md
       - Upgrade:
           - how-to/rehearse.md
+          - how-to/runbook.md
           - how-to/run.md
           - how-to/concurrency.md
           - how-to/machine-groups.md

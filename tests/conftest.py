@@ -18,6 +18,7 @@ from support.postgres import SERVER, Postgres  # noqa: E402
 
 # Release data that the developer has installed must not affect the tests.
 os.environ["PAWL_DATA"] = os.path.join(os.path.dirname(__file__), "no-release-data")
+os.environ["PAWL_KUBECTL"] = ""  # The same applies to the developer's kubectl.
 
 settings.register_profile(
     "busy machine", deadline=None, suppress_health_check=[HealthCheck.too_slow]

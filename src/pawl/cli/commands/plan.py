@@ -24,13 +24,14 @@ from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.plan import Plan, encode
 from pawl.core.model.settings.hooks import RebootPolicy
 from pawl.core.planning import overview, render
+from pawl.core.planning.kubectl import kubectl_advice
 from pawl.output import terminal
 
 if TYPE_CHECKING:
     from pawl.app.plan import Goal
     from pawl.core.ports.artifacts import ArtifactProgress
 
-Output = Literal["text", "table", "json", "yaml"]
+Output = Literal["text", "table", "json", "yaml", "markdown"]
 Containerd = Annotated[
     str, Parameter(help="Install this containerd release (2.1.9) while each node is drained.")
 ]
@@ -79,7 +80,7 @@ def format_plan(plan: Plan, output: Output, *, details: bool = False) -> str:
             return document(json.loads(encode(plan)), "yaml").rstrip()
         case "table":
             return "\n".join([*render.summary(plan), "", render.table(plan), ""])
-        case "text":
+        case _:
             return render.text(plan) if details else overview.text(plan)
 
 
@@ -150,6 +151,7 @@ async def plan_live(
 ) -> Plan:
     """Create a plan for the live cluster and save it in the journal."""
     from pawl.app.fleet.launch import active_run_notice
+    from pawl.app.kubectl import installed_kubectl
     from pawl.app.operator_commands import record_plan_author
     from pawl.app.plan import plan
     from pawl.app.wiring import open_session
@@ -167,6 +169,9 @@ async def plan_live(
 
             new_plan = await plan(session, goal, without=without, report=report)
         record_plan_author(session, new_plan, by=by or current_operator())
+        kubectl = await installed_kubectl(session.config)
+        if kubectl and (advice := kubectl_advice(new_plan, kubectl)):
+            print(f"Warning: {advice}", file=sys.stderr)
         return new_plan
 
 
@@ -262,6 +267,7 @@ def plan(
         pawl plan --to 1.37
         pawl plan --to 1.37 --etcd 3.6 --details        # every step and checksum
         pawl plan --to 1.37 --only nodes -o json
+        pawl plan --to 1.37 -o markdown > runbook.md    # for a change ticket
         pawl plan --to 1.37 --containerd 2.2.0          # one drain for both
         pawl plan --to 1.37 --hook os-update --reboot if-required
         pawl plan --reboot always --node worker-1       # only maintenance
@@ -331,14 +337,29 @@ def create_and_print(
         if out is not None:
             write_atomic(out, encode(new_plan))
     except Refused as refused:
+        if output == "markdown":
+            return _print_runbook(refused, config, from_state)
         return print_refusal(refused, output)
     except OSError as error:
         raise PawlError(f"{out or from_state}: {error.strerror}") from error
+    if output == "markdown":
+        return _print_runbook(new_plan, config, from_state)
     if print_plan(new_plan, output, details=details) and output in ("text", "table"):
         if output == "text" and not details:
             print("Add --details to see every step.")
         print(next_hint)
     return 0
+
+
+def _print_runbook(outcome: Plan | Refused, config: Path | None, from_state: Path | None) -> int:
+    """Print a plan or its refusal as Markdown, and return the exit code."""
+    from pawl.app.runbook import export_runbook
+    from pawl.app.wiring import run_in_loop
+    from pawl.output.markdown import print_markdown
+
+    export = export_runbook(config, outcome, offline=from_state is not None)
+    print_markdown(run_in_loop(export, config))
+    return refusal_code(outcome) if isinstance(outcome, Refused) else 0
 
 
 def print_refusal(refused: Refused, output: Output) -> int:

@@ -30,7 +30,7 @@ ROLLBACK_METHODS = {
 def text(plan: Plan) -> str:
     """Return a summary of a plan: its versions, duration, downtime, phases, points of no return and
     findings."""
-    lines = [render.title(plan), "", *render.aligned(_key_facts(plan), indent="  "), ""]
+    lines = [render.title(plan), "", *render.aligned(key_facts(plan), indent="  "), ""]
     lines += render.aligned([("PHASE", "STEPS", "TIME", "ROLLBACK"), *_phases(plan)], indent="  ")
     points = [
         f"  {s.approval or s.action.approval}: {s.action.consequence}"
@@ -45,7 +45,7 @@ def text(plan: Plan) -> str:
     return "\n".join([*lines, *render.skipped_checks(plan), "", f"Digest {plan.digest}"])
 
 
-def _key_facts(plan: Plan) -> list[tuple[str, str]]:
+def key_facts(plan: Plan) -> list[tuple[str, str]]:
     outages = [render.api_downtime(plan)] if plan.api_outages else []
     outages = [*outages, *render.client_downtime(plan)] or ["none expected"]
     facts = [("Duration", render.duration(plan))]

@@ -25,7 +25,7 @@ def table(t: Table) -> list[str]:
     return [*lines, *("| " + " | ".join(row) + " |" for row in clean), ""]
 
 
-def _with_commands(text: str) -> str:
+def with_commands(text: str) -> str:
     """Return escaped Markdown in which the parts between backticks are code spans."""
     parts = enumerate(re.split(r"(?<!`)`([^`]+)`(?!`)", text))
     return "".join(code(part) if index % 2 else markdown(part) for index, part in parts)
@@ -38,7 +38,7 @@ def _incidents(report: Report) -> list[str]:
     for incident in report.incidents:
         lines.append(f"- **{markdown(incident_heading(incident, report.start))}**")
         details = (line.strip() for line in incident.detail.splitlines() if line.strip())
-        lines += [f"  - {_with_commands(line)}" for line in details]
+        lines += [f"  - {with_commands(line)}" for line in details]
     return [
         *lines,
         *([] if report.incidents else ["None."]),
@@ -80,7 +80,7 @@ def render(report: Report, *, summary: bool = False) -> str:
         lines += ["## Notes", "", *(f"- {markdown(n)}" for n in notes(report)), ""]
     if report.follow_ups:
         lines += ["## Follow-up tasks", ""]
-        lines += [*(f"- [ ] {_with_commands(task)}" for task in report.follow_ups), ""]
+        lines += [*(f"- [ ] {with_commands(task)}" for task in report.follow_ups), ""]
     if report.kubespray_inventory:
         block = (single_line(line).replace("`", "'") for line in report.kubespray_inventory)
         lines += ["## Kubespray inventory", "", "```yaml", *block, "```", ""]

@@ -1,0 +1,200 @@
+"""Render a plan as a Markdown runbook for a change ticket, or a refusal as a list of tasks."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import groupby
+
+from pawl.core.model.actions import PointOfNoReturn, Preflight, Soak, VerifyUpgrade
+from pawl.core.model.durations import format_duration
+from pawl.core.model.errors import Refused
+from pawl.core.model.findings import Finding
+from pawl.core.model.plan import Phase, Plan, Step
+from pawl.core.model.similar_findings import merge_reasons
+from pawl.core.model.text import code, markdown
+from pawl.core.model.version import Minor
+from pawl.core.planning import overview, render
+from pawl.core.planning.kubectl import kubectl_advice
+from pawl.core.report.markdown import with_commands
+from pawl.core.scheduling import predict
+
+OwnerLookup = Callable[[str, str, str], str]
+"""Returns the owner of an object, given its namespace, kind and name, or "" if it has none."""
+
+OPERATORS = "Cluster operators"
+_WORKLOAD = re.compile(r"([a-z0-9-]+)/([A-Z]\w+)/(\S+)")
+_OBJECT = re.compile(r"(\w+) ([a-z0-9-]+)/([^\s/]+)$")
+_STEP_CHECKS: dict[Phase, str] = {
+    "etcd": "pawl checks quorum before it stops a member, and waits until the member is healthy.",
+    "control-plane": "pawl checks the version skew, and waits until each component is healthy.",
+    "nodes": "pawl waits until each node is Ready before it returns the node to service.",
+    "add-ons": "pawl waits until each rollout is complete.",
+}
+
+
+def render_runbook(plan: Plan, find_owner: OwnerLookup, kubectl: Minor | None) -> str:
+    """Return the runbook of a plan. `kubectl` is the workstation's version, if it is known."""
+    blocks = [f"# {markdown(render.title(plan))}"]
+    if len(plan.steps) <= 1:
+        return _document([*blocks, "Nothing to do, the cluster is already at the target."])
+    digest = plan.digest[:12]
+    blocks += [f"Digest: {code(plan.digest)}"]
+    blocks += _section("## Expected impact", _impact(plan))
+    blocks += _section("## Prerequisites", _prerequisites(plan, kubectl), tasks=True)
+    owners = _by_owner("###", _notices(plan, find_owner))
+    blocks += ["## Owners to notify", *(owners or ["The plan has no findings about workloads."])]
+    blocks += _section("## Points of no return", render.points_of_no_return(plan) or ["None."])
+    blocks += [
+        "## Procedure",
+        "Approve the plan and start the run. If the run stops, `pawl run` continues it.",
+        _shell(f"pawl approve {digest}", f"pawl run {digest}"),
+    ]
+    schedule = predict.schedule(plan.steps)
+    for number, steps in enumerate(_phases(plan.steps), 1):
+        duration = format_duration(predict.busy_seconds(schedule[s.id] for s in steps))
+        blocks += [f"### {number}. {render.PHASES[steps[0].phase]} (about {duration})"]
+        blocks += _phase(steps, digest)
+    blocks += [
+        "## Rollback",
+        "Pause the run, review the available rollback paths, and run the nearest one. If a path "
+        "requires an etcd restore, `pawl rollback` prints the commands instead of running them.",
+        _shell("pawl pause", "pawl rollback", "pawl rollback --yes"),
+        "## After the run",
+        "Attach the report to the change ticket.",
+        _shell("pawl report"),
+    ]
+    blocks += _section("Commit to the Kubespray inventory:", plan.kubespray_inventory or ())
+    return _document(blocks)
+
+
+def render_refusal(cluster: str, refused: Refused, find_owner: OwnerLookup) -> str:
+    """Return the reasons for a refusal as a task list for each owner."""
+    owners = {f"{f.code} {f.subject}": _owner_of(f, find_owner) for f in refused.blockers}
+    # The reasons omit the blockers that only follow from others, and include the waiver commands.
+    tasks = ((owners.get(re.split(r": | \(", r)[0], OPERATORS), r) for r in refused.reasons)
+    return _document(
+        [
+            f"# Remaining work for {markdown(cluster)}",
+            "pawl refused to create the plan. Complete these tasks, and then plan again.",
+            *_by_owner("##", tasks),
+        ]
+    )
+
+
+def _impact(plan: Plan) -> Iterator[str]:
+    label = ""
+    for name, value in overview.key_facts(plan):
+        label = name or label
+        yield f"{label}: {value}"
+    yield from render.maintenance(plan)
+
+
+def _prerequisites(plan: Plan, kubectl: Minor | None) -> Iterator[str]:
+    if advice := kubectl_advice(plan, kubectl):
+        yield advice
+    yield "Check that `pawl status` shows a healthy cluster and no unfinished run."
+    yield "Notify the owners below, and review their findings. An approval accepts the findings."
+    for note in plan.notes:
+        if note.verdict != "does not apply":
+            yield f"Read the release note of {note.item.version}: {note.item.title}"
+    yield from map(str, plan.skipped_checks)
+
+
+def _notices(plan: Plan, find_owner: OwnerLookup) -> Iterator[tuple[str, str]]:
+    """Yield (owner, message) for each finding and each announced effect on a workload."""
+    for found in plan.findings:
+        status = found.waived or found.severity.value
+        yield _owner_of(found, find_owner), f"{found.sentence()} ({status})"
+    effects = [(name, "moves with a rolling restart") for name in plan.rolling_restarts]
+    effects += [(c.workload, "is changed temporarily for a drain") for c in plan.temporary_changes]
+    for outage in (d for d in plan.downtime if d.is_predicted):
+        down = f"is down for about {format_duration(outage.seconds)} per drain"
+        effects += [(outage.workload, down)]
+        effects += [(d, f"depends on {outage.workload}, which {down}") for d in outage.dependents]
+    for workload, effect in effects:
+        yield _owner([workload], find_owner), f"{workload} {effect}."
+
+
+def _owner_of(found: Finding, find_owner: OwnerLookup) -> str:
+    """Return the owner of a finding's workload or object. A PDB belongs to its workload."""
+    return _owner([found.about.part, _OBJECT.sub(_as_workload, found.subject)], find_owner)
+
+
+def _as_workload(match: re.Match[str]) -> str:
+    kind, namespace, name = match.groups()
+    return f"{namespace}/{kind[0].upper()}{kind[1:]}/{name}"
+
+
+def _owner(references: Sequence[str], find_owner: OwnerLookup) -> str:
+    """Return the first known owner of the objects that are named as "namespace/Kind/name"."""
+    objects = [match.groups() for text in references if (match := _WORKLOAD.search(text))]
+    fallback = f"Namespace {objects[0][0]} (no owner)" if objects else OPERATORS
+    return next(filter(None, (find_owner(*names) for names in objects)), fallback)
+
+
+def _by_owner(heading: str, tasks: Iterable[tuple[str, str]]) -> list[str]:
+    grouped: dict[str, list[str]] = defaultdict(list)
+    for owner, task in tasks:
+        grouped[owner].append(task)
+    blocks = []
+    for owner, own in sorted(grouped.items()):
+        items = merge_reasons(own) if owner == OPERATORS else own  # one task for 100 hosts
+        blocks += _section(f"{heading} {markdown(owner)}", items, tasks=True)
+    return blocks
+
+
+def _phases(steps: Sequence[Step]) -> list[list[Step]]:
+    """Split the steps where the phase changes and before each point of no return."""
+    phases: list[list[Step]] = []
+    for step in steps:
+        is_boundary = step.approval or isinstance(step.action, PointOfNoReturn)
+        if not phases or is_boundary or step.phase != phases[-1][0].phase:
+            phases.append([])
+        phases[-1].append(step)
+    return phases
+
+
+def _phase(steps: Sequence[Step], digest: str) -> Iterator[str]:
+    first = steps[0]
+    if isinstance(first.action, PointOfNoReturn):
+        yield f"**Point of no return.** {with_commands(first.action.consequence)}"
+        steps = steps[1:]
+    if first.approval:
+        yield "The run waits here. Test your workloads, and then approve the next step:"
+        yield _shell(f"pawl approve {digest} {first.approval}")
+    similar: dict[tuple[str, str], list[Step]] = defaultdict(list)
+    checks = [_STEP_CHECKS.get(first.phase, "")]
+    for step in steps:
+        if isinstance(step.action, Preflight | Soak | VerifyUpgrade):
+            checks.append(f"`{step.id}` ({format_duration(step.seconds)}): {step.why}")
+        else:
+            similar["/".join(step.id.split("/")[:2]), step.why].append(step)
+    yield from _section("**Steps**", map(_describe_similar, similar.values()), tasks=True)
+    yield from _section("**Checks**", checks)
+    yield from _section(
+        "**Impact**", (t for s in steps for t in (s.disruption, s.risk) if t != "none")
+    )
+    paths = groupby(steps, key=lambda step: step.rollback.description)
+    yield from _section("**Rollback**", (f"From `{next(s).id}`: {how}" for how, s in paths))
+
+
+def _describe_similar(steps: Sequence[Step]) -> str:
+    more = f" and {len(steps) - 1} more" if steps[1:] else ""
+    return f"`{steps[0].id}`{more}: {steps[0].why}"
+
+
+def _section(heading: str, items: Iterable[str], *, tasks: bool = False) -> list[str]:
+    """Return a heading and an escaped list without duplicates, or nothing if the list is empty."""
+    marker = "- [ ]" if tasks else "-"
+    lines = [f"{marker} {with_commands(item)}" for item in dict.fromkeys(items) if item]
+    return [heading, "\n".join(lines)] if lines else []
+
+
+def _shell(*commands: str) -> str:
+    return "\n".join(["```shell", *commands, "```"])
+
+
+def _document(blocks: Iterable[str]) -> str:
+    return "\n\n".join(blocks) + "\n"
