@@ -18,6 +18,7 @@ kind: Service
 metadata:
   name: web-ui
   namespace: pawl
+  labels: {app: web-ui}
 spec:
   selector: {app: web-ui}
   ports:

@@ -69,6 +69,17 @@ def test_every_metric_in_rules_and_dashboard_is_exported(tmp_path: Path) -> None
     assert used <= known
 
 
+def test_operator_objects_match_the_service_and_the_rule_file() -> None:
+    monitor, rule = yaml.safe_load_all((SHIPPED / "prometheus-operator.yaml").read_text())
+    service, _ = yaml.safe_load_all((ROOT / "deploy/fleet/web-ui.yaml").read_text())
+    assert rule["spec"] == yaml.safe_load(RULES.read_text())
+    assert monitor["metadata"]["namespace"] == service["metadata"]["namespace"]
+    assert monitor["spec"]["selector"]["matchLabels"] == service["metadata"]["labels"]
+    (endpoint,) = monitor["spec"]["endpoints"]
+    targets = {port["name"]: port["targetPort"] for port in service["spec"]["ports"]}
+    assert (targets[endpoint["port"]], endpoint["path"]) == ("web-ui", PATH)
+
+
 def test_failures_from_before_a_web_ui_restart_are_not_counted(tmp_path: Path) -> None:
     folder = Site(tmp_path, "works").with_probe_results(failed=2).state / "probes"
     seen = UserImpact(ProberProcess(tmp_path, folder))
