@@ -12,8 +12,8 @@ from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.curve import Curve
 from pawl.core.verify.analysis.placement import pod_placements, workload_of
 from pawl.core.verify.analysis.results import MetricResult
-from pawl.core.verify.analysis.rules import Rule, evaluate_rule
-from pawl.core.verify.analysis.series import Line, MetricComparison, Series
+from pawl.core.verify.analysis.rules import NodeAlertFilter, Rule, evaluate_rule
+from pawl.core.verify.analysis.series import Line, MetricComparison, PodPlacement, Series
 
 STEP = 15.0
 RULE = Rule(name="KubePodCrashLooping", expr="x", hold=900.0, labels={"severity": "warning"})
@@ -91,6 +91,51 @@ def test_alert_without_a_host_label_is_expected_during_any_host_upgrade() -> Non
     assert verdict(about, expected_until=worked_on).verdict == "fail"
     assert verdict(about, expected_for_any_host=True).verdict == "fail", "no host is being upgraded"
     assert verdict(other, expected_until=worked_on, expected_for_any_host=True).verdict == "fail"
+
+
+def test_replica_count_alert_fails_only_if_it_outlasts_the_work_on_all_hosts() -> None:
+    rule = Rule(name="KubeDaemonSetRolloutStuck", expr="x")
+    alert = [firing((60, 75), daemonset="cni", instance="kube-state-metrics:8080")]
+    assert verdict(alert, rule=rule, expected_until={"a": 30.0, "b": 90.0}).verdict == "absent"
+    assert verdict(alert, rule=rule, expected_until={"a": 30.0}).verdict == "fail"
+    assert verdict(alert, rule=rule).verdict == "fail"
+
+
+@pytest.mark.parametrize(
+    ("labels", "unexpected"),
+    [
+        ({"pod": "DaemonSet-upgraded"}, (900,)),
+        ({"pod": "Node-upgraded"}, (900,)),
+        ({"pod": "Deployment-upgraded"}, (100, 500, 900)),
+        ({"pod": "DaemonSet-other"}, (100, 500, 900)),
+        ({"node": "other"}, (100, 500, 900)),
+        ({"node": "empty"}, (100, 500, 900)),
+        ({"node": "joined"}, (500, 900)),
+        ({"node": "removed"}, ()),
+    ],
+)
+def test_alerts_are_expected_for_upgraded_joining_and_removed_nodes(
+    labels: dict[str, str], unexpected: tuple[int, ...]
+) -> None:
+    def pod(
+        kind: str, node: str, since: float = -math.inf, until: float = math.inf
+    ) -> PodPlacement:
+        name, workload = f"{kind}-{node}", f"shop/{kind}/x"
+        return PodPlacement(
+            namespace="shop", pod=name, node=node, workload=workload, since=since, until=until
+        )
+
+    pods = [
+        *(pod(kind, "upgraded") for kind in ("DaemonSet", "Node", "Deployment")),
+        pod("DaemonSet", "other"),
+        pod("Deployment", "other", since=50),
+        pod("Deployment", "empty", until=50),
+        pod("DaemonSet", "joined", since=50),
+        pod("DaemonSet", "removed", until=900),
+    ]
+    by_node = NodeAlertFilter(pods, {"upgraded", "other", "empty"}, {"upgraded": 600.0})
+    alert = firing((100, 500, 900), namespace="shop", **labels)
+    assert by_node.drop_expected(alert).at == unexpected
 
 
 def test_info_alerts_never_fail() -> None:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from itertools import pairwise
 
 import msgspec
@@ -22,7 +22,7 @@ import msgspec
 from pawl.core.model.plural import counted
 from pawl.core.verify.analysis.curve import downsample
 from pawl.core.verify.analysis.results import MetricResult
-from pawl.core.verify.analysis.series import Line, Series, between
+from pawl.core.verify.analysis.series import Line, PodPlacement, Series, between
 
 VOLATILE_LABELS = frozenset(
     {"pod", "instance", "node", "uid", "pod_ip", "host_ip", "endpoint", "id"}
@@ -30,11 +30,31 @@ VOLATILE_LABELS = frozenset(
 """Labels that change when a pod moves. They are ignored when matching an alert to earlier ones."""
 WORKLOAD_LABELS = frozenset(
     {"pod", "container", "deployment", "statefulset", "daemonset", "replicaset", "job_name"}
+    | {"poddisruptionbudget", "horizontalpodautoscaler"}
 )
 """The Prometheus labels that show that an alert's time series is about a workload, which an upgrade
 may reschedule."""
 INFORMATIONAL_SEVERITIES = frozenset({"info", "none"})
 """Alert severities that do not page anyone."""
+ALERT_GRACE_SECONDS = 300.0
+"""Seconds after a step ends, or a node joins, during which alerts about the host are expected."""
+MAINTENANCE_ALERTS = frozenset(
+    {
+        # Consecutive drains and reboots keep a workload short of at least one pod.
+        *("KubeDaemonSetRolloutStuck", "KubeDaemonSetNotScheduled", "KubeDaemonSetMisScheduled"),
+        *("KubeDeploymentReplicasMismatch", "KubeStatefulSetReplicasMismatch"),
+        # Surge pods add requests, and a replacement removes a node's capacity.
+        *("KubeCPUOvercommit", "KubeMemoryOvercommit"),
+        # Every API server reports that a drain has moved metrics-server.
+        *("KubeAggregatedAPIErrors", "KubeAggregatedAPIDown"),
+        # The only instance of a component restarts, or an instance gets a new address.
+        *("KubeAPIDown", "KubeSchedulerDown", "KubeControllerManagerDown", "KubeProxyDown"),
+        *("KubeAPIInstanceUnreachable", "KubeSchedulerInstanceUnreachable"),
+        "KubeControllerManagerInstanceUnreachable",
+    }
+)
+"""The kubernetes-mixin alerts that the upgrade of a host triggers, but whose labels do not identify
+that host. They are expected for as long as alerts about any host are."""
 
 
 class Rule(msgspec.Struct, frozen=True, kw_only=True):
@@ -78,6 +98,8 @@ def evaluate_rule(
         warm_up: Seconds that an alert about a workload is tolerated, unless the rule's `for`
             duration is shorter.
     """
+    if rule.name in MAINTENANCE_ALERTS and expected_until:
+        now = [between(s, max(expected_until.values()), math.inf) for s in now]
     unexpected = (
         _drop_expected_samples(s, expected_until or {}, expected_for_any_host) for s in now
     )
@@ -113,6 +135,47 @@ def evaluate_rule(
         return _build_result(rule, "", "absent", why, active[0], known=True)
     why = f"{rule.name} is inactive, which does not count as a pass."
     return _build_result(rule, "", "absent", why, None)
+
+
+class NodeAlertFilter:
+    """Uses pod placements to drop the alert samples that are expected because of a node.
+
+    An alert about a DaemonSet pod or static pod counts as an alert about its node, because these
+    pods stay on a drained node. Alerts are also expected for a node that has just joined or no
+    longer exists. A plan cannot list those nodes, because their names are unknown in advance.
+
+    Args:
+        pods: The pods that have run since an hour before the upgrade.
+        nodes: The names of the cluster's nodes.
+        expected_until: Until when alerts about a host are expected, as for `evaluate_rule`.
+    """
+
+    def __init__(
+        self,
+        pods: Sequence[PodPlacement],
+        nodes: Collection[str],
+        expected_until: Mapping[str, float],
+    ) -> None:
+        self._expected_until = expected_until
+        self._node_of = {
+            (p.namespace, p.pod): p.node
+            for p in pods
+            if p.workload.split("/")[1] in ("DaemonSet", "Node")
+        }
+        existing = {*nodes, *(p.node for p in pods if p.until == math.inf)}
+        self._settled_at = dict.fromkeys((p.node for p in pods), math.inf)
+        for p in pods:
+            if p.node in existing:  # a node gets its first DaemonSet pod when it joins
+                settled_at = p.since + ALERT_GRACE_SECONDS
+                self._settled_at[p.node] = min(self._settled_at[p.node], settled_at)
+
+    def drop_expected(self, series: Series) -> Series:
+        """Return an alert's series without the expected samples."""
+        labels = series.labels
+        pod = labels.get("namespace", ""), labels.get("pod", "")
+        node = labels.get("node") or self._node_of.get(pod, "")
+        until = max(d.get(node, -math.inf) for d in (self._expected_until, self._settled_at))
+        return between(series, until, math.inf)
 
 
 def _tolerated_seconds(rule: Rule, series: Series, warm_up: float) -> float:

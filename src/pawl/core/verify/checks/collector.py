@@ -20,7 +20,7 @@ from pawl.core.verify.analysis.hypothesis import MIN_SAMPLES, align_control
 from pawl.core.verify.analysis.placement import pod_placements
 from pawl.core.verify.analysis.promql import add_matchers
 from pawl.core.verify.analysis.results import MetricResult
-from pawl.core.verify.analysis.rules import Rule, evaluate_rule
+from pawl.core.verify.analysis.rules import NodeAlertFilter, Rule, evaluate_rule
 from pawl.core.verify.analysis.series import (
     CLUSTER_GROUP,
     Line,
@@ -150,6 +150,7 @@ class MetricsCollector:
             errors.append(f"pod placement: {error}")
         comparisons: list[list[MetricComparison]] = [[] for _ in self.gates]
         rules: list[MetricResult] = []
+        by_node = NodeAlertFilter(pods, scope.new | scope.old, scope.alerts_expected_until)
 
         async def collect_check(index: int, gate: MetricCheck) -> None:
             try:
@@ -159,13 +160,13 @@ class MetricsCollector:
 
         async def check_server_rules() -> None:
             try:
-                rules.extend(await self._check_server_rules(scope))
+                rules.extend(await self._check_server_rules(scope, by_node))
             except PawlError as error:
                 errors.append(f"alerting rules on the server: {error}")
 
         async def check_rule(rule: Rule) -> None:
             try:
-                rules.append(await self._check_rule(rule, scope))
+                rules.append(await self._check_rule(rule, scope, by_node))
             except PawlError as error:
                 errors.append(f"rule {rule.name} of {rule.source}: {error}")
 
@@ -421,20 +422,27 @@ class MetricsCollector:
 
     # -- alerting rules ----------------------------------------------------------------------------
 
-    async def _check_rule(self, rule: Rule, scope: ComparisonScope) -> MetricResult:
+    async def _check_rule(
+        self, rule: Rule, scope: ComparisonScope, by_node: NodeAlertFilter
+    ) -> MetricResult:
         step = self._config.step
         now = await self._range(rule.expr, scope.since, scope.now, step)
         past: tuple[Series, ...] = ()
         if now:
             past = await self._range(rule.expr, scope.begun - HOUR, scope.begun - step, step)
-        return self._evaluate_rule(rule, now, past, scope)
+        return self._evaluate_rule(rule, now, past, scope, by_node)
 
     def _evaluate_rule(
-        self, rule: Rule, now: Sequence[Series], past: Sequence[Series], scope: ComparisonScope
+        self,
+        rule: Rule,
+        now: Sequence[Series],
+        past: Sequence[Series],
+        scope: ComparisonScope,
+        by_node: NodeAlertFilter,
     ) -> MetricResult:
         return evaluate_rule(
             rule,
-            now,
+            [by_node.drop_expected(series) for series in now],
             past,
             step=self._config.step,
             expected_until=scope.alerts_expected_until,
@@ -442,7 +450,9 @@ class MetricsCollector:
             warm_up=self.warm_up,
         )
 
-    async def _check_server_rules(self, scope: ComparisonScope) -> list[MetricResult]:
+    async def _check_server_rules(
+        self, scope: ComparisonScope, by_node: NodeAlertFilter
+    ) -> list[MetricResult]:
         """Evaluate every alert that is pending or firing on the metrics server."""
         step = self._config.step
         now = await self._range(SERVER_ALERTS, scope.since, scope.now, step)
@@ -462,7 +472,9 @@ class MetricsCollector:
             )
             before = [_without_alert_state(s) for s in past if s.labels.get("alertname") == name]
             results.append(
-                self._evaluate_rule(rule, _merge_by_labels(alerts), _merge_by_labels(before), scope)
+                self._evaluate_rule(
+                    rule, _merge_by_labels(alerts), _merge_by_labels(before), scope, by_node
+                )
             )
         return results
 

@@ -7,12 +7,9 @@ from collections.abc import Sequence
 
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.verify.analysis.results import MetricEvaluation, summarize_results
+from pawl.core.verify.analysis.rules import ALERT_GRACE_SECONDS
 from pawl.core.verify.checks.collector import ComparisonScope
-from pawl.core.verify.checks.monitor import (
-    ALERT_GRACE_SECONDS,
-    MetricCheckSetup,
-    alert_grace_deadlines,
-)
+from pawl.core.verify.checks.monitor import MetricCheckSetup, alert_grace_deadlines
 
 
 def upgraded_nodes(states: Sequence[ClusterState]) -> dict[str, float]:

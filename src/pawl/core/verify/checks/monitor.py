@@ -37,14 +37,13 @@ from pawl.core.preflight.versions import version_of
 from pawl.core.verify.analysis.checks import MAX_LOOKBACK_SECONDS
 from pawl.core.verify.analysis.evaluation import evaluate_checks
 from pawl.core.verify.analysis.results import MetricEvaluation, MetricResult, summarize_results
+from pawl.core.verify.analysis.rules import ALERT_GRACE_SECONDS
 from pawl.core.verify.analysis.series import MetricComparison
 from pawl.core.verify.checks.collector import CollectedMetrics, ComparisonScope, MetricsCollector
 
 RETRY_SECONDS, MIN_RETRIES = 10.0, 5
 """Retry interval and minimum number of retries for an unavailable metrics server. Argo Rollouts
 retries after 10 s and gives up after 4 errors."""
-ALERT_GRACE_SECONDS = 300.0
-"""Seconds after a step ends during which alerts about its host are still expected."""
 
 Evaluator = Callable[[Sequence[MetricComparison]], Awaitable[tuple[MetricResult, ...]]]
 
