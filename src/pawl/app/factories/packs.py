@@ -3,9 +3,13 @@ scripts and load tests."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
+from pawl.core.adapters.kube import KubeClient
 from pawl.core.adapters.packs import commands
+from pawl.core.adapters.packs.chaos_mesh import ChaosMeshExperiment, load_manifest
 from pawl.core.adapters.packs.load import load_pack
 from pawl.core.adapters.user_classes import load_class
 from pawl.core.model.settings.config import Config
@@ -13,12 +17,18 @@ from pawl.core.verify.analysis.pack import Check, CommandResult
 from pawl.core.verify.checks.pack_runner import PackRunner
 
 
-def pack_runner(path: Path, config: Config) -> PackRunner:
+def pack_runner(path: Path, config: Config, client: Callable[[], KubeClient]) -> PackRunner:
     """Load a verification pack (a file that lists user-defined checks), and return the object that
-    runs its checks.
+    runs its checks. `client` is called only for Chaos Mesh experiments.
     """
     path = path.resolve()
     pack = load_pack(path)
+    manifests = {
+        c.name: load_manifest(path.parent / c.chaos_mesh) for c in pack.checks if c.chaos_mesh
+    }
+
+    def chaos_mesh(check: Check) -> AbstractAsyncContextManager[str]:
+        return ChaosMeshExperiment(client(), manifests[check.name], pack.pack, check).inject()
 
     async def command(check: Check) -> CommandResult:
         return await commands.run(check.command(), path.parent, check.env, check.timeout)
@@ -26,4 +36,4 @@ def pack_runner(path: Path, config: Config) -> PackRunner:
     experiments = None
     if config.chaos is not None:
         experiments = load_class("chaos.provider", config.chaos.provider)(config).inject_fault
-    return PackRunner(pack=pack, commands=command, experiments=experiments)
+    return PackRunner(pack=pack, commands=command, experiments=experiments, chaos_mesh=chaos_mesh)

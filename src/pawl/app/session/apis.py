@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from pawl.core.ports.pod_network import PodNetwork
     from pawl.core.ports.temporary_changes import TemporaryChanges
     from pawl.core.ports.workloads import WorkloadReader
+    from pawl.core.verify.checks.pack_runner import PackRunner
 
 MISSING_ETCD = "etcd: is missing; add `endpoints`, `ca`, `cert` and `key`"
 LIST_TIMEOUT_SECONDS = 30.0
@@ -183,3 +184,12 @@ class ApiSession(HostSession):
         if layout.kind != "kubeadm":
             return None
         return LiveKubeadm(self.hosts, self.kube_client, layout, timeouts)
+
+    @cached_property
+    def pack_runners(self) -> tuple[PackRunner, ...]:
+        return tuple(self.load_pack_runner(Path(p)) for p in self.config.policy.packs)
+
+    def load_pack_runner(self, path: Path) -> PackRunner:
+        from pawl.app.factories.packs import pack_runner
+
+        return pack_runner(path, self.config, lambda: self.kube_client)

@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from pawl.core.ports.journal import Journal, OwnPlans
     from pawl.core.ports.lock import LocalLock
     from pawl.core.ports.prober import Prober
-    from pawl.core.verify.checks.pack_runner import PackRunner
     from pawl.infra.ports.repository import Repository
 
 
@@ -96,12 +95,3 @@ class LocalSession:
 
         kubelet = self.config.layout.kubelet
         return artifact_store(self.config.artifacts, kubelet=kubelet).artifacts
-
-    @cached_property
-    def pack_runners(self) -> tuple[PackRunner, ...]:
-        return tuple(self.load_pack_runner(Path(p)) for p in self.config.policy.packs)
-
-    def load_pack_runner(self, path: Path) -> PackRunner:
-        from pawl.app.factories.packs import pack_runner
-
-        return pack_runner(path, self.config)

@@ -12,11 +12,13 @@ import anyio
 import pytest
 
 from pawl.core.adapters.packs import commands
+from pawl.core.adapters.packs.chaos_mesh import load_manifest
 from pawl.core.adapters.packs.load import load_pack
 from pawl.core.model.errors import ConfigError, PawlError
 from pawl.core.verify.analysis.pack import (
     Check,
     CommandResult,
+    FaultNotRecovered,
     Outcome,
     Pack,
     final_outcomes,
@@ -143,10 +145,12 @@ def test_all_pack_errors_are_reported_together(tmp_path: Path) -> None:
         "  - {name: b, chaos: network-loss, percent: 3}\n"
         "  - {name: c, chaos: pod-kill}\n"
         "  - {name: d, k6: missing.js}\n"
+        "  - {name: e, chaos: api-latency, chaos_mesh: fault.yaml}\n"
+        "  - {name: f, chaos_mesh: fault.yaml, selector: app=web}\n"
     )
     with pytest.raises(ConfigError) as caught:
         load_pack(write_pack(tmp_path, text))
-    assert len(caught.value.problems) == 7
+    assert len(caught.value.problems) == 9
     with pytest.raises(ConfigError, match="did you mean `run`"):
         load_pack(write_pack(tmp_path, "pack: x\nchecks: [{name: a, rum: [x]}]\n"))
 
@@ -271,6 +275,51 @@ def test_experiment_that_cannot_start_is_an_error() -> None:
     outcome, calls = experiment(fails=True)
     assert (outcome.verdict, calls) == ("error", [])
     assert "no such machine" in outcome.why
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        "apiVersion: v1, kind: PodChaos",
+        "apiVersion: chaos-mesh.org/v1alpha1, kind: Schedule",
+        "apiVersion: chaos-mesh.org/v1alpha1, kind: ../PodChaos",
+    ],
+)
+def test_chaos_mesh_manifest_must_be_an_experiment(tmp_path: Path, fields: str) -> None:
+    with pytest.raises(ConfigError, match="experiment"):
+        load_manifest(write_pack(tmp_path, f"{{{fields}, spec: {{}}}}"))
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("interruption", ["Ctrl-C", "end of the run"])
+async def test_failed_recovery_is_reported_after_an_interruption(interruption: str) -> None:
+    scope = anyio.CancelScope()
+
+    @asynccontextmanager
+    async def stuck(check: Check) -> AsyncIterator[str]:
+        try:
+            (task if interruption == "Ctrl-C" else scope).cancel()
+            yield "a fault"
+        finally:
+            raise FaultNotRecovered("still active")
+
+    async def never(check: Check) -> CommandResult:
+        raise AssertionError
+
+    async def run() -> None:
+        pack = Pack(pack="p", checks=(Check(name="x", chaos_mesh="fault.yaml"),))
+        runner = PackRunner(pack=pack, commands=never, chaos_mesh=stuck)
+        with scope:
+            outcomes.extend(await runner.make("after"))
+
+    outcomes: list[Outcome] = []
+    task: asyncio.Task[None] = asyncio.create_task(run())
+    if interruption == "Ctrl-C":
+        with pytest.raises(FaultNotRecovered):
+            await task
+    else:
+        await task
+        assert [(o.verdict, o.why) for o in outcomes] == [("error", "x: still active")]
 
 
 def test_experiments_are_rejected_outside_a_lab() -> None:

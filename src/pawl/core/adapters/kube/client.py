@@ -297,10 +297,16 @@ class KubeClient:
         *,
         patch: bool = False,
         dry_run: bool = False,
+        strict: bool = False,
     ) -> T:
-        """Send a write request and return the response. Raises `KubeRefused` unless it is 2xx."""
+        """Send a write request and return the response. Raises `KubeRefused` unless it is 2xx.
+
+        With `strict`, the API server rejects unknown fields (since Kubernetes 1.25).
+        """
         content = "application/merge-patch+json" if patch else JSON
         params = {"fieldManager": "pawl", **({"dryRun": "All"} if dry_run else {})}
+        if strict:
+            params["fieldValidation"] = "Strict"
         response = await self._request(
             method,
             path,

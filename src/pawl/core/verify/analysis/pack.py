@@ -21,6 +21,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
+from pawl.core.model.errors import PawlError
 from pawl.core.model.settings.section import Duration
 
 Phase = Literal["before", "during", "after"]
@@ -38,12 +39,17 @@ MAX_OUTPUT_CHARACTERS = 4000
 MACHINE_EXPERIMENTS: tuple[Experiment, ...] = ("node-power-off", "network-delay", "network-loss")
 
 
+class FaultNotRecovered(PawlError):
+    """A chaos experiment could not be reverted, so its fault may still be active."""
+
+
 class Check(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """One user-defined verification check, such as a script, a load test or a chaos experiment.
 
     Attributes:
         run: A command, relative to the pack file. It runs without a shell.
         k6: A k6 script, relative to the pack file.
+        chaos_mesh: The manifest of a Chaos Mesh experiment, relative to the pack file.
         fails: The exit codes that mean the check failed.
         every: Seconds between repetitions in the "during" phase.
         machine: The host that a chaos experiment targets.
@@ -58,6 +64,7 @@ class Check(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     run: tuple[str, ...] = ()
     k6: str = ""
     chaos: Experiment | None = None
+    chaos_mesh: str = ""
     fails: tuple[int, ...] = (1,)
     timeout: Annotated[Duration, Meta(gt=0)] = 300.0
     every: Annotated[Duration, Meta(ge=1)] = 60.0
@@ -131,8 +138,12 @@ def problems(pack: Pack) -> list[str]:
         prefix = f"{c.name}:"
         if c.run and c.k6:
             found.append(f"{prefix} set `run` or `k6`, not both")
-        if not c.run and not c.k6 and c.chaos is None:
-            found.append(f"{prefix} does nothing; set `run`, `k6` or `chaos`")
+        if c.chaos and c.chaos_mesh:
+            found.append(f"{prefix} set `chaos` or `chaos_mesh`, not both")
+        if c.chaos_mesh and (c.selector or c.machine):
+            found.append(f"{prefix} select targets in {c.chaos_mesh}, not in the check")
+        if not (c.run or c.k6 or c.chaos or c.chaos_mesh):
+            found.append(f"{prefix} does nothing; set `run`, `k6`, `chaos_mesh` or `chaos`")
         if not c.when:
             found.append(f"{prefix} `when` is empty; use before, during or after")
         if 0 in c.fails:

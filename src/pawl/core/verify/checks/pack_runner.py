@@ -7,6 +7,8 @@ command fails, the duration elapses, or pawl is stopped.
 
 from __future__ import annotations
 
+import asyncio
+import math
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 
@@ -14,7 +16,15 @@ import anyio
 import msgspec
 
 from pawl.core.model.errors import PawlError
-from pawl.core.verify.analysis.pack import Check, CommandResult, Outcome, Pack, Phase, to_outcome
+from pawl.core.verify.analysis.pack import (
+    Check,
+    CommandResult,
+    FaultNotRecovered,
+    Outcome,
+    Pack,
+    Phase,
+    to_outcome,
+)
 
 Commands = Callable[[Check], Awaitable[CommandResult]]
 """A function that runs a verification check's command to completion."""
@@ -25,11 +35,13 @@ entry, yields a description of the fault, and reverts it on exit."""
 
 class PackRunner(msgspec.Struct, frozen=True, kw_only=True):
     """Runs a file of user-defined verification checks (a pack). `experiments` is None if
-    pawl.yaml has no `chaos` section."""
+    pawl.yaml has no `chaos` section. `chaos_mesh` runs the checks that have a Chaos Mesh manifest.
+    """
 
     pack: Pack
     commands: Commands
     experiments: Experiments | None = None
+    chaos_mesh: Experiments | None = None
 
     async def make(self, phase: Phase) -> tuple[Outcome, ...]:
         """Run all verification checks for one phase, such as before or after the upgrade, in file
@@ -57,33 +69,38 @@ class PackRunner(msgspec.Struct, frozen=True, kw_only=True):
 
     async def one(self, check: Check, phase: Phase) -> Outcome:
         """Run one verification check, including its chaos experiment if it has one."""
-        if check.chaos is None:
+        if check.chaos is None and not check.chaos_mesh:
             return to_outcome(check, phase, await self.commands(check))
-        if self.experiments is None:
+        experiments = self.chaos_mesh if check.chaos_mesh else self.experiments
+        if experiments is None:
             return Outcome(
                 check=check.name,
                 phase=phase,
                 verdict="error",
                 why=f"{check.name}: could not run: chaos experiments need a chaos.provider "
-                "that can inject faults, such as the provider of a test cluster.",
+                "that can inject faults, such as the provider of a test cluster. "
+                "To use Chaos Mesh, set `chaos_mesh` instead of `chaos`.",
             )
         started = anyio.current_time()
+        outcome = Outcome(check=check.name, phase=phase, verdict="error", why="")
         try:
-            async with self.experiments(check) as fault:
+            async with experiments(check) as fault:
                 outcome = await self._run_during_fault(check, phase)
+            verdict, why = outcome.verdict, f"{outcome.why} Injected fault: {fault}."
         except PawlError as error:
-            return Outcome(
-                check=check.name,
-                phase=phase,
-                verdict="error",
-                why=f"{check.name}: could not run: {error}",
-                seconds=anyio.current_time() - started,
-            )
-        return msgspec.structs.replace(
-            outcome,
-            why=f"{outcome.why} Injected fault: {fault}.",
-            seconds=anyio.current_time() - started,
-        )
+            # An error in the cleanup replaces a cancellation. A cancel scope repeats its
+            # cancellation, but Ctrl-C does not, and the next check would inject another fault.
+            is_run_ending = anyio.current_effective_deadline() == -math.inf
+            if not is_run_ending and (task := asyncio.current_task()) and task.cancelling():
+                raise
+            if isinstance(error, FaultNotRecovered):
+                verdict, why = "error" if is_run_ending else "fail", f"{check.name}: {error}"
+            elif outcome.verdict == "fail":
+                verdict, why = "fail", outcome.why
+            else:
+                verdict, why = "error", f"{check.name}: could not run: {error}"
+        seconds = anyio.current_time() - started
+        return msgspec.structs.replace(outcome, verdict=verdict, why=why, seconds=seconds)
 
     async def _run_during_fault(self, check: Check, phase: Phase) -> Outcome:
         """Run a check's command while its chaos experiment is active. Unless the command fails,
