@@ -194,6 +194,12 @@ SHARDS = {
         exclusive_labs=_labs("probes", "pod_moves", "metric_checks"),
         parallel_labs=_labs("prometheus", "recorded_upgrade_metrics", "workload_rules"),
     ),
+    "verification": Tier(
+        "k6, the Chaos Mesh and prometheus-operator CRDs, and kubernetes-mixin alerts",
+        suites=(Suite("verification", ("tests/slow/verification",)),),
+        artifacts="cluster",
+        newest=False,
+    ),
     "compatibility": Tier(
         "Scans, findings and release data, compared with real API servers",
         parallel_labs=_labs(

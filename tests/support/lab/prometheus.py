@@ -46,7 +46,7 @@ def serve(command: list[str], url: str) -> subprocess.Popen[bytes]:
     raise AssertionError(f"{command[0]} does not get ready")
 
 
-def prometheus(directory: Path, config: dict[str, Any]) -> Iterator[str]:
+def prometheus(directory: Path, config: dict[str, Any], *flags: str) -> Iterator[str]:
     (directory / "prometheus.yml").write_text(yaml.safe_dump(config))
     url = f"http://127.0.0.1:{free_port()}"
     process = serve(
@@ -56,6 +56,7 @@ def prometheus(directory: Path, config: dict[str, Any]) -> Iterator[str]:
             f"--storage.tsdb.path={directory / 'data'}",
             "--storage.tsdb.retention.time=60d",
             f"--web.listen-address={url.removeprefix('http://')}",
+            *flags,
         ],
         f"{url}/-/ready",
     )

@@ -1,0 +1,46 @@
+"""Downloads and caches the third-party software of the `verification` shard."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import anyio
+
+from lab.artifacts import lab_store
+from lab.sources.conda import CondaForge
+from lab.sources.gobuild import GoModules
+from pawl.core.adapters.files import cache_home, flock
+
+
+def conda_package(name: str, version: str) -> Path:
+    """Return the installation prefix of a conda-forge package."""
+
+    async def download(work: Path) -> Path:
+        return await CondaForge(lab_store().cache.root).install(work, f"{name}=={version}")
+
+    return _cached(f"{name}-{version}", download)
+
+
+def go_module_directory(module: str, version: str, directory: str) -> Path:
+    """Return one directory of a Go module."""
+
+    async def download(work: Path) -> Path:
+        go = await GoModules(work, go_cache=os.environ.get("PAWL_GO_CACHE", "")).toolchain(work)
+        await go.run("mod", "download", f"{module}@{version}")
+        source = await go.run("list", "-m", "-f", "{{.Dir}}", f"{module}@{version}")
+        return Path(shutil.copytree(Path(source.strip(), directory), work / "copy"))
+
+    return _cached(f"{Path(module).name}-{version}-{Path(directory).name}", download)
+
+
+def _cached(name: str, download: Callable[[Path], Awaitable[Path]]) -> Path:
+    target = cache_home() / "third-party" / name
+    with flock(target.with_name(".lock")):
+        if not target.exists():
+            with tempfile.TemporaryDirectory(dir=target.parent) as work:
+                anyio.run(download, Path(work)).rename(target)
+    return target
