@@ -257,7 +257,7 @@ def measure(nodes: int, pods: int, surge: int) -> dict[str, Any]:
         "cpu": time.process_time() - cpu_started,
         "read_memory": read_memory,
         "memory": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024,
-        "refused": sum(o.code == "W104" for o in plan.obstacles),
+        "refused": sum(o.code == "PAWL-W104" for o in plan.obstacles),
         "blockers": len(plan.blockers),
     }
 

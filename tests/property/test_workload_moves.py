@@ -234,7 +234,7 @@ def clusters(draw: st.DrawFn) -> Workloads:
 def assert_each_pod_starts_once(facts: Workloads, made: MovePlan) -> None:
     old = {name for w in made.waves for name in w.old}
     methods = {w.key: w.method for w in made.workloads}
-    refused = {o.workload for o in made.obstacles if o.code == "W104"}
+    refused = {o.workload for o in made.obstacles if o.code == "PAWL-W104"}
     moved = Counter(m.pod for m in made.moves)
     assert all(count == 1 for count in moved.values())
     for p in facts.pods:

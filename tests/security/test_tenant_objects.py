@@ -52,4 +52,4 @@ async def test_blocker_is_still_found_next_to_an_unparsable_object(
         await client.aclose()
     state = cluster(workers=2, kubernetes="1.37.0", kubelet="1.36.0")
     moves = forecast_drains(facts, state, Target(kubernetes="1.37.0"), eviction_timeout=900.0)
-    assert ("W105", "pod tenant/web-1") in [(o.code, o.subject) for o in moves.obstacles]
+    assert ("PAWL-W105", "pod tenant/web-1") in [(o.code, o.subject) for o in moves.obstacles]

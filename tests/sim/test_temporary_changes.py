@@ -131,7 +131,7 @@ async def test_unhealthy_pods_block_a_drain_before_the_eviction_policy_exists(
         Target(kubernetes=target),
         eviction_timeout=60.0,
     )
-    (obstacle,) = (o for o in forecast.obstacles if o.code == "W103")
+    (obstacle,) = (o for o in forecast.obstacles if o.code == "PAWL-W103")
     assert (obstacle.severity is Severity.BLOCKER) is refused
 
 

@@ -29,7 +29,7 @@ def lint_conversion(old: str, to: str, body: dict[str, Any]) -> LintFinding | No
             linter = Linter(CHECKERS[minor])
             manifest = {"apiVersion": row.api_version, "kind": kind, **body}
             linter.data(json.dumps(manifest).encode(), "x")
-            return next((f for f in linter.findings if f.rule.startswith("api-")), None)
+            return next((f for f in linter.findings if f.code.startswith("api-")), None)
     return None
 
 

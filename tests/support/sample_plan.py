@@ -12,7 +12,7 @@ from support.cluster_states import cluster, config
 
 STATE = cluster()
 DOWNTIME = Obstacle(
-    code="W113",
+    code="PAWL-W113",
     workload="shop/Deployment/web",
     message="is down while its pod moves.",
     remedy="Announce the downtime.",

@@ -305,7 +305,7 @@ async def run_scan(
 
 async def test_scan_reports_findings_and_unreadable_sources(tmp_path: Path) -> None:
     report, _ = await run_scan(tmp_path, routes())
-    found = {(f.path, f.line): (f.rule, f.grade) for f in report.findings}
+    found = {(f.path, f.line): (f.code, f.grade) for f in report.findings}
     assert found == {
         ("live/a/CronJob/likely", 0): ("api-removed", "likely"),
         ("live/a/CronJob/both", 0): ("api-removed", "likely"),
@@ -342,7 +342,7 @@ async def test_obsolete_kubeadm_kubelet_config_maps_are_ignored(tmp_path: Path) 
     report, _ = await run_scan(
         tmp_path, {**routes(), path: (200, {**CONFIGS, "items": maps})}, target="1.27"
     )
-    found = [f.path for f in report.findings if f.rule == "gate-removed"]
+    found = [f.path for f in report.findings if f.code == "gate-removed"]
     assert found == ["live/kube-system/ConfigMap/kubelet-config"]
 
 
@@ -361,7 +361,7 @@ async def test_conversion_webhook_shared_by_crds_is_checked_once(tmp_path: Path)
     ]
     path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
     report, api = await run_scan(tmp_path, {**routes(), path: (200, {"items": crds})})
-    assert [f.rule for f in report.findings].count("crd-conversion-unavailable") == 3
+    assert [f.code for f in report.findings].count("crd-conversion-unavailable") == 3
     assert api.paths().count("/api/v1/namespaces/a/services/convert") == 1
 
 

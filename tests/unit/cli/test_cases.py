@@ -38,7 +38,7 @@ def workloads(document: Any, name: str) -> Iterator[Result]:
     for o in document["obstacles"]:
         resolution = o["resolution"] or o["severity"]
         forever = "forever " if o["blocks_forever"] else ""
-        yield f"{o['code']} {forever}{resolution}", o["severity"] != "info"
+        yield f"{o['code'].removeprefix('PAWL-')} {forever}{resolution}", o["severity"] != "info"
     for u in document["unread"]:
         yield f"not read {u['source'].removeprefix(name).lstrip(': ')}".rstrip(), True
     for w in document["workloads"]:

@@ -105,6 +105,6 @@ def is_converted_in_time(found: LintFinding, current: Minor) -> bool:
     If the version skew policy makes the plan upgrade the nodes before that API version is removed,
     the kubeadm of that step converts the configuration. `current` is the cluster's minor version.
     """
-    if (found.rule, found.path) != ("configuration-removed", KUBEADM_CONFIG):
+    if (found.code, found.path) != ("configuration-removed", KUBEADM_CONFIG):
         return False
     return Minor.parse(found.minor) - current > skew.max_node_skew(current)

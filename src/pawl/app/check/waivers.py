@@ -34,12 +34,7 @@ class WaiverSet(NamedTuple):
 
 def known_codes() -> set[str]:
     """Return every finding code that a plan can contain."""
-    return {
-        *CODES,
-        *SCAN_CODES.values(),
-        *inventory_checks.CODES,
-        *(f"PAWL-{code}" for code in DRAIN_CODES),
-    }
+    return {*CODES, *SCAN_CODES.values(), *inventory_checks.CODES, *DRAIN_CODES}
 
 
 def load(path: Path) -> WaiverSet:

@@ -5,31 +5,33 @@ from __future__ import annotations
 from typing import Literal
 
 import msgspec
+from msgspec.structs import force_setattr
 
-from pawl.core.model.findings import Severity
+from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.plural import counted
 
 Grade = Literal["", "proven", "likely", "stale"]
 
 
-class LintFinding(msgspec.Struct, frozen=True, kw_only=True):
+class LintFinding(Finding, frozen=True, kw_only=True):
     """A current or upcoming incompatibility in one Kubernetes object.
 
     Attributes:
+        code: The name of the rule, such as "api-removed".
+        subject: Derived from `kind`, `namespace` and `name`.
+        where: Derived from `path` and `line`.
         line: The line number, or 0 for an object in a live cluster.
-        minor: The minor version in which the object stops working.
         change: The required change: "version" (only the apiVersion), "fields" (also the fields
             listed in `fields`), "none" (there is no replacement) or "other".
         backend: The unavailable Service ("namespace/name") that causes the finding, if any.
         fixable: Whether `--fix` can make the change.
-        waived: A description of the waiver, if any. A waived finding is still shown, but does not
-            count at its full severity.
         grade: The strength of the evidence from a live cluster, or "" for a manifest.
         evidence: The supporting evidence, one sentence per item.
     """
 
-    rule: str
-    severity: Severity
+    code: str = msgspec.field(name="rule")
+    subject: str = ""
+    remedy: str = ""
     path: str
     line: int
     api_version: str
@@ -37,8 +39,6 @@ class LintFinding(msgspec.Struct, frozen=True, kw_only=True):
     namespace: str = ""
     name: str = ""
     owner: str = ""
-    message: str
-    minor: str = ""
     replacement: str = ""
     change: Literal["version", "fields", "none", "other"] = "other"
     fields: tuple[str, ...] = ()
@@ -46,26 +46,19 @@ class LintFinding(msgspec.Struct, frozen=True, kw_only=True):
     backend: str | msgspec.UnsetType = msgspec.UNSET
     fixable: bool = False
     fixed: bool = False
-    waived: str = ""
     grade: Grade = ""
     evidence: tuple[str, ...] = ()
 
-    @property
-    def place(self) -> str:
-        return f"{self.path}:{self.line}" if self.line else self.path
+    def __post_init__(self) -> None:
+        name = f"{self.namespace}/{self.name}" if self.namespace else self.name
+        force_setattr(self, "subject", f"{self.kind} {name}" if self.name else self.kind)
+        force_setattr(self, "where", f"{self.path}:{self.line}" if self.line else self.path)
+        super().__post_init__()
 
     @property
-    def object(self) -> str:
-        where = f"{self.namespace}/" if self.namespace else ""
-        return f"{self.kind} {where}{self.name}" if self.name else self.kind
-
-    @property
-    def counts(self) -> Severity:
-        """Return the severity of this finding that determines the exit code. It is lower than the
-        original severity if the finding was fixed or waived."""
-        if self.fixed:
-            return Severity.INFO
-        return self.severity.lowered if self.waived else self.severity
+    def effective_severity(self) -> Severity:
+        """Return the severity that determines the exit code. A fixed finding does not count."""
+        return Severity.INFO if self.fixed else super().effective_severity
 
 
 class NotRead(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,7 +99,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     def exit_code(self) -> int:
         """The command's exit code: 2 if there are blockers, else 3 if an input could not be read,
         else 1 if there are warnings, else 0."""
-        counted = [f.counts for f in self.findings if not f.fixed]
+        counted = [f.effective_severity for f in self.findings]
         if Severity.BLOCKER in counted:
             return 2
         if any(not n.waived for n in self.not_read):
@@ -115,8 +108,8 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def verdict(self) -> str:
-        blockers = sum(f.counts is Severity.BLOCKER and not f.fixed for f in self.findings)
-        warnings = sum(f.counts is Severity.WARNING and not f.fixed for f in self.findings)
+        blockers = sum(f.effective_severity is Severity.BLOCKER for f in self.findings)
+        warnings = sum(f.effective_severity is Severity.WARNING for f in self.findings)
         waived = sum(bool(f.waived) for f in self.findings)
         fixed = sum(f.fixed for f in self.findings)
         parts = [counted(blockers, "blocker"), counted(warnings, "warning")]
@@ -135,7 +128,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
             return ()
         paths_by_type: dict[tuple[str, str], list[str]] = {}
         for f in self.findings:
-            paths_by_type.setdefault((f.rule, f"{f.api_version} {f.kind}"), []).append(f.path)
+            paths_by_type.setdefault((f.code, f"{f.api_version} {f.kind}"), []).append(f.path)
         lines = sorted(paths_by_type.items(), key=lambda item: (-len(item[1]), item[0]))
         return tuple(
             f"{len(paths):5} {rule}: {api} ({counted(len(set(paths)), 'file')})"

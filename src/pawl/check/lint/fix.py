@@ -24,7 +24,7 @@ def rewrite(data: bytes, findings: Iterable[LintFinding]) -> tuple[bytes, frozen
     lines = data.split(b"\n")
     findings_by_place: dict[Place, list[LintFinding]] = defaultdict(list)
     for finding in findings:
-        if finding.rule.startswith("api-"):
+        if finding.code.startswith("api-"):
             findings_by_place[finding.line, finding.api_version].append(finding)
     fixed = set()
     for (number, api), found in findings_by_place.items():

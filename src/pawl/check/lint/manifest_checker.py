@@ -112,7 +112,7 @@ class ManifestChecker:
             at=found.at,
         )
         for rule in self._rules:
-            yield from (f for f in rule.findings(info) if f.rule not in _TOP_LEVEL_ONLY_RULES)
+            yield from (f for f in rule.findings(info) if f.code not in _TOP_LEVEL_ONLY_RULES)
 
 
 def flatten_list(node: Node) -> Iterator[Node]:

@@ -38,7 +38,7 @@ class ObjectInfo:
     ) -> LintFinding:
         api_version_node = self.node.get("apiVersion")
         return LintFinding(
-            rule=rule,
+            code=rule,
             severity=severity,
             path=self.path,
             line=self.at or line or (api_version_node.line if api_version_node else self.node.line),

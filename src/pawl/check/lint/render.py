@@ -37,7 +37,7 @@ def text(report: Report) -> str:
     noted: set[str] = set()
     for f in report.findings:
         owner = f" [{f.owner}]" if f.owner else ""
-        out.append(f"{f.place}: {_mark(f)}: {f.object}{owner}: {f.message} ({f.rule})")
+        out.append(f"{f.where}: {_mark(f)}: {f.subject}{owner}: {f.message} ({f.code})")
         out += [f"    {word}" for word in f.evidence]
         out += [f"    {change}" for change in f.fields[:8]]
         if len(f.fields) > 8:
@@ -79,9 +79,9 @@ def markdown(report: Report) -> str:
     for f in report.findings:
         change = "; ".join(f.fields[:5]) if f.fields else f.change
         details = (f.message, *f.evidence, *([f.waived] if f.waived else []))
-        cells = (_mark(f), f.object, f.owner or "-", "; ".join(details), change)
+        cells = (_mark(f), f.subject, f.owner or "-", "; ".join(details), change)
         mark, *rest = map(md, cells)
-        out.append("| " + " | ".join([mark, code(f.place), *rest]) + " |")
+        out.append("| " + " | ".join([mark, code(f.where), *rest]) + " |")
     if report.not_read:
         out += ["", "### Not read", ""]
         out += [
@@ -124,13 +124,13 @@ def sarif(
         if f.fixed:
             continue
         result: dict[str, Any] = {
-            "ruleId": f.rule,
+            "ruleId": f.code,
             "level": _SARIF_LEVEL[f.severity],
             "message": {
-                "text": _escape_links("; ".join([f"{f.object}: {f.message}", *f.evidence]))
+                "text": _escape_links("; ".join([f"{f.subject}: {f.message}", *f.evidence]))
             },
             "locations": [place(f.path, f.line)],
-            "partialFingerprints": {"pawl/v1": f"{f.rule}:{f.api_version}:{f.object}"},
+            "partialFingerprints": {"pawl/v1": f"{f.code}:{f.api_version}:{f.subject}"},
             "properties": {"minor": f.minor, "replacement": f.replacement, "owner": f.owner},
         }
         if f.grade:
@@ -230,11 +230,11 @@ def _attribute(text: str) -> str:
 
 
 def _case(f: LintFinding) -> str:
-    head = f"  <testcase classname={_attribute(f.path)} name={_attribute(f'{f.rule} {f.object}')}"
+    head = f"  <testcase classname={_attribute(f.path)} name={_attribute(f'{f.code} {f.subject}')}"
     head += f' file={_attribute(f.path)} line="{f.line}">' if f.line else ">"
     if f.waived:
         return f"{head}<skipped message={_attribute(f.waived)}/></testcase>"
-    details = [f"{f.place}: {f.message}", *f.evidence, *f.fields]
+    details = [f"{f.where}: {f.message}", *f.evidence, *f.fields]
     body = html("\n".join(map(single_line, details)))
     if f.severity is Severity.BLOCKER:
         return f"{head}<failure message={_attribute(f.message)}>{body}</failure></testcase>"

@@ -35,7 +35,7 @@ class Waiver(waiver_model.BaseWaiver, frozen=True, kw_only=True):
         if isinstance(finding, NotRead):
             return self.rule == NOT_READ and matches(self.path, finding.path)
         return (
-            self.rule == finding.rule
+            self.rule == finding.code
             and matches(self.path, finding.path)
             and fnmatch.fnmatchcase(finding.api_version, self.api_version)
             and fnmatch.fnmatchcase(finding.kind, self.kind)

@@ -76,7 +76,7 @@ class ApiVerdicts:
         Kubernetes release does not."""
         kind = self.kind(api_version, resource)
         verdict = self.verdict(api_version, kind)
-        is_removed = verdict is not None and verdict.rule == "api-removed"
+        is_removed = verdict is not None and verdict.code == "api-removed"
         return is_removed and self.is_served(api_version, kind)
 
     def announced(self, api_version: str, kind: str, removed: str) -> LintFinding | None:
@@ -91,7 +91,7 @@ class ApiVerdicts:
         if not is_removed:
             return None
         return LintFinding(
-            rule="api-removed",
+            code="api-removed",
             severity=Severity.BLOCKER,
             path="",
             line=0,
@@ -104,6 +104,6 @@ class ApiVerdicts:
     def _evaluate(self, api_version: str, kind: str) -> LintFinding | None:
         node = from_python({"apiVersion": api_version, "kind": kind}, 0)
         for finding in self.checker.check(node, ""):
-            if finding.rule in _RULES and (finding.rule != "api-deprecated" or finding.minor):
+            if finding.code in _RULES and (finding.code != "api-deprecated" or finding.minor):
                 return msgspec.structs.replace(finding, line=0, fixable=False)
         return None

@@ -123,7 +123,7 @@ class Collector:
         """Add findings from the scan or from preflight checks, ignoring duplicates."""
         for finding in findings:
             group = (
-                finding.rule,
+                finding.code,
                 finding.api_version,
                 finding.kind,
                 finding.grade,
@@ -153,7 +153,7 @@ class Collector:
                 message=(
                     f"{finding.message} ({self._groups[group] - MAX_LISTED_OBJECTS} more objects)"
                 ),
-                evidence=(f"last object: {finding.object}", *finding.evidence),
+                evidence=(f"last object: {finding.subject}", *finding.evidence),
             )
             for group, finding in self._last_unlisted.items()
         ]
@@ -162,12 +162,12 @@ class Collector:
         distinct = [
             f
             for f in self._findings.values()
-            if f.rule != "PAWL-W117" or f"{f.namespace}/{f.name}" not in self._unavailable_backends
+            if f.code != "PAWL-W117" or f"{f.namespace}/{f.name}" not in self._unavailable_backends
         ]
         return tuple(
             sorted(
                 (*distinct, *summaries),
-                key=lambda f: (f.severity.rank, _GRADES[f.grade], f.path, f.line, f.rule),
+                key=lambda f: (f.severity.rank, _GRADES[f.grade], f.path, f.line, f.code),
             )
         )
 
@@ -197,10 +197,10 @@ class Collector:
 def _unreadable_path(finding: LintFinding) -> str | None:
     """Return the API or custom resource that the scan cannot read because of the problem in this
     finding, such as an unavailable aggregated API. Return None if there is none."""
-    if finding.rule == "apiservice-unavailable":
+    if finding.code == "apiservice-unavailable":
         version, _, group = finding.name.partition(".")
         return f"live/{group}/{version}"
-    if finding.rule == "crd-conversion-unavailable" and finding.severity is Severity.BLOCKER:
+    if finding.code == "crd-conversion-unavailable" and finding.severity is Severity.BLOCKER:
         return f"live/{finding.name}"
     return None
 

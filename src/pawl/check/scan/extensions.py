@@ -194,7 +194,7 @@ def _finding(
     backend: str = "",
 ) -> LintFinding:
     return LintFinding(
-        rule=rule,
+        code=rule,
         severity=severity,
         path=path or f"live/{kind}/{name}",
         line=0,

@@ -176,7 +176,7 @@ def _field_findings(
         return
     document: Any = msgspec.json.decode(text)
     for finding in verdicts.checker.check(from_python(document, 0), ""):
-        if finding.rule.startswith("field-"):
+        if finding.code.startswith("field-"):
             yield _object_finding(obj, finding, "stale", ["found in the last applied manifest"])
 
 
@@ -233,7 +233,7 @@ def _check_stuck_deletion(obj: ScannedObject, now: float) -> Iterator[LintFindin
     elif obj.kind == "PersistentVolumeClaim" and "kubernetes.io/pvc-protection" in obj.finalizers:
         message += ": the claim is deleted once its pod is evicted, so the pod cannot start again"
     yield LintFinding(
-        rule="finalizer-stuck",
+        code="finalizer-stuck",
         severity=Severity.WARNING,
         path=path_of(obj),
         line=0,

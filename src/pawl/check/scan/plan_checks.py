@@ -39,9 +39,9 @@ CHECKS: tuple[Check, ...] = (
     requirements.providers,
 )
 _CODE_PREFIXES = ("PAWL-U", "PAWL-W", "PAWL-H003", "PAWL-H013")
-MEANINGS = {code: meaning for code, meaning in CODES.items() if code.startswith(_CODE_PREFIXES)} | {
-    f"PAWL-{code}": meaning for code, meaning in obstacles.CODES.items()
-}
+MEANINGS = {
+    c: title for c, title in CODES.items() if c.startswith(_CODE_PREFIXES)
+} | obstacles.CODES
 """The description of each finding code that these checks can report."""
 _API = {
     "PodDisruptionBudget": "policy/v1",
@@ -79,7 +79,7 @@ def findings(
         for finding in check(facts):
             path, line, kind, namespace, name = _locate(finding)
             yield LintFinding(
-                rule=finding.code,
+                code=finding.code,
                 severity=finding.severity,
                 path=path,
                 line=line,

@@ -31,15 +31,15 @@ def findings(release: ScannedHelmRelease, verdicts: ApiVerdicts) -> Iterator[Lin
         *((f, False) for f in release.findings),
         *((f, True) for f in release.hooks),
     ):
-        if finding.rule == "api-deprecated" and not finding.minor:
+        if finding.code == "api-deprecated" and not finding.minor:
             continue
         message = finding.message
-        is_unserved = finding.rule in _HELM_BREAKING_RULES and not verdicts.is_served(
+        is_unserved = finding.code in _HELM_BREAKING_RULES and not verdicts.is_served(
             finding.api_version, finding.kind
         )
         if is_hook:
             message += "; this is a hook, created by a rollback or uninstall of this revision"
-        elif finding.rule in _HELM_BREAKING_RULES:
+        elif finding.code in _HELM_BREAKING_RULES:
             message += (
                 "; this cluster does not serve it either, so helm upgrade already fails"
                 if is_unserved

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
 from pawl.check.lint.finding import RULES as LINT_RULES
 from pawl.check.lint.finding import LintFinding, Report
 from pawl.core.model.facts.cluster import Unread
@@ -76,9 +78,9 @@ kubeadm release that still supports the old version can convert it."""
 
 def remedy(finding: LintFinding) -> str:
     """Return instructions for fixing a scan finding."""
-    if text := REMEDIES.get(finding.rule):
+    if text := REMEDIES.get(finding.code):
         return text
-    if (finding.rule, finding.path) == ("configuration-removed", KUBEADM_CONFIG):
+    if (finding.code, finding.path) == ("configuration-removed", KUBEADM_CONFIG):
         return KUBEADM_MIGRATION_REMEDY.format(minor=finding.minor)
     subject = "the Helm release" if finding.path.startswith("helm/") else "the manifest or client"
     match finding.change:
@@ -99,19 +101,15 @@ def plan_findings(findings: Iterable[LintFinding]) -> tuple[Finding, ...]:
     Informational findings are omitted, as are those that the plan's own checks already report.
     """
     return tuple(
-        Finding(
-            code=CODES[f.rule],
-            severity=f.severity,
-            subject=f.object,
+        replace(
+            f.without_details(),
+            code=CODES[f.code],
             about=Subject(part=f.backend or ""),
             message="; ".join([f.message, *f.evidence]) + ".",
             remedy=remedy(f),
-            minor=f.minor,
-            where=f.place,
-            waived=f.waived,
         )
         for f in findings
-        if f.rule in CODES and f.severity is not Severity.INFO
+        if f.code in CODES and f.severity is not Severity.INFO
     )
 
 

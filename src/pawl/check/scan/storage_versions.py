@@ -85,7 +85,7 @@ def findings(fact: UnreadableObjects, verdicts: ApiVerdicts) -> Iterator[LintFin
         else ""
     )
     yield LintFinding(
-        rule="stored-unreadable",
+        code="stored-unreadable",
         severity=Severity.BLOCKER,
         path=f"etcd/{name}",
         line=0,

@@ -68,18 +68,18 @@ def from_scan(
     owner_rules = ownership or Ownership()
     return tuple(
         TrackedFinding(
-            key=_key(f.rule, str(f.counts), f.path, f.object, f.api_version, f.minor),
-            source="pawl check scan",
-            code=f.rule,
-            severity=f.counts,
-            subject=f"{f.object} ({f.path})" if f.path else f.object,
+            key=_key(f.code, str(f.effective_severity), f.path, f.subject, f.api_version, f.minor),
+            source="pawl scan",
+            code=f.code,
+            severity=f.effective_severity,
+            subject=f"{f.subject} ({f.path})" if f.path else f.subject,
             message=f.message,
             remedy=f"Use {f.replacement}." if f.replacement else "",
             owner=f.owner or owner_rules.find_owner(f.kind, f.namespace, f.name),
             minor=f.minor,
         )
         for f in findings
-        if f.counts is not Severity.INFO
+        if f.effective_severity is not Severity.INFO
     )
 
 

@@ -65,6 +65,8 @@ class Subject(msgspec.Struct, frozen=True, order=True, omit_defaults=True):
 class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
     """One problem found by a check.
 
+    `Obstacle` adds the details of a drain, and `LintFinding` those of a manifest.
+
     Attributes:
         subject: The affected object, such as "etcd member etcd-1".
         message: The problem, including the observed value.
@@ -103,6 +105,10 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
         """Return the finding's severity, lowered by one level if the finding is waived. This
         severity determines the command's exit code."""
         return self.severity.lowered if self.waived else self.severity
+
+    def without_details(self) -> Finding:
+        """Return the finding as a plan stores it, without the fields that a subclass adds."""
+        return Finding(**{name: getattr(self, name) for name in Finding.__struct_fields__})
 
     def sentence(self) -> str:
         if not self.subject:  # The planner's findings concern the whole plan.

@@ -109,7 +109,7 @@ async def require_no_local_data(ctx: Context, node: str) -> None:
         raise
     if any(v.local and not v.node_terms for v in facts.volumes):
         facts = replace(facts, pods=(await ctx.workloads()).pods)
-    for found in (o.finding() for o in local_data_obstacles(facts, [node])):
+    for found in local_data_obstacles(facts, [node]):
         if not ctx.plan.accepts(found.code, found.subject, found.uid):
             why = (
                 f"{found.code} {found.subject} {found.message} Move the data and delete the "

@@ -124,7 +124,7 @@ async def verdicts(
     )
     return Verdicts(
         [f for f in planned if f.code[5] in "WS"],
-        [f for f in scanned if f.rule[5] in "WS"],
+        [f for f in scanned if f.code[5] in "WS"],
         [o.code for o in plan_pod_moves(workloads, replace_all(workloads)).blockers],
     )
 
@@ -157,8 +157,8 @@ async def test_closed_pdb_blocks_unless_an_operator_manages_it(
 ) -> None:
     found = await verdicts(tmp_path, objects)
     assert severities(found.plan, "PAWL-W101") == [expected]
-    assert [f.severity for f in found.scan if f.rule == "PAWL-W101"] == [expected]
-    assert ("W101" in found.preview_blockers) is (expected == "blocker")
+    assert [f.severity for f in found.scan if f.code == "PAWL-W101"] == [expected]
+    assert ("PAWL-W101" in found.preview_blockers) is (expected == "blocker")
 
 
 @pytest.mark.parametrize(
@@ -183,7 +183,7 @@ async def test_webhook_blocks_only_if_it_matches_its_own_backend(
 ) -> None:
     found = await verdicts(tmp_path, [*stateful_set(nodes), *hook])
     assert severities(found.plan, "PAWL-W109") == expected
-    assert ("W109" in found.preview_blockers) is (expected == ["blocker"])
+    assert ("PAWL-W109" in found.preview_blockers) is (expected == ["blocker"])
 
 
 @pytest.mark.parametrize(("labels", "expected"), [(APP, "blocker"), ({"app": "gone"}, "warning")])
@@ -290,7 +290,7 @@ async def test_scan_agrees_with_the_plan_on_pdbs_that_a_surge_or_switchover_open
     found = await verdicts(tmp_path, objects)
     assert (
         severities(found.plan, "PAWL-W101")
-        == [f.severity for f in found.scan if f.rule == "PAWL-W101"]
+        == [f.severity for f in found.scan if f.code == "PAWL-W101"]
         == [expected]
     )
 

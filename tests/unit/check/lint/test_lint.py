@@ -43,7 +43,7 @@ def linted(text: str | bytes, target: str = "1.37", own: Corrections | None = No
 
 
 def found(text: str | bytes, target: str = "1.37") -> list[tuple[str, int, str]]:
-    return [(f.rule, f.line, f.name) for f in linted(text, target).findings]
+    return [(f.code, f.line, f.name) for f in linted(text, target).findings]
 
 
 def report(linter: Linter, findings: tuple[LintFinding, ...] | None = None) -> Report:
@@ -90,7 +90,7 @@ def test_removed_api_is_a_blocker_with_location_minor_and_replacement() -> None:
 )
 def test_removed_api_is_found_in_every_document_form(text: str) -> None:
     linter = linted(text)
-    assert [(f.rule, f.name) for f in linter.findings] == [("api-removed", "nightly")]
+    assert [(f.code, f.name) for f in linter.findings] == [("api-removed", "nightly")]
     assert not linter.not_read
 
 
@@ -392,7 +392,7 @@ def test_encrypted_file_is_reported_with_its_tool(text: str | bytes, tool: str) 
 
 def test_partly_encrypted_sops_file_is_checked_and_noted() -> None:
     linter = linted(f"{CRONJOB}data: {{a: '{ENC}'}}\nsops:\n    mac: {ENC}\n")
-    assert ([f.rule for f in linter.findings], linter.not_read) == (["api-removed"], [])
+    assert ([f.code for f in linter.findings], linter.not_read) == (["api-removed"], [])
     assert "encrypted with SOPS" in linter.notes[0]
 
 
@@ -629,7 +629,7 @@ def test_kustomize_patch_is_not_checked_for_required_fields(tmp_path: Path) -> N
     linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     for file in files:
         linter.path(str(file))
-    assert [(f.rule, f.path) for f in linter.findings] == [("field-required", str(files[2]))]
+    assert [(f.code, f.path) for f in linter.findings] == [("field-required", str(files[2]))]
 
 
 def test_non_utf_8_path_is_escaped(tmp_path: Path) -> None:

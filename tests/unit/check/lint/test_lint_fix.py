@@ -73,7 +73,7 @@ def fixed(tmp_path: Path, files: dict[str, str], *named: str) -> dict[str, str]:
     return {
         Path(f.path).relative_to(tmp_path).as_posix(): "fixed" if f.fixed else f.note
         for f in linter.findings
-        if f.rule.startswith("api-")
+        if f.code.startswith("api-")
     }
 
 

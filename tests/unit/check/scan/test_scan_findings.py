@@ -56,7 +56,7 @@ def collected(*facts: ScanFact, target: str = "1.25") -> Collector:
 
 
 def found(*facts: ScanFact, target: str = "1.25") -> list[tuple[str, Severity, str]]:
-    return [(f.rule, f.severity, f.grade) for f in collected(*facts, target=target).findings()]
+    return [(f.code, f.severity, f.grade) for f in collected(*facts, target=target).findings()]
 
 
 def only_finding(*facts: ScanFact, target: str = "1.25") -> LintFinding:
@@ -163,7 +163,7 @@ def test_finding_has_writer_time_location_and_remedy() -> None:
         cronjob(managed_fields_entry("ci", REMOVED), owner="team-a", source="Helm release a/x"),
     )
     assert finding.path == "live/a/CronJob/nightly"
-    assert (finding.rule, finding.minor, finding.replacement) == ("api-removed", "1.25", LIVE)
+    assert (finding.code, finding.minor, finding.replacement) == ("api-removed", "1.25", LIVE)
     assert finding.owner == "team-a"
     assert finding.evidence == (
         f"ci wrote the object with {REMOVED} on 2024-01-01 (managedFields)",
@@ -329,7 +329,7 @@ def test_unknown_api_uses_the_removal_version_from_the_audit_record() -> None:
 # -- Helm and extensions ---------------------------------------------------------------------------
 
 LINTED = LintFinding(
-    rule="api-removed",
+    code="api-removed",
     severity=B,
     path="x",
     line=7,
@@ -360,7 +360,7 @@ def test_helm_release_blocks_but_its_hooks_only_warn() -> None:
 
 def test_earlier_removal_is_not_attributed_to_this_upgrade() -> None:
     volume = LintFinding(
-        rule="volume-removed", severity=B, path="live/PersistentVolume/x", line=3, api_version="v1",
+        code="volume-removed", severity=B, path="live/PersistentVolume/x", line=3, api_version="v1",
         kind="PersistentVolume", name="x", message="gone", minor="1.25",
     )  # fmt: skip
     fact = LintedObjects(findings=(volume,))

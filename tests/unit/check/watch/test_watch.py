@@ -136,7 +136,7 @@ def test_tracked_findings_have_owners_and_exclude_info() -> None:
         ("Deployment web/x", "ada"),
         ("Helm release web/x", "ada"),
     ]
-    lint = LintFinding(rule="api-removed", severity=Severity.BLOCKER, path="live/web/CronJob/r",
+    lint = LintFinding(code="api-removed", severity=Severity.BLOCKER, path="live/web/CronJob/r",
                        line=0, api_version="batch/v1beta1", kind="CronJob", message="gone",
                        owner="ada", waived="waived by bob")  # fmt: skip
     (item,) = from_scan((lint, msgspec.structs.replace(lint, severity=Severity.INFO)))

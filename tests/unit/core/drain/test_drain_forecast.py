@@ -410,4 +410,4 @@ def test_webhooks_with_the_same_single_backend_share_one_warning() -> None:
         hooks=tuple(AdmissionWebhook(name=n, service="shop/web", fails_closed=True) for n in "abc"),
     )
     moves = forecast_drains(workloads, state(), IN_PLACE, eviction_timeout=900)
-    assert [o.severity for o in moves.obstacles if o.code == "W109"] == [Severity.WARNING]
+    assert [o.severity for o in moves.obstacles if o.code == "PAWL-W109"] == [Severity.WARNING]

@@ -62,5 +62,5 @@ def test_volume_blocks_only_if_its_data_is_lost_with_the_node(case: str) -> None
         )
     found = local_data_obstacles(collector.facts(), ["a", "gone"])
     assert [(o.code, o.subject, o.uid) for o in found] == [
-        ("W106", "PersistentVolume pv", "u")
+        ("PAWL-W106", "PersistentVolume pv", "u")
     ] * is_lost

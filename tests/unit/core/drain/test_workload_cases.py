@@ -45,6 +45,6 @@ def test_each_pod_moves_once_to_a_new_node(case: Case) -> None:
 
 def test_every_code_is_documented_with_its_meaning() -> None:
     page = (ROOT / "docs/reference/findings.md").read_text()
-    assert set(re.findall(r"^### PAWL-(W1\w+)", page, re.MULTILINE)) == set(CODES)
+    assert set(re.findall(r"^### (PAWL-W1\w+)", page, re.MULTILINE)) == set(CODES)
     for code, meaning in CODES.items():
-        assert f"### PAWL-{code}: {meaning}" in page
+        assert f"### {code}: {meaning}" in page

@@ -718,7 +718,7 @@ def test_every_code_has_a_test_case() -> None:
 def test_every_code_is_documented_with_its_meaning() -> None:
     page = (ROOT / "docs/reference/findings.md").read_text()
     sections = set(re.findall(r"^### (PAWL-\w+)", page, re.MULTILINE))
-    other_codes = {*SCAN_CODES.values(), *INVENTORY_CODES, *(f"PAWL-{c}" for c in DRAIN_CODES)}
+    other_codes = {*SCAN_CODES.values(), *INVENTORY_CODES, *DRAIN_CODES}
     other_codes |= {f"PAWL-{code}" for code in REHEARSAL_CODES}
     assert sections == set(CODES) | other_codes
     for code, meaning in CODES.items():

@@ -141,8 +141,8 @@ def test_pdb_that_a_lost_node_uses_up_is_not_a_second_blocker() -> None:
     lost = finding("N001", Subject("node", "w"), "is not Ready.", "Fix it.")
     symptom, unrelated = (
         Obstacle(
-            code="W103", subject="pdb", workload=f"a/StatefulSet/{n}", message="", remedy=""
-        ).finding()
+            code="PAWL-W103", subject="pdb", workload=f"a/StatefulSet/{n}", message="", remedy=""
+        ).without_details()
         for n in ("db", "other")
     )
     assert root_causes([lost, symptom, unrelated], state) == [lost, unrelated]

@@ -107,7 +107,7 @@ class Linter(ManifestReader):
         before = len(self.findings)
         rendered = super()._chart(path)
         found = self.findings[before:]
-        removed = any(f.rule == "api-removed" for f in found)
+        removed = any(f.code == "api-removed" for f in found)
         checked_apis = charts.checked_api_versions(path) if removed else frozenset()
         name = os.path.basename(os.path.normpath(path))
         self.findings[before:] = [
@@ -117,7 +117,7 @@ class Linter(ManifestReader):
                 note="; ".join(
                     [f.note or f"in chart {name}"]
                     + [charts.MAY_DIFFER]
-                    * (f.rule == "api-removed" and f.api_version in checked_apis)
+                    * (f.code == "api-removed" and f.api_version in checked_apis)
                 ),
             )
             for f in found

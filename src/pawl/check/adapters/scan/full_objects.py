@@ -63,7 +63,7 @@ async def read(client: KubeClient, checker: ManifestChecker) -> AsyncIterator[tu
         while True:
             try:
                 body = await client.raw(path, query)
-                findings = tuple(f for f in _lint_page(body, checker) if f.rule in rules)
+                findings = tuple(f for f in _lint_page(body, checker) if f.code in rules)
                 yield (LintedObjects(findings=findings),)
                 token = msgspec.json.decode(body, type=_Page).metadata.more
             except (PawlError, Unparsable, msgspec.DecodeError) as error:

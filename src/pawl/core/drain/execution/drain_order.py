@@ -156,7 +156,7 @@ def _already_broken(move_plan: MovePlan, ctx: Context) -> dict[str, int]:
     A workload that fails during the run is not included, because the upgrade may be the cause. A
     rollback tolerates every unhealthy workload.
     """
-    failing = {o.workload for o in move_plan.obstacles if o.code == "W117"}
+    failing = {o.workload for o in move_plan.obstacles if o.code == "PAWL-W117"}
     broken = {}
     for w in (w for w in move_plan.workloads if w.key in failing or w.ready < w.replicas):
         if w.kind == "Job" or w.method == "wait":

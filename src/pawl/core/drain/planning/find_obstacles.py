@@ -61,7 +61,7 @@ def pdb_obstacle(
         "relaxes it"
     )
     return Obstacle(
-        code="W101",
+        code="PAWL-W101",
         about=Subject.of("PodDisruptionBudget", pdb.budget),
         workload=controller.key,
         blocks_forever=True,
@@ -109,7 +109,7 @@ def _unhealthy_pods(
         return None  # the pods may become Ready on another node, or are still starting
     reason = f" ({unready[0].waiting})" if unready[0].waiting else ""
     return Obstacle(
-        code="W103",
+        code="PAWL-W103",
         about=Subject.of("PodDisruptionBudget", pdb.budget),
         workload=controller.key,
         blocks_forever=True,
@@ -168,7 +168,7 @@ def overlapping_pdb_obstacles(
         pdbs = constraints.budgets.by_pod.get(p.key, ())
         if len(pdbs) > 1:
             yield Obstacle(
-                code="W102",
+                code="PAWL-W102",
                 workload=p.owner,
                 blocks_forever=True,
                 message=f"has pods that {len(pdbs)} PodDisruptionBudgets select "
@@ -190,7 +190,7 @@ def downtime_obstacles(
     ready = sum(p.ready and not p.terminating for p in all_pods)
     if controller.replicas == 1 or (ready == 1 and any(p.ready for p in moving)):
         yield Obstacle(
-            code="W113",
+            code="PAWL-W113",
             workload=controller.key,
             message=f"is down while its only Ready pod moves. {why}",
             remedy="Notify its users, or run a second replica.",
@@ -200,7 +200,7 @@ def downtime_obstacles(
         )
     elif can_switch_over(controller, all_pods) and any(p.primary for p in moving):
         yield Obstacle(
-            code="W114",
+            code="PAWL-W114",
             workload=controller.key,
             message="accepts no writes while its primary switches over to a replica. The drains "
             f"cause up to {counted(len(nodes), 'switchover')}.",
@@ -218,7 +218,7 @@ def leader_obstacles(controller: Controller, moving: Sequence[Pod]) -> Iterable[
     has_chosen = MOVE_ANNOTATION in controller.annotations
     if moving and controller.elects_leader and is_probed and not has_chosen:
         yield Obstacle(
-            code="W124",
+            code="PAWL-W124",
             workload=controller.key,
             message="uses leader election. If its new pod runs but does not become Ready, pawl "
             "evicts the old pod, and the workload is down until the new pod is the leader.",
@@ -255,7 +255,7 @@ def _do_not_evict(
         "CronJob",
     ):  # Jobs run to completion
         yield Obstacle(
-            code="W111",
+            code="PAWL-W111",
             workload=controller.key,
             message=f"pod {kept.key} opts out of eviction with the annotation {kept.kept}.",
             remedy="Move the pod at a time that suits its owner, or remove the annotation.",
@@ -269,7 +269,7 @@ def _finalizers(
     stuck = next((p for p in with_finalizers if p.terminating), None)
     if stuck is not None:
         yield Obstacle(
-            code="W110",
+            code="PAWL-W110",
             about=Subject.of("pod", stuck.key),
             workload=controller.key,
             blocks_forever=True,
@@ -279,7 +279,7 @@ def _finalizers(
     running = next((p for p in with_finalizers if not p.terminating), None)
     if running is not None:
         yield Obstacle(
-            code="W110",
+            code="PAWL-W110",
             about=Subject.of("pod", running.key),
             workload=controller.key,
             message="will keep terminating after its eviction until finalizer "
@@ -295,7 +295,7 @@ def _long_grace_period(
     grace = _shape(controller, moving).grace
     if grace > constraints.eviction_timeout:
         yield Obstacle(
-            code="W112",
+            code="PAWL-W112",
             workload=controller.key,
             message=f"may take {grace:.0f} s to terminate (terminationGracePeriodSeconds), but a "
             f"drain waits only {constraints.eviction_timeout:.0f} s.",
@@ -311,7 +311,7 @@ def _claims(
     missing = [n for n in named if f"{controller.namespace}/{n}" not in constraints.claims]
     if missing and moving:
         yield Obstacle(
-            code="W107",
+            code="PAWL-W107",
             workload=controller.key,
             blocks_forever=True,
             message=f"uses the PersistentVolumeClaim {missing[0]}, which does not exist, so a "
@@ -323,7 +323,7 @@ def _claims(
         volume = constraints.volumes.get(claim.volume)
         if constraints.in_place and volume and volume.local and not volume.node_terms:
             yield Obstacle(
-                code="W106",
+                code="PAWL-W106",
                 workload=controller.key,
                 message=f"claim {claim.name} is the hostPath volume {volume.name}, which has no "
                 "node affinity. After the drain, the pod can start on a node without its data.",
@@ -342,7 +342,7 @@ def _empty_dir_data(
     if loses_data and (large or controller.kind == "StatefulSet"):
         limit = f" of up to {format_bytes(s.empty_dir_limit)}" if s.empty_dir_limit else ""
         yield Obstacle(
-            code="W106",
+            code="PAWL-W106",
             workload=controller.key,
             message=f"stores data in an emptyDir{limit}, which is lost when the pod is evicted.",
             remedy="Check that the data can be recreated, or use a persistent volume.",
@@ -356,7 +356,7 @@ def _host_paths(
     paths = _shape(controller, moving).host_paths
     if paths and not constraints.in_place and class_of(controller) not in ("DaemonSet", "static"):
         yield Obstacle(
-            code="W106",
+            code="PAWL-W106",
             workload=controller.key,
             message=f"mounts the hostPath {', '.join(paths)}, which a new node may not have.",
             remedy="Check that the path exists on new nodes, or that it may be empty.",
@@ -379,7 +379,7 @@ def _host_data(
         and controller.kind not in ("Job", "Pod")
     ):
         yield Obstacle(
-            code="W106",
+            code="PAWL-W106",
             workload=controller.key,
             message=f"mounts the hostPath {', '.join(paths)}. The drain moves its pod to another "
             "node, where that directory has different contents.",
@@ -397,7 +397,7 @@ def start_order_obstacles(
     first = min((p for p in all_pods if not p.ready), key=lambda p: p.ordinal, default=None)
     if first and any(p.ready and p.ordinal > first.ordinal for p in moving):
         yield Obstacle(
-            code="W122",
+            code="PAWL-W122",
             workload=controller.key,
             message=f"starts its pods in order, and pod {first.name} is not Ready. An evicted pod "
             "with a higher ordinal is not recreated until that changes, and the run then pauses.",
@@ -412,7 +412,7 @@ def _custom_scheduler(
     name = _shape(controller, moving).scheduler
     if name != "default-scheduler":
         yield Obstacle(
-            code="W120",
+            code="PAWL-W120",
             workload=controller.key,
             message=f"uses the scheduler {name}, but pawl only simulates the default scheduler.",
             remedy="Check manually that this scheduler can place the pods on the remaining nodes.",
@@ -444,7 +444,7 @@ def operator_obstacles(controller: Controller, constraints: MoveConstraints) -> 
     eviction_webhooks = [h for h in constraints.hooks if h.evictions and h.service]
     if eviction_webhooks:
         yield Obstacle(
-            code="W115",
+            code="PAWL-W115",
             workload=controller.key,
             message=f"webhook {eviction_webhooks[0].name} is called for each eviction, and may "
             "deny it in order to move the pod itself.",

@@ -42,9 +42,8 @@ from pawl.core.model.version_table import UNHEALTHY_EVICTION_SINCE, WIDE_NODE_SK
 if TYPE_CHECKING:
     from pawl.core.model.plan import Target
 
-ADVICE = ("W116", "W119")
-"""The codes of the obstacles that do not affect the plan. Only `pawl check workloads` reports
-them."""
+ADVICE = ("PAWL-W116", "PAWL-W119")
+"""The codes of the obstacles that do not affect the plan. Only `pawl workloads` reports them."""
 
 
 class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
@@ -180,7 +179,7 @@ def _forecast(
     unhealthy: dict[str, tuple[str, ...]] = {}
     others = []
     for o in _relevant_obstacles(move_plan):
-        if o.code == "W117":
+        if o.code == "PAWL-W117":
             backends = move_plan.graph.backends
             unhealthy[o.workload] = tuple(s for s in backends if o.workload in backends[s])
             others.append(o)
@@ -190,7 +189,7 @@ def _forecast(
             others.append(msgspec.structs.replace(o, **blocker))
         else:
             others.append(o)
-    bound = {o.workload: o.nodes for o in others if o.code == "W121"}
+    bound = {o.workload: o.nodes for o in others if o.code == "PAWL-W121"}
     services = list(single_endpoint_obstacles(facts, set(nodes), moving, bound))
     if replaced:
         others += _zone_obstacles(facts, state, nodes, moving)
@@ -212,7 +211,7 @@ def _undrained_workloads(facts: Workloads, state: ClusterState) -> list[Obstacle
     only = tuple(n.name for n in state.nodes if is_only_node(n.name, state.nodes))
     return [
         Obstacle(
-            code="W121", workload=key, message="", remedy="", downtime="node-bound", nodes=only
+            code="PAWL-W121", workload=key, message="", remedy="", downtime="node-bound", nodes=only
         )
         for key in {p.owner for p in facts.pods if p.node in only and p.ready and not p.mirror}
     ]
@@ -250,12 +249,12 @@ def _relevant_obstacles(move_plan: MovePlan) -> Iterator[Obstacle]:
     """Yield the obstacles that affect the run. A loss of capacity counts only if it is downtime
     that no other finding reports."""
     moving = {w.key for w in move_plan.workloads if w.moving}
-    down = {o.workload for o in move_plan.obstacles if o.code == "W121"}
+    down = {o.workload for o in move_plan.obstacles if o.code == "PAWL-W121"}
     down |= {w.key for w in move_plan.workloads if not w.ready}
     for o in move_plan.obstacles:
-        if o.code == "W113" and (o.severity is Severity.INFO or o.workload in down):
+        if o.code == "PAWL-W113" and (o.severity is Severity.INFO or o.workload in down):
             continue
-        is_general = o.severity is Severity.BLOCKER or o.code in ("W109", "W117")
+        is_general = o.severity is Severity.BLOCKER or o.code in ("PAWL-W109", "PAWL-W117")
         if is_general or (o.workload in moving and o.code not in ADVICE):
             yield o
 
@@ -290,7 +289,7 @@ def _zone_obstacles(
     for w in moving:
         if w.zones and w.key in multi_zone_workloads:
             yield Obstacle(
-                code="W104",
+                code="PAWL-W104",
                 workload=w.key,
                 message=f"has volumes in {' and '.join(w.zones)}, but a new node of its pool may "
                 "be created in another zone.",

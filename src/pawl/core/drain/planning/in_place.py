@@ -29,7 +29,7 @@ def node_bound_obstacles(
             continue
         if controller.pinned:
             yield Obstacle(
-                code="W104",
+                code="PAWL-W104",
                 workload=key,
                 message=f"sets nodeName: {controller.pinned} in its pod template, so its "
                 "replacement pod starts on the cordoned node and runs during the kubelet upgrade.",
@@ -55,7 +55,7 @@ def node_bound_obstacles(
         if causes:
             nodes = sorted(causes)
             yield Obstacle(
-                code="W121",
+                code="PAWL-W121",
                 workload=key,
                 message=(
                     f"has a pod on {abbreviate(nodes)} that cannot run on any other node because "

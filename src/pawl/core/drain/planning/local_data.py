@@ -44,7 +44,7 @@ def local_data_obstacles(facts: Workloads, deleted: Collection[str]) -> Iterator
         if homes and (volume.local or not _storage_nodes(volume, [*kept.values()])):
             data = f"the data of claim {claim.key}" if claim else "the data of a deleted claim"
             yield Obstacle(
-                code="W106",
+                code="PAWL-W106",
                 about=Subject("PersistentVolume", volume.name),
                 uid=volume.uid,
                 workload=pods[0].owner if pods else "",

@@ -105,7 +105,7 @@ def choose_method(
     if choice not in ("evict", method):
         obstacles.append(
             Obstacle(
-                code="W123",
+                code="PAWL-W123",
                 workload=controller.key,
                 message=f"has the annotation {MOVE_ANNOTATION}: {choice}, which pawl cannot apply. "
                 + (blocker if choice == "restart" else "The valid values are restart and evict."),
@@ -116,7 +116,7 @@ def choose_method(
     if restarts and not controller.shape.has_readiness_probe and not controller.shape.gates:
         obstacles.append(
             Obstacle(
-                code="W119",
+                code="PAWL-W119",
                 workload=controller.key,
                 message="has no readiness probe: a new pod counts as Ready as soon as it runs.",
                 remedy="Add a readiness probe, or set minReadySeconds to the pod's startup time.",
@@ -170,7 +170,7 @@ def _bare(
             obstacles.append(found)
     obstacles.append(
         Obstacle(
-            code="W105",
+            code="PAWL-W105",
             about=Subject("pod", controller.name, controller.namespace),
             workload=controller.key,
             uid=moving[0].uid,
@@ -205,7 +205,7 @@ def _job(
         if pdb.max_allowed == 0:
             obstacles.append(
                 Obstacle(
-                    code="W101",
+                    code="PAWL-W101",
                     about=Subject.of("PodDisruptionBudget", pdb.budget),
                     workload=controller.key,
                     blocks_forever=True,
@@ -220,7 +220,7 @@ def _job(
         fatal = controller.backoff_limit == 0
         obstacles.append(
             Obstacle(
-                code="W108",
+                code="PAWL-W108",
                 workload=controller.key,
                 message="counts an eviction as a pod failure"
                 + (" and allows no failures (backoffLimit: 0)." if fatal else "."),
@@ -233,7 +233,7 @@ def _job(
     if running and controller.deadline is None and not controller.suspended:
         obstacles.append(
             Obstacle(
-                code="W118",
+                code="PAWL-W118",
                 workload=controller.key,
                 message="has no activeDeadlineSeconds, so the drain may wait for it indefinitely.",
                 remedy="Wait for the Job, set a deadline, or annotate it with "

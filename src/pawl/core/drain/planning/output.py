@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
-from pawl.core.drain.planning.obstacles import RESOLUTIONS, Obstacle
+from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.model.durations import format_duration
 from pawl.core.model.findings import Severity
 from pawl.core.model.plural import counted
@@ -75,9 +75,7 @@ def obstacle_lines(obstacles: Iterable[Obstacle]) -> Iterator[str]:
     entries = []
     for o in obstacles:
         mark = {Severity.BLOCKER: "x", Severity.WARNING: "!", Severity.INFO: "-"}[o.severity]
-        resolved = f"resolved: {RESOLUTIONS[o.resolution]}." if o.resolution else ""
-        text = "\n    ".join(filter(None, (o.message, resolved, o.remedy)))
-        entries.append((f"{mark} PAWL-{o.code} {o.subject}", text))
+        entries.append((f"{mark} {o.code} {o.subject}", f"{o.message}\n    {o.remedy}"))
     for subject, text in merge_similar(entries):
         yield from f"{subject} {text}".split("\n")
 

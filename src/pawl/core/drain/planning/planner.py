@@ -169,7 +169,7 @@ def _degraded(scope: MoveScope, workloads: Iterable[str]) -> Iterable[Obstacle]:
         for pod in unready[:1]:
             cause = f"{pod.key}: {pod.waiting or ('not Ready' if pod.node else 'not scheduled')}"
         yield Obstacle(
-            code="W117",
+            code="PAWL-W117",
             workload=key,
             message=f"{desired - ready} of {desired} pods are not Ready before the upgrade "
             f"({cause}).",
@@ -181,7 +181,7 @@ def _degraded(scope: MoveScope, workloads: Iterable[str]) -> Iterable[Obstacle]:
 def _unknown_dependencies(annotations: Iterable[tuple[str, str]]) -> Iterable[Obstacle]:
     for workload, message in annotations:
         yield Obstacle(
-            code="W116",
+            code="PAWL-W116",
             subject=workload,
             message=message,
             remedy="Correct the annotation. Its format is namespace/Kind/name.",

@@ -38,7 +38,7 @@ def single_endpoint_obstacles(
         if drained := sorted(node for node in affecting if node in nodes):
             waits = pod.owner in node_bound
             yield Obstacle(
-                code="W121" if waits else "W113",
+                code="PAWL-W121" if waits else "PAWL-W113",
                 subject=f"{service.namespace}/Service/{service.name}",
                 workload=pod.owner,
                 message=f"selects only one Ready pod of {pod.owner}, and has no endpoint while "

@@ -25,7 +25,7 @@ def with_stalling_pdbs(
     settled = {
         o.subject
         for o in obstacles
-        if o.code == "W101" and o.resolution in ("", "operator", "retry")
+        if o.code == "PAWL-W101" and o.resolution in ("", "operator", "retry")
     }
     stalls = {o.subject: o for o in _stalls(scope, constraints) if o.subject not in settled}
     return [*(o for o in obstacles if o.subject not in stalls), *stalls.values()]
@@ -50,7 +50,7 @@ def _stalls(scope: MoveScope, constraints: MoveConstraints) -> Iterator[Obstacle
         )
         if len(pods) > pdb.max_allowed and not operator:
             yield Obstacle(
-                code="W101",
+                code="PAWL-W101",
                 about=Subject.of("PodDisruptionBudget", budget),
                 workload=owner,
                 blocks_forever=True,

@@ -58,7 +58,7 @@ def _unavailable(hook: AdmissionWebhook, workload: str, scope: MoveScope) -> Obs
     matches_all = hook.objects.empty and (hook.namespaces.empty or "nodes" in hook.resources)
     in_use = matches_all or any(_selects(hook, p, facts) for p in facts.pods if not p.finished)
     return Obstacle(
-        code="W109",
+        code="PAWL-W109",
         about=Subject("webhook", hook.name),
         workload=workload,
         message=f"fails closed and its backend {hook.service} has no ready pod, so the API server "
@@ -80,7 +80,7 @@ def _single_node(hook: AdmissionWebhook, pods: Sequence[Pod], scope: MoveScope) 
     matches = hook.pods and all(_selects(hook, p, scope.facts) for p in pods)
     if matches and not stays and not hook.conditional:
         return Obstacle(
-            code="W109",
+            code="PAWL-W109",
             about=Subject("webhook", hook.name),
             workload=pods[0].owner,
             blocks_forever=True,
@@ -91,7 +91,7 @@ def _single_node(hook: AdmissionWebhook, pods: Sequence[Pod], scope: MoveScope) 
             "objectSelector, or set failurePolicy: Ignore for the upgrade.",
         )
     return Obstacle(
-        code="W109",
+        code="PAWL-W109",
         about=Subject("webhook", hook.name),
         workload=pods[0].owner,
         message=f"fails closed, and its backend {hook.service} runs only on {pods[0].node}. "

@@ -51,13 +51,13 @@ def obstacles(facts: Facts) -> Iterator[Finding]:
         for n in facts.state.nodes
     )
     for o in facts.moves.obstacles:
-        if o.code == "W117" and not is_explained and _kubeadm_upgrades(facts, o.workload):
+        if o.code == "PAWL-W117" and not is_explained and _kubeadm_upgrades(facts, o.workload):
             message = (
                 f"{o.message} The plan upgrades this add-on, and its rollout could not complete."
             )
             yield finding("W117", o.subject, message, "Fix its pods before the upgrade.")
-        elif o.code != "W117" or not _reported_elsewhere(facts, facts.moves, o.workload):
-            yield o.finding()
+        elif o.code != "PAWL-W117" or not _reported_elsewhere(facts, facts.moves, o.workload):
+            yield o.without_details()
 
 
 def _kubeadm_upgrades(facts: Facts, workload: str) -> bool:
@@ -72,7 +72,10 @@ def _reported_elsewhere(facts: Facts, moves: DrainForecast, workload: str) -> bo
     """Return whether an unhealthy workload is already reported by a more specific finding."""
     if any(a.workload == workload for a in add_ons_in_scope(facts.target, facts.config)):
         return True  # PAWL-N012
-    if any(o.code in ("W103", "W109", "W122") and o.workload == workload for o in moves.obstacles):
+    if any(
+        o.code in ("PAWL-W103", "PAWL-W109", "PAWL-W122") and o.workload == workload
+        for o in moves.obstacles
+    ):
         return True
     scan = facts.evidence.scan if facts.evidence else ()
     backends: set[str] = set()

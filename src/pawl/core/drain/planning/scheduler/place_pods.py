@@ -179,7 +179,7 @@ def _place(sim: SchedulerSimulation, pod: Pod, surge: bool) -> tuple[str, str]:
 def _unschedulable_obstacle(key: str, why: str, count: int, *, serving: bool) -> Obstacle:
     pods = f"{count} of its pods" if count > 1 else "one of its pods"
     return Obstacle(
-        code="W104",
+        code="PAWL-W104",
         workload=key,
         blocks_forever=True,
         message=f"{pods} cannot be scheduled once the old nodes are cordoned: {why}",
