@@ -11,12 +11,12 @@ import pytest
 
 from pawl.check import ownership
 from pawl.check.inventory import compat
-from pawl.check.lint import waive
 from pawl.check.scan.rules import RULES
 from pawl.core.adapters.config import structure
 from pawl.core.adapters.yaml_file import read
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.fleet import Fleet
+from pawl.core.model.waivers import decode as decode_waivers
 from pawl.core.verify.analysis.pack import Pack
 from support.paths import ROOT
 
@@ -37,7 +37,7 @@ def example_problems(text: str, directory: Path) -> list[str]:
     if isinstance(data, list):
         compat.merged(data, "example")
     elif "waivers" in data:
-        waive.decode(data, "example", RULES)
+        decode_waivers(data, "example", rules=RULES)
     elif data.keys() & OTHER_FORMATS:
         pass
     elif "rules" in data:

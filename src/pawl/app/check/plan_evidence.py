@@ -19,7 +19,6 @@ from pawl.check.changelog.applicability import evaluate_notes
 from pawl.check.changelog.facts import ApiFacts, Facts
 from pawl.check.changelog.shipped import UrgentNotes, urgent
 from pawl.check.lint.finding import LintFinding
-from pawl.check.lint.waive import Waiver as LintWaiver
 from pawl.check.ports.inventory import InventoryCluster
 from pawl.check.ports.scan import AuditLogs, ScannableCluster
 from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains, nodes_to_drain
@@ -87,7 +86,7 @@ class PreflightCollector:
     session: PreflightCluster
     knowledge: ReleaseData
     skipped_checks: Mapping[str, str] = field(default_factory=dict)
-    lint_waivers: tuple[LintWaiver, ...] = ()
+    lint_waivers: tuple[waivers.Waiver, ...] = ()
     """The waivers that accept findings of the cluster scan by the name of their lint rule."""
     _cached: tuple[tuple[HostConfigSnapshot, ...], PlanEvidence] | None = field(
         default=None, init=False

@@ -10,7 +10,6 @@ from pawl.app.check.release_data import release_data_for
 from pawl.check.lint import waive
 from pawl.check.lint.finding import Report
 from pawl.check.lint.manifest_checker import ManifestChecker
-from pawl.check.lint.waive import Waiver
 from pawl.check.ports.scan import AuditLogs, ScannableCluster, ScanSource
 from pawl.check.scan import plan_checks
 from pawl.check.scan.collect import Collector
@@ -21,6 +20,7 @@ from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Version
+from pawl.core.model.waivers import Waiver, decode
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.workloads import WorkloadReader
 from pawl.core.preflight.host_config.facts import HostUse
@@ -79,7 +79,7 @@ def load_rule_waivers(path: Path | None, default_path: Path) -> tuple[Waiver, ..
     from pawl.core.adapters.yaml_file import read
 
     file = path or (default_path if default_path.is_file() else None)
-    return waive.decode(read(file), str(file), RULES) if file else ()
+    return decode(read(file), str(file), rules=RULES) if file else ()
 
 
 async def scan(source: ScanSource, collector: Collector) -> Report:

@@ -6,7 +6,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from pawl.check.inventory import inventory_checks
-from pawl.check.lint import waive
 from pawl.check.scan.rules import CODES as SCAN_CODES
 from pawl.check.scan.rules import RULES
 from pawl.core.drain.planning.obstacles import CODES as DRAIN_CODES
@@ -24,7 +23,7 @@ class WaiverSet(NamedTuple):
     """
 
     by_code: tuple[waivers.Waiver, ...] = ()
-    by_rule: tuple[waive.Waiver, ...] = ()
+    by_rule: tuple[waivers.Waiver, ...] = ()
 
     @property
     def for_inventory(self) -> tuple[waivers.Waiver, ...]:
@@ -41,9 +40,8 @@ def load(path: Path) -> WaiverSet:
     """Load a waivers file. Raises ConfigError with a list of all invalid entries."""
     from pawl.core.adapters.yaml_file import read
 
-    data = read(path)
-    by_rule = waive.decode(data, str(path), RULES)
-    return WaiverSet(waivers.decode(data, str(path), known_codes()), by_rule)
+    found = waivers.decode(read(path), str(path), known_codes(), RULES)
+    return WaiverSet(tuple(w for w in found if w.code), tuple(w for w in found if w.rule))
 
 
 def load_if_exists(path: Path) -> WaiverSet:

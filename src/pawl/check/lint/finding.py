@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import ClassVar, Literal
 
 import msgspec
 from msgspec.structs import force_setattr
 
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.plural import counted
+from pawl.core.model.waivers import NOT_READ
 
 Grade = Literal["", "proven", "likely", "stale"]
 
@@ -67,6 +68,7 @@ class NotRead(msgspec.Struct, frozen=True, kw_only=True):
     If `waived` describes a waiver, the entry counts only as a warning.
     """
 
+    code: ClassVar[str] = NOT_READ
     path: str
     line: int = 0
     why: str

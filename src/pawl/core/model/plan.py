@@ -39,7 +39,7 @@ API_CLIENTS: dict[ApiClients, str] = {
 }
 """The clients that an API server restart affects behind a proxy without a readiness check, keyed by
 the probe that represents them."""
-SCHEMA = 20
+SCHEMA = 21
 KEEP = "keep"
 """The keyword that an operator passes instead of an etcd version to leave etcd unchanged."""
 

@@ -11,14 +11,15 @@ from __future__ import annotations
 import fnmatch
 import re
 import shlex
-from collections.abc import Callable, Iterable, Sequence
-from typing import Any, TypeVar
+from collections.abc import Collection, Iterable, Sequence
+from typing import Protocol, TypeVar
 
 import msgspec
 
 from pawl.core.model.dates import is_iso_date
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.path_patterns import matches
 
 UNWAIVABLE_PREFIXES = ("PAWL-E", "PAWL-C", "PAWL-G", "PAWL-H", "PAWL-N", "PAWL-P", "PAWL-W")
 WAIVABLE_EXCEPTIONS = (
@@ -48,6 +49,10 @@ RELEASE_NOTE, UNKNOWN_TARGET = "PAWL-K001", "PAWL-K003"
 operator accepts a release note by acknowledging it, and an unknown target version with
 `--allow-untested`."""
 UNSUPPORTED_VERSION = "PAWL-H032"
+NOT_READ = "not-read"
+"""The rule name for waiving files that could not be read."""
+_CODE_PATTERNS = ("subject", "where")
+_RULE_PATTERNS = ("api_version", "kind", "namespace", "name")
 
 
 def is_waivable(code: str) -> bool:
@@ -69,57 +74,69 @@ def format_blocker(blocker: Finding) -> str:
     return f"{text} To accept the risk instead, run `{command}`."
 
 
-class BaseWaiver(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, order=True):
-    """The fields that all waivers share. Waivers for `pawl plan` identify a finding by its code,
-    and waivers for `pawl lint` and `pawl check scan` identify it by its rule.
+class Waivable(Protocol):
+    """A finding, or an input that could not be read."""
 
-    `expires` is the last UTC day on which the waiver applies, such as "2027-01-31".
+    @property
+    def code(self) -> str: ...
+
+
+class Waiver(
+    msgspec.Struct,
+    frozen=True,
+    kw_only=True,
+    forbid_unknown_fields=True,
+    omit_defaults=True,
+    order=True,
+):
+    """An owner's acceptance of the findings with one `code`, or with one lint or scan `rule`.
+
+    `expires` is the last UTC day on which the waiver applies, such as "2027-01-31". The fields that
+    default to "*" are glob patterns for the finding's fields of the same names.
     """
 
     owner: str
     expires: str
     reason: str
+    code: str = ""
+    subject: str = "*"
+    where: str = "*"
+    rule: str = ""
+    path: str = "*"
+    api_version: str = "*"
+    kind: str = "*"
+    namespace: str = "*"
+    name: str = "*"
 
     @property
     def sentence(self) -> str:
         return f"waived by {self.owner} until {self.expires}: {self.reason}"
 
-    def covers(self, finding: Any) -> bool:
+    def covers(self, finding: Waivable) -> bool:
         """Return whether this waiver matches the finding."""
-        raise NotImplementedError
-
-
-class Waiver(BaseWaiver, frozen=True, kw_only=True, order=True):
-    """A waiver for a plan finding. `code` must match exactly; `subject` and `where` are glob
-    patterns."""
-
-    code: str
-    subject: str = "*"
-    where: str = "*"
-
-    def covers(self, finding: Finding) -> bool:
         return (
-            self.code == finding.code
-            and fnmatch.fnmatchcase(finding.subject, self.subject)
-            and fnmatch.fnmatchcase(finding.where, self.where)
+            finding.code == (self.code or self.rule)
+            and matches(self.path, getattr(finding, "path", ""))
+            and all(
+                fnmatch.fnmatchcase(getattr(finding, field, ""), getattr(self, field))
+                for field in (*_CODE_PATTERNS, *_RULE_PATTERNS)
+            )
         )
 
 
-E = TypeVar("E", bound=BaseWaiver)
-F = TypeVar("F", bound=msgspec.Struct)
+F = TypeVar("F", bound=Waivable)
 
 
-def parse_waivers(
-    data: object, where: str, kind: type[E], key: str, validate: Callable[[E], str | None]
-) -> tuple[E, ...]:
-    """Return the waivers of one kind from a parsed document of the form {"waivers": [...]}.
+def decode(
+    data: object, where: str, codes: Collection[str] = (), rules: Collection[str] = ()
+) -> tuple[Waiver, ...]:
+    """Return the waivers from a parsed document of the form {"waivers": [...]}.
 
     Args:
         data: The parsed document.
         where: The name of the file, for error messages.
-        kind: The waiver class.
-        key: The key that identifies entries of this kind, "code" or "rule".
-        validate: Returns an error message for an invalid waiver, and otherwise None.
+        codes: The valid finding codes. If empty, entries with a code are skipped.
+        rules: The valid lint and scan rules. If empty, entries with a rule are skipped.
 
     Raises:
         ConfigError: Lists all invalid entries.
@@ -129,17 +146,19 @@ def parse_waivers(
         raise ConfigError(
             where, ["expected a list under `waivers`; see docs/reference/findings.md, Waivers"]
         )
-    waivers: list[E] = []
+    waivers: list[Waiver] = []
     problems: list[str] = []
     for number, entry in enumerate(items, 1):
-        if isinstance(entry, dict) and key not in entry and {"code", "rule"} & entry.keys():
-            continue
         try:
-            waiver = msgspec.convert(entry, type=kind)
+            waiver = msgspec.convert(entry, type=Waiver)
         except msgspec.ValidationError as error:
             problems.append(f"waiver {number}: {error}")
             continue
-        if problem := validate(waiver):
+        if bool(waiver.code) == bool(waiver.rule):
+            problems.append(f"waiver {number}: set either `code` or `rule`")
+        elif not (codes if waiver.code else rules):
+            continue
+        elif problem := _code_error(waiver, codes) if waiver.code else _rule_error(waiver, rules):
             problems.append(f"waiver {number}: {problem}")
         if not waiver.owner.strip() or not waiver.reason.strip():
             problems.append(f"waiver {number}: owner and reason must not be empty")
@@ -153,28 +172,30 @@ def parse_waivers(
     return tuple(waivers)
 
 
-def decode(data: object, where: str, codes: Iterable[str]) -> tuple[Waiver, ...]:
-    """Return the finding waivers from a parsed document. `codes` are all valid finding codes."""
-    known = set(codes)
+def _code_error(waiver: Waiver, codes: Collection[str]) -> str | None:
+    if waiver.code not in codes:
+        return f"there is no finding {waiver.code}"
+    if waiver.code == RELEASE_NOTE:
+        command = "pawl changelog FROM TO --ack ID --by NAME"
+        return f"a release note is acknowledged (`{command}`), not waived"
+    if waiver.code == UNKNOWN_TARGET:
+        return f"{waiver.code} cannot be waived: pass --allow-untested to `pawl plan`"
+    if not is_waivable(waiver.code):
+        return f"{waiver.code} protects the run itself and cannot be waived: fix its cause"
+    if waiver.code in DATA_LOSS_CODES and _matches_any_name(waiver.subject):
+        return (
+            f"a waiver of {waiver.code} can cause data loss, so it requires a subject that "
+            "names an object or a namespace: copy the subject from the output of `pawl plan`"
+        )
+    if any(getattr(waiver, field) != "*" for field in ("path", *_RULE_PATTERNS)):
+        return "a waiver with `code` can select findings only by `subject` and `where`"
+    return None
 
-    def validate(waiver: Waiver) -> str | None:
-        if waiver.code not in known:
-            return f"there is no finding {waiver.code}"
-        if waiver.code == RELEASE_NOTE:
-            command = "pawl check changelog FROM TO --ack ID --by NAME"
-            return f"a release note is acknowledged (`{command}`), not waived"
-        if waiver.code == UNKNOWN_TARGET:
-            return f"{waiver.code} cannot be waived: pass --allow-untested to `pawl plan`"
-        if not is_waivable(waiver.code):
-            return f"{waiver.code} protects the run itself and cannot be waived: fix its cause"
-        if waiver.code in DATA_LOSS_CODES and _matches_any_name(waiver.subject):
-            return (
-                f"a waiver of {waiver.code} can cause data loss, so it requires a subject that "
-                "names an object or a namespace: copy the subject from the output of `pawl plan`"
-            )
-        return None
 
-    return parse_waivers(data, where, Waiver, "code", validate)
+def _rule_error(waiver: Waiver, rules: Collection[str]) -> str | None:
+    # A scan reports the findings of preflight checks with their code as the rule name.
+    is_known = waiver.rule in (*rules, NOT_READ) or waiver.rule.startswith("PAWL-")
+    return None if is_known else f"there is no rule {waiver.rule!r}"
 
 
 def _matches_any_name(pattern: str) -> bool:
@@ -184,22 +205,22 @@ def _matches_any_name(pattern: str) -> bool:
 
 
 def mark(
-    findings: Iterable[F], waivers: Sequence[E], today: str
-) -> tuple[tuple[F, ...], set[E], set[E], set[E]]:
+    findings: Iterable[F], waivers: Sequence[Waiver], today: str
+) -> tuple[tuple[F, ...], set[Waiver], set[Waiver], set[Waiver]]:
     """Mark each finding as waived if it matches a waiver that is still valid on the date `today`.
 
     Returns:
         All findings, and three sets of waivers: used, expired but matching, and matching nothing.
     """
     marked: list[F] = []
-    used, expired, unused = set[E](), set[E](), set(waivers)
+    used, expired, unused = set[Waiver](), set[Waiver](), set(waivers)
     for finding in findings:
         covering = [w for w in waivers if w.covers(finding)]
         unused.difference_update(covering)
         expired.update(w for w in covering if w.expires < today)
         if valid := next((w for w in covering if w.expires >= today), None):
             used.add(valid)
-            finding = msgspec.structs.replace(finding, waived=valid.sentence)
+            finding = msgspec.structs.replace(finding, waived=valid.sentence)  # type: ignore[type-var]
         marked.append(finding)
     return tuple(marked), used, expired, unused
 
@@ -212,7 +233,8 @@ def apply(
     Expired and unused waivers are reported as warnings, because a stale waiver can hide a new
     problem.
     """
-    marked, used, expired, unused = mark(findings, waivers, today)
+    # A rule can name any code, so it must not apply here: it would bypass `is_waivable`.
+    marked, used, expired, unused = mark(findings, [w for w in waivers if w.code], today)
     notes = [_waiver_warning(w, EXPIRED, f"ended on {w.expires}", "Renew it, or fix the cause.")
              for w in sorted(expired)]  # fmt: skip
     notes += [

@@ -21,6 +21,7 @@ from pawl.cli.check.lint import lint as command
 from pawl.core.adapters.documents.trees import Unparsable, from_yaml
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import Severity
+from pawl.core.model.waivers import decode as decode_waivers
 from pawl.core.model.yaml_header import peek, split
 from pawl.core.model.yaml_node import Node
 from pawl.core.release_data.corrections import Corrections, decode_corrections
@@ -679,7 +680,7 @@ def test_owners_come_from_annotations_labels_and_codeowners(tmp_path: Path) -> N
 def test_waiver_is_shown_counts_as_warning_and_expires() -> None:
     entry = {"rule": "api-removed", "owner": "ada", "expires": "2026-12-31", "reason": "goes soon",
              "kind": "CronJob"}  # fmt: skip
-    waivers = waive.decode({"waivers": [entry]}, "w.yaml", RULES)
+    waivers = decode_waivers({"waivers": [entry]}, "w.yaml", rules=RULES)
     linter = linted(CRONJOB)
     waived = waive.apply(report(linter), waivers, "2026-12-31")
     assert waived.findings[0].waived.startswith("waived by ada")
@@ -690,9 +691,13 @@ def test_waiver_is_shown_counts_as_warning_and_expires() -> None:
     assert expired.exit_code == 2
     assert "expired" in expired.notes[0]
     assert "matches no finding" in waive.apply(report(linted("")), waivers, "2026-12-31").notes[0]
-    assert waive.decode([{**entry, "path": "./x.yaml"}], "w", RULES)[0].covers(expired.findings[0])
+    assert decode_waivers([{**entry, "path": "./x.yaml"}], "w", rules=RULES)[0].covers(
+        expired.findings[0]
+    )
     with pytest.raises(ConfigError, match=r"waiver 1.*\n.*waiver 2"):
-        waive.decode({"waivers": [{"rule": "x"}, {**entry, "expires": "soon"}]}, "w.yaml", RULES)
+        decode_waivers(
+            {"waivers": [{"rule": "x"}, {**entry, "expires": "soon"}]}, "w.yaml", rules=RULES
+        )
 
 
 @pytest.mark.parametrize(
@@ -703,7 +708,7 @@ def test_waiver_is_shown_counts_as_warning_and_expires() -> None:
 def test_invalid_waiver_is_rejected(key: str, value: str) -> None:
     entry = {"rule": "api-removed", "owner": "ada", "expires": "2026-12-31", "reason": "goes soon"}
     with pytest.raises(ConfigError, match="waiver 1: "):
-        waive.decode([{**entry, key: value}], "w.yaml", RULES)
+        decode_waivers([{**entry, key: value}], "w.yaml", rules=RULES)
 
 
 @pytest.mark.parametrize(

@@ -91,6 +91,11 @@ def test_run_safety_checks_cannot_be_waived(code: str) -> None:
         accept.decode([entry], "w", checks.CODES)
 
 
+def test_rule_that_names_a_code_does_not_waive_a_plan_finding() -> None:
+    with pytest.raises(Refused, match="PAWL-U001"):
+        make_plan(replace(WAIVER, code="", rule=WAIVER.code))
+
+
 def test_all_waiver_file_errors_are_reported_together() -> None:
     good = {"code": "PAWL-U001", "owner": "a", "expires": "2027-01-31", "reason": "b"}
     with pytest.raises(ConfigError) as caught:
@@ -103,12 +108,15 @@ def test_all_waiver_file_errors_are_reported_together() -> None:
                     {**good, "code": "PAWL-X999"},
                     {**good, "code": "PAWL-K001"},
                     {**good, "colour": "red"},
+                    {**good, "rule": "api-removed"},
+                    {**good, "code": ""},
+                    {**good, "namespace": "shop"},
                 ]
             },
             "waivers.yaml",
             checks.CODES,
         )
-    assert len(caught.value.problems) == 5
+    assert len(caught.value.problems) == 8
     with pytest.raises(ConfigError, match="expected a list"):
         accept.decode({"waiver": []}, "waivers.yaml", checks.CODES)
 

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 
 from pawl.check.adapters.manifests import charts, kustomize
 from pawl.check.lint.finding import NotRead
-from pawl.check.lint.paths import matches
 from pawl.check.lint.versions import Versions
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.path_patterns import matches
 from pawl.core.model.plural import abbreviate, counted
 
 if TYPE_CHECKING:
