@@ -12,9 +12,9 @@ import pytest
 from lab.artifacts import LAB_ARTIFACTS
 from pawl.core.adapters.artifacts.factory import artifact_store
 from pawl.core.adapters.hosts.flag_validator import BinaryFlagValidator
+from pawl.core.formats.yaml_node import Node
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.version import Version
-from pawl.core.model.yaml_node import Node
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.preflight.checks import FlagRejection
 from pawl.core.preflight.host_config.documents import document

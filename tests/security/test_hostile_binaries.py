@@ -8,7 +8,7 @@ import struct
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.core.model import go_build_info
+from pawl.core.formats import go_build_info
 
 HEAD = b"\x7fELF"
 

@@ -23,7 +23,7 @@ from pawl.core.drain.inventory.facts import (
 from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.predicted_times import predict_move_times
 from pawl.core.drain.planning.scenario import Scenario
-from pawl.core.model import go_build_info
+from pawl.core.formats import go_build_info
 from pawl.core.release_data.store import default_release_data
 from pawl.core.scheduling.windows import format_local_time
 from pawl.core.verify.analysis.series import finite

@@ -31,7 +31,7 @@ from pawl.core.drain.inventory.facts import (
 )
 from pawl.core.drain.inventory.node_filters import DAEMON_TOLERATIONS, node_mismatch
 from pawl.core.drain.inventory.owners import HASH, ROLLOUT_HASH
-from pawl.core.model.integers import parse_int
+from pawl.core.formats.integers import parse_int
 from pawl.core.model.settings.policy import PolicyConfig
 
 CLUSTER_SCOPED = (

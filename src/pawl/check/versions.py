@@ -19,8 +19,8 @@ from itertools import takewhile
 
 import msgspec
 
+from pawl.core.formats.icalendar import icalendar
 from pawl.core.model.durations import format_duration
-from pawl.core.model.icalendar import icalendar
 from pawl.core.model.plural import counted
 from pawl.core.model.settings.schedule import Schedule
 from pawl.core.model.version import Minor

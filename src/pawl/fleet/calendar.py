@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from pawl.core.model.icalendar import icalendar
+from pawl.core.formats.icalendar import icalendar
 from pawl.core.model.settings.fleet import Wave
 from pawl.fleet.scheduler import RolloutMember, StartNow, Wait, decide
 

@@ -20,10 +20,10 @@ from pawl.check.versions import advise
 from pawl.cli.check import inventory, scan, watch
 from pawl.core.adapters.clock import SystemClock
 from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.formats.yaml_node import from_python
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.config import Config
-from pawl.core.model.yaml_node import from_python
 from support.cluster_states import cluster, config
 
 WIDGET = {"apiVersion": "acme.example/v1alpha1", "kind": "Widget", "metadata": {"name": "w"}}

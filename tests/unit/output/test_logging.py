@@ -14,7 +14,7 @@ import pytest
 from pawl.cli.main import main, split_verbosity
 from pawl.core.adapters.call_log import logged, run_logged
 from pawl.core.adapters.packs import commands
-from pawl.core.model.log_excerpt import relevant_lines
+from pawl.core.formats.log_excerpt import relevant_lines
 from pawl.core.model.redaction import redact, redact_arguments, redact_document
 from pawl.output.logs import ROTATED_FILES, log_to_file
 

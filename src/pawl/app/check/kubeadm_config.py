@@ -13,10 +13,10 @@ from pawl.check.lint.components import Components
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.object_info import ObjectInfo
 from pawl.check.scan.rules import KUBEADM_CONFIG
+from pawl.core.formats.yaml_node import Node
 from pawl.core.model.facts.flags import value_of
 from pawl.core.model.findings import Finding, finding
 from pawl.core.model.version import Minor
-from pawl.core.model.yaml_node import Node
 from pawl.core.preflight import skew
 from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
 from pawl.core.release_data.store import ReleaseData

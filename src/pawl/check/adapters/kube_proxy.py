@@ -19,9 +19,9 @@ from pawl.core.adapters.kube.paths import object_path
 from pawl.core.drain.inventory.api_common import BriefMeta
 from pawl.core.drain.inventory.api_objects import ConfigMapPart
 from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.formats.yaml_node import Node, from_python, nodes_at, size_limit_error
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.yaml_node import Node, from_python, nodes_at, size_limit_error
 from pawl.core.preflight.host_config.documents import document
 from pawl.core.preflight.host_config.facts import Document, HostUse
 from pawl.core.preflight.host_config.static_pod import components

@@ -9,7 +9,7 @@ from pawl.check.inventory import compat, images, rbac
 from pawl.check.inventory.facts import Call, InventoryFacts, Release, WorkloadFact
 from pawl.check.inventory.report import Client, DetectionSource
 from pawl.check.ownership import Ownership
-from pawl.core.model.go_build_info import Binary, client_go_minor
+from pawl.core.formats.go_build_info import Binary, client_go_minor
 
 HELM_MANAGERS = ("helm", "Helm")
 

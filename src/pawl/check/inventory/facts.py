@@ -9,8 +9,8 @@ from __future__ import annotations
 import msgspec
 from msgspec import field
 
+from pawl.core.formats.go_build_info import Binary
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.go_build_info import Binary
 
 
 class Fact(msgspec.Struct, frozen=True, kw_only=True):

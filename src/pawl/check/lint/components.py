@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.object_info import DEFINITION, ObjectInfo
 from pawl.check.lint.volumes import TEMPLATES
+from pawl.core.formats.yaml_node import Node, nodes_at, size_limit_error
 from pawl.core.model.findings import Severity
-from pawl.core.model.yaml_node import Node, nodes_at, size_limit_error
 from pawl.core.release_data.queries import best_config_version
 from pawl.core.release_data.rows import Configuration, minor_sort_key
 from pawl.core.release_data.store import ReleaseData

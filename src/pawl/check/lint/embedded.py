@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 
-from pawl.core.model.yaml_node import Node
+from pawl.core.formats.yaml_node import Node
 
 Read = Callable[[Node], Iterable[Node]]
 """A function that parses a string value in a manifest as YAML documents. It returns no documents if

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.object_info import ObjectInfo
 from pawl.check.lint.versions import Versions
+from pawl.core.formats.yaml_node import Node, nodes_at
 from pawl.core.model.findings import Severity
-from pawl.core.model.yaml_node import Node, nodes_at
 
 _ROLES = ("Role", "ClusterRole")
 

@@ -21,7 +21,7 @@ from pawl.check.lint.object_info import ObjectInfo
 from pawl.check.lint.references import References
 from pawl.check.lint.versions import Versions
 from pawl.check.lint.volumes import Volumes
-from pawl.core.model.yaml_node import Node
+from pawl.core.formats.yaml_node import Node
 from pawl.core.release_data.store import ReleaseData
 
 _TOP_LEVEL_ONLY_RULES = ("api-deprecated", "api-off-by-default", "api-unknown")

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 from pawl.check.lint.finding import LintFinding
 from pawl.check.ownership import OWNER_KEYS
+from pawl.core.formats.yaml_node import Node
 from pawl.core.model.findings import Severity
-from pawl.core.model.yaml_node import Node
 
 DEFINITION = "CustomResourceDefinition"
 """The kind of a CustomResourceDefinition. A CRD's schema can describe pod fields, but a CRD never

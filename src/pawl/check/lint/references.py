@@ -13,8 +13,8 @@ from typing import NamedTuple
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.object_info import ObjectInfo
 from pawl.check.lint.versions import Versions
+from pawl.core.formats.yaml_node import Node, nodes_at
 from pawl.core.model.findings import Severity
-from pawl.core.model.yaml_node import Node, nodes_at
 from pawl.core.release_data.rows import Api
 
 _TARGETS: dict[str, tuple[tuple[str, str], ...]] = {

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from pawl.core.model.yaml_node import Node, nodes_at
+from pawl.core.formats.yaml_node import Node, nodes_at
 from pawl.core.release_data.rows import Difference
 
 _STATE = {"absent": "is not set", "empty": "is empty", "zero": "is 0"}

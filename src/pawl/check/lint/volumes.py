@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pawl.check.lint.fields import contains_key
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.object_info import DEFINITION, ObjectInfo
+from pawl.core.formats.yaml_node import Node, nodes_at
 from pawl.core.model.findings import Severity
-from pawl.core.model.yaml_node import Node, nodes_at
 from pawl.core.release_data.rows import minor_sort_key
 from pawl.core.release_data.store import ReleaseData
 

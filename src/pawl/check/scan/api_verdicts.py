@@ -13,8 +13,8 @@ import msgspec
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.scan.facts import ServedResource
+from pawl.core.formats.yaml_node import from_python
 from pawl.core.model.findings import Severity
-from pawl.core.model.yaml_node import from_python
 from pawl.core.release_data.rows import minor_sort_key
 
 _RULES = ("api-removed", "api-too-new", "api-off-by-default", "api-deprecated")

@@ -20,9 +20,9 @@ import msgspec
 from pawl.check.lint.finding import Grade, LintFinding
 from pawl.check.scan.api_verdicts import ApiVerdicts
 from pawl.check.scan.facts import ManagedFieldsEntry, ScannedObject
+from pawl.core.formats.yaml_node import from_python
 from pawl.core.model.findings import Severity
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
-from pawl.core.model.yaml_node import from_python
 
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 ANNOTATIONS = (LAST_APPLIED, "kapp.k14s.io/original")

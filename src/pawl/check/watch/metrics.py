@@ -13,7 +13,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 
 from pawl.check.watch.notifications import UNKNOWN_OWNER
 from pawl.check.watch.state import WatchState
-from pawl.core.model.exposition import render_metrics
+from pawl.core.formats.exposition import render_metrics
 
 
 def exposition(state: WatchState, *, version: str, cluster: str, deadline: str = "") -> str:

@@ -16,7 +16,7 @@ from pawl.core.model.similar_findings import merge_similar, merge_unread
 
 if TYPE_CHECKING:
     from pawl.check.inventory.report import Inventory
-    from pawl.core.model.go_build_info import Binary
+    from pawl.core.formats.go_build_info import Binary
 
 Output = Literal["table", "json", "yaml", "csv", "markdown", "html"]
 OWNERS = "owners.yaml"
@@ -159,8 +159,8 @@ def print_build_info(paths: tuple[Path, ...], output: Output) -> int:
         ConfigError: None of the files contains build information.
     """
     from pawl.core.adapters.go_binary import binaries
+    from pawl.core.formats.go_build_info import client_go_minor
     from pawl.core.model.errors import ConfigError
-    from pawl.core.model.go_build_info import client_go_minor
 
     if output not in ("table", "json", "yaml"):
         raise ConfigError("pawl check inventory --binary", ["only supports -o table, json or yaml"])

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
-from pawl.core.model import go_build_info
+from pawl.core.formats import go_build_info
+from pawl.core.formats.go_build_info import Binary
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.go_build_info import Binary
 
 
 def binaries(path: Path) -> tuple[Binary, ...]:

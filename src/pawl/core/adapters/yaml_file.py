@@ -14,7 +14,7 @@ from typing import Any
 
 import yaml
 
-from pawl.core.model.encrypted import encryption_notice
+from pawl.core.formats.encrypted import encryption_notice
 from pawl.core.model.errors import ConfigError
 
 _TIMESTAMP = "tag:yaml.org,2002:timestamp"

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 from pawl.core.engine.concurrent import with_background_task
 from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
+from pawl.core.formats.log_excerpt import relevant_lines
 from pawl.core.model.errors import NEXT_ACTION, StepFailed, Unreachable
-from pawl.core.model.log_excerpt import relevant_lines
 
 CRASHES = 2
 """The number of automatic restarts at which a component counts as being in a crash loop (see

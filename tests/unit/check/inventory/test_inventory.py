@@ -26,10 +26,10 @@ from pawl.check.inventory.facts import (
 from pawl.check.inventory.report import Client, Inventory
 from pawl.check.ownership import Ownership, decode
 from pawl.cli.check.inventory import print_inventory
+from pawl.core.formats.go_build_info import Binary
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.findings import Severity, finding
-from pawl.core.model.go_build_info import Binary
 from pawl.core.model.version import Minor
 from pawl.core.release_data.store import default_release_data
 from support.paths import ROOT

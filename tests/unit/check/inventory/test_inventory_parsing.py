@@ -12,7 +12,7 @@ from pawl.check.inventory import compat, images, rbac
 from pawl.check.inventory.constraint import Constraint
 from pawl.check.inventory.facts import Binding, InventoryFacts, Role, Rule, Subject
 from pawl.check.ownership import owner_of
-from pawl.core.model import go_build_info
+from pawl.core.formats import go_build_info
 from pawl.core.model.version import Version
 from pawl.core.release_data import corefile
 from support.go_binaries import MODULES, elf, inline, pointer_build_info

@@ -19,11 +19,11 @@ from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.lint.owners import parse
 from pawl.cli.check.lint import lint as command
 from pawl.core.adapters.documents.trees import Unparsable, from_yaml
+from pawl.core.formats.yaml_header import peek, split
+from pawl.core.formats.yaml_node import Node
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import Severity
 from pawl.core.model.waivers import decode as decode_waivers
-from pawl.core.model.yaml_header import peek, split
-from pawl.core.model.yaml_node import Node
 from pawl.core.release_data.corrections import Corrections, decode_corrections
 from pawl.core.release_data.store import ReleaseData, default_release_data
 from support.cases import Case, cases, content

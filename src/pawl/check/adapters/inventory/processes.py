@@ -20,10 +20,10 @@ from pawl.check.inventory.facts import WorkloadFact
 from pawl.core.adapters.go_binary import binary_fact
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.responses import parsing_output_of
-from pawl.core.model import go_build_info
+from pawl.core.formats import go_build_info
+from pawl.core.formats.go_build_info import Binary
 from pawl.core.model.errors import PawlError, Unreachable
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.go_build_info import Binary
 
 SCRIPT = resources.files("pawl.check.adapters.inventory").joinpath("processes.sh").read_text()
 RANGES = resources.files("pawl.check.adapters.inventory").joinpath("ranges.sh").read_text()

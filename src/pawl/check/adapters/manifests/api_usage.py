@@ -9,7 +9,7 @@ from pawl.check.changelog.applicability import Use
 from pawl.check.lint import embedded, references
 from pawl.check.lint.manifest_checker import flatten_list
 from pawl.check.lint.versions import Versions
-from pawl.core.model.yaml_node import Node
+from pawl.core.formats.yaml_node import Node
 from pawl.core.release_data.store import default_release_data
 
 

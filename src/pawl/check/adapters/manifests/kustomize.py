@@ -7,7 +7,7 @@ import os
 import re
 
 from pawl.core.adapters.documents.trees import Unparsable, from_yaml
-from pawl.core.model.yaml_node import nodes_at
+from pawl.core.formats.yaml_node import nodes_at
 
 NAMES = ("kustomization.yaml", "kustomization.yml", "Kustomization")
 _BUILDS = re.compile(

@@ -14,9 +14,9 @@ from pawl.check.adapters.manifests.streams import ManifestReader, documents_in
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.lint.owners import Owners
+from pawl.core.formats.yaml_header import Lines, Peek, peek, split
+from pawl.core.formats.yaml_node import Node, from_python
 from pawl.core.model.findings import Severity
-from pawl.core.model.yaml_header import Lines, Peek, peek, split
-from pawl.core.model.yaml_node import Node, from_python
 
 _UNRENDERED_NOTE = "found in a template that was not rendered, so it may not appear in the output"
 _DISABLED_TEMPLATE_NOTE = (

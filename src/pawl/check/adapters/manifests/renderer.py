@@ -27,7 +27,7 @@ from pawl.check.adapters.manifests.charts import PACKAGE_SUFFIX, is_library
 from pawl.core.adapters.call_log import run_logged
 from pawl.core.adapters.documents.trees import Unparsable
 from pawl.core.adapters.documents.values import documents
-from pawl.core.model.yaml_header import split
+from pawl.core.formats.yaml_header import split
 
 TIMEOUT_SECONDS = 60.0
 WITHOUT_GC = {"GOGC": "off", "GOMEMLIMIT": "256MiB"}

@@ -18,9 +18,9 @@ from pawl.core.adapters.documents.trees import (
     unknown_type_reason,
     utf8,
 )
-from pawl.core.model.encrypted import encryption_notice
-from pawl.core.model.yaml_header import Chunk, Lines, Peek, is_blank, peek, split
-from pawl.core.model.yaml_node import Node
+from pawl.core.formats.encrypted import encryption_notice
+from pawl.core.formats.yaml_header import Chunk, Lines, Peek, is_blank, peek, split
+from pawl.core.formats.yaml_node import Node
 
 _TEMPLATE = re.compile(rb"\{\{")
 _CHART_INSTALLERS = {

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 
 from pawl.check.adapters.manifests import kustomize
 from pawl.core.adapters.documents.trees import Unparsable, from_yaml
-from pawl.core.model.yaml_node import Node, nodes_at
+from pawl.core.formats.yaml_node import Node, nodes_at
 
 _SELECTOR_HINT = re.compile(
     rb"""(?<![\w./-])(?:version|group|objref|patch\w*|targets?|name(?:Prefix|Suffix)"""

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from pawl.core.adapters.artifacts.catalog import ETCD_MODULES, GO_PACKAGES
 from pawl.core.adapters.go_binary import read_build_info
+from pawl.core.formats.go_build_info import BuildInfo, NotGo
 from pawl.core.model.errors import ArtifactError
-from pawl.core.model.go_build_info import BuildInfo, NotGo
 from pawl.core.model.version import Version
 from pawl.core.preflight.etcd import WITHOUT_ETCDUTL
 

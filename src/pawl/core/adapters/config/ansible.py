@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 
 from pawl.core.adapters import yaml_file
-from pawl.core.model.encrypted import encryption_notice
+from pawl.core.formats.encrypted import encryption_notice
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.kubespray import API_SERVER_ARGS
 

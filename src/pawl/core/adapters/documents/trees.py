@@ -12,9 +12,9 @@ import yaml
 
 from pawl.core.adapters.documents.yaml_tree import Tree, UnknownAlias
 from pawl.core.adapters.yaml_file import describe_encoding_error
-from pawl.core.model.encrypted import SOPS_NOTICE, encryption_notice
-from pawl.core.model.yaml_header import Lines
-from pawl.core.model.yaml_node import Node, extent, from_python
+from pawl.core.formats.encrypted import SOPS_NOTICE, encryption_notice
+from pawl.core.formats.yaml_header import Lines
+from pawl.core.formats.yaml_node import Node, extent, from_python
 
 T = TypeVar("T")
 

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from pawl.core.adapters.documents.trees import Unparsable, from_yaml, stream
-from pawl.core.model.yaml_node import Node
+from pawl.core.formats.yaml_node import Node
 
 Scalar = str | int | float | bool
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import yaml
 
-from pawl.core.model.yaml_node import Node
+from pawl.core.formats.yaml_node import Node
 
 _NULLS = frozenset({"", "~", "null", "Null", "NULL"})
 _NULL_TAG = "tag:yaml.org,2002:null"

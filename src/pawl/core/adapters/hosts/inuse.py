@@ -21,11 +21,11 @@ from pawl.core.adapters.hosts import unit_reader
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.reader import components_of
 from pawl.core.adapters.hosts.responses import parsing_output_of
+from pawl.core.formats.yaml_node import Node, size_limit_error
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.settings.layout import COMPONENTS, LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
-from pawl.core.model.yaml_node import Node, size_limit_error
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.preflight.host_config import documents, static_pod
 from pawl.core.preflight.host_config.facts import (

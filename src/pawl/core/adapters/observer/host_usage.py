@@ -14,11 +14,11 @@ from pawl.core.adapters.kube.mirror_pods import static_pods_on
 from pawl.core.adapters.kube.reader import hosts_of
 from pawl.core.drain.inventory.api_objects import NodePart
 from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.formats.yaml_node import size_limit_error
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.settings.machines import GroupHost, HostConfig, UnlistedHost
-from pawl.core.model.yaml_node import size_limit_error
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.preflight.host_config.documents import document
 from pawl.core.preflight.host_config.facts import Document, FlagUse, HostUse

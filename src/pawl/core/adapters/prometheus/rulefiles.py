@@ -11,8 +11,8 @@ from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
 from pawl.core.adapters.documents.trees import Unparsable, from_yaml, utf8
+from pawl.core.formats.yaml_node import Node
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.yaml_node import Node
 from pawl.core.verify.analysis.rules import Rule
 
 _DURATION = re.compile(r"([0-9]{1,9})(ms|[smhdwy])")

@@ -32,7 +32,7 @@ from pawl.core.drain.inventory.facts import (
     Workloads,
 )
 from pawl.core.drain.inventory.service_references import ServiceIndex
-from pawl.core.model.integers import parse_int
+from pawl.core.formats.integers import parse_int
 
 STRENGTH = {
     "annotation": 100,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from pawl.core.model.yaml_node import Node
+from pawl.core.formats.yaml_node import Node
 from pawl.core.preflight.host_config.facts import ApiReference, Document, FlagUse, Setting
 
 FILES: dict[str, str] = {

@@ -8,9 +8,9 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
+from pawl.core.formats.yaml_node import Node
 from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting, Source
 from pawl.core.model.facts.flags import MAX_COMMAND_LENGTH
-from pawl.core.model.yaml_node import Node
 from pawl.core.preflight.host_config.facts import FlagUse
 from pawl.core.preflight.host_config.static_pod import mounts_of, to_host_path
 from pawl.core.preflight.host_config.units import (

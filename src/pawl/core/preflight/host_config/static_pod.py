@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from pawl.core.model.yaml_node import Node
+from pawl.core.formats.yaml_node import Node
 from pawl.core.preflight.host_config.facts import FlagUse, Variable
 from pawl.core.preflight.host_config.units import (
     Token,

@@ -10,7 +10,7 @@ from typing import Literal
 
 from pawl.core.adapters.documents.trees import Unparsable, from_yaml
 from pawl.core.adapters.hosts import unit_reader
-from pawl.core.model.yaml_node import Node
+from pawl.core.formats.yaml_node import Node
 from pawl.core.preflight.host_config.units import Unit
 
 SCRIPT = (

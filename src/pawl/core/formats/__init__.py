@@ -1,0 +1,1 @@
+"""Parsers and writers of external data formats. They perform no I/O."""
