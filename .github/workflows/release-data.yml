@@ -20,7 +20,7 @@ jobs:
       - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
         with:
           persist-credentials: false
-      - run: tools/setup python python -m tools.knowledge update | tee -a "$GITHUB_STEP_SUMMARY"
+      - run: tools/setup python python -m tools.release_data update | tee -a "$GITHUB_STEP_SUMMARY"
         shell: bash # enables pipefail
       - name: Open or update the pull request
         env:

@@ -16,8 +16,8 @@ from support.paths import ROOT
 
 sys.path.insert(0, str(ROOT))
 
-from tools.knowledge import conversions, extract, history, openapi, scheme, sources, tables
-from tools.knowledge.__main__ import build_tables
+from tools.release_data import conversions, extract, history, openapi, scheme, sources, tables
+from tools.release_data.__main__ import build_tables
 
 NEWEST = (sources.LAST_MINOR - 1, sources.LAST_MINOR)
 
@@ -42,7 +42,9 @@ def test_etcd_flag_extract_is_reproducible() -> None:
 
 def test_tables_are_reproducible() -> None:
     for name, data in build_tables().items():
-        assert (tables.DATA / name).read_bytes() == data, f"{name}: run `… tools.knowledge build`"
+        assert (tables.DATA / name).read_bytes() == data, (
+            f"{name}: run `… tools.release_data build`"
+        )
 
 
 @pytest.mark.parametrize("minor", NEWEST)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from knowledge.result_cache import cached
+from release_data.result_cache import cached
 
 
 def test_result_is_cached_until_the_query_binary_or_go_version_changes(tmp_path: Path) -> None:

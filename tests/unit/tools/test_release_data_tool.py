@@ -14,14 +14,14 @@ from support.paths import ROOT
 
 sys.path.insert(0, str(ROOT))
 
-from tools.knowledge import checksums, manifest, upstream
+from tools.release_data import checksums, manifest, upstream
 
 A, B = "a" * 64, "b" * 64
 
 
 def test_version_was_increased_after_the_last_change_to_a_table() -> None:
     stamped = json.loads(bundle.MANIFEST.read_bytes())["sha256"]
-    assert stamped == manifest.digest(), "run `python -m tools.knowledge build`"
+    assert stamped == manifest.digest(), "run `python -m tools.release_data build`"
 
 
 def test_bundle_contains_every_table() -> None:

@@ -2,7 +2,7 @@
 
 The corpus contains random objects of every API that has a replacement. For each, it records whether
 the object is equivalent after upstream defaulting and conversion when only its apiVersion changes.
-`python -m tools.knowledge conversions` generates it.
+`python -m tools.release_data conversions` generates it.
 """
 
 from __future__ import annotations

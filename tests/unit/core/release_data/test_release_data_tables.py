@@ -15,7 +15,7 @@ from pawl.core.release_data.rows import Api, minor_sort_key
 from pawl.core.release_data.store import ReleaseData, default_release_data
 from support.paths import ROOT
 
-EXTRACTS = ROOT / "tools" / "knowledge" / "extracts"
+EXTRACTS = ROOT / "tools" / "release_data" / "extracts"
 
 
 @cache

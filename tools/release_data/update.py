@@ -18,7 +18,7 @@ from . import sources
 
 def main(argv: list[str]) -> int:
     """Run every stage that the update needs, and return the exit code."""
-    parser = argparse.ArgumentParser(prog="python -m tools.knowledge update")
+    parser = argparse.ArgumentParser(prog="python -m tools.release_data update")
     parser.add_argument(
         "--minor",
         type=Version.parse,
@@ -49,7 +49,7 @@ def main(argv: list[str]) -> int:
     for stage in stages:
         # Each stage is a new process, because the modules read the pins when they are imported.
         started = time.monotonic()
-        result = subprocess.run([sys.executable, "-m", "tools.knowledge", *stage.split()])
+        result = subprocess.run([sys.executable, "-m", "tools.release_data", *stage.split()])
         print(f"== {stage}: {time.monotonic() - started:.0f} s", flush=True)
         if result.returncode:
             return result.returncode
