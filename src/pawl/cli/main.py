@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 from pawl import __version__
 from pawl.cli import exit_codes
 from pawl.cli.command_list import SUBCOMMANDS, print_overview
+from pawl.core.model.environment import SUDO_PASSWORD_VARIABLE
 from pawl.core.model.errors import Busy, ConfigError, Fenced, PawlError, Refused, Unreachable
 from pawl.output import terminal
 
@@ -68,6 +69,8 @@ def main(
 
     `dispatch` executes the arguments and returns the exit code. It defaults to pawl's commands.
     """
+    # Child processes, including those of libraries, no longer inherit it. `os.environ` keeps it.
+    os.unsetenv(SUDO_PASSWORD_VARIABLE)
     _prepare_stdout()
     if not faulthandler.is_enabled():
         faulthandler.enable(_STANDARD_ERROR)  # print a traceback if a C extension crashes

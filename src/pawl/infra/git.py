@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from pawl.core.adapters.call_log import run_logged
+from pawl.core.model.environment import without_sudo_password
 from pawl.core.model.errors import PASSWORD, PawlError, Refused, Unreachable
 from pawl.infra.ports.repository import Commit
 
@@ -125,7 +126,7 @@ class Git:
         try:
             return run_logged(
                 ["git", "-C", str(self._directory), *args],
-                env={**os.environ, **_ALWAYS, **(env or {})},
+                env={**without_sudo_password(os.environ), **_ALWAYS, **(env or {})},
                 input=stdin.encode(),
                 capture_output=True,
                 check=False,

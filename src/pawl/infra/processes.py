@@ -22,6 +22,7 @@ import anyio
 
 from pawl.core.adapters.call_log import log_exit
 from pawl.core.adapters.process_groups import POLL_SECONDS, terminate_group
+from pawl.core.model.environment import without_sudo_password
 
 GRACE_SECONDS = 10.0
 """Seconds between SIGINT, on which Terraform releases its state lock, and SIGKILL."""
@@ -37,7 +38,11 @@ async def capture(
     """Run a read-only command and return its output. Raise `OSError` if it cannot start."""
     started = time.monotonic()
     process = await anyio.open_process(
-        argv, cwd=directory, env=environment, stdin=subprocess.DEVNULL, start_new_session=True
+        argv,
+        cwd=directory,
+        env=without_sudo_password(environment),
+        stdin=subprocess.DEVNULL,
+        start_new_session=True,
     )
     streams: dict[str, str] = {}
 
@@ -112,9 +117,14 @@ def _start(
     argv: Sequence[str], environment: Mapping[str, str], directory: Path | None, log: IO[str]
 ) -> subprocess.Popen[bytes]:
     return subprocess.Popen(
-        argv, cwd=directory, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+        argv,
+        cwd=directory,
+        env=without_sudo_password(environment),
+        stdin=subprocess.DEVNULL,
+        stdout=log,
+        stderr=log,
         start_new_session=True,
-    )  # fmt: skip
+    )
 
 
 async def _exits(process: subprocess.Popen[bytes], seconds: float | None) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
+from pawl.core.model.environment import without_sudo_password
 from pawl.core.ports.groups import GroupDriver
 from pawl.infra.aws.driver import AsgDriver, ProblemSource
 from pawl.infra.command_driver import CommandDriver
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 def create_drivers(session: HostSession) -> dict[str, GroupDriver]:
     """Return the drivers by group name, in the order of pawl.yaml."""
     config = session.config
-    environment = {**os.environ, "KUBECONFIG": config.api.kubeconfig}
+    environment = {**without_sudo_password(os.environ), "KUBECONFIG": config.api.kubeconfig}
     balancer = config.load_balancer.name if config.load_balancer else ""
     drivers: dict[str, GroupDriver] = {}
     sources: list[ProblemSource] = []

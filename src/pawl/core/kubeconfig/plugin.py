@@ -16,6 +16,7 @@ import msgspec
 
 from pawl.core.kubeconfig.context import Context, Plugin
 from pawl.core.kubeconfig.credential import Credential, CredentialsUnavailable
+from pawl.core.model.environment import without_sudo_password
 from pawl.core.model.redaction import REDACTED, redact_document
 
 LOGIN_SECONDS = 600.0
@@ -92,7 +93,10 @@ def _start(context: Context, plugin: Plugin, *, interactive: bool) -> subprocess
     if plugin.provide_cluster_info:
         spec["cluster"] = _cluster_info(context)
     info = {"apiVersion": plugin.api_version, "kind": "ExecCredential", "spec": spec}
-    environment = {**os.environ, **{e.name: e.value for e in plugin.env or ()}}
+    environment = {
+        **without_sudo_password(os.environ),
+        **{e.name: e.value for e in plugin.env or ()},
+    }
     environment["KUBERNETES_EXEC_INFO"] = msgspec.json.encode(info).decode()
     return subprocess.Popen(
         [plugin.command, *(plugin.args or ())],

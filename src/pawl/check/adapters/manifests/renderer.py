@@ -28,6 +28,7 @@ from pawl.core.adapters.call_log import run_logged
 from pawl.core.adapters.documents.trees import Unparsable
 from pawl.core.adapters.documents.values import documents
 from pawl.core.formats.yaml_header import split
+from pawl.core.model.environment import without_sudo_password
 
 TIMEOUT_SECONDS = 60.0
 WITHOUT_GC = {"GOGC": "off", "GOMEMLIMIT": "256MiB"}
@@ -130,7 +131,7 @@ class Renderer:
                 timeout=TIMEOUT_SECONDS,
                 check=False,
                 stdin=subprocess.DEVNULL,
-                env=WITHOUT_GC | os.environ,
+                env=WITHOUT_GC | without_sudo_password(os.environ),
             )
         except (OSError, subprocess.TimeoutExpired) as error:
             raise HelmExecutionError(f"helm template failed: {error}") from error

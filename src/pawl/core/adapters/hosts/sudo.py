@@ -18,8 +18,9 @@ from functools import cache
 from pathlib import Path
 
 from pawl.core.adapters.hosts.remote_output import RemoteResult
+from pawl.core.model.environment import SUDO_PASSWORD_VARIABLE
 from pawl.core.model.errors import ConfigError, InspectionFailed
-from pawl.core.model.settings.access import SUDO_PASSWORD_VARIABLE, SshConfig
+from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.openssh import END_OF_PASSWORD, SKIP_PASSWORD
 
 _WITH_PASSWORD = ("sudo", "-k", "-S", "-p", "", "--")

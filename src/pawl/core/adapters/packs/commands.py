@@ -14,7 +14,7 @@ import anyio
 
 from pawl.core.adapters.call_log import log_exit
 from pawl.core.adapters.process_groups import terminate_group
-from pawl.core.model.settings.access import SUDO_PASSWORD_VARIABLE
+from pawl.core.model.environment import without_sudo_password
 from pawl.core.verify.analysis.pack import CommandResult
 
 MAX_OUTPUT_BYTES = 1 << 16
@@ -44,7 +44,7 @@ async def run(
         process = await anyio.open_process(
             [executable, *command[1:]],
             cwd=directory,
-            env={k: v for k, v in {**os.environ, **env}.items() if k != SUDO_PASSWORD_VARIABLE},
+            env={**without_sudo_password(os.environ), **env},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -6,7 +6,6 @@ from typing import NamedTuple
 
 from pawl.core.model.settings.section import AccessFile, Port, SecretFile, Section
 
-SUDO_PASSWORD_VARIABLE = "PAWL_SUDO_PASSWORD"
 ETCD_PORT = 2379
 ETCD_DATA_DIR = "/var/lib/etcd"
 

@@ -6,7 +6,8 @@ import shlex
 from collections.abc import Sequence
 
 from pawl.core.model.endpoints import host_and_port
-from pawl.core.model.settings.access import SUDO_PASSWORD_VARIABLE, SshConfig
+from pawl.core.model.environment import SUDO_PASSWORD_VARIABLE
+from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
 
 KEYS = ("id_ed25519", "id_ecdsa", "id_rsa")

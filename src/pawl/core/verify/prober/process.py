@@ -72,7 +72,7 @@ def running(out_dir: Path) -> Handle | None:
 def start_detached(
     argv: list[str], log: Path, stdin: int = subprocess.DEVNULL
 ) -> subprocess.Popen[bytes]:
-    """Start a command that outlives this process and its terminal.
+    """Start a pawl process that outlives this process and its terminal.
 
     Its output overwrites the file `log` (mode 0600). Raises `OSError` if it cannot start.
     """
@@ -86,6 +86,7 @@ def start_detached(
             stderr=out,
             start_new_session=True,
             cwd="/",
+            env=os.environ,  # with the sudo password, which is not inherited by default
         )
     finally:
         os.close(out)
