@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 import shlex
+import signal
 import tempfile
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
@@ -241,10 +243,20 @@ class _Client(asyncssh.SSHClient):
         self.keys = ClientKeys(route)
         self.offers = self.keys.offers()
         self._connection: asyncssh.SSHClientConnection | None = None
+        self._has_proxy = bool(route.proxy_command)
+        self._proxy_group: int | None = None
 
     def connection_made(self, conn: asyncssh.SSHClientConnection) -> None:
         self._connection = conn
+        if self._has_proxy:  # Otherwise, the subprocess would be that of a jump host.
+            self._proxy_group = conn.get_extra_info("subprocess").pid
         self.connected.set()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Kill the ProxyCommand's process group. asyncssh kills only the shell that leads it."""
+        if self._proxy_group:
+            with suppress(ProcessLookupError, PermissionError):
+                os.killpg(self._proxy_group, signal.SIGKILL)
 
     def public_key_auth_requested(self) -> Sequence[asyncssh.SSHKeyPair] | None:
         return next(self.offers, None)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import select
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -180,3 +181,21 @@ async def test_concurrent_logins_stay_below_the_bastions_max_startups(
                     pass
 
             assert await asyncio.gather(*(connect() for _ in range(20))) == [None] * 20
+
+
+async def test_hung_proxy_command_is_killed(home: Path) -> None:
+    os.mkfifo(fifo := home / "fifo")
+    hang = f"read banner; exec 3>{fifo}; printf started >&3; sleep 300"
+    (home / "more").write_text(f"ProxyCommand sh -c '{hang}'")
+    with open(os.open(fifo, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as pipe:
+
+        async def read() -> bytes | None:
+            await asyncio.to_thread(select.select, [pipe], [], [], 120)
+            return pipe.read(100)
+
+        async with aclosing(Logins(SshConfig(), TimeoutConfig(read=600, ssh=600))) as logins:
+            login = asyncio.create_task(logins.open(NODE))
+            assert await read() == b"started"
+            login.cancel()
+            await asyncio.wait([login])
+            assert await read() == b"", "a process still has the pipe open"
