@@ -12,6 +12,7 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.events import Waiting
 from pawl.core.model.plan import Target
 from pawl.core.report.incidents import incidents
+from pawl.core.steps.host_restart import kubelet_update_blocker
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.world import World
@@ -203,6 +204,21 @@ async def test_host_does_not_reboot_into_a_kubelet_that_a_hook_installed() -> No
     result = await run_plan(cluster, build_plan(cluster, replace(REBOOT, pool="default")))
     assert (result.outcome, targets(cluster, "reboot")) == ("failed", [])
     assert "would restart with kubelet 1.37.0" in result.why
+
+
+@pytest.mark.parametrize(
+    ("update", "target", "blocks"),
+    [("1.37.0", "", True), ("1.37.0", "1.37.0", False), ("", "", False)],
+)
+@virtual
+async def test_kubelet_update_is_detected_after_the_running_binary_was_deleted(
+    update: str, target: str, blocks: bool
+) -> None:
+    state = cluster_with().state()
+    old = state.installed("worker-1", "kubelet")
+    kubelet = replace(old, running_version="", selected_version=update or old.version)
+    state = replace(state, hosts=(replace(state.host("worker-1"), installed=(kubelet,)),))
+    assert bool(kubelet_update_blocker(state, "worker-1", target)) is blocks
 
 
 @virtual

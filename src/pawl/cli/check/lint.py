@@ -16,7 +16,7 @@ from pawl.check.lint import render, waive
 from pawl.check.lint.finding import Report
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.lint.owners import parse
-from pawl.check.lint.waive import Waiver
+from pawl.core.model.waivers import NOT_READ, Waiver, decode
 from pawl.cli import exit_codes
 from pawl.cli.dash import MAY_BE_DASH
 from pawl.cli.options import OUTPUT, WAIVERS, Corrections
@@ -127,5 +127,5 @@ def _load_lint_waivers(file: Path) -> tuple[Waiver, ...]:
     from pawl.check.scan.rules import RULES as SCAN_RULES
     from pawl.core.adapters.yaml_file import read
 
-    waivers = waive.decode(read(file), str(file), SCAN_RULES)
-    return tuple(w for w in waivers if w.rule in (*RULES, waive.NOT_READ))
+    waivers = decode(read(file), str(file), rules=SCAN_RULES)
+    return tuple(w for w in waivers if w.rule in (*RULES, NOT_READ))

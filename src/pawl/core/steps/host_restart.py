@@ -20,6 +20,7 @@ from pawl.core.model.actions.container_runtime import UpgradeContainerd, contain
 from pawl.core.model.actions.maintenance import BOOT_ID
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Host
+from pawl.core.model.facts.machines import is_release
 from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.preflight.checks.boot import unknown_reboot_status
 from pawl.core.steps import (
@@ -132,13 +133,24 @@ async def _require_restartable(
     await component.wait_for_package_manager(ctx, host.name)
     restarted = (CONTAINERD, "kubelet") if action.maintenance.containerd else ()
     await startup.require_restartable(ctx, host.name, restarted=restarted, reboots=reboots)
-    kubelet = host.component("kubelet")
-    if kubelet.selected_version not in ("", kubelet.version, getattr(action, "target", "")):
-        raise StepFailed(
-            f"{host.name} would restart with kubelet {kubelet.selected_version} instead of "
-            f"{kubelet.version}. Reinstall {kubelet.version} and exclude the Kubernetes packages "
-            "from operating system updates, then run `pawl run`."
-        )
+    if why := kubelet_update_blocker(ctx.state, host.name, getattr(action, "target", "")):
+        raise StepFailed(why)
+
+
+def kubelet_update_blocker(state: ClusterState, host: str, target: str) -> str | None:
+    """Return an error message if a restart would change the host's kubelet to a version other than
+    `target`."""
+    kubelet, node = state.installed(host, "kubelet"), state.node_on(host)
+    # After a package update has replaced the binary, only the Node has the running version.
+    running = kubelet.running_version or (node.kubelet if node else "")
+    selected = kubelet.selected_version
+    if not running or selected in ("", running, target) or is_release(running, selected):
+        return None
+    return (
+        f"{host} would restart with kubelet {selected} instead of "
+        f"{running}. Reinstall {running} and exclude the Kubernetes packages "
+        "from operating system updates, then run `pawl resume`."
+    )
 
 
 async def _reboot(ctx: Context, action: NodeAction, boot_id: str) -> None:
