@@ -183,3 +183,12 @@ def test_binary_that_was_never_upgraded_needs_no_copy(
     binary.write_text(f"#!/bin/sh\necho Kubernetes v{installed}\n")
     binary.chmod(0o755)
     assert subprocess.call(["sh", "-ec", restore.PLACE, "sh", "/absent/1.33.4", binary]) == status
+
+
+def test_controller_units_stop_before_the_api_servers_and_start_after_them() -> None:
+    steps = [
+        (s.operation, s.component) for s in restore.restore_steps(cluster(), {}) if s.host == "cp-1"
+    ]
+    for name in ("kube-controller-manager", "kube-scheduler"):
+        assert steps.index(("stop", name)) < steps.index(("stop", "kube-apiserver"))
+        assert steps.index(("start", name)) > steps.index(("start", "kube-apiserver"))

@@ -3,7 +3,7 @@
 `pawl etcd restore` runs these commands, and `pawl rollback` prints them as a script:
 
     prepare   restore the snapshot next to each member's data, while the cluster still runs
-    stop      stop the API servers, then etcd
+    stop      stop the controllers that are systemd units, the API servers, and then etcd
     activate  move the current data aside and the restored data into its place
     select    for a rollback, select the binaries that ran when the snapshot was taken
     start     start etcd
@@ -266,6 +266,13 @@ def restore_steps(
     servers = sorted(a.host for a in state.api_servers)
     etcd = versions.get(("etcd", members[0]), "")
     steps = [RestoreStep(host=h, operation="prepare", version=etcd) for h in members]
+    # A controller exits without its API server. If its unit has Wants=kube-apiserver.service, its
+    # automatic restart would start the API server during the restore.
+    steps += [
+        RestoreStep(host=c.host, operation="stop", component=c.component)
+        for c in state.controllers
+        if not state.installed(c.host, c.component).pod
+    ]
     steps += [RestoreStep(host=h, operation="stop", component=API_SERVER) for h in servers]
     steps += [RestoreStep(host=h, operation="stop") for h in members]
     steps += [RestoreStep(host=h, operation="activate", version=etcd) for h in members]
