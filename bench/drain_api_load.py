@@ -70,7 +70,7 @@ async def measure_api_load(nodes: int, background: dict[str, list[bytes]]) -> tu
         session.journal.save_plan(plan)
         runner = Runner(
             executor=pawl.core.steps,
-            tools=session, plan=plan, run="r", holder="bench", known_dead=lambda _: True,
+            ports=session, plan=plan, run="r", holder="bench", known_dead=lambda _: True,
             lock=cluster.lock,
         )  # fmt: skip
         result = await runner.run()

@@ -81,7 +81,7 @@ async def measure(nodes: int, zones: int, limits: LimitConfig) -> Result:
     cluster.journal.save_plan(plan)
     runner = Runner(
         executor=pawl.core.steps,
-        tools=cluster.session(),
+        ports=cluster.session(),
         plan=plan,
         run="bench",
         holder="bench",

@@ -155,7 +155,7 @@ def measure_run(workers: int, args: argparse.Namespace) -> Result:
         state, binaries = await collect_checksums(draft, state, session.artifacts, session.runtime)
         runner = Runner(
             executor=pawl.core.steps,
-            tools=session,
+            ports=session,
             plan=planner.plan(state, target, cluster.config, binaries=binaries),
             run="run-1",
             holder="bench",

@@ -117,10 +117,10 @@ class LabDir:
         if not MEMORY.is_dir() or shutil.disk_usage(MEMORY).free < MEMORY_FREE:
             self.disks.mkdir(mode=0o700)
             return
-        place = self._memory_dir()
+        memory_dir = self._memory_dir()
         self._remove_memory_dir()
-        place.mkdir(mode=0o700)
-        self.disks.symlink_to(place)
+        memory_dir.mkdir(mode=0o700)
+        self.disks.symlink_to(memory_dir)
 
     def remove(self) -> None:
         """Delete all files of the lab, including its in-memory disks.
@@ -151,14 +151,16 @@ class LabDir:
 
         /dev/shm is world-writable, so only a real directory owned by the current user is deleted.
         """
-        place = self._memory_dir()
+        memory_dir = self._memory_dir()
         try:
-            found = place.lstat()
+            found = memory_dir.lstat()
         except FileNotFoundError:
             return
         if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.geteuid():
-            raise Refused([f"{place} exists but was not created by pawl; inspect and remove it"])
-        shutil.rmtree(place)
+            raise Refused(
+                [f"{memory_dir} exists but was not created by pawl; inspect and remove it"]
+            )
+        shutil.rmtree(memory_dir)
 
     def exists(self) -> bool:
         return self.spec_file.exists()

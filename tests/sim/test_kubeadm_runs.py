@@ -285,7 +285,7 @@ async def test_api_server_stops_before_the_new_kubelet_restarts_etcd(comes_up: b
     plan = build_plan(cluster, replace(FULL_UPGRADE, etcd="", two_step=False))
     step = next(s for s in plan.steps if isinstance(s.action, UpgradeNode))
     if not comes_up:
-        cluster.world.never_ready.add((f"kubelet@{step.action.place}", "1.37.0"))
+        cluster.world.never_ready.add((f"kubelet@{step.action.location}", "1.37.0"))
     result = await run_plan(cluster, plan, hook=recorder)
     assert (result.outcome, cluster.world.violations) == ("done" if comes_up else "failed", [])
     done = [
@@ -347,7 +347,7 @@ def test_interrupted_run_leaves_no_static_pod_stopped(target: Target) -> None:
         kind, pod = ("upgrade-control-plane-node", "kube-scheduler")
         if target.etcd:
             kind, pod = ("upgrade-etcd-member", "kube-apiserver")
-        host = next(s.action.place for s in plan.steps if s.action.kind == kind)
+        host = next(s.action.location for s in plan.steps if s.action.kind == kind)
 
         def interrupt(world: World) -> None:
             world.slow_locks[host] = 10.0

@@ -213,7 +213,7 @@ async def test_failed_eviction_does_not_cancel_concurrent_evictions() -> None:
         yield 1
         done.append(target)
 
-    ctx: Any = SimpleNamespace(tools=SimpleNamespace(kube=Kube()), effect=effect)
+    ctx: Any = SimpleNamespace(ports=SimpleNamespace(kube=Kube()), effect=effect)
     with pytest.raises(Unreachable):
         await evict(ctx, [pod("a"), pod("lost"), pod("b")])
     assert done == ["shop/a", "shop/b"]

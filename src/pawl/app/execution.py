@@ -117,7 +117,7 @@ async def with_runner(
     stop = StopRequest()
     runner = Runner(
         executor=pawl.core.steps,
-        tools=cluster,
+        ports=cluster,
         plan=plan,
         run=run,
         holder=holder_identity(),

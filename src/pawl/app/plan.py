@@ -170,7 +170,7 @@ async def plan_with_state(
                 report=report,
             ),
             accepted=accepted,
-            knowledge=release_data,
+            release_data=release_data,
             experience=past_step_durations(cluster.journal),
             as_of=as_of,
             kubeadm=kubeadm,
@@ -219,7 +219,7 @@ async def plan_for_state(config: Config, state: ClusterState, goal: Goal) -> Pla
         state,
         newest_releases=latest_patches_by_minor(known_releases(tables)[0]),
         accepted=waivers.load_if_exists(Path(config.findings.waivers))[0],
-        knowledge=tables,
+        release_data=tables,
     )
 
 
@@ -233,7 +233,7 @@ async def compute_plan(
     check_compatibility: CompatibilityCheck | None = None,
     pin: ChecksumPinner | None = None,
     accepted: Sequence[Waiver] = (),
-    knowledge: ReleaseData | None = None,
+    release_data: ReleaseData | None = None,
     experience: DurationHistory | None = None,
     as_of: Plan | None = None,
     kubeadm: KubeadmConfig | None = None,
@@ -262,7 +262,7 @@ async def compute_plan(
         }
     requested = resolve_target(goal, release_by_minor)
     target = with_default(
-        requested, state, kubeadm, knowledge or default_release_data(), goal.releases
+        requested, state, kubeadm, release_data or default_release_data(), goal.releases
     )
     planned = as_of.source.cordoned if as_of else None
     included = exclude(state, target, config.policy.limits, planned=planned).apply(state)
@@ -287,7 +287,7 @@ async def compute_plan(
             complaints=found.complaints,
             evidence=found.evidence,
             waivers=accepted,
-            knowledge=knowledge,
+            release_data=release_data,
             binaries=binaries,
             experience=experience,
             kubespray=kubespray,

@@ -76,8 +76,8 @@ def simulate_cluster(
                 continue
             staged = copy.staged.setdefault(component, {})
             for name in {version, *installed.staged}:
-                place = HostComponent(host=host.name, component=component, version=name)
-                staged[name] = approved_checksums(binaries, place) or release_checksums(
+                install = HostComponent(host=host.name, component=component, version=name)
+                staged[name] = approved_checksums(binaries, install) or release_checksums(
                     component, name
                 )
             unit = copy.units.setdefault(component, Unit())
@@ -189,7 +189,7 @@ def simulate_run(
             )
         runner = Runner(
             executor=pawl.core.steps,
-            tools=cluster.session("dry-run"),
+            ports=cluster.session("dry-run"),
             plan=plan,
             run=RUN,
             holder="dry-run",

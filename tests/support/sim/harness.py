@@ -120,7 +120,7 @@ async def run_plan(
     session.journal.save_plan(plan)
     runner = Runner(
         executor=pawl.core.steps,
-        tools=session,
+        ports=session,
         plan=plan,
         run=run,
         holder=holder,

@@ -47,7 +47,7 @@ async def take_inventory(
     facts = await cluster.inventory_source(state, logs).read()
     target = to or next_minor(facts, release_data)
     inventory = build_inventory(
-        facts, to=target, knowledge=release_data, ownership=owners, addons=known_addons
+        facts, to=target, release_data=release_data, ownership=owners, addons=known_addons
     )
     today = iso_date(cluster.clock.now())
     findings, _ = waiver_model.apply(inventory.findings, waivers.for_inventory, today)

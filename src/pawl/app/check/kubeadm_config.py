@@ -88,9 +88,9 @@ def check_present(text: str) -> Iterator[Finding]:
         )
 
 
-def lint_config(text: str, knowledge: ReleaseData, minor: str) -> Iterator[LintFinding]:
+def lint_config(text: str, release_data: ReleaseData, minor: str) -> Iterator[LintFinding]:
     """Yield a lint finding for each setting that kubeadm rejects at the given minor version."""
-    rule = Components(knowledge, minor)
+    rule = Components(release_data, minor)
     for document in documents_in(Node(text, 0)):
         subset = Node(
             {key: node for key in KUBEADM_KEYS if (node := document.get(key))}, document.line

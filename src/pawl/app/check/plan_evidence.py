@@ -84,7 +84,7 @@ class PreflightCollector:
     skipped check to the reason for skipping it."""
 
     session: PreflightCluster
-    knowledge: ReleaseData
+    release_data: ReleaseData
     skipped_checks: Mapping[str, str] = field(default_factory=dict)
     lint_waivers: tuple[waivers.Waiver, ...] = ()
     """The waivers that accept findings of the cluster scan by the name of their lint rule."""
@@ -132,7 +132,9 @@ class PreflightCollector:
         """Collect the preflight data that does not require the target binaries."""
         uses = tuple(r.use for r in readings)
         built_in = urgent(
-            self.knowledge, oldest_running_version(state, target), Version.parse(target.kubernetes)
+            self.release_data,
+            oldest_running_version(state, target),
+            Version.parse(target.kubernetes),
         )
         items, missing, newer = self._add_cached_notes(built_in, state, target)
         api = await self.session.api_facts() if items else ApiFacts()
@@ -144,7 +146,7 @@ class PreflightCollector:
         scan, scan_unread, kubeadm = await self._scan(state, target)
         is_scanned = "scan" not in self.skipped_checks and not scan_unread
         facts = Facts(planned, None, in_use, api, scan=scan if is_scanned else None)
-        notes = evaluate_notes(items, facts, self.knowledge, self._acknowledged())
+        notes = evaluate_notes(items, facts, self.release_data, self._acknowledged())
         addons, addons_unread = await self._inventory(state, target)
         return PlanEvidence(
             uses=uses,
@@ -152,7 +154,7 @@ class PreflightCollector:
             notes_unread=tuple(
                 f"The release notes for Kubernetes {minor} are not available."
                 for minor in (missing if include_notes else ())
-                if self.knowledge.covers(minor)  # otherwise PAWL-K003 or PAWL-K007 reports it
+                if self.release_data.covers(minor)  # otherwise PAWL-K003 or PAWL-K007 reports it
             ),
             notes_newer=tuple(
                 f"The release notes for {span} are newer than the release data and were not "
@@ -194,7 +196,7 @@ class PreflightCollector:
         Returns:
             The findings, the sources that could not be read, and the parsed kubeadm configuration.
         """
-        minor = self.knowledge.covered_up_to(str(Minor.parse(target.kubernetes)))
+        minor = self.release_data.covered_up_to(str(Minor.parse(target.kubernetes)))
         if minor is None:
             return (), (), None  # an unknown minor version is reported separately
         from pawl.app.check import kubeadm_config
@@ -213,9 +215,9 @@ class PreflightCollector:
                     tuple(kubeadm_config.check_present(text)),
                     kubeadm_config.parse_config(text),
                 )
-                findings = tuple(kubeadm_config.lint_config(text, self.knowledge, minor))
+                findings = tuple(kubeadm_config.lint_config(text, self.release_data, minor))
             if "scan" not in self.skipped_checks:
-                report = await scan_with_state(self.session, state, self.knowledge, minor)
+                report = await scan_with_state(self.session, state, self.release_data, minor)
                 findings, unread = report.findings, plan_unread(report)
         except (StepFailed, Unreachable) as error:
             return (), (Unread(source="the API", why=str(error)),), None
@@ -230,7 +232,7 @@ class PreflightCollector:
         self, state: ClusterState, target: Target
     ) -> tuple[tuple[Finding, ...], tuple[Unread, ...]]:
         """Check that the installed add-ons support each minor version on the way to the target."""
-        covered = self.knowledge.covered_up_to(str(Minor.parse(target.kubernetes)))
+        covered = self.release_data.covered_up_to(str(Minor.parse(target.kubernetes)))
         if "inventory" in self.skipped_checks or covered is None:
             return (), ()
         minor = Minor.parse(covered)

@@ -71,16 +71,16 @@ nodes is not listed 500 times."""
 
 
 def evaluate_note(
-    item: ReleaseNote, facts: Facts, knowledge: ReleaseData
+    item: ReleaseNote, facts: Facts, release_data: ReleaseData
 ) -> tuple[Verdict, tuple[str, ...]]:
     """Return whether a release note applies to the cluster, with the supporting evidence."""
-    verdict, evidence = _evaluate(item, facts, knowledge)
+    verdict, evidence = _evaluate(item, facts, release_data)
     more = (f"and {len(evidence) - MAX_EVIDENCE} more",) if len(evidence) > MAX_EVIDENCE else ()
     return verdict, (*evidence[:MAX_EVIDENCE], *more)
 
 
 def _evaluate(
-    item: ReleaseNote, facts: Facts, knowledge: ReleaseData
+    item: ReleaseNote, facts: Facts, release_data: ReleaseData
 ) -> tuple[Verdict, tuple[str, ...]]:
     if facts.state is None and facts.uses is None:
         return "needs review", ("no information about the cluster was provided",)
@@ -88,8 +88,8 @@ def _evaluate(
         return decided
     if why := _irrelevance_reason(item, facts):
         return "does not apply", (why,)
-    mentions = extract_mentions(item.text, knowledge)
-    gone = retiring_apis(item, mentions, knowledge)
+    mentions = extract_mentions(item.text, release_data)
+    gone = retiring_apis(item, mentions, release_data)
     evidence = [e for f in sorted(mentions.flags) for e in facts.flag(f, set(mentions.runs))]
     evidence += [e for g in sorted(mentions.gates) for e in facts.gate(g)]
     evidence += [
@@ -100,7 +100,7 @@ def _evaluate(
     evidence += _runtime_evidence(item.text, facts)
     if evidence:
         return "applies", tuple(dict.fromkeys(evidence))
-    if why := _review_reason(item, mentions, {api for api, _ in gone}, facts, knowledge):
+    if why := _review_reason(item, mentions, {api for api, _ in gone}, facts, release_data):
         return "needs review", (why,)
     reasons = [f"no component sets --{f}" for f in sorted(mentions.flags)]
     reasons += [f"no component sets the feature gate {g}" for g in sorted(mentions.gates)]
@@ -162,7 +162,7 @@ def _runtime_evidence(text: str, facts: Facts) -> list[str]:
 
 
 def _review_reason(
-    item: ReleaseNote, mentions: Mentions, gone: set[str], facts: Facts, knowledge: ReleaseData
+    item: ReleaseNote, mentions: Mentions, gone: set[str], facts: Facts, release_data: ReleaseData
 ) -> str | None:
     """Return the reason why a release note needs manual review even though nothing in the cluster
     was found to match it.
@@ -191,7 +191,7 @@ def _review_reason(
         return f"{len(facts.uses_unread)} of the manifests could not be read"
     is_read = facts.flags_read if mentions.flags else facts.settings_read
     if (mentions.flags or mentions.gates) and not is_read(
-        *_affected_components(mentions, knowledge)
+        *_affected_components(mentions, release_data)
     ):
         hint = "no SSH access" if no_ssh else "use --config"
         return (
@@ -200,10 +200,10 @@ def _review_reason(
             + ", ".join([f"--{f}" for f in sorted(mentions.flags)] + sorted(mentions.gates))
         )
     if "kubectl" in mentions.components or not mentions.flags <= {
-        row.flag for row in knowledge.flags
+        row.flag for row in release_data.flags
     }:
         return "the note mentions flags of command-line tools"
-    if unseen := facts.unread_components(_affected_components(mentions, knowledge)):
+    if unseen := facts.unread_components(_affected_components(mentions, release_data)):
         return f"the settings of {', '.join(unseen)} were not read"
     if re.search(r"in-tree|volume plugin|\bmode\b", item.text):
         return (
@@ -214,7 +214,9 @@ def _review_reason(
             f"the note covers the behavior of {', '.join(sorted(mentions.gates))}, not only the "
             "gate"
         )
-    defaults = [g for g in sorted(mentions.gates) if _default_changes(knowledge.by_gate[g], item)]
+    defaults = [
+        g for g in sorted(mentions.gates) if _default_changes(release_data.by_gate[g], item)
+    ]
     if (
         defaults
         or _DEFAULT.search(item.text)
@@ -224,16 +226,16 @@ def _review_reason(
     return None
 
 
-def _affected_components(mentions: Mentions, knowledge: ReleaseData) -> set[str]:
+def _affected_components(mentions: Mentions, release_data: ReleaseData) -> set[str]:
     """Return the Kubernetes components that accept the flags and feature gates that a release note
     mentions.
 
     A removed gate prevents every component that supported it from starting, including components
     that the note does not mention.
     """
-    flags = {row.component for row in knowledge.flags if row.flag in mentions.flags}
+    flags = {row.component for row in release_data.flags if row.flag in mentions.flags}
     gates = {
-        component for gate in mentions.gates for component in knowledge.by_gate[gate].components
+        component for gate in mentions.gates for component in release_data.by_gate[gate].components
     }
     return (flags & mentions.runs or flags) | gates
 
@@ -249,14 +251,14 @@ def _default_changes(gate: FeatureGate, item: ReleaseNote) -> bool:
 def evaluate_notes(
     items: Iterable[ReleaseNote],
     facts: Facts,
-    knowledge: ReleaseData,
+    release_data: ReleaseData,
     acknowledgements: Iterable[Acknowledgement] = (),
 ) -> tuple[EvaluatedNote, ...]:
     """Evaluate each release note and attach its acknowledgement, if it has one."""
     acks = {a.item: a for a in acknowledgements}
     out = []
     for item in items:
-        verdict, evidence = evaluate_note(item, facts, knowledge)
+        verdict, evidence = evaluate_note(item, facts, release_data)
         ack = acks.get(item.id)
         acknowledgement = (
             f"{ack.by} on {ack.at}" + (f": {ack.note}" if ack.note else "") if ack else ""

@@ -58,16 +58,16 @@ class Mentions:
         return self.components & INSPECTED_COMPONENTS
 
 
-def extract_mentions(text: str, knowledge: ReleaseData) -> Mentions:
+def extract_mentions(text: str, release_data: ReleaseData) -> Mentions:
     """Return the components, flags, feature gates and APIs mentioned in a release note."""
     words = set(_WORD.findall(text))
-    gates = words & knowledge.by_gate.keys()
+    gates = words & release_data.by_gate.keys()
     apis = frozenset(_API.findall(text))
-    bare = _resolve_bare_versions(text, apis, words, knowledge)
+    bare = _resolve_bare_versions(text, apis, words, release_data)
     apis |= frozenset(api for found in bare.values() for api in found)
     flags = frozenset(_FLAG.findall(text))
     groups = {api.rpartition("/")[0] for api in apis}
-    known_kinds = {row.kind for row in knowledge.apis if row.group in groups}
+    known_kinds = {row.kind for row in release_data.apis if row.group in groups}
     checkable = {*gates, *known_kinds, *groups, *apis, *(v for v, found in bare.items() if found)}
     identifiers = [m.removeprefix("--").partition("=")[0] for m in _QUOTED.findall(text)]
     identifiers += [*_IDENTIFIER.findall(text), *(v for v, found in bare.items() if not found)]
@@ -80,22 +80,22 @@ def extract_mentions(text: str, knowledge: ReleaseData) -> Mentions:
         and not _COMPONENT.fullmatch(word)
     )
     components = frozenset(c.lower() for c in _COMPONENT.findall(text))
-    kinds = frozenset(row.kind for row in knowledge.apis if row.kind in words)
+    kinds = frozenset(row.kind for row in release_data.apis if row.kind in words)
     return Mentions(components, flags - {*_GENERAL}, frozenset(gates), apis, kinds, tuple(others))
 
 
 def _resolve_bare_versions(
-    text: str, apis: frozenset[str], words: set[str], knowledge: ReleaseData
+    text: str, apis: frozenset[str], words: set[str], release_data: ReleaseData
 ) -> dict[str, frozenset[str]]:
     """Map each API version that appears without a group to the APIs that it may refer to.
 
     The candidates come from the API groups that the note mentions, or otherwise from its kinds.
     """
     groups = {api.rpartition("/")[0] for api in apis}
-    groups |= {g for g in knowledge.built_in_groups if "." in g and g in text}
+    groups |= {g for g in release_data.built_in_groups if "." in g and g in text}
     out = {}
     for version in dict.fromkeys(_BARE.findall(text)):
-        rows = [row for row in knowledge.apis if row.version == version]
+        rows = [row for row in release_data.apis if row.version == version]
         found = {row.api_version for row in rows if row.group in groups}
         found = found or {f"{group}/{version}" for group in groups}
         out[version] = frozenset(found or {r.api_version for r in rows if r.kind in words})
@@ -103,7 +103,7 @@ def _resolve_bare_versions(
 
 
 def retiring_apis(
-    item: ReleaseNote, mentions: Mentions, knowledge: ReleaseData
+    item: ReleaseNote, mentions: Mentions, release_data: ReleaseData
 ) -> frozenset[tuple[str, str]]:
     """Return the (apiVersion, kind) of each deprecated or removed API that a release note mentions.
 
@@ -114,7 +114,7 @@ def retiring_apis(
     note_minor = minor_sort_key(item.version)
     return frozenset(
         (row.api_version, row.kind)
-        for row in knowledge.apis
+        for row in release_data.apis
         if row.what == "object"
         and (
             row.api_version in mentions.apis

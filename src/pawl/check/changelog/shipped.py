@@ -27,21 +27,21 @@ class UrgentNotes(msgspec.Struct, frozen=True, kw_only=True):
     newer: tuple[str, ...] = ()
 
 
-def urgent(knowledge: ReleaseData, since: Version, to: Version) -> UrgentNotes:
+def urgent(release_data: ReleaseData, since: Version, to: Version) -> UrgentNotes:
     """Return the urgent release notes after version `since`, up to and including version `to`. The
     result is empty for a downgrade."""
     if not since < to:
         return UrgentNotes()
     items = tuple(
         note
-        for note in knowledge.notes
+        for note in release_data.notes
         if any(_reached(Version.parse(v), since, to) for v in (note.version, *note.also))
     )
     missing: list[str] = []
     newer: list[str] = []
     minor = since.minor_line
     while minor <= to.minor_line:
-        until = knowledge.notes_until.get(str(minor))
+        until = release_data.notes_until.get(str(minor))
         if until is None:
             if minor > since.minor_line:
                 missing.append(str(minor))

@@ -21,7 +21,7 @@ def build_inventory(
     facts: InventoryFacts,
     *,
     to: str,
-    knowledge: ReleaseData,
+    release_data: ReleaseData,
     ownership: Ownership | None = None,
     addons: Sequence[compat.Addon] | None = None,
     start: str = "",
@@ -38,7 +38,7 @@ def build_inventory(
         ConfigError: The target is not in the release data or is older than the cluster.
     """
     addons = compat.shipped() if addons is None else addons
-    hops = path(start or facts.server, require_known_minor(knowledge, to))
+    hops = path(start or facts.server, require_known_minor(release_data, to))
     found = assemble.clients(facts, ownership or Ownership(), addons, hops)
     found = tuple(with_planned_hops(client, upgrades, addons, hops) for client in found)
     notes = [*rbac.resolve(facts).dangling]
@@ -55,7 +55,7 @@ def build_inventory(
         clients=found,
         external_callers=assemble.external_callers(facts),
         unowned_crds=assemble.orphans(facts),
-        findings=inventory_checks.findings(facts, found, addons, knowledge, hops),
+        findings=inventory_checks.findings(facts, found, addons, release_data, hops),
         questions=inventory_checks.questions(found),
         notes=tuple(notes),
         unread=facts.unread,

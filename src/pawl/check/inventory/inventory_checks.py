@@ -48,7 +48,7 @@ def findings(
     facts: InventoryFacts,
     api_clients: Sequence[Client],
     addons: Sequence[compat.Addon],
-    knowledge: ReleaseData,
+    release_data: ReleaseData,
     path: Sequence[str],
 ) -> tuple[Finding, ...]:
     """Return all inventory findings for the upgrade `path`, sorted by severity."""
@@ -57,7 +57,7 @@ def findings(
         *_charts(facts, path),
         *_corefiles(facts, api_clients),
         *_calls(api_clients, path),
-        *_roles(facts, api_clients, knowledge, path),
+        *_roles(facts, api_clients, release_data, path),
         *_libraries(api_clients, path),
         *_requested(facts, api_clients, path),
     ]
@@ -267,7 +267,7 @@ def _calls(api_clients: Sequence[Client], path: Sequence[str]) -> Iterator[Findi
 def _roles(
     facts: InventoryFacts,
     api_clients: Sequence[Client],
-    knowledge: ReleaseData,
+    release_data: ReleaseData,
     path: Sequence[str],
 ) -> Iterator[Finding]:
     """Report RBAC rules for resources that the target Kubernetes version no longer serves in the
@@ -277,7 +277,7 @@ def _roles(
     """
     target_key = minor_sort_key(path[-1])
     is_served: dict[tuple[str, str], bool] = {}
-    for row in knowledge.apis:
+    for row in release_data.apis:
         if row.what != "object" or not row.resource:
             continue
         served = not row.removed or minor_sort_key(row.removed) > target_key

@@ -15,8 +15,8 @@ from pawl.core.release_data.store import ReleaseData
 
 
 class Addons:
-    def __init__(self, knowledge: ReleaseData) -> None:
-        self._rows = {(row.api, kind): row for row in knowledge.addons for kind in row.kinds}
+    def __init__(self, release_data: ReleaseData) -> None:
+        self._rows = {(row.api, kind): row for row in release_data.addons for kind in row.kinds}
 
     @property
     def gone(self) -> frozenset[str]:

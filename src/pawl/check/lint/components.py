@@ -55,18 +55,18 @@ problem."""
 
 
 class Components:
-    def __init__(self, knowledge: ReleaseData, target: str) -> None:
-        self._knowledge, self._target = knowledge, target
+    def __init__(self, release_data: ReleaseData, target: str) -> None:
+        self._release_data, self._target = release_data, target
         self._gone: dict[tuple[str, str], Configuration] = {
             (f"{row.group}/{row.version}", row.kind): row
-            for row in knowledge.configurations
+            for row in release_data.configurations
             if row.removed and minor_sort_key(row.removed) <= minor_sort_key(target)
         }
 
     @property
     def relevant_api_versions(self) -> frozenset[str]:
         """The apiVersions of configuration files that are removed or can set feature gates."""
-        rows = [r for r in self._knowledge.configurations if r.kind in (*_CONFIGURES, *_KUBEADM)]
+        rows = [r for r in self._release_data.configurations if r.kind in (*_CONFIGURES, *_KUBEADM)]
         return frozenset(
             (*(api for api, _ in self._gone), *(f"{r.group}/{r.version}" for r in rows))
         )
@@ -103,7 +103,7 @@ class Components:
         self, info: ObjectInfo, row: Configuration, consequence: str, line: int = 0
     ) -> LintFinding:
         name = f"{row.group}/{row.version} {row.kind}"
-        best = best_config_version(self._knowledge, row.group, row.kind, self._target)
+        best = best_config_version(self._release_data, row.group, row.kind, self._target)
         return info.finding(
             "configuration-removed",
             Severity.BLOCKER,
@@ -126,7 +126,7 @@ class Components:
         documents = (document(info.node, *configures, ""),) if configures else ()
         use = HostUse(host="", flags=tuple(flags), documents=documents)
         for component in use.components:
-            used = removed.ComponentUpgrade(use, component, self._target, self._knowledge)
+            used = removed.ComponentUpgrade(use, component, self._target, self._release_data)
             for rule in (removed.feature_gates, removed.removed_flags, removed.admission_plugins,
                          removed.served_apis):  # fmt: skip
                 for found in rule(used):

@@ -21,10 +21,10 @@ _Row = tuple[bytes, str, FieldChange]
 
 
 class Fields:
-    def __init__(self, knowledge: ReleaseData, target: str) -> None:
+    def __init__(self, release_data: ReleaseData, target: str) -> None:
         self._by_kind: dict[tuple[str, str], list[_Row]] = defaultdict(list)
         self._everywhere: list[_Row] = []
-        for change in knowledge.fields:
+        for change in release_data.fields:
             if minor_sort_key(change.minor) <= minor_sort_key(target):
                 self._add(change)
 

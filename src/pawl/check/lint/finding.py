@@ -88,7 +88,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     schema: int = 1
     tool: str = "pawl lint"
     target: str
-    knowledge_as_of: str
+    release_data_as_of: str
     findings: tuple[LintFinding, ...] = ()
     not_read: tuple[NotRead, ...] = ()
     notes: tuple[str, ...] = ()

@@ -45,16 +45,16 @@ class ManifestChecker:
     The rules are based on the release data, including any user overrides.
     """
 
-    def __init__(self, knowledge: ReleaseData, target: str) -> None:
-        self.knowledge, self.target = knowledge, target
-        self.versions = Versions(knowledge, target)
-        components = Components(knowledge, target)
-        addons = Addons(knowledge)
+    def __init__(self, release_data: ReleaseData, target: str) -> None:
+        self.release_data, self.target = release_data, target
+        self.versions = Versions(release_data, target)
+        components = Components(release_data, target)
+        addons = Addons(release_data)
         self._rules: tuple[Rule, ...] = (
             self.versions,
             components,
-            Fields(knowledge, target),
-            Volumes(knowledge, target),
+            Fields(release_data, target),
+            Volumes(release_data, target),
             References(self.versions, target),
             Grants(self.versions),
             Annotations(target),

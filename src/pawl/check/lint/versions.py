@@ -30,9 +30,13 @@ class Versions:
     """Determines whether each built-in API is served, deprecated or removed in one Kubernetes minor
     version, and which lint rule reports it."""
 
-    def __init__(self, knowledge: ReleaseData, target: str) -> None:
-        self._knowledge, self.target, self._target_key = knowledge, target, minor_sort_key(target)
-        self._rows = knowledge.by_api
+    def __init__(self, release_data: ReleaseData, target: str) -> None:
+        self._release_data, self.target, self._target_key = (
+            release_data,
+            target,
+            minor_sort_key(target),
+        )
+        self._rows = release_data.by_api
         self._problems = {
             name: problem for name, row in self._rows.items() if (problem := self._classify(row))
         }
@@ -154,7 +158,7 @@ class Versions:
 
     def _looks_built_in(self, api_version: str) -> bool:
         group = api_version.rpartition("/")[0]
-        return "." not in group or group in self._knowledge.built_in_groups
+        return "." not in group or group in self._release_data.built_in_groups
 
     def findings(self, info: ObjectInfo) -> Iterator[LintFinding]:
         name = info.api_version, info.kind
@@ -176,10 +180,10 @@ class Versions:
         ):
             return None
         group, _, version = info.api_version.rpartition("/")
-        if version in self._knowledge.built_in_groups and not info.is_patch:
+        if version in self._release_data.built_in_groups and not info.is_patch:
             group = version  # "apps", without a version
         similar = self._by_lowercase_kind.get(info.kind.lower())
-        is_built_in = group in self._knowledge.built_in_groups
+        is_built_in = group in self._release_data.built_in_groups
         if not (is_built_in and group) and not (
             _VERSION.fullmatch(version) and (similar or version == "v1")
         ):
@@ -194,8 +198,8 @@ class Versions:
         return info.finding(
             "api-unknown",
             severity,
-            f"no Kubernetes version from {self._knowledge.oldest} to {self._knowledge.newest} "
-            f"serves {info.api_version} {info.kind}: {why}{hint}",
+            f"no Kubernetes version from {self._release_data.oldest} to "
+            f"{self._release_data.newest} serves {info.api_version} {info.kind}: {why}{hint}",
             replacement=similar.api_version if similar else "",
         )
 
@@ -251,7 +255,7 @@ class Versions:
         if " " in best.api or (info.is_patch and len(info.node.children()) == 2):
             return None  # a different kind, or only a template's apiVersion and kind
         name = f"{row.group}/{row.version}/{row.kind}"
-        differences = self._knowledge.conversions.get((name, best.api))
+        differences = self._release_data.conversions.get((name, best.api))
         if differences is not None:
             return changes(info.node, differences, row.api_version, best.api, info.is_patch)
         return () if best.compatible and not row.candidates else None  # a user-defined row

@@ -37,10 +37,10 @@ TEMPLATES = ("spec", "spec.template.spec", "spec.jobTemplate.spec.template.spec"
 
 
 class Volumes:
-    def __init__(self, knowledge: ReleaseData, target: str) -> None:
+    def __init__(self, release_data: ReleaseData, target: str) -> None:
         self._gone = {
             _KEYS[row.name]: row
-            for row in knowledge.in_tree
+            for row in release_data.in_tree
             if row.name in _KEYS
             and row.removed
             and minor_sort_key(row.removed) <= minor_sort_key(target)

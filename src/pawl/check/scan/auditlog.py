@@ -31,7 +31,7 @@ def search_patterns(verdicts: ApiVerdicts, running: str) -> tuple[bytes, ...]:
         running: The cluster's current minor version, or "" if it is unknown.
     """
     patterns = {DEPRECATED: None}
-    for row in verdicts.checker.knowledge.apis:
+    for row in verdicts.checker.release_data.apis:
         is_removed = row.removed and minor_sort_key(row.removed) <= minor_sort_key(verdicts.target)
         is_annotated = (
             running and row.deprecated and minor_sort_key(row.deprecated) <= minor_sort_key(running)

@@ -176,7 +176,7 @@ class Collector:
 
         A data source is not listed as unreadable if a finding already explains the failure.
         """
-        knowledge = self._checker.knowledge
+        release_data = self._checker.release_data
         objects_read = self._counts.pop("objects", 0)
         scope = [f"{objects_read:,} live objects"]
         scope += [f"{n} {what}" for what, n in sorted(self._counts.items())]
@@ -185,7 +185,7 @@ class Collector:
         return Report(
             tool="pawl check scan",
             target=self._checker.target,
-            knowledge_as_of=knowledge.as_of,
+            release_data_as_of=release_data.as_of,
             findings=findings,
             not_read=tuple(n for n in self._unavailable.values() if n.path not in explained),
             notes=tuple(dict.fromkeys(self._notes)),

@@ -112,7 +112,7 @@ def check_removed_kind(fact: StoredObjectCount, verdicts: ApiVerdicts) -> Iterat
     release does not serve in any API version."""
     rows = [
         r
-        for r in verdicts.checker.knowledge.apis
+        for r in verdicts.checker.release_data.apis
         if r.group == fact.group and r.resource == fact.resource and r.what == "object"
     ]
     if (

@@ -73,7 +73,7 @@ def findings(
         else None,
         config=config,
         evidence=PlanEvidence(uses=tuple(uses)),
-        knowledge=release_data,
+        release_data=release_data,
     )
     for check in CHECKS:
         for finding in check(facts):

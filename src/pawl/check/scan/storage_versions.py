@@ -42,7 +42,7 @@ class AtRiskResource(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def at_risk_resources(
-    knowledge: ReleaseData, target: str, served: Collection[tuple[str, str]]
+    release_data: ReleaseData, target: str, served: Collection[tuple[str, str]]
 ) -> tuple[AtRiskResource, ...]:
     """Return the resources whose storage versions must be checked before upgrading to `target`.
 
@@ -54,7 +54,7 @@ def at_risk_resources(
     """
     target_key = minor_sort_key(target)
     by_resource: dict[tuple[str, str], list[Api]] = {}
-    for row in knowledge.apis:
+    for row in release_data.apis:
         if row.what == "object":
             by_resource.setdefault((row.group, row.resource), []).append(row)
     resources = []
@@ -76,7 +76,7 @@ def at_risk_resources(
 def findings(fact: UnreadableObjects, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
     """Yield a blocking finding for objects that etcd stores in an API version that the target
     Kubernetes release cannot read."""
-    row = verdicts.checker.knowledge.by_api[fact.api_version, fact.kind]
+    row = verdicts.checker.release_data.by_api[fact.api_version, fact.kind]
     name = f"{fact.resource}.{row.group}" if row.group else fact.resource
     subject = "1 object is" if fact.count == 1 else f"{fact.count} objects are"
     already = (

@@ -55,19 +55,19 @@ _LIBRARIES = ("/lib", "/lib64", "/usr/lib", "/usr/lib64", "/etc/ld.so.cache")
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def command(place: str, binary: str, arguments: Iterable[str]) -> list[str]:
-    """Return the command line that runs `binary` in a sandbox limited to the directory `place`."""
-    return [sys.executable, "-I", "-S", __file__, place, binary, *arguments]
+def command(workdir: str, binary: str, arguments: Iterable[str]) -> list[str]:
+    """Return the command line that runs `binary` in a sandbox limited to `workdir`."""
+    return [sys.executable, "-I", "-S", __file__, workdir, binary, *arguments]
 
 
-def chown_to_sandbox_user(place: str) -> None:
+def chown_to_sandbox_user(workdir: str) -> None:
     """Make the sandbox user the owner of a directory tree, if pawl runs as root.
 
     Do not write to the directory afterward, because its new owner could have created symlinks in
     it.
     """
     if os.geteuid() == 0:
-        for directory, _, files in os.walk(place, topdown=False):
+        for directory, _, files in os.walk(workdir, topdown=False):
             for name in files:
                 os.lchown(os.path.join(directory, name), NOBODY, NOBODY)
             os.lchown(directory, NOBODY, NOBODY)
@@ -89,20 +89,20 @@ def _landlock_version() -> int:
     return int(_libc.syscall(_CREATE, None, ctypes.c_size_t(0), ctypes.c_uint32(1)))
 
 
-def _run(place: str, binary: str, arguments: Sequence[str]) -> None:
+def _run(workdir: str, binary: str, arguments: Sequence[str]) -> None:
     """Enter the sandbox and execute the binary. Never returns; raises OSError if setup fails."""
     if reason := sandbox_blocker():
         raise OSError(errno.ENOSYS, reason)
     file = os.open(binary, os.O_RDONLY | os.O_CLOEXEC)
     _set_resource_limits()
     check_result(_libc.prctl(38, 1, 0, 0, 0), "PR_SET_NO_NEW_PRIVS")
-    _restrict_files(place, file)
+    _restrict_files(workdir, file)
     if os.geteuid() == 0:
         os.setgroups([])
         os.setresgid(NOBODY, NOBODY, NOBODY)
         os.setresuid(NOBODY, NOBODY, NOBODY)
     # Fail here if the directory is inaccessible; otherwise its files would appear to be valid.
-    os.listdir(place)
+    os.listdir(workdir)
     restrict_system_calls()
     os.execve(file, [binary, *arguments], os.environ)
 
@@ -119,7 +119,7 @@ def _set_resource_limits() -> None:
         resource.setrlimit(kind, (limit, limit))
 
 
-def _restrict_files(place: str, binary: int) -> None:
+def _restrict_files(workdir: str, binary: int) -> None:
     everything = (1 << _RIGHTS.get(_landlock_version(), 16)) - 1
     rules = check_result(
         _libc.syscall(
@@ -129,7 +129,7 @@ def _restrict_files(place: str, binary: int) -> None:
     )
     _allow(rules, binary, _READ | _EXECUTE)
     for path, rights in (
-        (place, everything & ~_EXECUTE),
+        (workdir, everything & ~_EXECUTE),
         ("/dev/null", _READ | _WRITE),
         *((library, _READ | _LIST | _EXECUTE) for library in _LIBRARIES),
     ):

@@ -48,14 +48,14 @@ class Completion:
         self._plan = plan
         self._positions = {step.id: i for i, step in enumerate(plan.steps)}
         self._dependents: dict[str, list[str]] = defaultdict(list)
-        self._by_place: dict[str, list[str]] = defaultdict(list)
+        self._by_location: dict[str, list[str]] = defaultdict(list)
         """The step IDs by host or node name. The key "" has the steps that may read any fact."""
         for step in plan.steps:
             for earlier in set(step.after):
                 self._dependents[earlier].append(step.id)
-            places = () if step.action.on_control_plane else step.action.affected_hosts
-            for place in places or ("",):
-                self._by_place[place].append(step.id)
+            locations = () if step.action.on_control_plane else step.action.affected_hosts
+            for location in locations or ("",):
+                self._by_location[location].append(step.id)
         self._inputs: tuple[RunState, ClusterState] | None = None
         self._reset()
 
@@ -96,8 +96,10 @@ class Completion:
     def drift_reason(self, state: ClusterState) -> str | None:
         """Return the result of `drift.detect_drift` for the pending steps. `state` must be the
         cluster state of the last update."""
-        places = {p for s in self.in_order(self._may_have_drifted) for p in ("", s.action.place)}
-        steps = self.in_order({s for p in places for s in self._by_place[p]} - self.done)
+        locations = {
+            p for s in self.in_order(self._may_have_drifted) for p in ("", s.action.location)
+        }
+        steps = self.in_order({s for p in locations for s in self._by_location[p]} - self.done)
         reason = drift.detect_drift(self._plan, steps, state)
         if not reason:
             self._may_have_drifted.clear()
@@ -121,8 +123,10 @@ class Completion:
             hosts.update(x.host for x in each.members)
             hosts.update(x.host for x in each.api_servers)
         nodes = (*differences(old.nodes, state.nodes), *filter(None, map(state.node_on, hosts)))
-        places = {"", *hosts, *(name for node in nodes for name in (node.name, node.host))}
-        return {s for p in places for s in self._by_place[p]} | (self._positions.keys() & histories)
+        locations = {"", *hosts, *(name for node in nodes for name in (node.name, node.host))}
+        return {s for p in locations for s in self._by_location[p]} | (
+            self._positions.keys() & histories
+        )
 
     def _holds(self, step_id: str, view: RunState, state: ClusterState) -> bool:
         step = self._plan.steps[self._positions[step_id]]

@@ -26,7 +26,7 @@ def exclusion(plan: Plan, view: RunState, state: ClusterState, policy: PolicyCon
     planned, managed, busy = {*at_planning, *view.successors}, set[str](), set[str]()
     for step in plan.steps:
         action, history = step.action, view.step(step.id)
-        planned.add(action.place)
+        planned.add(action.location)
         if action.REMOVES_MACHINE:
             managed.update(action.affected_hosts)
         if history.running:
@@ -51,7 +51,7 @@ def deleted_workers(plan: Plan, state: ClusterState, config: Config) -> set[str]
     if not deleted or any(u.source == "nodes" for u in state.unread):
         return set()
     deleted -= {
-        s.action.node or s.action.place
+        s.action.node or s.action.location
         for s in plan.steps
         if s.action.REMOVES_MACHINE or s.action.on_control_plane or s.action.leaves_balancer(state)
     }

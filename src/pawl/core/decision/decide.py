@@ -165,7 +165,7 @@ def _half_done(step: Step, view: RunState, state: ClusterState) -> bool:
     """
     if not view.step(step.id).attempts:
         return False
-    return step.action.place in {*_outages(state), *(n.name for n in state.nodes if not n.ready)}
+    return step.action.location in {*_outages(state), *(n.name for n in state.nodes if not n.ready)}
 
 
 def _quarantine_summary(view: RunState) -> str:
@@ -364,9 +364,9 @@ def _control_plane_blocker(action: Action, state: ClusterState) -> str | None:
     If the action's own host is already down, the action may always proceed and complete its work.
     """
     out = _outages(state)
-    if not out or action.place in out:
+    if not out or action.location in out:
         return None
-    return f"{next(iter(out.values()))}, so {action.place} cannot be taken out of service."
+    return f"{next(iter(out.values()))}, so {action.location} cannot be taken out of service."
 
 
 def _node_blocker(node: str, state: ClusterState, running: list[Step]) -> str | None:

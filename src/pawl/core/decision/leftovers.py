@@ -49,7 +49,9 @@ def is_unchanged(action: NodeAction, state: ClusterState) -> bool:
 def _stopped_components(action: ComponentAction | NodeAction, state: ClusterState) -> list[str]:
     """Return the components that are down or in a crash loop, of those that the step may stop."""
     host = state.host(action.on(state))
-    names = {place.component for place in action.installs(state)} | {*action.maintenance.components}
+    names = {install.component for install in action.installs(state)} | {
+        *action.maintenance.components
+    }
     names.update(action.restarts if isinstance(action, UpgradeNode) else ())
     return [
         it.component

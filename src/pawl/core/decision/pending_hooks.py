@@ -16,7 +16,7 @@ def pending_hook_notes(plan: Plan, view: RunState, *, has_ended: bool) -> list[s
         has_ended: Whether the run is complete or aborted, so that it will never run them.
     """
     uncordon_hooks = [h for h in plan.hooks if h.when in ("before_uncordon", "after_uncordon")]
-    places: dict[str, list[str]] = {}
+    locations: dict[str, list[str]] = {}
     for step in plan.steps if uncordon_hooks else ():
         action, history = step.action, view.step(step.id)
         if not history.attempts or (history.done and not view.skips(action)):
@@ -26,10 +26,10 @@ def pending_hook_notes(plan: Plan, view: RunState, *, has_ended: bool) -> list[s
             for hook in uncordon_hooks
             if hook.name in action.maintenance.hooks and hook.milestone not in history.milestones
         ):
-            places.setdefault(names, []).append(action.place)
+            locations.setdefault(names, []).append(action.location)
     remedy = "Run them manually." if has_ended else "They run when the run resumes."
     return [
         f"These hooks are still pending for {', '.join(nodes)}: {names}. "
         f"Changes that earlier hooks made are still in effect. {remedy}"
-        for names, nodes in places.items()
+        for names, nodes in locations.items()
     ]

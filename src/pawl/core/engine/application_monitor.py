@@ -43,9 +43,9 @@ class ApplicationMonitor:
 
     def __init__(self, group: TaskGroup, run: RunScope, cache: WatchCache) -> None:
         self._group, self._run, self._cache = group, run, cache
-        self._recovery_seconds = max(OUTAGE_SECONDS, run.tools.config.policy.recovery_timeout)
-        self._applications = Applications(add_on_workloads(run.tools.config))
-        self._probes = probes.ProbeHealth(run.tools.prober, run.tools.config.probes)
+        self._recovery_seconds = max(OUTAGE_SECONDS, run.ports.config.policy.recovery_timeout)
+        self._applications = Applications(add_on_workloads(run.ports.config))
+        self._probes = probes.ProbeHealth(run.ports.prober, run.ports.config.probes)
         self._tracker: Tracker | None = None
         self._is_active = self._is_restored = False
         self._changed = anyio.Event()
@@ -73,7 +73,7 @@ class ApplicationMonitor:
         if self._tracker is not None:
             return
         run = self._run
-        events = run.tools.journal.events(run.record.run)
+        events = run.ports.journal.events(run.record.run)
         if saved := decode_evidence(events, BASELINE, dict[str, Baseline]):
             merged = {subject: b for changes in saved for subject, b in changes.items()}
             self._saved = {subject: b for subject, b in merged.items() if b.healthy}
@@ -153,7 +153,7 @@ class ApplicationMonitor:
             is_degraded = self._unreadable or (self._tracker and self._tracker.degraded)
             with anyio.move_on_after(TICK_SECONDS if is_degraded else IDLE_TICK_SECONDS):
                 await self._changed.wait()
-            await self._run.tools.clock.sleep(DEBOUNCE_SECONDS)
+            await self._run.ports.clock.sleep(DEBOUNCE_SECONDS)
             self._changed = anyio.Event()
             with suppress(PawlError):  # The next side effect detects a journal failure.
                 self._evaluate()
@@ -163,7 +163,7 @@ class ApplicationMonitor:
         state = self._run.cluster.state
         essential = {m.host for m in state.voters} if len(state.voters) < 3 else set()
         essential.update(a.host for a in state.api_servers if len(state.api_servers) == 1)
-        config = self._run.tools.config
+        config = self._run.ports.config
         if config.endpoint_host and not config.failover_addresses:
             essential.add(config.endpoint_host)
         actions = (step.action for step in self._run.live.steps.values())
@@ -195,12 +195,12 @@ class ApplicationMonitor:
         self._save_baseline(tracker.baseline)
 
     def _probe_states(self, tracker: Tracker) -> dict[str, Availability]:
-        tools, now = self._run.tools, anyio.current_time()
+        ports, now = self._run.ports, anyio.current_time()
         if now - self._probed_at < 2 * TICK_SECONDS:
             return {}
         self._probed_at = now
         is_announced = now - self._api_outage_at < API_RECOVERY_SECONDS
-        states = self._probes.states(tools.clock.now(), is_api_outage_announced=is_announced)
+        states = self._probes.states(ports.clock.now(), is_api_outage_announced=is_announced)
         return (
             dict.fromkeys(filter(probes.is_probe, tracker.unsettled), probes.NOT_MEASURED) | states
         )
@@ -208,7 +208,7 @@ class ApplicationMonitor:
     def _check_coverage(self) -> bool:
         """Return whether the watches work, and journal a change that lasts longer than a tick."""
         now, error = anyio.current_time(), self._cache.failure(APPLICATION_KINDS)
-        coverage = Coverage(since=self._run.tools.clock.now(), error=error or "")
+        coverage = Coverage(since=self._run.ports.clock.now(), error=error or "")
         self._unreadable = (self._unreadable or (now, coverage)) if error else None
         since, coverage = self._unreadable or (-inf, coverage)
         if self._is_covered != (not error) and now - since >= TICK_SECONDS:
@@ -221,14 +221,14 @@ class ApplicationMonitor:
         state, view = run.cluster.state, run.record.view()
         not_ready, skipped = frozenset(n.name for n in nodes if not n.ready), set(view.quarantined)
         if not_ready:
-            excluded = dead_workers.exclusion(run.plan, view, state, run.tools.config.policy)
+            excluded = dead_workers.exclusion(run.plan, view, state, run.ports.config.policy)
             skipped.update(worker.node for worker in excluded.workers)
         own = {step.action.node for step in run.live.steps.values()}
         own.update(n.name for n in state.nodes if n.cordoned_by and markers.is_cordoned_by_pawl(n))
         cordoned = frozenset(n.name for n in nodes if n.unschedulable)
         return Circumstances(
             now=now,
-            unix_time=run.tools.clock.now(),
+            unix_time=run.ports.clock.now(),
             in_progress=(cordoned & own) - skipped,
             not_ready=not_ready,
             skipped=frozenset(skipped),

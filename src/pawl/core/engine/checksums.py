@@ -47,13 +47,13 @@ async def collect_checksums(
         Unreachable: A host does not respond.
     """
     hosts = {h.name: h for h in state.hosts}
-    places = {place for step in plan.steps for place in step.action.installs(state)}
-    downgrades = {p for p in places if p.host in hosts and _is_staged_downgrade(p, hosts[p.host])}
-    present = downgrades | set(_current_releases(plan, state, places))
+    installs = {install for step in plan.steps for install in step.action.installs(state)}
+    downgrades = {p for p in installs if p.host in hosts and _is_staged_downgrade(p, hosts[p.host])}
+    present = downgrades | set(_current_releases(plan, state, installs))
     packaged = {p for p in present if runtime.delivery(p.component) == "packages"}
-    new = (places - downgrades) | packaged
+    new = (installs - downgrades) | packaged
     rows = await _release_checksums(
-        artifacts, runtime, new, state, report, packaged - (places - downgrades)
+        artifacts, runtime, new, state, report, packaged - (installs - downgrades)
     )
     found = await _host_checksums(
         runtime.checksums, [p for p in present if not any(r.is_for(p) for r in rows)]
@@ -61,34 +61,34 @@ async def collect_checksums(
     if runtime.delivery("etcd") == "image":
         found = [await _with_etcdutl(row, artifacts, runtime, state, report) for row in found]
     rows += found
-    for place in sorted(present, key=str):
-        _require_rollback_checksums(place, rows, hosts[place.host], runtime)
+    for install in sorted(present, key=str):
+        _require_rollback_checksums(install, rows, hosts[install.host], runtime)
     # A stored plan that is being verified can have steps for workers that are now unreachable.
     lost = {h.name for h in state.hosts if h.roles == ("worker",) and not h.reachable}
-    changed = {(p.host, p.component) for p in places if p.host in hosts and p.host not in lost}
+    changed = {(p.host, p.component) for p in installs if p.host in hosts and p.host not in lost}
     return await _with_running_checksums(state, runtime, changed), tuple(rows)
 
 
 def _require_rollback_checksums(
-    place: HostComponent, rows: list[Binaries], host: Host, runtime: Runtime
+    install: HostComponent, rows: list[Binaries], host: Host, runtime: Runtime
 ) -> None:
     """Raise `Unreachable` if the binaries of a static pod could not be hashed.
 
     This happens when the pod's container is restarting. Without the checksums, the run could not
     verify a rollback and would stop at that component.
     """
-    installed = host.component(place.component)
-    should_run = installed.selected_version == place.version and installed.state in (
+    installed = host.component(install.component)
+    should_run = installed.selected_version == install.version and installed.state in (
         "up",
         "starting",
     )
     if (
         should_run
-        and runtime.delivery(place.component) == "image"
-        and not approved_checksums(rows, place)
+        and runtime.delivery(install.component) == "image"
+        and not approved_checksums(rows, install)
     ):
         raise Unreachable(
-            f"cannot read the binaries of {place.component} {place.version} on {place.host}, "
+            f"cannot read the binaries of {install.component} {install.version} on {install.host}, "
             "which a rollback needs: the container is not running, or has no binaries in "
             "/usr/local/bin. Check `crictl ps -a` on that host, then plan again."
         )
@@ -104,33 +104,33 @@ async def with_rollback_checksums(
     Checksums that were approved with the original plan are kept. Raises the same errors as
     `collect_checksums`.
     """
-    installed = (place for step in plan.steps for place in step.action.installs(state))
+    installed = (install for step in plan.steps for install in step.action.installs(state))
     needed = (*installed, *_running_releases(state, _pods_stopped_with_kubelets(plan, state)))
-    places = {place for place in needed if not approved_checksums(plan.binaries, place)}
+    installs = {install for install in needed if not approved_checksums(plan.binaries, install)}
     hosts = {h.name: h for h in state.hosts}
     on_host = [
-        p for p in places if p.host in hosts and p.version in _versions_on_host(p, hosts[p.host])
+        p for p in installs if p.host in hosts and p.version in _versions_on_host(p, hosts[p.host])
     ]
     rows = await _host_checksums(runtime.checksums, on_host)
     known = {(r.component, r.version) for r in rows}
-    others = {p for p in places if (p.component, p.version) not in known}
+    others = {p for p in installs if (p.component, p.version) not in known}
     rows += await _release_checksums(artifacts, runtime, others, state)
     return msgspec.structs.replace(plan, binaries=(*plan.binaries, *rows)).with_digest()
 
 
-def _versions_on_host(place: HostComponent, host: Host) -> set[str]:
+def _versions_on_host(install: HostComponent, host: Host) -> set[str]:
     """Return the versions of a component that are on the host, either staged for installation or
     configured to run."""
     return {
-        *host.component(place.component).staged,
-        host.component(place.component).selected_version,
+        *host.component(install.component).staged,
+        host.component(install.component).selected_version,
     }
 
 
 async def _release_checksums(
     artifacts: Artifacts,
     runtime: Runtime,
-    places: Collection[HostComponent],
+    installs: Collection[HostComponent],
     state: ClusterState,
     report: ProgressCallback = ignore_progress,
     on_hosts: Collection[HostComponent] = (),
@@ -145,19 +145,19 @@ async def _release_checksums(
         ArtifactError: The hosts have different architectures, and one host's is unknown.
     """
     by_name = {h.name: h.architecture for h in state.hosts if h.architecture}
-    host_architectures = {p.host: by_name.get(p.host, "") for p in places}
+    host_architectures = {p.host: by_name.get(p.host, "") for p in installs}
     architectures = sorted(set(host_architectures.values()) - {""}) or [""]
     is_mixed = len(architectures) > 1
     hosts: dict[tuple[str, str, str], set[str]] = defaultdict(set)
-    for place in places:
-        architecture = host_architectures[place.host] if is_mixed else architectures[0]
+    for install in installs:
+        architecture = host_architectures[install.host] if is_mixed else architectures[0]
         if is_mixed and not architecture:
             raise ArtifactError(
                 f"the hosts have different CPU architectures ({', '.join(architectures)}), and the "
-                f"architecture of {place.host} is unknown. Create one plan per architecture with "
+                f"architecture of {install.host} is unknown. Create one plan per architecture with "
                 "--only and --pool."
             )
-        hosts[place.component, place.version, architecture].add(place.host)
+        hosts[install.component, install.version, architecture].add(install.host)
     rows = []
     for (component, version, architecture), names in sorted(hosts.items()):
         try:
@@ -187,16 +187,16 @@ async def _release_checksums(
     return rows
 
 
-async def _withdrawn_checksums(runtime: Runtime, places: list[HostComponent]) -> list[Binaries]:
+async def _withdrawn_checksums(runtime: Runtime, installs: list[HostComponent]) -> list[Binaries]:
     """Return the rollback files for packages that no source provides: the files that an earlier run
     staged on each host, or else the installed binaries."""
 
-    async def read(*place: str) -> FileChecksums:
-        return await runtime.checksums(*place) or await runtime.packaged_checksums(*place)
+    async def read(*install: str) -> FileChecksums:
+        return await runtime.checksums(*install) or await runtime.packaged_checksums(*install)
 
     return [
         row if package_files(row.files) else msgspec.structs.replace(row, withdrawn=True)
-        for row in await _host_checksums(read, places)
+        for row in await _host_checksums(read, installs)
     ]
 
 
@@ -214,26 +214,28 @@ async def _with_etcdutl(
     """
     if row.component != "etcd" or row.files.keys() & snapshot_tools(Version.parse(row.version)):
         return row
-    places = [HostComponent(host=host, component="etcd", version=row.version) for host in row.hosts]
-    released = await _release_checksums(artifacts, runtime, places, state, report)
+    installs = [
+        HostComponent(host=host, component="etcd", version=row.version) for host in row.hosts
+    ]
+    released = await _release_checksums(artifacts, runtime, installs, state, report)
     etcdutl = {n: sha256 for r in released for n, sha256 in r.files.items() if n == "etcdutl"}
     return msgspec.structs.replace(row, files={**row.files, **etcdutl})
 
 
-def _is_staged_downgrade(place: HostComponent, host: Host) -> bool:
+def _is_staged_downgrade(install: HostComponent, host: Host) -> bool:
     """Return whether a component's version is older than the one that the host is configured to
     run, and its binaries are still staged on the host."""
-    installed = host.component(place.component)
-    is_staged = place.version in installed.staged
+    installed = host.component(install.component)
+    is_staged = install.version in installed.staged
     return (
         is_staged
         and bool(installed.selected_version)
-        and Version.parse(place.version) < Version.parse(installed.selected_version)
+        and Version.parse(install.version) < Version.parse(installed.selected_version)
     )
 
 
 def _current_releases(
-    plan: Plan, state: ClusterState, places: Collection[HostComponent]
+    plan: Plan, state: ClusterState, installs: Collection[HostComponent]
 ) -> Iterator[HostComponent]:
     """Return the currently installed versions of the components that the plan stops or uses, with
     their hosts.
@@ -242,7 +244,9 @@ def _current_releases(
     All etcd members are included if the plan takes a snapshot,
     because any member may verify it.
     """
-    components = {(p.host, p.component) for p in places} | _pods_stopped_with_kubelets(plan, state)
+    components = {(p.host, p.component) for p in installs} | _pods_stopped_with_kubelets(
+        plan, state
+    )
     upgraded_members = {
         s.action.host for s in plan.steps if isinstance(s.action, UpgradeEtcdMember)
     }
@@ -285,21 +289,21 @@ def _running_releases(
 
 
 async def _host_checksums(
-    read: Callable[[str, str, str], Awaitable[FileChecksums]], places: Collection[HostComponent]
+    read: Callable[[str, str, str], Awaitable[FileChecksums]], installs: Collection[HostComponent]
 ) -> list[Binaries]:
     """Hash the binaries on the hosts. Hosts with identical files share one entry."""
 
-    async def read_checksums(place: HostComponent) -> FileChecksums:
-        return await read(place.host, place.component, place.version)
+    async def read_checksums(install: HostComponent) -> FileChecksums:
+        return await read(install.host, install.component, install.version)
 
     hosts_by_content: dict[tuple[str, str, tuple[tuple[str, str], ...]], list[str]] = defaultdict(
         list
     )
-    for place, files in zip(places, await gather(read_checksums, places), strict=True):
+    for install, files in zip(installs, await gather(read_checksums, installs), strict=True):
         if files:
-            hosts_by_content[place.component, place.version, tuple(sorted(files.items()))].append(
-                place.host
-            )
+            hosts_by_content[
+                install.component, install.version, tuple(sorted(files.items()))
+            ].append(install.host)
     return [
         Binaries(component=c, version=v, files=dict(found), hosts=tuple(sorted(names)))
         for (c, v, found), names in sorted(hosts_by_content.items())

@@ -82,7 +82,7 @@ class Context:
         applications: ApplicationMonitor,
         gates: Callable[[float], str | None],
     ) -> None:
-        self.plan, self.tools = run.plan, run.tools
+        self.plan, self.ports = run.plan, run.ports
         self.step, self.state = step, state
         self.drains, self.applications = drains, applications
         self._effects, self._record = run.effects, run.record
@@ -96,11 +96,11 @@ class Context:
 
     @property
     def policy(self) -> PolicyConfig:
-        return self.tools.config.policy
+        return self.ports.config.policy
 
     @property
     def timeouts(self) -> TimeoutConfig:
-        return self.tools.config.policy.timeouts
+        return self.ports.config.policy.timeouts
 
     @property
     def run(self) -> str:
@@ -136,14 +136,14 @@ class Context:
     async def observe(self, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS) -> ClusterState:
         """Poll the given hosts and the given `parts` of the cluster state again. The rest of the
         cluster state keeps its previous values."""
-        self.state = await self.tools.observer.refresh(self.state, *hosts, parts=parts)
+        self.state = await self.ports.observer.refresh(self.state, *hosts, parts=parts)
         self._readings.note(self.now(), parts, self.state)
         self._outages.observe(self.state, hosts)
         return self.state
 
     async def observe_all(self) -> ClusterState:
         """Read the current state of the whole cluster."""
-        self.state = await self.tools.observer.observe(self.state)
+        self.state = await self.ports.observer.observe(self.state)
         self._readings.note(self.now(), ALL_PARTS, self.state)
         self._outages.observe(self.state)
         return self.state
@@ -156,7 +156,7 @@ class Context:
         """
         for attempts_left in reversed(range(READ_ATTEMPTS)):
             try:
-                facts = await self.tools.workloads.read()
+                facts = await self.ports.workloads.read()
             except Unreachable:
                 if not attempts_left:
                     raise
@@ -274,7 +274,7 @@ class Context:
         self._record.waiting(self.step.id, why)
 
     async def sleep(self, seconds: float) -> None:
-        await self.tools.clock.sleep(seconds)
+        await self.ports.clock.sleep(seconds)
 
     def evidence(self, name: str, value: object) -> None:
         """Store a value in the journal for the report."""

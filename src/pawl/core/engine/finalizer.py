@@ -28,23 +28,23 @@ class RunFinalizer:
         run: RunScope,
         executor: StepExecutor,
         steps: StepRunner,
-        leftovers: Recovery,
+        recovery: Recovery,
         watchers: Monitors,
     ) -> None:
         self._executor = executor
         self._plan, self._record, self._cluster = run.plan, run.record, run.cluster
-        self._steps, self._leftovers, self._watchers = steps, leftovers, watchers
+        self._steps, self._recovery, self._watchers = steps, recovery, watchers
 
     async def end(self, outcome: str, why: str) -> RunEnded:
         """End the run: restore the components that are out of service, then record the run's
         outcome in the journal and return it."""
         ctx = self._steps.context(self._steps.internal_step(RECOVERY_STEP), self._cluster.state)
         if outcome != "done":
-            why = _with_notes(why, *await self._leftovers.restore_all(ctx))
+            why = _with_notes(why, *await self._recovery.restore_all(ctx))
             why = _with_notes(why, *await self._executor.revert_unfinished_steps(ctx))
             if outcome in ("failed", "paused") and not self._plan.is_rollback:
                 advice = dead_workers.dead_worker_advice(
-                    self._plan, self._record.view(), self._cluster.state, ctx.tools.config
+                    self._plan, self._record.view(), self._cluster.state, ctx.ports.config
                 )
                 why = _with_notes(why, advice)
             if outcome in ("failed", "paused", "aborted") and not self._plan.is_rollback:

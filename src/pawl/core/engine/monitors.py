@@ -17,11 +17,11 @@ class Monitors:
     and alert silencing if an Alertmanager is."""
 
     def __init__(self, group: TaskGroup, run: RunScope) -> None:
-        tools, record = run.tools, run.record
+        ports, record = run.ports, run.record
         self._cluster, self._live = run.cluster, run.live
         self._gates: MetricCheckMonitor | None = None
         self._silencer: Silencer | None = None
-        if (gating := tools.health_checks) is not None and record.run != PREPARATION:
+        if (gating := ports.health_checks) is not None and record.run != PREPARATION:
             if run.plan.is_rollback:
                 held = "because health checks never block a rollback."
                 gating = msgspec.structs.replace(gating, advisory_reason=held)
@@ -29,16 +29,16 @@ class Monitors:
                 gating,
                 run.plan,
                 record,
-                tools.clock,
-                tools.config.policy.metric_checks,
+                ports.clock,
+                ports.config.policy.metric_checks,
                 lambda: run.cluster.state,
                 lambda: frozenset(run.live.hosts()),
             )
             group.start_soon(self._gates.keep)
-        if tools.silencing is not None:
+        if ports.silencing is not None:
             self._silencer = Silencer(
-                tools.silencing,
-                tools.clock,
+                ports.silencing,
+                ports.clock,
                 f"pawl:{record.run}",
                 self._hosts_in_maintenance,
                 lambda why: record.listener.progress("", why),

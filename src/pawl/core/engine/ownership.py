@@ -13,5 +13,5 @@ from pawl.core.ports.temporary_changes import TemporaryChange
 
 async def temporary_changes(ctx: Context) -> tuple[TemporaryChange, ...]:
     """Return the temporary changes that a run has made and not reverted."""
-    active = await ctx.tools.temporary_changes.active()
+    active = await ctx.ports.temporary_changes.active()
     return tuple(x for x in active if ctx.intended(x.owner, x.kind, x.name))

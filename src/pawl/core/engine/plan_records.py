@@ -30,7 +30,7 @@ def trusted_hosts(state: ClusterState) -> list[str]:
 
 
 async def write(
-    tools: ClusterPorts, names: Iterable[str], plan: Plan, status: PlanStatus, epoch: int
+    ports: ClusterPorts, names: Iterable[str], plan: Plan, status: PlanStatus, epoch: int
 ) -> None:
     """Record the plan's status on these hosts. A host on which the write fails is skipped, because
     a record on one host is enough.
@@ -41,31 +41,31 @@ async def write(
 
     async def record(name: str) -> None:
         with suppress(PawlError):
-            await tools.hosts.record_plan(name, digest, status, epoch)
+            await ports.hosts.record_plan(name, digest, status, epoch)
 
-    if plan.steps and _configured_hosts(tools):
+    if plan.steps and _configured_hosts(ports):
         await gather(record, names)
     elif plan.steps:
-        await _write_to_api(tools, digest, status)
+        await _write_to_api(ports, digest, status)
 
 
-def _configured_hosts(tools: ClusterPorts) -> set[str]:
-    return {h.name for h in tools.config.hosts if TRUSTED_ROLES.intersection(h.roles)}
+def _configured_hosts(ports: ClusterPorts) -> set[str]:
+    return {h.name for h in ports.config.hosts if TRUSTED_ROLES.intersection(h.roles)}
 
 
-async def _write_to_api(tools: ClusterPorts, digest: str, status: PlanStatus) -> None:
+async def _write_to_api(ports: ClusterPorts, digest: str, status: PlanStatus) -> None:
     """Write the only record of a plan. A run must not start without it, because it could not be
     rolled back. A run that has ended keeps its result even if the write fails."""
     for attempts_left in reversed(range(API_ATTEMPTS)):
         try:
-            return await tools.kube.record_plan(digest, status)
+            return await ports.kube.record_plan(digest, status)
         except PawlError as error:
             if not attempts_left and status == "running":
                 raise Unreachable(f"Cannot record the plan in the cluster: {error}") from error
-        await tools.clock.sleep(1.0)
+        await ports.clock.sleep(1.0)
 
 
-async def end_origin(tools: ClusterPorts, names: Iterable[str], plan: Plan, epoch: int) -> None:
+async def end_origin(ports: ClusterPorts, names: Iterable[str], plan: Plan, epoch: int) -> None:
     """If the plan is a rollback, record on the hosts that the upgrade plan which it reverts has
     ended.
 
@@ -73,24 +73,24 @@ async def end_origin(tools: ClusterPorts, names: Iterable[str], plan: Plan, epoc
     """
     if plan.origin is not None:
         with suppress(PawlError, KeyError):  # a damaged journal must not prevent a rollback
-            reverted = tools.journal.plan(read_run_state(tools.journal, plan.origin.run).plan)
-            await write(tools, names, reverted, "ended", epoch)
+            reverted = ports.journal.plan(read_run_state(ports.journal, plan.origin.run).plan)
+            await write(ports, names, reverted, "ended", epoch)
 
 
-async def read(tools: ClusterPorts, plan: Plan) -> set[PlanStatus]:
+async def read(ports: ClusterPorts, plan: Plan) -> set[PlanStatus]:
     """Return the statuses that the etcd and control plane hosts have recorded for the plan.
 
     Raises:
         Unreachable: None of these hosts responds or, without such hosts, the API does not.
     """
-    names, digest = _configured_hosts(tools), digest_of(plan)
+    names, digest = _configured_hosts(ports), digest_of(plan)
     if not names:
-        return {found} if (found := await tools.kube.plan_status(digest)) else set()
+        return {found} if (found := await ports.kube.plan_status(digest)) else set()
     errors: list[PawlError] = []
 
     async def status(name: str) -> PlanStatus | None:
         try:
-            return await tools.hosts.plan_status(name, digest)
+            return await ports.hosts.plan_status(name, digest)
         except PawlError as error:
             errors.append(error)
             return None

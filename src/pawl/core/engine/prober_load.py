@@ -29,6 +29,6 @@ async def regulate_prober(prober: Prober, run: RunScope) -> None:
             prober.set_load(Load.FULL)
         else:
             prober.set_load(Load.IDLE if since_step < HOLD_SECONDS else Load.PAUSED)
-        await run.tools.clock.sleep(UPDATE_SECONDS)
+        await run.ports.clock.sleep(UPDATE_SECONDS)
         since_disruption += UPDATE_SECONDS
         since_step += UPDATE_SECONDS

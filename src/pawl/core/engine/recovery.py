@@ -141,12 +141,12 @@ def _is_completed_by_plan(
         return False  # A two-member cluster has lost quorum, so end the downtime first.
     names = {outage.host, *(n.name for n in state.nodes if n.host == outage.host)}
     remaining = [s for s in plan.steps if not view.step(s.id).done]
-    started = [s for s in remaining if s.action.place in names and view.step(s.id).attempts]
+    started = [s for s in remaining if s.action.location in names and view.step(s.id).attempts]
     if view.aborted and outage.version:
         return any(s.id in view.interrupted and s.action.is_half_complete(state) for s in started)
     if started:
         return True
     first = next((s.action for s in remaining if isinstance(s.action, ComponentAction)), None)
-    if first is None or first.component != outage.component or first.place not in names:
+    if first is None or first.component != outage.component or first.location not in names:
         return False
     return bool(outage.version) and first.source != outage.version

@@ -18,7 +18,7 @@ class RunScope:
     """The plan, the interfaces to external systems, and the mutable state of one run."""
 
     plan: Plan
-    tools: ClusterPorts
+    ports: ClusterPorts
     fence: Fence
     record: RunJournal
     effects: Effects

@@ -79,7 +79,7 @@ class Runner:
     def __init__(
         self,
         *,
-        tools: ClusterPorts,
+        ports: ClusterPorts,
         executor: StepExecutor,
         plan: Plan,
         run: str,
@@ -91,21 +91,21 @@ class Runner:
         stop: StopRequest | None = None,
         wait_for_approval: bool = True,
     ) -> None:
-        self._plan, self._tools = plan, tools
+        self._plan, self._ports = plan, ports
         self._executor, self._lock = executor, lock
         self._stop = stop or StopRequest()
         self._wait_for_approval = wait_for_approval
-        self._fence = Fence(tools.lease, tools.hosts, tools.clock, holder, known_dead)
+        self._fence = Fence(ports.lease, ports.hosts, ports.clock, holder, known_dead)
         self._journal = RunJournal(
-            tools.journal, tools.clock, self._fence, run, listener or RunListener()
+            ports.journal, ports.clock, self._fence, run, listener or RunListener()
         )
-        self._recovery = Recovery(self._fence, plan, tools.config.load_balancer, executor)
+        self._recovery = Recovery(self._fence, plan, ports.config.load_balancer, executor)
         self._active = ActiveSteps()
         self._completion = Completion(plan)
-        self._cluster = StateCache(tools.observer, self._active, HostOutages(self._journal))
+        self._cluster = StateCache(ports.observer, self._active, HostOutages(self._journal))
         self._run = RunScope(
             plan=plan,
-            tools=tools,
+            ports=ports,
             fence=self._fence,
             record=self._journal,
             effects=Effects(self._fence, self._journal, hook or NoHook()),
@@ -156,7 +156,7 @@ class Runner:
         state = await self._cluster.observe_all()
         initial_view = self._journal.view()
         if clock_errors := self._executor.clock_blockers(
-            self._plan, initial_view, state, self._tools.config
+            self._plan, initial_view, state, self._ports.config
         ):
             raise Refused(clock_errors)
         for error in await self._acquire(state, initial_view.epoch, previous):
@@ -165,8 +165,8 @@ class Runner:
             LockRecord(holder=self._fence.holder, epoch=self._fence.epoch, run=self._journal.run)
         )
         trusted = plan_records.trusted_hosts(state)
-        await plan_records.end_origin(self._tools, trusted, self._plan, self._fence.epoch)
-        await plan_records.write(self._tools, trusted, self._plan, "running", self._fence.epoch)
+        await plan_records.end_origin(self._ports, trusted, self._plan, self._fence.epoch)
+        await plan_records.write(self._ports, trusted, self._plan, "running", self._fence.epoch)
         self._journal.append(
             RunStarted(
                 plan=self._plan.digest,
@@ -193,7 +193,7 @@ class Runner:
             raise
         if ended.outcome in run_state.ENDED:
             trusted = plan_records.trusted_hosts(self._cluster.state)
-            await plan_records.write(self._tools, trusted, self._plan, "ended", self._fence.epoch)
+            await plan_records.write(self._ports, trusted, self._plan, "ended", self._fence.epoch)
         await self._fence.release()
         return ended
 
@@ -231,7 +231,7 @@ class Runner:
         steps.applications.start()
         # A component may have been stopped after the last observation.
         if hosts := self._recovery.hosts:
-            state = await self._tools.observer.refresh(state, *hosts)
+            state = await self._ports.observer.refresh(state, *hosts)
         while True:
             if steps.stop_reason():
                 for scope in self._active.cancelable.values():
@@ -258,7 +258,7 @@ class Runner:
                     continue
             if not steps.stop_reason() and skips.record(view, state):
                 continue
-            now, policy = self._tools.clock.now(), self._tools.config.policy
+            now, policy = self._ports.clock.now(), self._ports.config.policy
             decision = decide(self._plan, view, state, now, policy, self._completion)
             match decision:
                 case Done():
@@ -298,7 +298,7 @@ class Runner:
         """Sleep until a step ends or must be canceled, or the next poll of the cluster is due."""
         seconds = BUSY_TICK_SECONDS if self._active.steps else TICK_SECONDS
         if isinstance(decision, Wait) and decision.until is not None:
-            seconds = min(TICK_SECONDS, max(0.1, decision.until - self._tools.clock.now()))
+            seconds = min(TICK_SECONDS, max(0.1, decision.until - self._ports.clock.now()))
         with anyio.move_on_after(seconds):
             while not self._active.over.is_set():
                 with anyio.move_on_after(TICK_SECONDS):

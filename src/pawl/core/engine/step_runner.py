@@ -76,22 +76,22 @@ class StepRunner:
     ) -> None:
         self._executor = executor
         self._group, self._run, self._watchers, self._stop = group, run, watchers, stop
-        self._plan, self._tools, self._journal = run.plan, run.tools, run.record
+        self._plan, self._ports, self._journal = run.plan, run.ports, run.record
         self._active, self._cluster = run.live, run.cluster
         self._drains = DrainState(
             run.plan,
-            run.tools.kube,
+            run.ports.kube,
             group,
             busy_nodes=lambda: with_addresses(run.cluster.state, run.live.hosts()),
             skipped_nodes=self._skipped_nodes,
             pause=self._pause,
-            recovery_seconds=run.tools.config.policy.recovery_timeout,
+            recovery_seconds=run.ports.config.policy.recovery_timeout,
         )
         self.applications = ApplicationMonitor(group, run, self._drains.cache)
 
     def _skipped_nodes(self) -> set[str]:
         """Return the nodes that the run continues without, for now or for good."""
-        view, policy = self._journal.view(), self._tools.config.policy
+        view, policy = self._journal.view(), self._ports.config.policy
         excluded = dead_workers.exclusion(self._plan, view, self._cluster.state, policy)
         return {*view.quarantined, *(w.node for w in excluded.workers)}
 
@@ -117,7 +117,7 @@ class StepRunner:
     def _is_outside_window(self) -> bool:
         """Return whether a maintenance window or freeze blocks the run. Both can change at any
         time."""
-        schedule, now = self._tools.config.policy.schedule, self._tools.clock.now()
+        schedule, now = self._ports.config.policy.schedule, self._ports.clock.now()
         if scheduling.window_end(schedule, now) > now:
             return False
         return not scheduling.is_exempt(self._plan, self._journal.view(), schedule)
@@ -208,15 +208,15 @@ class StepRunner:
         A worker that is reachable does not count, because the failure may then recur on others.
         """
         action, state = step.action, self._cluster.state
-        host = state.host(action.place)
-        if not action.place or (host is not None and host.roles != ("worker",)):
+        host = state.host(action.location)
+        if not action.location or (host is not None and host.roles != ("worker",)):
             return False
-        state = await self._tools.observer.refresh(state, *action.affected_hosts)
+        state = await self._ports.observer.refresh(state, *action.affected_hosts)
         view = mark_interrupted(self._journal.view(), self._active.steps.keys() - {step.id})
         return any(
             dead_workers.needs(step, worker)
             and not (state.node(worker.node) and (h := state.host(worker.host)) and h.reachable)
-            for worker in dead_workers.lost_workers(self._plan, view, state, self._tools.config)
+            for worker in dead_workers.lost_workers(self._plan, view, state, self._ports.config)
         )
 
     def _record_failure(self, step: Step, why: str) -> None:
@@ -253,8 +253,8 @@ class StepRunner:
                     raise
                 delay = error.delay if isinstance(error, Temporary) else UNREACHABLE_DELAY
                 self._journal.waiting(step.id, f"{str(error).removesuffix('.')}. Retrying.")
-                await self._tools.clock.sleep(delay)
-                state = await self._tools.observer.refresh(ctx.state, *step.action.affected_hosts)
+                await self._ports.clock.sleep(delay)
+                state = await self._ports.observer.refresh(ctx.state, *step.action.affected_hosts)
         raise AssertionError("unreachable")
 
     def _assert_invariants(self, step: Step, state: ClusterState) -> None:

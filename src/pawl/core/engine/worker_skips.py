@@ -27,8 +27,8 @@ class WorkerSkips:
         Return whether an event was recorded."""
         if self._pause_for_deletions(view, state):
             return True
-        plan, journal, config = self._run.plan, self._run.record, self._run.tools.config
-        now = self._run.tools.clock.now()
+        plan, journal, config = self._run.plan, self._run.record, self._run.ports.config
+        now = self._run.ports.clock.now()
         down = (
             [w.node for w in workers_of(state) if w.problem]
             if dead_workers.has_outage(state)
@@ -65,7 +65,7 @@ class WorkerSkips:
     def _pause_for_deletions(self, view: RunState, state: ClusterState) -> bool:
         """Pause the run if too many workers were deleted after it changed them, and return whether
         it paused. A cloud controller deletes the Node object of a machine that has failed."""
-        plan, journal, config = self._run.plan, self._run.record, self._run.tools.config
+        plan, journal, config = self._run.plan, self._run.record, self._run.ports.config
         limit = max(1, config.policy.limits.max_quarantined)
         deleted = dead_workers.deleted_workers(plan, state, config) - {*view.deleted_nodes}
         if len(deleted) <= limit:

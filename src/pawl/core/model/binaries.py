@@ -43,10 +43,13 @@ class Binaries(msgspec.Struct, frozen=True, kw_only=True):
         binaries that were already on the hosts."""
         return not self.hosts or bool(self.architecture)
 
-    def is_for(self, place: HostComponent) -> bool:
+    def is_for(self, install: HostComponent) -> bool:
         """Return whether these checksums apply to the given host, component and version."""
-        matches_host = not self.hosts or place.host in self.hosts
-        return matches_host and (self.component, self.version) == (place.component, place.version)
+        matches_host = not self.hosts or install.host in self.hosts
+        return matches_host and (self.component, self.version) == (
+            install.component,
+            install.version,
+        )
 
 
 class HostComponent(msgspec.Struct, frozen=True, kw_only=True):
@@ -57,23 +60,23 @@ class HostComponent(msgspec.Struct, frozen=True, kw_only=True):
     version: str
 
 
-def installed_checksums(binaries: Iterable[Binaries], place: HostComponent) -> FileChecksums:
+def installed_checksums(binaries: Iterable[Binaries], install: HostComponent) -> FileChecksums:
     """Return the checksums of the binaries that the plan installs for one host, component and
     version, or {} if the plan does not install them."""
-    return next((b.files for b in binaries if b.released and b.is_for(place)), {})
+    return next((b.files for b in binaries if b.released and b.is_for(install)), {})
 
 
-def approved_checksums(binaries: Collection[Binaries], place: HostComponent) -> FileChecksums:
+def approved_checksums(binaries: Collection[Binaries], install: HostComponent) -> FileChecksums:
     """Return the checksums of the binaries that the plan allows for one host, component and
     version, or {} if the plan does not include that version.
 
     A host that never had an old release, such as a new machine during a rollback, uses the
     checksums from the other hosts.
     """
-    rows = [b for b in binaries if (b.component, b.version) == (place.component, place.version)]
-    own = next((b.files for b in rows if b.is_for(place)), None)
+    rows = [b for b in binaries if (b.component, b.version) == (install.component, install.version)]
+    own = next((b.files for b in rows if b.is_for(install)), None)
     others = next((b.files for b in rows), {})
-    return installed_checksums(rows, place) or own or others
+    return installed_checksums(rows, install) or own or others
 
 
 def checksums_for(

@@ -190,7 +190,7 @@ class Draft:
         """
         violations = invariants.broken_by(action, self.state)
         stopped_hosts = interrupted.out_of_service(self.state, self.target) if violations else []
-        if stopped := next((host for host in stopped_hosts if host != action.place), ""):
+        if stopped := next((host for host in stopped_hosts if host != action.location), ""):
             self.refuse(f"{stopped} {interrupted.NEEDED} {interrupted.END_FIRST}", "P004")
             return
         for violation in violations:

@@ -120,10 +120,10 @@ def _checksum_differences(stored: Plan, local: Plan, state: ClusterState) -> Ite
         if approved_checksums(stored.binaries, p) != approved_checksums(local.binaries, p)
     ]
     for row in stored.binaries:
-        for place in _places(row):
-            on_host = state.installed(place.host, place.component).staged.get(place.version)
-            host = state.host(place.host)
-            is_lost = place.host and (
+        for install in _places(row):
+            on_host = state.installed(install.host, install.component).staged.get(install.version)
+            host = state.host(install.host)
+            is_lost = install.host and (
                 host is None or (host.roles == ("worker",) and not host.reachable)
             )
             if is_lost and any(
@@ -131,12 +131,12 @@ def _checksum_differences(stored: Plan, local: Plan, state: ClusterState) -> Ite
             ):
                 continue  # The worker is gone, and other hosts have the same files.
             if row not in local.binaries and row.files not in (
-                approved_checksums(local.binaries, place),
+                approved_checksums(local.binaries, install),
                 on_host,
             ):
-                wrong.append(place)
-    for place in wrong:
-        yield f"Its checksums for {place.component} {place.version} differ."
+                wrong.append(install)
+    for install in wrong:
+        yield f"Its checksums for {install.component} {install.version} differ."
 
 
 def _places(row: Binaries) -> list[HostComponent]:

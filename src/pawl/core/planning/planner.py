@@ -71,7 +71,7 @@ def plan(
     complaints: Sequence[checks.FlagRejection] = (),
     evidence: PlanEvidence | None = None,
     waivers: Sequence[waiver_model.Waiver] = (),
-    knowledge: ReleaseData | None = None,
+    release_data: ReleaseData | None = None,
     binaries: Sequence[Binaries] = (),
     experience: DurationHistory | None = None,
     as_of: Plan | None = None,
@@ -88,7 +88,7 @@ def plan(
         complaints: The flags in use that the target binaries rejected.
         evidence: The results of the other lookups made before planning.
         waivers: The waivers to apply to findings.
-        knowledge: The release data. Defaults to the data shipped with pawl.
+        release_data: The release data. Defaults to the data shipped with pawl.
         binaries: The checksums of the binaries that may be installed. Without them, the plan only
             names the binaries that it needs.
         experience: Step durations from earlier runs on this cluster.
@@ -99,7 +99,7 @@ def plan(
     Raises:
         Refused: No plan is possible. The error lists every blocker from the checks and the planner.
     """
-    data = knowledge or default_release_data()
+    data = release_data or default_release_data()
     excluded = exclude(
         state, target, config.policy.limits, planned=as_of.source.cordoned if as_of else None
     )
@@ -110,7 +110,7 @@ def plan(
         config=config,
         complaints=tuple(complaints),
         evidence=evidence,
-        knowledge=data,
+        release_data=data,
         moves=evidence.moves if evidence else None,
         binaries=tuple(binaries),
         excluded=excluded,

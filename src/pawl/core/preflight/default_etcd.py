@@ -23,10 +23,10 @@ DEFAULT = "kubeadm default"
 etcd versions."""
 
 
-def required(knowledge: ReleaseData, requirement: str, minor: Minor) -> Version | None:
+def required(release_data: ReleaseData, requirement: str, minor: Minor) -> Version | None:
     """Look up the etcd version that kubeadm requires or installs by default for a Kubernetes minor
     version. `requirement` names the row in the release data."""
-    for row in knowledge.requirements:
+    for row in release_data.requirements:
         if (row.on, row.requirement, minor_of(row.minor)) == ("etcd", requirement, minor):
             return Version.parse(row.value)
     return None
@@ -51,7 +51,7 @@ def with_default(
     target: Target,
     state: ClusterState,
     config: KubeadmConfig | None,
-    knowledge: ReleaseData,
+    release_data: ReleaseData,
     releases: Mapping[str, str],
 ) -> Target:
     """Return the requested upgrade with an etcd version added, if the target version of kubeadm
@@ -61,7 +61,7 @@ def with_default(
         target: The target that the operator requested.
         state: The cluster.
         config: The contents of kubeadm-config, or None if they are unknown.
-        knowledge: The release data.
+        release_data: The release data.
         releases: The releases from `--release`, which replace the default patch release.
     """
     running = [v for m in state.members if (v := versions.version_of("etcd", m, state))]
@@ -69,7 +69,7 @@ def with_default(
         return target
     pinned = bool(config and config.etcd_image_tag)
     minor = Minor.parse(target.kubernetes)
-    version = pinned_version(config) if pinned else required(knowledge, DEFAULT, minor)
+    version = pinned_version(config) if pinned else required(release_data, DEFAULT, minor)
     if version is None or version <= min(running):
         return target
     version = max(version, *running)

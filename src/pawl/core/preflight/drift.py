@@ -45,16 +45,19 @@ def detect_drift(plan: Plan, pending: Sequence[Step], state: ClusterState) -> st
     checked: set[tuple[str, str]] = set()
     for step in pending:
         action = step.action
-        if not isinstance(action, ComponentAction) or (action.component, action.place) in checked:
+        if (
+            not isinstance(action, ComponentAction)
+            or (action.component, action.location) in checked
+        ):
             continue  # Only a component's first pending hop has a current source.
         if action.is_at_target(state):
             continue  # Reached early, or by a later hop.
-        checked.add((action.component, action.place))
+        checked.add((action.component, action.location))
         source, version = action.source, action.runs(state)
         if source and version is not None and Version.parse(version) != Version.parse(source):
             return (
-                f"{action.component} on {action.place} runs {version}, but the plan moves it from "
-                f"{source} to {action.target}. It was changed outside pawl. Make a new plan."
+                f"{action.component} on {action.location} runs {version}, but the plan moves it "
+                f"from {source} to {action.target}. It was changed outside pawl. Make a new plan."
             )
     return None
 
@@ -62,7 +65,7 @@ def detect_drift(plan: Plan, pending: Sequence[Step], state: ClusterState) -> st
 def unread_elsewhere(actions: Sequence[Action], state: ClusterState) -> tuple[Unread, ...]:
     """Return the data sources that could not be read, except those on the hosts that these actions
     are currently changing."""
-    hosts = [action.place for action in actions if action.place]
+    hosts = [action.location for action in actions if action.location]
     return tuple(u for u in state.unread if not any(is_about_host(u, name) for name in hosts))
 
 

@@ -18,7 +18,7 @@ _MINOR = re.compile(r"v?(\d+)\.(\d+)(?:\.\d+(?:[-+].*)?)?", re.ASCII)
 """Matches a minor version or a release, including vendor builds such as "v1.36.2+k3s1"."""
 
 
-def require_known_minor(knowledge: ReleaseData, minor: str) -> str:
+def require_known_minor(release_data: ReleaseData, minor: str) -> str:
     """Normalize a version such as "v1.37" or "1.37.2-rc.1" to its minor version, "1.37".
 
     Raises:
@@ -27,10 +27,11 @@ def require_known_minor(knowledge: ReleaseData, minor: str) -> str:
     match = _MINOR.fullmatch(minor.strip())
     if match is None:
         raise ConfigError(
-            "target", [f"{minor!r} is not a Kubernetes minor version, such as {knowledge.newest}"]
+            "target",
+            [f"{minor!r} is not a Kubernetes minor version, such as {release_data.newest}"],
         )
     normalized = f"{int(match[1])}.{int(match[2])}"
-    if not knowledge.covers(normalized):
+    if not release_data.covers(normalized):
         raise ConfigError(
             "target",
             [
@@ -77,7 +78,7 @@ def parse_feature_gates(flags: Iterable[str]) -> dict[str, bool]:
 
 
 def removed_flags_in_use(
-    knowledge: ReleaseData, component: str, flags: Iterable[str], target: str
+    release_data: ReleaseData, component: str, flags: Iterable[str], target: str
 ) -> tuple[Flag, ...]:
     """Return the given flags that the component no longer supports at minor version `target`.
 
@@ -86,13 +87,13 @@ def removed_flags_in_use(
     removed = []
     for text in flags:
         name = text.lstrip("-").partition("=")[0].replace("_", "-")
-        row = knowledge.by_flag.get((component, name))
+        row = release_data.by_flag.get((component, name))
         if row and minor_sort_key(row.removed) <= minor_sort_key(target):
             removed.append(row)
     return tuple(removed)
 
 
-def best_config_version(knowledge: ReleaseData, group: str, kind: str, target: str) -> str:
+def best_config_version(release_data: ReleaseData, group: str, kind: str, target: str) -> str:
     """Return the best "group/version Kind" to migrate a component configuration to, or "".
 
     The version must be supported by `target`. Versions that the previous minor version also
@@ -100,7 +101,7 @@ def best_config_version(knowledge: ReleaseData, group: str, kind: str, target: s
     """
     supported = [
         row
-        for row in knowledge.configurations
+        for row in release_data.configurations
         if row.group == group
         and row.kind == kind
         and minor_sort_key(row.removed) > minor_sort_key(target)

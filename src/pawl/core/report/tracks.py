@@ -112,11 +112,11 @@ def versions_after(action: Action) -> Iterator[ComponentVersion]:
     """Yield the new version of each component that a step's action changes."""
     match action:
         case UpgradeControlPlaneNode():
-            yield action.component, action.place, action.target
+            yield action.component, action.location, action.target
             for change in action.changes:
                 yield from versions_after(change)
         case ComponentAction():
-            yield action.component, action.place, _version_label(action.target, action.emulate)
+            yield action.component, action.location, _version_label(action.target, action.emulate)
         case ReplaceMachine():  # The successor continues the track of the old machine.
             components = CONTROL_PLANE if action.role == "control-plane" else ()
             for component in ("etcd",) if action.role == "etcd" else components:

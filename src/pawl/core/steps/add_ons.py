@@ -28,12 +28,12 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
     Missing add-ons are skipped. kubeadm would reinstall them, even if a network plugin has replaced
     kube-proxy (kubernetes/kubeadm#3137).
     """
-    kubeadm, host, version = ctx.tools.kubeadm, action.host, action.target
+    kubeadm, host, version = ctx.ports.kubeadm, action.host, action.target
     if kubeadm is None:
         raise StepFailed("`layout.kind` is no longer kubeadm. Create a new plan with `pawl plan`.")
     await staging.ensure_staged(ctx, HostComponent(host=host, component="kubelet", version=version))
     release = component.approved_release(ctx, host, "kubelet", version)
-    found = [await ctx.tools.add_ons.read(w) for w in KUBEADM_ADD_ONS if w in action.old]
+    found = [await ctx.ports.add_ons.read(w) for w in KUBEADM_ADD_ONS if w in action.old]
     managed = {
         a.workload: KUBEADM_ADD_ONS[a.workload] for a in found if a and not a.externally_managed
     }
@@ -52,7 +52,7 @@ async def set_add_on_images(action: SetAddOnImages, ctx: Context) -> str:
     workload = action.workload
     if (await _read(ctx, workload)).images != action.images:
         async with ctx.effect("set-images", workload, on_host=False):
-            await ctx.tools.add_ons.set_images(workload, action.images)
+            await ctx.ports.add_ons.set_images(workload, action.images)
     await _wait_for_rollout(ctx, workload)
     return f"{name_of(workload)} runs {', '.join(image for _, image in action.images)} everywhere."
 
@@ -81,7 +81,7 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
         await _wait_for_rollout(ctx, workload)
         for version in (action.old, action.new):
             ctx.waiting(f"a dry run of the command that installs {name} {version} is in progress.")
-            await ctx.tools.add_ons.install(settings, version, dry_run=True)
+            await ctx.ports.add_ons.install(settings, version, dry_run=True)
         ctx.safe_point()
     ctx.waiting(f"the command that installs {name} {action.new} is running.")
     async with ctx.effect("install-add-on", f"{workload} {action.new}", on_host=False):
@@ -101,7 +101,7 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
 def _approved_settings(action: InstallAddOn, ctx: Context) -> AddOnConfig:
     """Return an add-on's settings from pawl.yaml. Raises `StepFailed` if its install command
     differs from the one in the approved plan."""
-    for settings in ctx.tools.config.add_ons:
+    for settings in ctx.ports.config.add_ons:
         if (settings.workload, settings.install) == (action.workload, action.install):
             return settings
     raise StepFailed(

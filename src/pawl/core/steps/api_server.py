@@ -217,7 +217,7 @@ async def leave_balancer(ctx: Context, host: str) -> None:
 
     await wait_in_service(ctx, host, blocker, ctx.policy.recovery_timeout)
     state = ctx.state
-    balancer = ctx.tools.balancer
+    balancer = ctx.ports.balancer
     if balancer is None:
         return
     entry = await balancer_entry(balancer, host, state)
@@ -268,8 +268,8 @@ def _drain_blocker(host: str, state: ClusterState) -> str | None:
 
 async def _balancer_uptime(ctx: Context) -> float | None:
     """Return the uptime of the load balancer's host, or None if pawl has no SSH access to it."""
-    config = ctx.tools.config.load_balancer
-    return await ctx.tools.hosts.uptime(config.host) if config and config.host else None
+    config = ctx.ports.config.load_balancer
+    return await ctx.ports.hosts.uptime(config.host) if config and config.host else None
 
 
 async def _wait_for_idle(ctx: Context, balancer: Balancer, entry: BalancerMember) -> None:
@@ -316,7 +316,7 @@ async def _wait_for_idle(ctx: Context, balancer: Balancer, entry: BalancerMember
 def _balancer_times(ctx: Context) -> BalancerTiming:
     """Return how long the configured type of load balancer takes to take an API server out of
     service and to return it to service."""
-    config = ctx.tools.config.load_balancer
+    config = ctx.ports.config.load_balancer
     return config.times if config else BalancerTiming()
 
 
@@ -338,7 +338,7 @@ async def enter_balancer(ctx: Context, host: str) -> None:
     A load balancer that pawl does not control is given time to notice through its health check.
     """
     state = await ctx.observe(parts=SERVING)
-    balancer, config = ctx.tools.balancer, ctx.tools.config.load_balancer
+    balancer, config = ctx.ports.balancer, ctx.ports.config.load_balancer
 
     def ready(current: ClusterState) -> str | None:
         server = current.api_server(host)

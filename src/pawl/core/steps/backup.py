@@ -27,10 +27,10 @@ of no return). If the snapshot is older because the approval came late, pawl tak
 
 
 def backup_directory(ctx: Context) -> Path:
-    configured = ctx.tools.config.backup.directory
+    configured = ctx.ports.config.backup.directory
     if not configured:
         raise StepFailed("pawl.yaml does not configure a backup directory. Set backup.directory.")
-    return (ctx.tools.path.parent / configured).resolve()
+    return (ctx.ports.path.parent / configured).resolve()
 
 
 @performs(BackupEtcd)
@@ -44,9 +44,9 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
     directory = backup_directory(ctx)
     state = await ctx.observe(parts=etcd_health.ETCD)
     host = _source(state, action.host)
-    cluster = ctx.tools.config.cluster
+    cluster = ctx.ports.config.cluster
     async with ctx.effect("snapshot", host, on_host=False):
-        snapshot = await ctx.tools.etcd.snapshot(host, directory, cluster)
+        snapshot = await ctx.ports.etcd.snapshot(host, directory, cluster)
     version = version_of("etcd", member, state) if (member := state.member(host)) else None
     if (source := state.host(host)) and not source.ssh:
         proof = await _restore_locally(ctx, snapshot, version)
@@ -69,7 +69,7 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
 async def _restore_on_host(
     ctx: Context, host: str, snapshot: Snapshot, version: Version | None
 ) -> str:
-    if version and ctx.tools.runtime.delivery("etcd") in ("image", "file"):
+    if version and ctx.ports.runtime.delivery("etcd") in ("image", "file"):
         without_ssh = {h.name for h in ctx.state.hosts if not h.ssh}
         for each in ctx.state.voters:  # any member may need etcdutl, which is staged separately
             if each.host not in without_ssh:
@@ -77,7 +77,7 @@ async def _restore_on_host(
                     ctx, HostComponent(host=each.host, component="etcd", version=str(version))
                 )
     async with ctx.effect("test-restore", host) as epoch:
-        return await ctx.tools.hosts.restore_snapshot(
+        return await ctx.ports.hosts.restore_snapshot(
             host, snapshot.path, snapshot.revision, epoch, _tool_checksums(ctx)
         )
 
@@ -88,10 +88,10 @@ async def _restore_locally(ctx: Context, snapshot: Snapshot, version: Version | 
     if version is None:
         raise Temporary("the etcd member that served the snapshot reports no version.", 1.0)
     try:
-        tool = await local_snapshot_tool(ctx.tools.artifacts, version)
+        tool = await local_snapshot_tool(ctx.ports.artifacts, version)
     except ArtifactError as error:
         return single_line(f"The checksum is valid, but there was no test restore: {error}")
-    return await ctx.tools.etcd.test_restore(snapshot, tool, ctx.timeouts.stage)
+    return await ctx.ports.etcd.test_restore(snapshot, tool, ctx.timeouts.stage)
 
 
 async def local_snapshot_tool(artifacts: Artifacts, version: Version) -> Path:
@@ -138,7 +138,7 @@ async def refresh_snapshot(ctx: Context) -> str:
                 for k in await _existing_backups(ctx)
                 if (k.run, k.backup.step) == (ctx.run, step.id)
             ]
-            age = ctx.tools.clock.now() - own[-1].at if own else float("inf")
+            age = ctx.ports.clock.now() - own[-1].at if own else float("inf")
             if not 0 <= age <= MAX_SNAPSHOT_AGE_SECONDS:
                 note = await _back_up(step.action, ctx, step.id)
                 return f"The earlier snapshot was too old, so pawl took a new one: {note}"
@@ -148,19 +148,19 @@ async def refresh_snapshot(ctx: Context) -> str:
 async def _existing_backups(ctx: Context) -> list[BackupRecord]:
     """Return the etcd backups that any upgrade run has recorded and whose snapshot files still
     exist."""
-    records = backup.recorded_backups(ctx.tools.journal.evidence(backup.EVIDENCE))
-    etcd = ctx.tools.etcd
+    records = backup.recorded_backups(ctx.ports.journal.evidence(backup.EVIDENCE))
+    etcd = ctx.ports.etcd
     return [k for k in records if await etcd.snapshot_exists(Path(k.backup.path), k.backup.size)]
 
 
 async def _prune(ctx: Context, directory: Path) -> None:
     """Delete this cluster's etcd snapshots in `directory` that are past the retention limit."""
     existing = [k for k in await _existing_backups(ctx) if Path(k.backup.path).parent == directory]
-    journal = ctx.tools.journal
+    journal = ctx.ports.journal
     open_runs = {
         run
         for run in {k.run for k in existing}
         if replay.fold(journal.events(run)).outcome not in run_state.ENDED
     }
-    for old in backup.expired_backups(existing, ctx.tools.config.backup.keep, open_runs):
-        await ctx.tools.etcd.discard(Path(old.backup.path), old.backup.sha256)
+    for old in backup.expired_backups(existing, ctx.ports.config.backup.keep, open_runs):
+        await ctx.ports.etcd.discard(Path(old.backup.path), old.backup.sha256)

@@ -12,57 +12,57 @@ from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.cluster import ClusterState, FileChecksums
 
 
-def require_checksums(ctx: Context, place: HostComponent) -> FileChecksums:
+def require_checksums(ctx: Context, install: HostComponent) -> FileChecksums:
     """Return the checksums that the upgrade plan approves for one component version on a host.
     Raise `StepFailed` if the plan has none."""
-    files = approved_checksums(ctx.plan.binaries, place)
+    files = approved_checksums(ctx.plan.binaries, install)
     if not files:
         raise StepFailed(
-            f"the plan has no checksums for {place.component} {place.version} on {place.host}, "
-            "so pawl will not run it. Create a new plan."
+            f"the plan has no checksums for {install.component} {install.version} on "
+            f"{install.host}, so pawl will not run it. Create a new plan."
         )
     return files
 
 
-def is_recorded_as_staged(ctx: Context, place: HostComponent) -> bool:
+def is_recorded_as_staged(ctx: Context, install: HostComponent) -> bool:
     """Return whether the checksums stored on a host show that the binaries that the plan approves
     have been uploaded and not modified since."""
-    ready = ctx.state.installed(place.host, place.component).staged
-    return contains_files(ready.get(place.version, {}), require_checksums(ctx, place))
+    ready = ctx.state.installed(install.host, install.component).staged
+    return contains_files(ready.get(install.version, {}), require_checksums(ctx, install))
 
 
-async def has_image(ctx: Context, place: HostComponent) -> bool:
+async def has_image(ctx: Context, install: HostComponent) -> bool:
     """Return whether the container image that pawl verified for a component is still on the host.
     Always True for a component that does not run from an image."""
-    return await ctx.tools.runtime.has_image(place.host, place.component, place.version)
+    return await ctx.ports.runtime.has_image(install.host, install.component, install.version)
 
 
-async def is_staged(ctx: Context, place: HostComponent) -> bool:
+async def is_staged(ctx: Context, install: HostComponent) -> bool:
     """Return whether the binaries that the plan approves are on the host. They are hashed again
     unless the host has stored matching checksums for them."""
-    if not is_recorded_as_staged(ctx, place):
-        found = await ctx.tools.runtime.checksums(place.host, place.component, place.version)
-        if not contains_files(found, require_checksums(ctx, place)):
+    if not is_recorded_as_staged(ctx, install):
+        found = await ctx.ports.runtime.checksums(install.host, install.component, install.version)
+        if not contains_files(found, require_checksums(ctx, install)):
             return False
-    return await has_image(ctx, place)
+    return await has_image(ctx, install)
 
 
-async def checksum_mismatch(ctx: Context, place: HostComponent) -> str | None:
+async def checksum_mismatch(ctx: Context, install: HostComponent) -> str | None:
     """Return an error message if the checksum of a running binary differs from the one that the
     upgrade plan approves, or None if they match."""
-    expected = require_checksums(ctx, place).get(place.component, "")
-    actual = await ctx.tools.runtime.running_checksum(place.host, place.component)
+    expected = require_checksums(ctx, install).get(install.component, "")
+    actual = await ctx.ports.runtime.running_checksum(install.host, install.component)
     if actual == expected:
         return None
     if not actual:
-        return f"{place.component} on {place.host} is not running."
+        return f"{install.component} on {install.host} is not running."
     return (
-        f"{place.component} on {place.host} runs a binary that differs from the {place.version} in "
-        f"the plan: its SHA-256 is {actual[:12]}…, not {expected[:12]}…"
+        f"{install.component} on {install.host} runs a binary that differs from the "
+        f"{install.version} in the plan: its SHA-256 is {actual[:12]}…, not {expected[:12]}…"
     )
 
 
-async def require_approved(ctx: Context, place: HostComponent) -> None:
+async def require_approved(ctx: Context, install: HostComponent) -> None:
     """Raise `StepFailed` unless the checksum of a running binary matches the one that the upgrade
     plan approves."""
     if mismatch := await checksum_mismatch(ctx, place):
@@ -80,13 +80,13 @@ async def all_mismatches(ctx: Context, state: ClusterState) -> list[str]:
         if not isinstance(action, StageBinaries) and not ctx.skips(action):
             last.update({(p.host, p.component): p for p in action.installs(ctx.state)})
     by_host: dict[str, list[HostComponent]] = {host.name: [] for host in state.hosts}
-    for place in last.values():
-        by_host.get(place.host, []).append(place)
+    for install in last.values():
+        by_host.get(install.host, []).append(install)
     found = await gather(partial(_host_mismatches, ctx), by_host.values())
     return [reason for reasons in found for reason in reasons]
 
 
-async def _host_mismatches(ctx: Context, places: list[HostComponent]) -> list[str]:
+async def _host_mismatches(ctx: Context, installs: list[HostComponent]) -> list[str]:
     """Return an error message for each running binary on one host that has the wrong checksum. The
     binaries are hashed one at a time, so that the host's API server is not starved of CPU."""
-    return [reason for place in places if (reason := await checksum_mismatch(ctx, place))]
+    return [reason for install in installs if (reason := await checksum_mismatch(ctx, install))]

@@ -10,7 +10,7 @@ from pawl.core.steps.executors import performs
 
 @performs(RenewCertificates)
 async def renew_certificates(action: RenewCertificates, ctx: Context) -> str:
-    kubeadm = ctx.tools.kubeadm
+    kubeadm = ctx.ports.kubeadm
     if kubeadm is None:
         raise StepFailed("`layout.kind` is no longer kubeadm. Create a new plan with `pawl plan`.")
     async with ctx.effect("renew-certificates", action.host) as epoch:

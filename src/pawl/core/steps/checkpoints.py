@@ -132,7 +132,7 @@ async def _run_preflight_checks(ctx: Context) -> tuple[list[str], bool, str]:
             note for the case that there are none.
     """
     await ctx.observe_all()
-    excluded, config = ctx.exclusion(), ctx.tools.config
+    excluded, config = ctx.exclusion(), ctx.ports.config
     state = excluded.apply(ctx.state)
     unread = [u for u in state.unread if not interrupted.explained(u, state, ctx.plan.target)]
     if unread:
@@ -145,7 +145,7 @@ async def _run_preflight_checks(ctx: Context) -> tuple[list[str], bool, str]:
         )
     )
     blockers = _unwaived_blockers(ctx.plan, findings)
-    expired = waivers.expiry_errors(ctx.plan.waivers, iso_date(ctx.tools.clock.now()))
+    expired = waivers.expiry_errors(ctx.plan.waivers, iso_date(ctx.ports.clock.now()))
     is_recoverable = not expired and {f.code for f in blockers} <= RECOVERABLE_CODES
     reasons = [f.sentence() for f in root_causes(blockers, state)]
     reasons += [

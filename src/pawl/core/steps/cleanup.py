@@ -21,19 +21,19 @@ async def remove_unneeded(ctx: Context) -> str:
     """
     components: dict[str, set[str]] = defaultdict(set)
     for action in (s.action for s in ctx.plan.steps if not ctx.skips(s.action)):
-        for place in action.installs(ctx.state):
-            components[place.host].add(place.component)
+        for install in action.installs(ctx.state):
+            components[install.host].add(install.component)
     failed = set()
 
     async def clean(host: str) -> None:
         for name in sorted(components[host]):
             planned = {row.version for row in ctx.plan.binaries if row.component == name}
-            reverted = ctx.plan.is_rollback and ctx.tools.runtime.delivery(name) == "packages"
+            reverted = ctx.plan.is_rollback and ctx.ports.runtime.delivery(name) == "packages"
             installed = ctx.state.installed(host, name)
             for version in unneeded_versions(installed, planned, reverted=reverted):
                 try:
                     async with ctx.effect("remove-staged", f"{host}/{name} {version}") as epoch:
-                        await ctx.tools.hosts.remove_staged(host, name, version, epoch)
+                        await ctx.ports.hosts.remove_staged(host, name, version, epoch)
                 except (StepFailed, Unreachable):
                     failed.add(host)
 

@@ -124,7 +124,7 @@ class Upgrade:
         if can_roll_back and self._changes_binary():
             await staging.ensure_staged(ctx, self._place(action.source))
         await startup.require_restartable(ctx, self._host_name, restarted=(self._name,))
-        if ctx.tools.runtime.delivery(self._name) == "packages":
+        if ctx.ports.runtime.delivery(self._name) == "packages":
             await wait_for_package_manager(ctx, self._host_name)
 
     async def stop(self, blocker: Condition | None = None) -> None:
@@ -206,7 +206,7 @@ class Upgrade:
 
         version = self._previous_version
         ctx.waiting(f"{failure.report}\nRolling back to {name} {version}.")
-        started = ctx.tools.clock.now()
+        started = ctx.ports.clock.now()
         record = Rollback(
             step=ctx.step.id, host=host, component=name, version=version, started=started
         )
@@ -323,7 +323,7 @@ async def wait_for_package_manager(ctx: Context, host: str) -> None:
 
     async def blocker() -> str | None:
         ctx.safe_point()
-        other = await ctx.tools.hosts.active_package_manager(host)
+        other = await ctx.ports.hosts.active_package_manager(host)
         return f"{other} is installing packages on {host}." if other else None
 
     seconds = ctx.policy.recovery_timeout
@@ -375,13 +375,13 @@ async def stop(
         since = None
         async with ctx.effect("stop", f"{host}/{component}") as epoch:
             if blocker is not None:
-                since = await ctx.tools.hosts.uptime(host)
+                since = await ctx.ports.hosts.uptime(host)
                 state = await ctx.observe(parts=parts)
                 if why := blocker(state) or _traffic_blocker(ctx, host, component):
                     raise Temporary(f"{why} {component} on {host} was not stopped.", delay=1.0)
                 if max(len(state.voters), len(state.api_servers)) == 1:
                     since = None  # No other member or server can have failed since the check.
-            await ctx.tools.runtime.stop(
+            await ctx.ports.runtime.stop(
                 host,
                 component,
                 ctx.timeouts.stop,
@@ -407,9 +407,9 @@ def _traffic_blocker(ctx: Context, host: str, component: str) -> str | None:
 def approved_release(ctx: Context, host: str, component: str, version: str) -> HostRelease:
     """Return a component version together with the file checksums that the upgrade plan approves
     for it. Raises `StepFailed` if the plan has none."""
-    place = HostComponent(host=host, component=component, version=version)
+    install = HostComponent(host=host, component=component, version=version)
     return HostRelease(
-        component=component, version=version, files=binaries.require_checksums(ctx, place)
+        component=component, version=version, files=binaries.require_checksums(ctx, install)
     )
 
 
@@ -435,7 +435,7 @@ async def set_flags(ctx: Context, host: Host, component: str, compute_flags: Fla
         return
     target = f"{host.name}/{component} {flags.difference(in_use, after)}"
     async with ctx.effect("set-flags", target) as epoch:
-        await ctx.tools.runtime.set_flags(host.name, component, after, epoch)
+        await ctx.ports.runtime.set_flags(host.name, component, after, epoch)
 
 
 async def _add_graceful_stop(
@@ -450,7 +450,7 @@ async def _add_graceful_stop(
     grace = settings.grace if installed.grace is None else 0
     if not installed.up and (new_flags != installed.flags or grace):
         async with ctx.effect("set-flags", f"{host}/{component} {settings}") as epoch:
-            await ctx.tools.runtime.set_flags(host, component, new_flags, epoch, grace)
+            await ctx.ports.runtime.set_flags(host, component, new_flags, epoch, grace)
 
 
 async def start(ctx: Context, host: str, component: str) -> None:
@@ -459,11 +459,11 @@ async def start(ctx: Context, host: str, component: str) -> None:
         await _add_graceful_stop(ctx, host, component, settings)
     async with ctx.effect("start", f"{host}/{component}") as epoch:
         try:
-            begin = partial(ctx.tools.runtime.start, host, component, epoch)
+            begin = partial(ctx.ports.runtime.start, host, component, epoch)
             await startup_failure.unless_crashing(ctx, host, component, begin)
         except (Temporary, WaitTimeout):
             raise
         except StepFailed as error:
             # If a static pod does not start at all, the reason is in the log of the kubelet.
-            culprit = "kubelet" if ctx.tools.config.layout.is_pod(component) else component
+            culprit = "kubelet" if ctx.ports.config.layout.is_pod(component) else component
             raise startup_failure.StartFailed(str(error), culprit) from error

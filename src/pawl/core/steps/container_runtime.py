@@ -34,10 +34,10 @@ def is_pending(ctx: Context, change: UpgradeContainerd) -> bool:
 async def prepare(ctx: Context, change: UpgradeContainerd) -> None:
     """Ensure that both versions are on the host, and that the new one accepts the configuration,
     which may have been edited since staging. Raises `StepFailed`."""
-    place = HostComponent(host=change.host, component=CONTAINERD, version=change.target)
+    install = HostComponent(host=change.host, component=CONTAINERD, version=change.target)
     await _upgrade(ctx, change).prepare()
-    if errors := await ctx.tools.runtime.flag_errors(change.host, CONTAINERD, change.target, ()):
-        raise StepFailed(staging.rejection(place, errors))
+    if errors := await ctx.ports.runtime.flag_errors(change.host, CONTAINERD, change.target, ()):
+        raise StepFailed(staging.rejection(install, errors))
 
 
 async def install(ctx: Context, change: UpgradeContainerd) -> None:
@@ -110,6 +110,6 @@ async def _stop_kubelet(ctx: Context, host: str) -> None:
     if kubelet.state != "down":
         installed = HostRelease(component="kubelet", version=kubelet.version, files={})
         async with ctx.effect("stop", f"{host}/kubelet") as epoch:
-            await ctx.tools.runtime.stop(
+            await ctx.ports.runtime.stop(
                 host, "kubelet", ctx.timeouts.stop, epoch, restart_release=installed
             )

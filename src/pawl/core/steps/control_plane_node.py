@@ -117,15 +117,15 @@ def _pod_configurations(
 
 async def _stage_images(ctx: Context, action: UpgradeControlPlaneNode) -> None:
     """Ensure that the old and new images of the static pods are on the host."""
-    places = [
+    installs = [
         HostComponent(host=action.host, component=change.component, version=version)
         for change in action.changes
         for version in sorted({change.source, change.target} - {""})
     ]
-    staged = await gather(partial(binaries.is_staged, ctx), places)
-    for place, is_staged in zip(places, staged, strict=True):
+    staged = await gather(partial(binaries.is_staged, ctx), installs)
+    for install, is_staged in zip(installs, staged, strict=True):
         if not is_staged:
-            await staging.ensure_staged(ctx, place)
+            await staging.ensure_staged(ctx, install)
 
 
 async def _install_kubelet_package(ctx: Context, action: UpgradeControlPlaneNode) -> None:

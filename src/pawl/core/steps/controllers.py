@@ -99,13 +99,13 @@ async def release_lease(ctx: Context, name: str, host: str) -> str | None:
         The identity of the former holder, "" if the Lease was already free, or None if it does not
         exist or belongs to another host.
     """
-    holder = await ctx.tools.holders.holder(name)
+    holder = await ctx.ports.holders.holder(name)
     names = names_of(host, ctx.state.hosts, ctx.state.nodes)
     if holder is None or (holder and not belongs_to(holder, *names)):
         return None
     if holder:
         async with ctx.effect("free-lease", f"{name} of {host}", on_host=False):
-            await ctx.tools.holders.free(name, holder)
+            await ctx.ports.holders.free(name, holder)
     return holder
 
 
@@ -113,7 +113,7 @@ async def _wait_for_leader(ctx: Context, name: str, host: str, former_leader: st
     """Wait until a running instance of the controller holds its leader election Lease."""
 
     async def has_leader() -> str | None:
-        holder = await ctx.tools.holders.holder(name)
+        holder = await ctx.ports.holders.holder(name)
         if holder in ("", former_leader):
             return f"{name} has no leader; its Lease holder is {holder or 'empty'}."
         return None

@@ -59,14 +59,14 @@ async def cordon(ctx: Context, name: str) -> None:
         return  # Already cordoned, by pawl or by another owner.
     await wait_for_operators(ctx, name)
     async with ctx.effect("cordon", name, on_host=False):
-        await ctx.tools.kube.cordon(name, ctx.owner)
+        await ctx.ports.kube.cordon(name, ctx.owner)
 
 
 async def _return_to_load_balancers(ctx: Context, name: str) -> None:
     node = (await observe_nodes(ctx)).node(name)
     if node is not None and markers.has_deletion_taint(node):
         async with ctx.effect("return-to-load-balancers", name, on_host=False):
-            await ctx.tools.kube.untaint(name, markers.DELETION_TAINT)
+            await ctx.ports.kube.untaint(name, markers.DELETION_TAINT)
 
 
 async def uncordon(ctx: Context, name: str) -> None:
@@ -77,7 +77,7 @@ async def uncordon(ctx: Context, name: str) -> None:
     # `kubectl uncordon` leaves pawl's annotations on the node.
     if node is not None and node.cordoned_by.startswith(markers.OWNER_PREFIX):
         async with ctx.effect("uncordon", name, on_host=False):
-            await ctx.tools.kube.uncordon(name, node.cordoned_by)
+            await ctx.ports.kube.uncordon(name, node.cordoned_by)
     else:
         await set_scale_down(ctx, name, disabled=False)
 
@@ -92,7 +92,7 @@ async def set_scale_down(ctx: Context, name: str, *, disabled: bool) -> None:
     if node is not None and node.scale_down_disabled_by_pawl != disabled:
         effect = "disable-scale-down" if disabled else "restore-scale-down"
         async with ctx.effect(effect, name, on_host=False):
-            await ctx.tools.kube.set_scale_down(name, disabled=disabled)
+            await ctx.ports.kube.set_scale_down(name, disabled=disabled)
 
 
 async def restore_scale_down(ctx: Context) -> list[str]:

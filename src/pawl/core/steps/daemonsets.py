@@ -65,7 +65,7 @@ class _DaemonSetPoller:
         self.ctx.safe_point()
         if not self.awaited:
             return None
-        pods = await self.ctx.tools.kube.pods_on(self.node)
+        pods = await self.ctx.ports.kube.pods_on(self.node)
         ready = {f"{p.namespace}/{p.owner}" for p in pods if p.ready and not p.terminating}
         if unready := [x for x in self.awaited if _workload_name(x.daemon) not in ready]:
             return f"{unready[0]}."

@@ -103,9 +103,9 @@ async def enable_etcd_downgrade(action: EnableEtcdDowngrade, ctx: Context) -> st
 
     state = await etcd_health.observe_members(ctx)
     if not any(m.downgrade_target for m in state.members):
-        await ctx.tools.etcd.downgrade("validate", action.minor)
+        await ctx.ports.etcd.downgrade("validate", action.minor)
         async with ctx.effect("enable-downgrade", action.minor, on_host=False):
-            await ctx.tools.etcd.downgrade("enable", action.minor)
+            await ctx.ports.etcd.downgrade("enable", action.minor)
     await _wait_for_version(ctx, downgraded)
     return f"the storage version of every member is {action.minor}, so the older binary can start."
 
@@ -115,7 +115,7 @@ async def cancel_etcd_downgrade(action: CancelEtcdDowngrade, ctx: Context) -> st
     state = await etcd_health.observe_members(ctx)
     if any(m.downgrade_target for m in state.members):
         async with ctx.effect("cancel-downgrade", "etcd", on_host=False):
-            await ctx.tools.etcd.downgrade("cancel")
+            await ctx.ports.etcd.downgrade("cancel")
 
     def canceled(now: ClusterState) -> str | None:
         if not now.members:

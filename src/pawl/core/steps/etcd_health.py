@@ -94,7 +94,7 @@ async def wait_for_links(ctx: Context, leader: str = "") -> None:
         state = await ctx.observe(parts=ETCD)
         if not state.members:
             return "etcd's members could not be read."
-        return await link_blocker(ctx.tools.etcd, state, leader)
+        return await link_blocker(ctx.ports.etcd, state, leader)
 
     if len(ctx.plan.source.members) > 2:
         await ctx.wait_for(blocker, ctx.policy.recovery_timeout)
@@ -103,7 +103,7 @@ async def wait_for_links(ctx: Context, leader: str = "") -> None:
 async def peer_blocker(ctx: Context, host: str) -> str | None:
     """Return why the other etcd members or their links do not allow this one to stop, or None."""
     state = await ctx.observe(parts=ETCD)
-    link = await link_blocker(ctx.tools.etcd, state, host)
+    link = await link_blocker(ctx.ports.etcd, state, host)
     return link or _quorum_blocker(host, MAX_LAG_ENTRIES, state)
 
 
@@ -154,7 +154,7 @@ async def leave_leadership(ctx: Context, host: str, prefer: tuple[str, ...] = ()
         tried.append(transferee.host)
         async with ctx.effect("move-leader", f"{host} to {transferee.host}") as _:
             try:
-                await ctx.tools.etcd.move_leader(host, transferee.host, MOVE_SECONDS)
+                await ctx.ports.etcd.move_leader(host, transferee.host, MOVE_SECONDS)
             except (Temporary, Unreachable) as error:
                 ctx.waiting(f"leadership did not move to {transferee.host}: {error}")
 
@@ -245,7 +245,7 @@ async def compare_hashes(
     if not ctx.state.etcd_access:
         return
     for attempt in (1, 2, 3):
-        hashes = await ctx.tools.etcd.hashes(hosts, only_ready=only_ready)
+        hashes = await ctx.ports.etcd.hashes(hosts, only_ready=only_ready)
         if not hashes and only_ready:
             return
         if len(hashes) < max(1, len(hosts)):

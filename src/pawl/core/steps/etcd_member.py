@@ -123,7 +123,7 @@ async def defragment_etcd(action: DefragmentEtcd, ctx: Context) -> str:
             state = await ctx.observe(parts=static_pods.PARTS)
             if why := static_pods.stop_blocker(ctx, host, affected)(state):
                 raise Temporary(f"{why} etcd member {host} was not defragmented.", delay=1.0)
-            await ctx.tools.etcd.defragment(host, ctx.timeouts.stage)
+            await ctx.ports.etcd.defragment(host, ctx.timeouts.stage)
         ctx.reach("defragmented")
     await etcd_health.wait_until_caught_up(ctx, host)
     if with_api_server:

@@ -30,7 +30,7 @@ async def run(ctx: Context, action: HookedAction, when: HookPoint) -> None:
             continue
         if ctx.has_reached(hook.milestone):
             continue
-        if hook not in ctx.tools.config.hooks:
+        if hook not in ctx.ports.config.hooks:
             raise StepFailed(
                 f"the hook {hook.name} in pawl.yaml differs from the approved one. Restore it and "
                 "run `pawl run`, or run `pawl runs abort` and create a new plan."
@@ -56,7 +56,7 @@ async def _run_with_retries(ctx: Context, action: HookedAction, hook: HookConfig
             target, on_host = f"{hook.name} {host}", hook.run_on == "host"
             async with ctx.effect("run-hook", target, on_host=on_host) as epoch:
                 timeout = max(1.0, deadline - ctx.now())
-                failure = await ctx.tools.hooks.run(hook, host, variables, timeout, epoch)
+                failure = await ctx.ports.hooks.run(hook, host, variables, timeout, epoch)
         except (Temporary, Unreachable) as error:
             failure, can_retry = f"did not complete: {str(error).rstrip('.')}", True
         if failure is None:

@@ -163,17 +163,17 @@ async def _reboot(ctx: Context, action: NodeAction, boot_id: str) -> None:
         async with ctx.effect("reboot", name) as epoch:
             since = None
             if running:
-                since = await ctx.tools.hosts.uptime(name)
+                since = await ctx.ports.hosts.uptime(name)
                 state = await ctx.observe(parts=static_pods.PARTS)
                 if why := static_pods.stop_blocker(ctx, name, running)(state):
                     raise Temporary(f"{why} {name} was not rebooted.", delay=1.0)
-            await ctx.tools.hosts.reboot(name, boot_id, epoch, checked_at_uptime=since)
+            await ctx.ports.hosts.reboot(name, boot_id, epoch, checked_at_uptime=since)
 
     async def blocker() -> str | None:
         nonlocal is_requested
         host = None
         with suppress(Unreachable):
-            if await ctx.tools.hosts.uptime(name) < ctx.now() - began:
+            if await ctx.ports.hosts.uptime(name) < ctx.now() - began:
                 # Reading a host that is still starting can take minutes.
                 ctx.waiting(f"{name} has rebooted; pawl is reading its state.")
             host = (await ctx.observe(name, parts=HOSTS_ONLY)).host(name)

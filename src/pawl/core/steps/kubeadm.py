@@ -30,13 +30,13 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
     Static pod images are named by the manifests, not by kubeadm: pawl keeps each manifest's
     registry, and installs the etcd release of the plan.
     """
-    kubeadm = ctx.tools.kubeadm
+    kubeadm = ctx.ports.kubeadm
     if kubeadm is None:
         raise StepFailed("`layout.kind` is no longer kubeadm. Create a new plan with `pawl plan`.")
     await staging.ensure_staged(
         ctx, HostComponent(host=action.host, component="kubelet", version=action.target)
     )
-    config = await ctx.tools.kube.kubeadm_config()
+    config = await ctx.ports.kube.kubeadm_config()
     images: dict[str, list[str]] = defaultdict(list)
     for image in await kubeadm.list_images(action.host, action.target, config):
         for host in action.hosts.get(short_name(image), ()):
@@ -45,7 +45,7 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
     for step in (s.action for s in ctx.plan.steps):
         if (
             isinstance(step, StageBinaries)
-            and ctx.tools.runtime.delivery(step.component) == "image"
+            and ctx.ports.runtime.delivery(step.component) == "image"
         ):
             static_pods[step.host] += step.installs(ctx.state)
     limit = anyio.Semaphore(PARALLEL_HOSTS)
@@ -60,8 +60,8 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
                 if ctx.state.api_server(host) is not None:
                     raise
                 skipped.add(host)  # If the worker returns, its kubelet pulls the images.
-            for place in static_pods[host]:
-                await staging.stage(ctx, place)
+            for install in static_pods[host]:
+                await staging.stage(ctx, install)
 
     hosts = {*images, *static_pods}
     await gather(stage, sorted(hosts - skipped))
@@ -78,8 +78,8 @@ async def update_kubeadm_config(action: UpdateKubeadmConfig, ctx: Context) -> st
     state = await ctx.observe(*hosts)
     in_use = [state.installed(host, "kube-apiserver").flags for host in hosts]
     flags = [flag for flag in action.flags if in_use and all(flag in each for each in in_use)]
-    if not flags or not await ctx.tools.kube.kubeadm_config():
+    if not flags or not await ctx.ports.kube.kubeadm_config():
         return "kubeadm-config needs no change."
     async with ctx.effect("update-kubeadm-config", " ".join(flags), on_host=False):
-        await ctx.tools.kube.add_kubeadm_flags(flags)
+        await ctx.ports.kube.add_kubeadm_flags(flags)
     return f"kubeadm-config now contains {', '.join(flags)}."

@@ -82,7 +82,7 @@ async def _new_pods(ctx: Context, node: str) -> list[str]:
     repeated = ctx.drains.reasserted
     pods = [
         p
-        for p in await ctx.tools.kube.pods_on(node)
+        for p in await ctx.ports.kube.pods_on(node)
         if not (p.stays_on_node or p.tolerates_cordon)
         and (node, f"{p.namespace}/{p.owner}") not in repeated
     ]
@@ -101,7 +101,7 @@ async def require_no_local_data(ctx: Context, node: str) -> None:
     """Pause the run and raise `Interrupted` if deleting the node's machine would destroy a
     PersistentVolume for which the plan has no waiver."""
     try:
-        facts = await ctx.tools.workloads.read_volumes()
+        facts = await ctx.ports.workloads.read_volumes()
     except (StepFailed, Unreachable):
         kinds = ("PersistentVolume", "PersistentVolumeClaim")
         if any(ctx.plan.accepts("PAWL-W000", f"workloads of {kind}") for kind in kinds):

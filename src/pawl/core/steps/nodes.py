@@ -191,17 +191,17 @@ async def run_kubeadm(ctx: Context, host: str, action: UpgradeNode) -> None:
     than one minor version behind its own (`NormalizeKubernetesVersion`), and a plan does not run
     kubeadm for every minor version. So kubeadm-config is updated first.
     """
-    kubeadm = ctx.tools.kubeadm
+    kubeadm = ctx.ports.kubeadm
     if kubeadm is None or not action.kubeadm:
         return
     release = component.approved_release(ctx, host, "kubelet", action.target)
     target = f"{host} {action.kubeadm} {action.target}"
     async with ctx.effect("kubeadm-upgrade", target) as epoch:
-        await ctx.tools.kube.set_kubeadm_version(action.target)
+        await ctx.ports.kube.set_kubeadm_version(action.target)
         await kubeadm.upgrade(host, action.kubeadm, release, epoch)
     if has_obsolete_master_taint(ctx.state.node(action.node), action.target):
         async with ctx.effect("remove-master-taint", action.node, on_host=False):
-            await ctx.tools.kube.untaint(action.node, MASTER_TAINT)
+            await ctx.ports.kube.untaint(action.node, MASTER_TAINT)
 
 
 async def remove_upgrade_taint(ctx: Context, node: Node) -> bool:
@@ -209,7 +209,7 @@ async def remove_upgrade_taint(ctx: Context, node: Node) -> bool:
     taints = [t for t in node.taints if t.key == markers.UPGRADE_TAINT.key]
     for taint in taints:
         async with ctx.effect("untaint", node.name, on_host=False):
-            await ctx.tools.kube.untaint(node.name, taint)
+            await ctx.ports.kube.untaint(node.name, taint)
     return bool(taints)
 
 

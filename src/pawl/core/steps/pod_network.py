@@ -96,10 +96,10 @@ async def delete_test_pods(ctx: Context) -> list[str]:
     """Delete the test pods and Services that a killed process left, and return any error."""
     leftovers: list[str] = []
     try:
-        leftovers = await ctx.tools.pod_network.leftovers() if ctx.state.nodes else []
+        leftovers = await ctx.ports.pod_network.leftovers() if ctx.state.nodes else []
         for leftover in leftovers:
             async with ctx.effect("delete-network-test", leftover, on_host=False):
-                await ctx.tools.pod_network.delete(leftover)
+                await ctx.ports.pod_network.delete(leftover)
     except (StepFailed, Unreachable) as error:
         if leftovers:
             return [f"Could not delete {abbreviate(leftovers)} in kube-system: {error}"]
@@ -117,7 +117,7 @@ async def _test(ctx: Context, nodes: Sequence[str], *, new_service: bool) -> lis
     if not nodes:
         return []
     async with ctx.effect(TEST_EFFECT, " ".join(nodes), on_host=False):
-        return await ctx.tools.pod_network.test(nodes, new_service=new_service)
+        return await ctx.ports.pod_network.test(nodes, new_service=new_service)
 
 
 def _failures(ctx: Context, results: Sequence[NodeResult], required: set[str]) -> Failures:

@@ -74,7 +74,7 @@ async def restore_components(ctx: Context, outages: Sequence[OutOfService]) -> l
             if outage.version:
                 async with ctx.effect("recover", f"{outage.host}/{outage.component}") as epoch:
                     recover = partial(
-                        ctx.tools.runtime.recover, outage.host, outage.component, epoch
+                        ctx.ports.runtime.recover, outage.host, outage.component, epoch
                     )
                     await startup_failure.unless_crashing(
                         ctx, outage.host, outage.component, recover

@@ -23,27 +23,31 @@ from pawl.core.steps.reachability import wait_for_host
 API_SERVER = "kube-apiserver"
 
 
-async def stage(ctx: Context, place: HostComponent) -> Host:
+async def stage(ctx: Context, install: HostComponent) -> Host:
     """Place a component version's binaries on a host ahead of the upgrade, unless they are already
     recorded as present. Return the host's state afterward."""
-    host = await wait_for_host(ctx, place.host)
-    if binaries.is_recorded_as_staged(ctx, place) and await binaries.has_image(ctx, place):
+    host = await wait_for_host(ctx, install.host)
+    if binaries.is_recorded_as_staged(ctx, install) and await binaries.has_image(ctx, install):
         return host
-    pulled = ctx.tools.runtime.delivery(place.component) == "image"
-    withdrawn = any(row.withdrawn and row.is_for(place) for row in ctx.plan.binaries)
-    is_present = pulled or withdrawn or await binaries.is_staged(ctx, place)
-    files = _files_on_host(ctx, place) if is_present else await _fetch_files(ctx, place)
-    if pulled and place.component == "etcd":
-        files = await _with_etcdutl(ctx, place, files)
-    async with ctx.effect("stage", f"{place.host}/{place.component} {place.version}") as epoch:
-        await ctx.tools.runtime.stage(place.host, place.component, place.version, files, epoch)
-    return await wait_for_host(ctx, place.host)
+    pulled = ctx.ports.runtime.delivery(install.component) == "image"
+    withdrawn = any(row.withdrawn and row.is_for(install) for row in ctx.plan.binaries)
+    is_present = pulled or withdrawn or await binaries.is_staged(ctx, install)
+    files = _files_on_host(ctx, install) if is_present else await _fetch_files(ctx, install)
+    if pulled and install.component == "etcd":
+        files = await _with_etcdutl(ctx, install, files)
+    async with ctx.effect(
+        "stage", f"{install.host}/{install.component} {install.version}"
+    ) as epoch:
+        await ctx.ports.runtime.stage(
+            install.host, install.component, install.version, files, epoch
+        )
+    return await wait_for_host(ctx, install.host)
 
 
 @performs(StageBinaries)
 async def stage_binaries(action: StageBinaries, ctx: Context) -> str:
-    place = HostComponent(host=action.host, component=action.component, version=action.version)
-    host = await stage(ctx, place)
+    install = HostComponent(host=action.host, component=action.component, version=action.version)
+    host = await stage(ctx, install)
     in_use = host.component(action.component).flags
     if action.component == "etcd":
         await v2_store.require_empty(ctx, action.host, action.version)
@@ -57,20 +61,20 @@ async def stage_binaries(action: StageBinaries, ctx: Context) -> str:
     flag_sets = {in_use, flags.with_emulation(with_graceful_stop, _planned_emulation(action, ctx))}
     errors: list[str] = []
     for flag_set in sorted(flag_sets):
-        errors += await ctx.tools.runtime.flag_errors(
+        errors += await ctx.ports.runtime.flag_errors(
             action.host, action.component, action.version, flag_set
         )
     if errors:
-        raise StepFailed(rejection(place, errors))
-    await _stage_rollback(ctx, host, place)
+        raise StepFailed(rejection(install, errors))
+    await _stage_rollback(ctx, host, install)
     settings = "configuration" if action.component == CONTAINERD else "flags"
     release = f"{action.component} {action.version}"
     return f"{release} is staged on {action.host} and accepts its {settings}."
 
 
-def rejection(place: HostComponent, errors: Sequence[str]) -> str:
+def rejection(install: HostComponent, errors: Sequence[str]) -> str:
     """Return the error message for a staged binary that rejects the host's current settings."""
-    settings = "settings" if place.component == CONTAINERD else "flags"
+    settings = "settings" if install.component == CONTAINERD else "flags"
     return (
         f"{place.component} {place.version} does not accept the {settings} in use on {place.host}: "
         f"{' '.join(dict.fromkeys(errors))} Fix them on that host, then run `pawl run`."
@@ -86,48 +90,48 @@ async def stage_ahead(ctx: Context) -> str:
     action = ctx.step.action
     if not isinstance(action, StageBinaries) or action.component == CONTAINERD:
         return await perform(action, ctx)
-    (place,) = action.installs(ctx.state)
-    await _stage_rollback(ctx, await stage(ctx, place), place)
+    (install,) = action.installs(ctx.state)
+    await _stage_rollback(ctx, await stage(ctx, install), install)
     if action.component == "etcd":
         await v2_store.require_empty(ctx, action.host, action.version)
     return f"{action.component} {action.version} is staged on {action.host}."
 
 
-async def _stage_rollback(ctx: Context, host: Host, place: HostComponent) -> None:
+async def _stage_rollback(ctx: Context, host: Host, install: HostComponent) -> None:
     """Upload a component's current version to the host for a possible rollback, if installing the
     new version's packages would overwrite its files.
 
     A rollback then does not have to wait for an upload while the host is out of service.
     """
-    current = replace(place, version=host.component(place.component).selected_version)
-    replaced = ctx.tools.runtime.delivery(place.component) == "packages"
+    current = replace(install, version=host.component(install.component).selected_version)
+    replaced = ctx.ports.runtime.delivery(install.component) == "packages"
     if (
         replaced
-        and current.version != place.version
+        and current.version != install.version
         and approved_checksums(ctx.plan.binaries, current)
     ):
         await stage(ctx, current)
 
 
-def _files_on_host(ctx: Context, place: HostComponent) -> list[StagedFile]:
-    checksums = binaries.require_checksums(ctx, place)
+def _files_on_host(ctx: Context, install: HostComponent) -> list[StagedFile]:
+    checksums = binaries.require_checksums(ctx, install)
     return [StagedFile(name=name, path=None, sha256=sha256) for name, sha256 in checksums.items()]
 
 
 async def _with_etcdutl(
-    ctx: Context, place: HostComponent, files: list[StagedFile]
+    ctx: Context, install: HostComponent, files: list[StagedFile]
 ) -> list[StagedFile]:
     """Return the files to place on a host for an etcd container image, with a locally fetched
     etcdutl binary added. The list is unchanged if the host already has all the files.
 
     Some etcd images do not include etcdutl (see `engine.checksums`).
     """
-    if all(f.name != "etcdutl" for f in files) or await binaries.is_staged(ctx, place):
+    if all(f.name != "etcdutl" for f in files) or await binaries.is_staged(ctx, install):
         return files
-    host = ctx.state.host(place.host)
+    host = ctx.state.host(install.host)
     try:
-        artifact = await ctx.tools.artifacts.fetch(
-            "etcd", place.version, architecture=host.architecture if host else ""
+        artifact = await ctx.ports.artifacts.fetch(
+            "etcd", install.version, architecture=host.architecture if host else ""
         )
     except ArtifactError:
         return files  # The image may include it. If not, staging reports the missing file.
@@ -135,21 +139,21 @@ async def _with_etcdutl(
     return [replace(f, path=copies.get(f.sha256)) for f in files]
 
 
-async def _fetch_files(ctx: Context, place: HostComponent) -> list[StagedFile]:
+async def _fetch_files(ctx: Context, install: HostComponent) -> list[StagedFile]:
     """Fetch the binaries of a component version. Raises `StepFailed` if they do not match the
     checksums in the upgrade plan."""
-    expected = binaries.require_checksums(ctx, place)
-    host = ctx.state.host(place.host)
-    artifact = await ctx.tools.artifacts.fetch(
-        place.component,
-        Version.parse(place.version),
+    expected = binaries.require_checksums(ctx, install)
+    host = ctx.state.host(install.host)
+    artifact = await ctx.ports.artifacts.fetch(
+        install.component,
+        Version.parse(install.version),
         architecture=host.architecture if host else "",
     )
     if not contains_files({f.name: f.sha256 for f in artifact.files}, expected):
         raise StepFailed(
-            f"{place.component} {place.version} on {place.host} does not match the plan, and the "
-            f"artifact source ({artifact.source}) has different files for that version. Create a "
-            "new plan."
+            f"{install.component} {install.version} on {install.host} does not match the plan, and "
+            f"the artifact source ({artifact.source}) has different files for that version. "
+            "Create a new plan."
         )
     return [
         StagedFile(name=f.name, path=f.path, sha256=f.sha256, download=f.download, size=f.size)
@@ -158,17 +162,19 @@ async def _fetch_files(ctx: Context, place: HostComponent) -> list[StagedFile]:
     ]
 
 
-async def ensure_staged(ctx: Context, place: HostComponent) -> None:
+async def ensure_staged(ctx: Context, install: HostComponent) -> None:
     """Upload a component version's binaries to the host again if they are missing or have been
     modified."""
-    if not await binaries.is_staged(ctx, place):
+    if not await binaries.is_staged(ctx, install):
         # Other delivery methods may not have been staged before.
-        if ctx.tools.runtime.delivery(place.component) == "files":
+        if ctx.ports.runtime.delivery(install.component) == "files":
             ctx.waiting(
-                f"{place.component} {place.version} on {place.host} is missing or was modified. "
-                "Staging it again."
+                f"{install.component} {install.version} on {install.host} is missing or was "
+                "modified. Staging it again."
             )
-        action = StageBinaries(host=place.host, component=place.component, version=place.version)
+        action = StageBinaries(
+            host=install.host, component=install.component, version=install.version
+        )
         await stage_binaries(action, ctx)
 
 

@@ -28,7 +28,7 @@ async def require_restartable(
         StepFailed: With every blocker. Nothing has been stopped on these hosts.
     """
     state = await ctx.observe(*names, parts=frozenset({"startup"}))
-    plan, config = ctx.plan, ctx.tools.config
+    plan, config = ctx.plan, ctx.ports.config
     found: list[Finding] = []
     for host in (h for h in state.hosts if h.ssh and h.name in names):
         current = host if host.reachable else await wait_for_host(ctx, host.name)

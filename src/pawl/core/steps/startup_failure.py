@@ -50,7 +50,7 @@ async def diagnose(
     culprit = cause.culprit if isinstance(cause, StartFailed) else component
     source = f"{ctx.state.installed(host, culprit).log_hint} on {host}"
     try:
-        lines = relevant_lines(await ctx.tools.hosts.component_log(host, culprit))
+        lines = relevant_lines(await ctx.ports.hosts.component_log(host, culprit))
     except (StepFailed, Unreachable):
         lines = []
     if not lines:
@@ -71,7 +71,7 @@ async def unless_crashing(
     Raises:
         StartFailed: A crash loop was detected before `start` returned.
     """
-    if not ctx.tools.config.layout.is_pod(component):
+    if not ctx.ports.config.layout.is_pod(component):
         return await start()
 
     async def watch() -> None:
@@ -79,7 +79,7 @@ async def unless_crashing(
         earlier = ctx.state.installed(host, "kubelet").restarts
         await ctx.sleep(FIRST_CHECK_SECONDS)
         while True:
-            state = await ctx.tools.observer.refresh(ctx.state, host, parts=HOSTS_ONLY)
+            state = await ctx.ports.observer.refresh(ctx.state, host, parts=HOSTS_ONLY)
             kubelet = state.installed(host, "kubelet")
             if kubelet.state == "failed" or kubelet.restarts - earlier >= CRASHES:
                 raise StartFailed(f"the kubelet on {host} is in a crash loop.", "kubelet")

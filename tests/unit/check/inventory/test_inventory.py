@@ -231,7 +231,7 @@ FACTS = InventoryFacts(
 
 
 def build(to: str = "1.37", facts: InventoryFacts = FACTS, **more: object) -> Inventory:
-    return inventory.build_inventory(facts, to=to, knowledge=default_release_data(), **more)  # type: ignore[arg-type]
+    return inventory.build_inventory(facts, to=to, release_data=default_release_data(), **more)  # type: ignore[arg-type]
 
 
 def client(found: Inventory, name: str) -> Client:
@@ -409,5 +409,7 @@ def test_every_code_is_documented_and_shown_by_an_example() -> None:
 
 
 def test_summary_does_not_show_the_target_as_an_unknown_server_version() -> None:
-    found = inventory.build_inventory(InventoryFacts(), to="1.37", knowledge=default_release_data())
+    found = inventory.build_inventory(
+        InventoryFacts(), to="1.37", release_data=default_release_data()
+    )
     assert "hops unknown -> 1.37;" in render.summary(found)

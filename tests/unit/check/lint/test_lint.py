@@ -50,7 +50,7 @@ def found(text: str | bytes, target: str = "1.37") -> list[tuple[str, int, str]]
 def report(linter: Linter, findings: tuple[LintFinding, ...] | None = None) -> Report:
     return Report(
         target="1.37",
-        knowledge_as_of="2026-10-28",
+        release_data_as_of="2026-10-28",
         findings=findings if findings is not None else tuple(linter.findings),
         not_read=tuple(linter.not_read),
         files=linter.files,

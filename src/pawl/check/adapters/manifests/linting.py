@@ -64,7 +64,7 @@ class Linter(ManifestReader):
 
     def _versions_differ(self, f: LintFinding) -> bool:
         pair = f"{f.api_version}/{f.kind}", f.replacement
-        return bool(self._checker.knowledge.conversions.get(pair))
+        return bool(self._checker.release_data.conversions.get(pair))
 
     def file(self, path: str) -> None:
         before, self._file = len(self.findings), path

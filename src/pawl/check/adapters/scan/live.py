@@ -104,7 +104,7 @@ class LiveScan:
     ) -> None:
         checker = self._verdicts.checker
         served = {(r.group, r.resource) for r in resources}
-        candidates = at_risk_resources(checker.knowledge, checker.target, served)
+        candidates = at_risk_resources(checker.release_data, checker.target, served)
         if not candidates:
             return
         if self._read_storage_versions is None:
@@ -127,7 +127,7 @@ class LiveScan:
             take(facts)
         except PawlError as error:
             take([UnavailableSource(where="live/customresourcedefinitions", why=str(error))])
-        known = self._verdicts.checker.knowledge.by_api
+        known = self._verdicts.checker.release_data.by_api
 
         def is_deprecated(r: Resource) -> bool:
             if (r.api_version, r.kind) in deprecated_crds:

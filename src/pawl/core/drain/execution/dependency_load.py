@@ -38,7 +38,7 @@ class DependencyLoad:
             if p.owner and p.workload in settings.dependencies
         }
         for namespace in {name.partition("/")[0] for name in dependency_pods}:
-            for pod, load in (await self._ctx.tools.kube.cpu_utilization(namespace)).items():
+            for pod, load in (await self._ctx.ports.kube.cpu_utilization(namespace)).items():
                 if load > BUSY_CPU_RATIO and f"{namespace}/{pod}" in dependency_pods:
                     drains.throttle.slow_down(f"{pod} uses {load:.0%} of its CPU", now)
 

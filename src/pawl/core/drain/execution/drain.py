@@ -123,7 +123,7 @@ class _Drain:
                 self.subscription.clear()
                 ctx.safe_point()
                 await restore_markers(ctx, self.node)
-                on_node = await ctx.tools.kube.pods_on(self.node)
+                on_node = await ctx.ports.kube.pods_on(self.node)
                 pods = [p for p in on_node if not self._stays_on_node(p)]
                 self.namespaces |= {p.namespace for p in pods}
                 self.seen_uids |= {p.uid for p in pods}
@@ -315,7 +315,7 @@ class _Drain:
         await self.dependency_load.slow_down(settings)
         if self.next_try.get(p.uid, 0.0) > ctx.now() or not self._throttle_allows(p, settings):
             return False
-        status = await ctx.tools.kube.replica_status(p.workload)
+        status = await ctx.ports.kube.replica_status(p.workload)
         # Another drain may have taken the slot during the request. Nothing is awaited after this.
         if not self._throttle_allows(p, settings):
             return False
@@ -445,7 +445,7 @@ class _Drain:
             ctx.drains.restarting.discard(uid)
             if pod is None and move.gone_at is None:
                 move.gone_at = ctx.now()
-            status = await ctx.tools.kube.replica_status(workload)
+            status = await ctx.ports.kube.replica_status(workload)
             is_recent = move.gone_at is None or ctx.now() - move.gone_at < RECREATE_SECONDS
             may_return = not status.has_scale and move.pod.owner and is_recent
             if status.ready < (move.ready if may_return else min(move.ready, status.desired)):

@@ -132,7 +132,7 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
     drains = _workload_drains(move_plan, facts, ctx.plan, broken)
     for key in (w.key for w in move_plan.workloads if w.moving):
         is_unplanned = drains[key].method == "restart" and key not in ctx.plan.rolling_restarts
-        if is_unplanned and (denial := await ctx.tools.kube.restart_denial(key)):
+        if is_unplanned and (denial := await ctx.ports.kube.restart_denial(key)):
             drains[key] = replace(drains[key], method="evict", why=describe_denial(denial))
     return DrainOrder(ctx.plan, drains, {key for key in databases if broken.get(key, 2) > 1})
 

@@ -39,7 +39,7 @@ async def evict(ctx: Context, pods: list[Pod]) -> list[tuple[Pod, EvictionResult
     async def evict_one(pod: Pod) -> None:
         try:
             async with ctx.effect("evict", f"{pod.namespace}/{pod.name}", on_host=False):
-                answer = await ctx.tools.kube.evict(pod)
+                answer = await ctx.ports.kube.evict(pod)
                 if not answer.ok:
                     raise _EvictionRejected(answer)
         except _EvictionRejected as refused:

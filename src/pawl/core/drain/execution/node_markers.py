@@ -33,7 +33,7 @@ async def leave_load_balancers(ctx: Context, name: str) -> None:
     node = (await observe_nodes(ctx)).node(name)
     if node is not None and not any(t.key == markers.DELETION_TAINT.key for t in node.taints):
         async with ctx.effect("leave-load-balancers", name, on_host=False):
-            await ctx.tools.kube.taint(name, markers.DELETION_TAINT)
+            await ctx.ports.kube.taint(name, markers.DELETION_TAINT)
 
 
 async def restore_markers(ctx: Context, node: str) -> None:
@@ -55,13 +55,13 @@ async def restore_markers(ctx: Context, node: str) -> None:
     if uncordoned and found is not None and not found.unschedulable:
         pause_if_repeated(ctx, (node, "cordon"), _removed_twice_message(node, "cordon"))
         async with ctx.effect("cordon", node, on_host=False):
-            await ctx.tools.kube.cordon(node, ctx.owner)
+            await ctx.ports.kube.cordon(node, ctx.owner)
     for name in sorted(untainted):
         found = state.node(name)
         if found is not None and not markers.has_upgrade_taint(found):
             pause_if_repeated(ctx, (name, "taint"), _removed_twice_message(name, "taint"))
             async with ctx.effect("taint", name, on_host=False):
-                await ctx.tools.kube.taint(name, markers.UPGRADE_TAINT)
+                await ctx.ports.kube.taint(name, markers.UPGRADE_TAINT)
 
 
 def _removed_twice_message(node: str, marker: str) -> str:

@@ -40,14 +40,14 @@ class RollingRestarts:
             DrainTimeout: The restart was rejected or reverted, or makes no progress.
         """
         ctx, workload = self._ctx, pod.workload
-        status = await ctx.tools.kube.replica_status(workload)
+        status = await ctx.ports.kube.replica_status(workload)
         self.ready_uids |= status.ready_uids
         if self._previous.get(workload) == status.restarted_at:
             raise _stalled(pod, "another client, such as a GitOps controller, reverted the restart")
         if not status.rolling and pod.uid in status.ready_uids and workload not in self._previous:
-            at = datetime.fromtimestamp(ctx.tools.clock.now(), UTC).isoformat()
+            at = datetime.fromtimestamp(ctx.ports.clock.now(), UTC).isoformat()
             async with ctx.effect("restart", workload, on_host=False):
-                if rejection := await ctx.tools.kube.restart(workload, at):
+                if rejection := await ctx.ports.kube.restart(workload, at):
                     raise _stalled(pod, rejection)
             self._previous[workload] = status.restarted_at
         state = (status.ready_uids, status.initializing)

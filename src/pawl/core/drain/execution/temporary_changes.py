@@ -35,7 +35,7 @@ class DrainChanges:
             async with ctx.drains.changes_lock:
                 if name not in await self._active():
                     async with ctx.effect(planned.kind, name, on_host=False):
-                        await ctx.tools.temporary_changes.allow_unhealthy(
+                        await ctx.ports.temporary_changes.allow_unhealthy(
                             p.namespace, budget, ctx.owner
                         )
                     if name not in await self._active():
@@ -89,6 +89,6 @@ async def revert_changes(ctx: Context, *, include_in_use: bool = False) -> list[
     for change in await ownership.temporary_changes(ctx):
         if include_in_use or ctx.drains.in_use[change.name] <= 0:
             async with ctx.effect(f"revert-{change.kind}", change.name, on_host=False):
-                await ctx.tools.temporary_changes.revert(change)
+                await ctx.ports.temporary_changes.revert(change)
             messages.append(f"The temporary change to {change.name} was reverted.")
     return messages

@@ -93,7 +93,7 @@ class TierProgress:
         for workload, before in self._moving.items():
             if workload not in workloads:
                 continue
-            status = await self.ctx.tools.kube.replica_status(workload)
+            status = await self.ctx.ports.kube.replica_status(workload)
             if self.node_returns and status.pending:
                 continue  # The pod is Pending until this node is uncordoned.
             if status.ready < min(before, status.desired) or self.is_moving(workload):
@@ -133,5 +133,5 @@ class TierProgress:
             settings = self.order.of(p)
             moves = settings.tier == tier and not self.order.runs_to_completion(p)
             if moves and p.workload not in self._moving:
-                ready = (await self.ctx.tools.kube.replica_status(p.workload)).ready
+                ready = (await self.ctx.ports.kube.replica_status(p.workload)).ready
                 self._moving[p.workload] = min(ready, settings.ready)

@@ -71,7 +71,7 @@ async def wait_for_node_bound_pods(ctx: Context, node: str) -> None:
 
     async def blocker() -> str | None:
         for workload, ready in _node_bound(ctx).items():
-            status = await ctx.tools.kube.replica_status(workload)
+            status = await ctx.ports.kube.replica_status(workload)
             if is_short(workload, status, ready):
                 status = replace(status, desired=max(ready, status.desired))
                 ctx.safe_point()

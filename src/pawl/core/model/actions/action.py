@@ -93,7 +93,7 @@ class Action(
         return None
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         """Return the host or node that may become unavailable during the step, or ""."""
         return self.host or self.node
 
@@ -101,7 +101,7 @@ class Action(
     def affected_hosts(self) -> tuple[str, ...]:
         """Return the hosts that the step affects. pawl reads their state again before and after the
         step, and treats alerts about them as expected."""
-        return (self.place,) if self.place else ()
+        return (self.location,) if self.location else ()
 
     def is_complete(self, state: ClusterState) -> bool | None:
         """Return whether the cluster is already in the state that the step is meant to produce.

@@ -15,7 +15,7 @@ class BackupEtcd(Action, frozen=True, kw_only=True, tag="backup-etcd"):
     host: Name
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         return ""  # The step does not disrupt the host.
 
     @property

@@ -56,7 +56,7 @@ class UpgradeControlPlaneNode(
         return reduce(lambda s, change: change.after(s), self.changes, super().after(state))
 
     def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
-        others = (place for c in self.changes for place in c.installs(state))
+        others = (install for c in self.changes for install in c.installs(state))
         return (*super().installs(state), *others)
 
     def is_half_complete(self, state: ClusterState) -> bool:

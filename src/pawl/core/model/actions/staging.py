@@ -27,8 +27,8 @@ class StageBinaries(Action, frozen=True, kw_only=True, tag="stage-binaries"):
     def is_staged(self, state: ClusterState, binaries: Collection[Binaries]) -> bool:
         """Return whether the binaries that were uploaded to the host match the checksums in the
         plan."""
-        (place,) = self.installs(state)
-        host, expected = state.host(self.host), approved_checksums(binaries, place)
+        (install,) = self.installs(state)
+        host, expected = state.host(self.host), approved_checksums(binaries, install)
         ready = host.component(self.component).staged if host and host.reachable else {}
         return bool(expected) and ready.get(self.version) == expected
 

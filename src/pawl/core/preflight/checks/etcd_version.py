@@ -27,7 +27,7 @@ def kubeadm_etcd(facts: Facts) -> Iterator[Finding]:
     pinned = pinned_version(facts.evidence.kubeadm if facts.evidence else None)
     if facts.target.etcd_choice == "kubeadm":
         minor = Minor.parse(facts.target.kubernetes)
-        default = pinned or required(facts.knowledge, DEFAULT, minor) or target
+        default = pinned or required(facts.release_data, DEFAULT, minor) or target
         origin = (
             "etcd.local.imageTag in kubeadm-config is" if pinned else f"kubeadm {minor} installs"
         )
@@ -68,10 +68,10 @@ def outdated_etcd(facts: Facts) -> Iterator[Finding]:
     config = facts.evidence.kubeadm if facts.evidence else None
     unpinned = is_managed(facts.state, config) and not (config and config.etcd_image_tag)
     problems, needed = [], final
-    if (minimum := required(facts.knowledge, MINIMUM, minor)) and final < minimum:
+    if (minimum := required(facts.release_data, MINIMUM, minor)) and final < minimum:
         problems.append(f"kubeadm {minor} supports only etcd {minimum} or later.")
         needed = minimum
-    if unpinned and (default := required(facts.knowledge, DEFAULT, minor)) and final < default:
+    if unpinned and (default := required(facts.release_data, DEFAULT, minor)) and final < default:
         problems.append(
             f"kubeadm {minor} installs etcd {default}, including on control plane nodes that join "
             "later."
@@ -80,7 +80,9 @@ def outdated_etcd(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_etcd:  # otherwise E010 and E011 report the bugs
         problems += [f"Known bug: {row.fault} ({row.source})." for row in etcd.known_bugs(final)]
     if problems:
-        latest = latest_patches_by_minor(r for r in facts.knowledge.releases if r.project == "etcd")
+        latest = latest_patches_by_minor(
+            r for r in facts.release_data.releases if r.project == "etcd"
+        )
         release = max(needed, latest.get(needed.minor_line, needed))
         yield finding(
             "E025",

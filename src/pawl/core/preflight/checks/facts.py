@@ -52,7 +52,7 @@ class Facts:
     config: Config
     complaints: tuple[FlagRejection, ...] = ()
     evidence: PlanEvidence | None = None
-    knowledge: ReleaseData = field(default_factory=default_release_data)
+    release_data: ReleaseData = field(default_factory=default_release_data)
     moves: DrainForecast | None = None
     """The predicted effects of draining the nodes, or None if workloads were not analyzed."""
     binaries: tuple[Binaries, ...] = ()

@@ -183,12 +183,12 @@ def running_binaries(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
         for current in host.installed:
             component, version, running = current.component, current.version, current.binary_sha256
-            place = HostComponent(host=host.name, component=component, version=version)
-            expected = approved_checksums(facts.binaries, place).get(component, "")
+            install = HostComponent(host=host.name, component=component, version=version)
+            expected = approved_checksums(facts.binaries, install).get(component, "")
             if not running or running == expected:
                 continue
             subject = f"{component} on {host.name}"
-            if installed_checksums(facts.binaries, place):
+            if installed_checksums(facts.binaries, install):
                 yield finding(
                     "H012",
                     subject,

@@ -30,7 +30,7 @@ def target_minor(facts: Facts) -> str:
     if not facts.target.kubernetes:
         return ""
     minor = str(Minor.parse(facts.target.kubernetes))
-    return minor if facts.knowledge.covered_up_to(minor) else ""
+    return minor if facts.release_data.covered_up_to(minor) else ""
 
 
 def upgraded_components(facts: Facts) -> Iterator[tuple[HostUse, str]]:
@@ -52,7 +52,7 @@ def _each(
     target = target_minor(facts)
     if target:
         for use, component in upgraded_components(facts):
-            yield from rule(removed.ComponentUpgrade(use, component, target, facts.knowledge))
+            yield from rule(removed.ComponentUpgrade(use, component, target, facts.release_data))
 
 
 @check(

@@ -22,7 +22,7 @@ UNCHECKED = {
 def unknown_minors(facts: Facts) -> dict[str, Minor]:
     """Return the target minor versions of Kubernetes and etcd that pawl's release data does not
     cover, keyed by project name."""
-    target, data, found = facts.target, facts.knowledge, {}
+    target, data, found = facts.target, facts.release_data, {}
     if target.kubernetes and not data.covers(str(Minor.parse(target.kubernetes))):
         found["Kubernetes"] = Minor.parse(target.kubernetes)
     etcd_minors = {row.minor for row in data.releases if row.project == "etcd"}
@@ -53,7 +53,7 @@ def target_known(facts: Facts) -> Iterator[Finding]:
     yield finding(
         "K003",
         " and ".join(f"{project} {minor}" for project, minor in unknown.items()),
-        f"not covered by the release data (as of {facts.knowledge.as_of}), so pawl cannot check "
+        f"not covered by the release data (as of {facts.release_data.as_of}), so pawl cannot check "
         "for breaking changes.",
         f"Install newer data with `pawl artifact data update`, or plan without those checks with "
         f"`pawl plan {options}` (for GitOps, set gitops.allow_untested in pawl.yaml).",
@@ -63,12 +63,12 @@ def target_known(facts: Facts) -> Iterator[Finding]:
 @check(K008="the release data is outdated")
 def data_age(facts: Facts) -> Iterator[Finding]:
     """Warn if the release data was outdated at the time the cluster state was observed."""
-    age = facts.knowledge.age_days(iso_date(facts.state.taken_at))
+    age = facts.release_data.age_days(iso_date(facts.state.taken_at))
     if facts.evidence and age > MAX_AGE_DAYS:
         yield finding(
             "K008",
             "release data",
-            f"is from {facts.knowledge.as_of}, more than {MAX_AGE_DAYS} days ago. It probably "
+            f"is from {facts.release_data.as_of}, more than {MAX_AGE_DAYS} days ago. It probably "
             "lacks newer patch releases and known bugs.",
             "Install newer data with `pawl artifact data update`.",
             warn=True,

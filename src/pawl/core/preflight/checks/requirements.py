@@ -104,7 +104,7 @@ def _unmet(
     """
     rows = [
         row
-        for row in sorted(facts.knowledge.requirements, key=lambda r: minor_sort_key(r.minor))
+        for row in sorted(facts.release_data.requirements, key=lambda r: minor_sort_key(r.minor))
         if row.on == name
         and minor_sort_key(row.minor) <= minor_sort_key(target)
         and not _meets(version, row.value)
@@ -189,7 +189,7 @@ def kernels(facts: Facts) -> Iterator[Finding]:
         kernel = _numbers(host.kernel)[:2] if host else ()
         if not kernel:
             continue
-        for row in facts.knowledge.requirements:
+        for row in facts.release_data.requirements:
             if (
                 row.on != "kernel"
                 or minor_sort_key(row.minor) > minor_sort_key(target)
@@ -232,7 +232,7 @@ def providers(facts: Facts) -> Iterator[Finding]:
         return
     removed = {
         row.name: row
-        for row in facts.knowledge.in_tree
+        for row in facts.release_data.in_tree
         if row.what == "cloud provider" and minor_sort_key(row.removed) <= minor_sort_key(target)
     }
     for use, component in upgraded_components(facts):

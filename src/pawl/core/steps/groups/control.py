@@ -19,11 +19,11 @@ class GroupControl:
     """One step's access to a group. `step` is the ID of the step that owns the replacement."""
 
     def __init__(self, ctx: Context, name: str, step: str = "") -> None:
-        if name not in ctx.tools.groups:
+        if name not in ctx.ports.groups:
             raise StepFailed(
                 f"pawl.yaml no longer defines the group {name}. Restore it, then run `pawl run`."
             )
-        self.name, self.driver = name, ctx.tools.groups[name]
+        self.name, self.driver = name, ctx.ports.groups[name]
         self._ctx, self._step = ctx, step or ctx.step.id
 
     @property
@@ -170,7 +170,7 @@ async def observe_cluster(ctx: Context) -> ClusterState:
 async def restore_groups(ctx: Context) -> list[str]:
     """Restore the settings of the groups that this or an earlier run changed, and return a note for
     each group."""
-    names = [name for name in ctx.tools.groups if ctx.fence.progress_of(name).settings]
+    names = [name for name in ctx.ports.groups if ctx.fence.progress_of(name).settings]
     for name in names:
         await GroupControl(ctx, name).restore()
     return [f"Restored the settings of group {name}." for name in names]

@@ -16,10 +16,10 @@ from pawl.core.model.facts.groups import Machine, Replacement
 
 async def read_identity(ctx: Context, host: str) -> str | None:
     """Return a machine's `Host.etcd_data`, or None if pawl cannot log in to the machine."""
-    config = ctx.tools.config
+    config = ctx.ports.config
     if config.ssh and config.etcd:
         with suppress(Unreachable, StepFailed, Refused):
-            return await ctx.tools.hosts.file_identity(host, f"{config.etcd.data_dir}/member")
+            return await ctx.ports.hosts.file_identity(host, f"{config.etcd.data_dir}/member")
     return None
 
 
@@ -79,6 +79,6 @@ class DiskCheck:
         ctx = self._ctx
         with suppress(Unreachable, StepFailed):
             async with ctx.effect("stop-member", host, on_host=False) as epoch:
-                await ctx.tools.runtime.stop(host, "etcd", ctx.timeouts.member_healthy, epoch)
+                await ctx.ports.runtime.stop(host, "etcd", ctx.timeouts.member_healthy, epoch)
             return True
         return False

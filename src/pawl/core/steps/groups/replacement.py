@@ -124,7 +124,7 @@ class MachineReplacement:
         found = [n for m in old if (n := ctx.state.node_on(m.name)) and n.ready]
         for node in (n for n in found if not markers.has_upgrade_taint(n)):
             async with ctx.effect("taint", node.name, on_host=False):
-                await ctx.tools.kube.taint(node.name, markers.UPGRADE_TAINT)
+                await ctx.ports.kube.taint(node.name, markers.UPGRADE_TAINT)
         ctx.drains.tainted_before[ctx.step.id] = tuple(n.name for n in found)
 
     async def _handle_bad_machine(self, error: BadMachine) -> str:
@@ -213,11 +213,11 @@ async def settle_replacements(ctx: Context, *, surges_only: bool = False) -> lis
     A replacement whose old machine may have been deleted is completed, and any other is reverted.
     One whose new machine has failed stays recorded, so that a later plan can replace that machine.
     """
-    if ctx.tools.groups:
+    if ctx.ports.groups:
         await ctx.fence.check(on_host=False)
     return [
         await _settle(ctx, GroupControl(ctx, name, record.step))
-        for name in ctx.tools.groups
+        for name in ctx.ports.groups
         for record in ctx.fence.progress_of(name).replacements
         if record.step != ctx.step.id and (record.surge or not surges_only)
     ]

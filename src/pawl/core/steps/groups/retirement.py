@@ -144,7 +144,7 @@ async def remove_leftovers(ctx: Context, control: GroupControl, node: str, backe
     hosts = {m.name for m in group.active} | {h.name for h in state.hosts if h.group != group.name}
     if node and (found := (await observe_nodes(ctx)).node(node)) and found.host not in hosts:
         await _delete_node(ctx, node)
-    balancer = ctx.tools.balancer
+    balancer = ctx.ports.balancer
     if balancer is None or not backend:
         return
     if any(b.name == backend and b.host not in hosts for b in await balancer.members()):
@@ -154,7 +154,7 @@ async def remove_leftovers(ctx: Context, control: GroupControl, node: str, backe
 
 async def _delete_node(ctx: Context, name: str) -> None:
     async with ctx.effect("delete-node", name, on_host=False):
-        await ctx.tools.kube.delete_node(name)
+        await ctx.ports.kube.delete_node(name)
 
 
 async def _require_no_pods(ctx: Context, name: str) -> None:
@@ -162,7 +162,7 @@ async def _require_no_pods(ctx: Context, name: str) -> None:
 
     Unmanaged pods are allowed if the plan has a waiver for them.
     """
-    pods = await ctx.tools.kube.pods_on(name)
+    pods = await ctx.ports.kube.pods_on(name)
     moving = [
         p for p in pods if not p.stays_on_node and (p.owner or not is_deletion_waived(p, ctx))
     ]
@@ -190,7 +190,7 @@ async def _wait_for_detach(ctx: Context, name: str) -> None:
     with ctx.drains.cache.subscribe(is_relevant) as subscription:
         while True:
             subscription.clear()
-            count = await ctx.tools.kube.volumes_attached(name)
+            count = await ctx.ports.kube.volumes_attached(name)
             if not count:
                 return
             ctx.safe_point()

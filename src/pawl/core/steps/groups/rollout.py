@@ -172,7 +172,7 @@ async def _add_on_images(ctx: Context) -> list[str]:
     """Return the images of the configured add-ons and of the workloads in kube-system."""
     state = await ctx.observe_all()
     system = (w for w in state.workloads if w.namespace == "kube-system")
-    found = [await ctx.tools.add_ons.read(f"{w.namespace}/{w.kind}/{w.name}") for w in system]
+    found = [await ctx.ports.add_ons.read(f"{w.namespace}/{w.kind}/{w.name}") for w in system]
     return sorted({image for a in (*state.add_ons, *found) if a for _, image in a.images})
 
 

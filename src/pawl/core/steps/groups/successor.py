@@ -141,7 +141,7 @@ async def enter_service(ctx: Context, role: GroupRole, new: Machine) -> str:
     if role == "etcd":
         await etcd_health.wait_until_caught_up(ctx, new.name)
     if role == "control-plane":
-        balancer = ctx.tools.balancer
+        balancer = ctx.ports.balancer
         if balancer and await api_server.balancer_entry(balancer, new.name, ctx.state) is None:
             async with ctx.effect("add-to-balancer", new.name, on_host=False) as epoch:
                 await balancer.add(new.name, new.address, epoch)

@@ -39,7 +39,7 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
         StepFailed: The command failed, had no effect, or removed a machine.
     """
     control, name = GroupControl(ctx, action.group), action.group
-    if not any(g.name == name and g.publish == action.command for g in ctx.tools.config.groups):
+    if not any(g.name == name and g.publish == action.command for g in ctx.ports.config.groups):
         raise StepFailed(
             f"the publish command of group {name} differs from the approved one. Restore it and "
             "run `pawl run`, or run `pawl runs abort` and create a new plan."
@@ -88,8 +88,8 @@ async def _other_revisions(ctx: Context, action: PublishTemplate) -> dict[str, s
     if not action.command or Minor.parse(action.source) == Minor.parse(action.target):
         return {}
     return {
-        g.name: (await ctx.tools.groups[g.name].describe(fresh=True)).revision
-        for g in ctx.tools.config.groups
+        g.name: (await ctx.ports.groups[g.name].describe(fresh=True)).revision
+        for g in ctx.ports.config.groups
         if g.role not in (action.role, "etcd") and g.driver != "terraform"
     }
 

@@ -151,12 +151,12 @@ class PackageRepository:
         if time.monotonic() < self._checked_until.get(request, 0.0):
             return False
         with tempfile.TemporaryDirectory() as scratch, suppress(SourceUnavailable):
-            async with self._open(request, Path(scratch), ignore_progress) as place:
-                available = await self._available(place, request, Path(scratch))
+            async with self._open(request, Path(scratch), ignore_progress) as repo:
+                available = await self._available(repo, request, Path(scratch))
             for name in PACKAGES[cached.component]:
-                package = self._select_package(name, available, place, request)
+                package = self._select_package(name, available, repo, request)
                 if not package.sha256:  # a directory without an index
-                    file = Path(place.base, package.path)
+                    file = Path(repo.base, package.path)
                     sha256 = await anyio.to_thread.run_sync(sha256_of, file)
                     available.append(dataclasses.replace(package, sha256=sha256))
             if dependencies.has_changed(cached.files, available):
@@ -165,8 +165,8 @@ class PackageRepository:
         return False
 
     async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
-        async with self._open(request, into, report) as place:
-            provided = await self._fetch_packages(place, request, into, report)
+        async with self._open(request, into, report) as repo:
+            provided = await self._fetch_packages(repo, request, into, report)
         self._checked_until[request] = time.monotonic() + RECHECK_SECONDS
         return provided
 
@@ -188,43 +188,41 @@ class PackageRepository:
         async with download_client(_is_protected) as client:
             yield Transfer(client, self._reachability, location, into, report)
 
-    async def _available(self, place: _Repository, request: Request, into: Path) -> list[Package]:
+    async def _available(self, repo: _Repository, request: Request, into: Path) -> list[Package]:
         arch, is_rpm = request.platform.arch, request.platform.packages == "rpm"
-        index = self._rpm_index(place, into) if is_rpm else self._deb_index(place, into, arch)
+        index = self._rpm_index(repo, into) if is_rpm else self._deb_index(repo, into, arch)
         return [p for p in await index if p.architecture in (arch, "all", "noarch")]
 
     async def _fetch_packages(
-        self, place: _Repository, request: Request, into: Path, report: ProgressCallback
+        self, repo: _Repository, request: Request, into: Path, report: ProgressCallback
     ) -> Provided:
         component = request.components[0].name
-        available = await self._available(place, request, into)
-        chosen = {
-            n: self._select_package(n, available, place, request) for n in PACKAGES[component]
-        }
-        files, unofficial = Files({}, self._verified_by(place)), []
+        available = await self._available(repo, request, into)
+        chosen = {n: self._select_package(n, available, repo, request) for n in PACKAGES[component]}
+        files, unofficial = Files({}, self._verified_by(repo)), []
         for name, package in chosen.items():
             binary = into / name
-            await self._add_package(place, package, files, binary)
+            await self._add_package(repo, package, files, binary)
             check_identity(name, binary, request.version)
-            if await self._differs_from_upstream(place, binary, request, report):
+            if await self._differs_from_upstream(repo, binary, request, report):
                 unofficial.append(name)
             if name in EXTRACTED_BINARIES:
                 files[name] = binary
         while dependency := dependencies.next_dependency(files.packages, available):
             available.remove(dependency)
             with suppress(FileMissing):  # a partial mirror; the hosts may not need the package
-                await self._add_package(place, dependency, files, None)
+                await self._add_package(repo, dependency, files, None)
         if unofficial:
             files.verified_by += f" (not the upstream build of {', '.join(unofficial)})"
         return {component: files}
 
     async def _add_package(
-        self, place: _Repository, package: Package, files: Files, binary: Path | None
+        self, repo: _Repository, package: Package, files: Files, binary: Path | None
     ) -> None:
         """Fetch a package into `files`, and extract `binary`, which is None for a dependency."""
-        kind, url = package.path.rpartition(".")[2], f"{place.base}/{package.path}"
+        kind, url = package.path.rpartition(".")[2], f"{repo.base}/{package.path}"
         expected = f"sha256:{package.sha256}" if package.sha256 else ""
-        path, _ = await place.fetch_file(package.path, expected, f"{package.name}.{kind}")
+        path, _ = await repo.fetch_file(package.path, expected, f"{package.name}.{kind}")
         reader = rpm if kind == "rpm" else deb
         try:
             if binary:
@@ -239,16 +237,16 @@ class PackageRepository:
         files[path.name] = path
         files.downloads |= host_downloads({path.name: Download(url)})
 
-    def _verified_by(self, place: _Repository) -> str:
+    def _verified_by(self, repo: _Repository) -> str:
         if self._key:
             return "the repository's signature, with artifacts.packages_key"
-        if isinstance(place, _LocalRepository):
+        if isinstance(repo, _LocalRepository):
             return "no signature; the packages come from a local directory"
-        transport = "HTTPS" if place.base.startswith("https:") else "plain HTTP"
+        transport = "HTTPS" if repo.base.startswith("https:") else "plain HTTP"
         return f"the repository's index, downloaded over {transport} without a signature check"
 
     async def _differs_from_upstream(
-        self, place: _Repository, binary: Path, request: Request, report: ProgressCallback
+        self, repo: _Repository, binary: Path, request: Request, report: ProgressCallback
     ) -> bool:
         """Return whether a binary is known to differ from the upstream release.
 
@@ -264,10 +262,10 @@ class PackageRepository:
         if digest.hexdigest() == release.binaries[binary.name]:
             return False
         mismatch = (
-            f"{binary.name} {request.version} from {place.base} is not the upstream binary "
+            f"{binary.name} {request.version} from {repo.base} is not the upstream binary "
             f"(SHA-256 {digest.hexdigest()}, upstream {release.binaries[binary.name]})"
         )
-        if not (self._key or self._allows_custom_builds or isinstance(place, _LocalRepository)):
+        if not (self._key or self._allows_custom_builds or isinstance(repo, _LocalRepository)):
             raise ArtifactError(
                 f"{mismatch}. If this repository provides its own builds, set "
                 "artifacts.packages_key to its signing key. Otherwise, use another repository."
@@ -276,81 +274,81 @@ class PackageRepository:
         return True
 
     def _select_package(
-        self, name: str, available: Iterable[Package], place: _Repository, request: Request
+        self, name: str, available: Iterable[Package], repo: _Repository, request: Request
     ) -> Package:
         candidates = [p for p in available if ALIASES.get(p.name, p.name) == name]
         if found := aptindex.newest(candidates, request.version):
             return found
         versions = ", ".join(sorted({p.version for p in candidates})[:20]) or "none"
         raise SourceUnavailable(
-            f"{place.base} has no package {name} {request.version} for {request.platform.arch} "
+            f"{repo.base} has no package {name} {request.version} for {request.platform.arch} "
             f"(available versions of {name}: {versions}); set {self._setting} to a repository "
             "that has this version"
         )
 
-    async def _deb_index(self, place: _Repository, into: Path, arch: str) -> list[Package]:
+    async def _deb_index(self, repo: _Repository, into: Path, arch: str) -> list[Package]:
         """Return the packages that a Debian repository lists, after verifying its index."""
-        checksums = await self._release_checksums(place, into)
+        checksums = await self._release_checksums(repo, into)
         directory = f"{self._section}/binary-{arch}/" if self._suite else ""
         for name in (f"{directory}Packages.{kind}".rstrip(".") for kind in COMPRESSIONS):
             if checksums and name not in checksums:
                 continue
             try:
-                data = await place.read(self._suite + name, MAX_INDEX)
+                data = await repo.read(self._suite + name, MAX_INDEX)
             except FileMissing:
                 continue
             actual = hashlib.sha256(data).hexdigest()
             if checksums and actual != checksums[name]:
                 raise checksum_mismatch(
-                    f"{place.base}/{self._suite}{name}",
+                    f"{repo.base}/{self._suite}{name}",
                     f"its SHA-256 is {actual}, but the Release file lists {checksums[name]}",
                 )
-            text = _unzipped(data, f"{place.base}/{name}")
+            text = _unzipped(data, f"{repo.base}/{name}")
             return list(aptindex.packages_of(text.decode(errors="replace")))
-        if isinstance(place, _LocalRepository) and not checksums:
-            return list(aptindex.packages_from_file_names(*place.files()))
+        if isinstance(repo, _LocalRepository) and not checksums:
+            return list(aptindex.packages_from_file_names(*repo.files()))
         raise SourceUnavailable(
-            f"{place.base} has no Packages.gz or Packages: the minor version is not published "
+            f"{repo.base} has no Packages.gz or Packages: the minor version is not published "
             f"there, or it is not a Debian repository; correct {self._setting}"
         )
 
-    async def _rpm_index(self, place: _Repository, into: Path) -> list[Package]:
+    async def _rpm_index(self, repo: _Repository, into: Path) -> list[Package]:
         """Return the packages that an RPM repository lists, after verifying its index."""
         try:
-            index = await place.read(rpmindex.REPOMD, MAX_INDEX)
+            index = await repo.read(rpmindex.REPOMD, MAX_INDEX)
             if self._key:
-                signature = await place.read(rpmindex.SIGNATURE, MAX_INDEX)
+                signature = await repo.read(rpmindex.SIGNATURE, MAX_INDEX)
                 check = partial(openpgp.verify, self._key, index, signature, into)
                 index = await anyio.to_thread.run_sync(check)
         except FileMissing as error:
-            if isinstance(place, _LocalRepository) and not self._key:
-                return list(rpmindex.packages_from_file_names(*place.files()))
+            if isinstance(repo, _LocalRepository) and not self._key:
+                return list(rpmindex.packages_from_file_names(*repo.files()))
             raise SourceUnavailable(
                 f"{error}: the minor version is not published there, or it is not an RPM "
                 f"repository, or it is not signed; correct {self._setting}"
             ) from error
         except openpgp.NotSigned as error:
-            raise ArtifactError(f"cannot verify the repository {place.base}: {error}.") from error
+            raise ArtifactError(f"cannot verify the repository {repo.base}: {error}.") from error
         path, sha256 = rpmindex.primary(index) or ("", "")
         if not path:
             raise SourceUnavailable(
-                f"{place.base}/{rpmindex.REPOMD} lists no package index with a SHA-256 checksum"
+                f"{repo.base}/{rpmindex.REPOMD} lists no package index with a SHA-256 checksum"
             )
-        data = await place.read(path, MAX_INDEX)
+        data = await repo.read(path, MAX_INDEX)
         if (actual := hashlib.sha256(data).hexdigest()) != sha256:
             raise checksum_mismatch(
-                f"{place.base}/{path}", f"its SHA-256 is {actual}, but the index lists {sha256}"
+                f"{repo.base}/{path}", f"its SHA-256 is {actual}, but the index lists {sha256}"
             )
-        return list(rpmindex.packages_of(_unzipped(data, f"{place.base}/{path}")))
+        return list(rpmindex.packages_of(_unzipped(data, f"{repo.base}/{path}")))
 
-    async def _release_checksums(self, place: _Repository, into: Path) -> dict[str, str]:
+    async def _release_checksums(self, repo: _Repository, into: Path) -> dict[str, str]:
         """Return the SHA-256 digests in the repository's Release file, by file name.
 
         The signature is verified if a key is configured. The result is empty if the repository has
         no Release file and no key is configured.
         """
         try:
-            text = await self._release_text(place, into)
+            text = await self._release_text(repo, into)
         except FileMissing as error:
             if self._key:
                 raise SourceUnavailable(
@@ -359,27 +357,27 @@ class PackageRepository:
                 ) from error
             return {}
         except openpgp.NotSigned as error:
-            raise ArtifactError(f"cannot verify the repository {place.base}: {error}.") from error
+            raise ArtifactError(f"cannot verify the repository {repo.base}: {error}.") from error
         # An unsigned local copy may be old on purpose, as on an air-gapped site.
-        if self._key or not isinstance(place, _LocalRepository):
-            _check_not_expired(text, place.base, self._setting)
+        if self._key or not isinstance(repo, _LocalRepository):
+            _check_not_expired(text, repo.base, self._setting)
         if checksums := aptindex.release_checksums(text):
             return checksums
-        raise SourceUnavailable(f"the Release file of {place.base} lists no SHA-256 checksums")
+        raise SourceUnavailable(f"the Release file of {repo.base} lists no SHA-256 checksums")
 
-    async def _release_text(self, place: _Repository, into: Path) -> str:
+    async def _release_text(self, repo: _Repository, into: Path) -> str:
         """Return the text of a Debian repository's `InRelease` or `Release` file. If a signing key
         is configured, verify the signature and return only the signed text."""
         signature = None
         try:
-            data = await place.read(f"{self._suite}InRelease", MAX_INDEX)
+            data = await repo.read(f"{self._suite}InRelease", MAX_INDEX)
             if not self._key:
                 return openpgp.text_of(data)
         except FileMissing:
-            data = await place.read(f"{self._suite}Release", MAX_INDEX)
+            data = await repo.read(f"{self._suite}Release", MAX_INDEX)
             if not self._key:
                 return data.decode(errors="replace")
-            signature = await place.read(f"{self._suite}Release.gpg", MAX_INDEX)
+            signature = await repo.read(f"{self._suite}Release.gpg", MAX_INDEX)
         verified = await anyio.to_thread.run_sync(openpgp.verify, self._key, data, signature, into)
         return verified.decode(errors="replace")
 
