@@ -123,7 +123,7 @@ async def test_crash_loop_is_reported_early_with_its_log(
     assert result.ended
     message = result.ended.why
     assert (message.count(excerpt), message.count("pawl run")) == (1, 1)
-    assert len(message.splitlines()) <= 6
+    assert len(message.splitlines()) <= 6 + ("\nNot restored: " in message)
     assert message.splitlines()[-1].startswith(f"Next: fix the {component} error on cp-")
     assert out.getvalue().count(excerpt) == 2  # before the rollback, and in the final message
 

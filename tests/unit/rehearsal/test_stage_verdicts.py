@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from unittest.mock import Mock
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -24,9 +25,15 @@ Status = Callable[[str, str], int]
 
 
 def rehearse(status: Status) -> Rehearsal:
-    plane = Mock(omitted=set(), replaced_flags=set(), audit=AuditLog())
-    plane.settle.return_value = frozenset()
-    plane.api.map = lambda function, items: list(map(function, items))
+    store: Any = SimpleNamespace(revision=lambda: 1, revert=lambda _: None)
+    plane: Any = SimpleNamespace(
+        omitted=set(),
+        replaced_flags=set(),
+        audit=AuditLog(),
+        api=SimpleNamespace(map=lambda function, items: list(map(function, items))),
+        settle=lambda ignored: frozenset(),
+        stop=lambda: None,
+    )
 
     class Runner(StageRunner):
         def _prepare(self, stage: Stage) -> None:
@@ -44,7 +51,7 @@ def rehearse(status: Status) -> Rehearsal:
     components = ControlPlane(api_server=binary, controller_manager=binary, scheduler=binary)
     hop = Hop(first_api_server=binary, target=components)
     inputs = Inputs(snapshot="", etcd="", etcdutl="", current=components, hops=(hop,))
-    return Runner(inputs, {}, lambda _: None, store=Mock(), plane=plane).run()
+    return Runner(inputs, {}, lambda _: None, store=store, plane=plane).run()
 
 
 TIMEOUTS: dict[str, Status] = {

@@ -252,7 +252,7 @@ class PreflightCollector:
         inventory = build_inventory(
             facts,
             to=str(minor),
-            knowledge=self.knowledge,
+            release_data=self.release_data,
             addons=addons,
             start=str(start),
             upgrades=upgrades,

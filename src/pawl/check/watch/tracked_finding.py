@@ -69,7 +69,7 @@ def from_scan(
     return tuple(
         TrackedFinding(
             key=_key(f.code, str(f.effective_severity), f.path, f.subject, f.api_version, f.minor),
-            source="pawl scan",
+            source="pawl check scan",
             code=f.code,
             severity=f.effective_severity,
             subject=f"{f.subject} ({f.path})" if f.path else f.subject,

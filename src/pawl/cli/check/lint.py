@@ -16,13 +16,13 @@ from pawl.check.lint import render, waive
 from pawl.check.lint.finding import Report
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.lint.owners import parse
-from pawl.core.model.waivers import NOT_READ, Waiver, decode
 from pawl.cli import exit_codes
 from pawl.cli.dash import MAY_BE_DASH
 from pawl.cli.options import OUTPUT, WAIVERS, Corrections
 from pawl.cli.tabular import document
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.waivers import NOT_READ, Waiver, decode
 from pawl.core.release_data.queries import require_known_minor
 
 Output = Literal["text", "json", "sarif", "junit", "markdown"]
@@ -94,7 +94,7 @@ def lint(
         linter.fix()
     report = Report(
         target=target,
-        knowledge_as_of=release_data.as_of,
+        release_data_as_of=release_data.as_of,
         findings=tuple(linter.findings),
         not_read=tuple(linter.not_read),
         notes=(*linter.remote_chart_notices, *linter.notes),

@@ -204,7 +204,7 @@ class Runner:
             async with anyio.create_task_group() as group:
                 group.start_soon(self._fence.keep)
                 group.start_soon(self._fence.postpone_recovery)
-                if (prober := self._tools.prober) and prober.runs():
+                if (prober := self._ports.prober) and prober.runs():
                     group.start_soon(regulate_prober, prober, self._run)
                 watchers = Monitors(group, self._run)
                 steps = StepRunner(group, self._run, self._executor, watchers, self._stop.reason)

@@ -176,7 +176,7 @@ def _code_error(waiver: Waiver, codes: Collection[str]) -> str | None:
     if waiver.code not in codes:
         return f"there is no finding {waiver.code}"
     if waiver.code == RELEASE_NOTE:
-        command = "pawl changelog FROM TO --ack ID --by NAME"
+        command = "pawl check changelog FROM TO --ack ID --by NAME"
         return f"a release note is acknowledged (`{command}`), not waived"
     if waiver.code == UNKNOWN_TARGET:
         return f"{waiver.code} cannot be waived: pass --allow-untested to `pawl plan`"

@@ -35,9 +35,9 @@ def require_known_minor(release_data: ReleaseData, minor: str) -> str:
         raise ConfigError(
             "target",
             [
-                f"no release data for Kubernetes {normalized}: the data covers {knowledge.oldest} "
-                f"to {knowledge.newest} (as of {knowledge.as_of}). Install newer release "
-                "data with `pawl artifact data update`."
+                f"no release data for Kubernetes {normalized}: the data covers "
+                f"{release_data.oldest} to {release_data.newest} (as of {release_data.as_of}). "
+                "Install newer release data with `pawl artifact data update`."
             ],
         )
     return normalized

@@ -60,7 +60,7 @@ def render_runbook(plan: Plan, find_owner: OwnerLookup, kubectl: Minor | None) -
         "## Rollback",
         "Pause the run, review the available rollback paths, and run the nearest one. If a path "
         "requires an etcd restore, `pawl rollback` prints the commands instead of running them.",
-        _shell("pawl pause", "pawl rollback", "pawl rollback --yes"),
+        _shell("pawl runs pause", "pawl rollback", "pawl rollback --yes"),
         "## After the run",
         "Attach the report to the change ticket.",
         _shell("pawl report"),

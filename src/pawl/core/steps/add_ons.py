@@ -85,7 +85,7 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
         ctx.safe_point()
     ctx.waiting(f"the command that installs {name} {action.new} is running.")
     async with ctx.effect("install-add-on", f"{workload} {action.new}", on_host=False):
-        await ctx.tools.add_ons.install(settings, action.new)
+        await ctx.ports.add_ons.install(settings, action.new)
     if action.instances:
         await _wait_for_instances(action, ctx)
     if (running := release_of(await _read(ctx, workload))) != action.new:
@@ -112,7 +112,7 @@ def _approved_settings(action: InstallAddOn, ctx: Context) -> AddOnConfig:
 
 async def _find(ctx: Context, workload: str) -> AddOn | None:
     if workload.split("/")[1] not in ("Pod", "Unit"):
-        return await ctx.tools.add_ons.read(workload)
+        return await ctx.ports.add_ons.read(workload)
     await ctx.observe_all()
     found = ctx.state.add_on(workload)
     if found is None and not ctx.state.complete:

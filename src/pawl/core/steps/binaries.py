@@ -65,7 +65,7 @@ async def checksum_mismatch(ctx: Context, install: HostComponent) -> str | None:
 async def require_approved(ctx: Context, install: HostComponent) -> None:
     """Raise `StepFailed` unless the checksum of a running binary matches the one that the upgrade
     plan approves."""
-    if mismatch := await checksum_mismatch(ctx, place):
+    if mismatch := await checksum_mismatch(ctx, install):
         raise StepFailed(f"{mismatch} Find out what changed it, then run `pawl run`.")
 
 

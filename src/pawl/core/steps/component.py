@@ -397,7 +397,7 @@ def _traffic_blocker(ctx: Context, host: str, component: str) -> str | None:
     """Return a reason not to stop an API server whose drain was reverted, for example by the
     watchdog on the load balancer's host."""
     state = ctx.state
-    if component != "kube-apiserver" or not ctx.tools.balancer or len(state.api_servers) == 1:
+    if component != "kube-apiserver" or not ctx.ports.balancer or len(state.api_servers) == 1:
         return None
     member, server = state.balancer_member(host), state.api_server(host)
     is_serving = member and member.admin == "ready" and server and server.ready
@@ -423,8 +423,8 @@ async def select_version(
     async with ctx.effect("switch", f"{host}/{component} to {version}") as epoch:
         if running_kubelet:
             running = approved_release(ctx, host, "kubelet", running_kubelet)
-            await ctx.tools.runtime.record_kubelet(host, running, epoch)
-        await ctx.tools.runtime.switch(host, selected, epoch)
+            await ctx.ports.runtime.record_kubelet(host, running, epoch)
+        await ctx.ports.runtime.switch(host, selected, epoch)
 
 
 async def set_flags(ctx: Context, host: Host, component: str, compute_flags: FlagEditor) -> None:

@@ -149,7 +149,7 @@ def kubelet_update_blocker(state: ClusterState, host: str, target: str) -> str |
     return (
         f"{host} would restart with kubelet {selected} instead of "
         f"{running}. Reinstall {running} and exclude the Kubernetes packages "
-        "from operating system updates, then run `pawl resume`."
+        "from operating system updates, then run `pawl run`."
     )
 
 

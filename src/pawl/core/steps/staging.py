@@ -76,7 +76,8 @@ def rejection(install: HostComponent, errors: Sequence[str]) -> str:
     """Return the error message for a staged binary that rejects the host's current settings."""
     settings = "settings" if install.component == CONTAINERD else "flags"
     return (
-        f"{place.component} {place.version} does not accept the {settings} in use on {place.host}: "
+        f"{install.component} {install.version} does not accept the {settings} in use on "
+        f"{install.host}: "
         f"{' '.join(dict.fromkeys(errors))} Fix them on that host, then run `pawl run`."
     )
 

@@ -17,5 +17,5 @@ async def require_empty(ctx: Context, host: str, version: str) -> None:
     if not drops_v2_store(etcd, version):
         return
     checksums = {row.files["etcdutl"] for row in ctx.plan.binaries if "etcdutl" in row.files}
-    if await ctx.tools.hosts.has_v2_data(host, etcd.etcd_settings, checksums):
+    if await ctx.ports.hosts.has_v2_data(host, etcd.etcd_settings, checksums):
         raise StepFailed(f"{v2_data_finding(host).sentence()} After the fix, run `pawl run`.")

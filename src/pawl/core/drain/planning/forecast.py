@@ -43,7 +43,8 @@ if TYPE_CHECKING:
     from pawl.core.model.plan import Target
 
 ADVICE = ("PAWL-W116", "PAWL-W119")
-"""The codes of the obstacles that do not affect the plan. Only `pawl workloads` reports them."""
+"""The codes of the obstacles that do not affect the plan. Only `pawl check workloads` reports
+them."""
 
 
 class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
