@@ -110,5 +110,6 @@ nav:
       - project/benchmarks.md
       - project/limitations.md
       - project/lab.md
+      - project/fault-campaign.md
       - project/extending.md
       - project/release-tables.md

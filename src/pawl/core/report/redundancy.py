@@ -12,7 +12,7 @@ from pawl.core.model.durations import format_duration
 from pawl.core.model.events import AnyEvent, Rollback, decode_evidence
 from pawl.core.report.evidence import Interval
 from pawl.core.report.incidents import Incident
-from pawl.core.report.measured import EtcdStats, ProbeResults
+from pawl.core.report.measured import MIN_LEADERLESS_SECONDS, EtcdStats, ProbeResults
 from pawl.core.scheduling.predict import busy_seconds
 
 ETCD, API_SERVER = "etcd", "kube-apiserver"
@@ -124,7 +124,16 @@ def unplanned_etcd_outages(
     events: Sequence[AnyEvent], etcd: EtcdStats, announced: Sequence[Interval]
 ) -> Iterator[Incident]:
     """Yield an incident for each measured outage of an etcd member that the run had not stopped,
-    unless it started during `announced` downtime."""
+    unless it started during `announced` downtime, and for each period without any etcd write."""
+    for gap in etcd.gaps:
+        if gap.ms / 1000 >= MIN_LEADERLESS_SECONDS:
+            yield Incident(
+                kind="outage",
+                at=gap.at,
+                until=gap.at + gap.ms / 1000,
+                subject=ETCD,
+                detail="No etcd member acknowledged a write from the prober.",
+            )
     stops = [o for o in planned_outages(events, max(e.at for e in events)) if o.component == ETCD]
     details = {
         **dict.fromkeys(etcd.down, "did not respond to the prober, and pawl had not stopped it"),

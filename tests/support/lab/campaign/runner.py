@@ -112,7 +112,8 @@ class Campaign:
                 self._process = None
         if process.returncode == -9:
             outcome = "killed"
-        return "approval" if needs_approval else outcome, f"{message} {errors.read_text()}".strip()
+        message += re.sub(r"\Aresuming .*", "", errors.read_text())  # an earlier attempt's advice
+        return "approval" if needs_approval else outcome, message.strip()
 
     def _record(self, event: Event) -> None:
         self.events.append(event)

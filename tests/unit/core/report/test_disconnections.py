@@ -115,6 +115,12 @@ async def test_member_without_a_leader_is_an_incident_but_an_election_is_not() -
 
 
 @virtual
+async def test_loss_of_quorum_is_an_incident() -> None:
+    (incident,) = (i for i in report(term=3).incidents if i.subject == "etcd")
+    assert (incident.kind, incident.at, round(incident.until or 0)) == ("outage", 100, 190)
+
+
+@virtual
 async def test_headline_stays_short() -> None:
     found = [
         Incident(kind=kind, at=0, until=None, subject="", detail="")
