@@ -29,6 +29,7 @@ from support.lab.journal_checks import may_fail
 from support.lab.kubeadm import KUBECTL, images
 from support.lab.machines import LabMaker
 from support.lab.pawl_process import PawlRun
+from support.paths import ROOT
 from support.versions import PREBUILT
 
 OLD, NEW = PREBUILT
@@ -102,7 +103,7 @@ def test_random_faults_violate_no_guarantee(lab: Lab, tmp_path: Path, seed: int)
 
 def without_quorum_check(directory: Path) -> str:
     """Copy pawl's source without its quorum check, and return a PYTHONPATH for the copy."""
-    shutil.copytree(Path(__file__).parents[2] / "src/pawl", directory / "pawl")
+    shutil.copytree(ROOT / "src/pawl", directory / "pawl")
     with (directory / "pawl/core/steps/etcd_health.py").open("a") as module:
         module.write("\n_quorum_blocker = lambda *_: None\n")
     return os.pathsep.join([str(directory), os.environ["PYTHONPATH"]])

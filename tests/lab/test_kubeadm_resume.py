@@ -61,7 +61,7 @@ def publish_bad_etcd_image(cluster: Cluster) -> None:
     etcd = anyio.run(lab_store().resolver.fetch, "etcd", NEW_ETCD)
     files = {f"{registry.BIN}/{file.name}": file.path for file in etcd.files}
     root = Path(f"/proc/{cluster.lab.machine(mirror).leader()}/root", ROOT, "images")
-    registry.publish(root, f"etcd:{NEW_ETCD}-0", files | {"/var/lib/etcd": Path(__file__)})
+    registry.publish(root, f"etcd:{NEW_ETCD}-0", files | {"/var/lib/etcd": Path("/dev/null")})
 
 
 def test_step_waits_for_a_partition_and_rolls_back_a_bad_image(lab: Lab, tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ from pawl.core.model.events import RunEnded, RunStarted, StepFailed, StepStarted
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.schedule import Freeze, Window
 from pawl.core.scheduling.windows import openings
+from pawl.simulator import watchdog
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.virtual import EPOCH
 from support.sim.harness import RUN, Crash, EffectRecorder, build_plan, run_plan, versions, virtual
@@ -129,8 +130,11 @@ async def test_freeze_that_starts_during_a_run_stops_it_at_a_safe_point() -> Non
     assert result.until == EPOCH + 40 * HOUR
 
 
+@pytest.mark.parametrize("has_recovered", [False, True])
 @virtual
-async def test_interrupted_step_is_completed_outside_a_window() -> None:
+async def test_interrupted_step_is_completed_outside_a_window_unless_the_host_has_recovered(
+    has_recovered: bool,
+) -> None:
     cluster = SimCluster(policy=replace(FAST_POLICY, window=hourly_windows(40)), elections=None)
     upgrade_plan = build_plan(cluster, Target(etcd="3.6.14", only=("etcd",)))
     session = cluster.session()
@@ -142,11 +146,15 @@ async def test_interrupted_step_is_completed_outside_a_window() -> None:
             hook=KillBefore("etcd/3.6.14/upgrade/etcd-2", "start"),
         )
     assert not cluster.world.runs("etcd-2", "etcd")
-    await session.clock.sleep(50 * 60.0)
+    for _ in range(50):
+        if not has_recovered:
+            watchdog.renew(cluster.world, cluster.world.host("etcd-2"))
+        await session.clock.sleep(60.0)
+    assert cluster.world.runs("etcd-2", "etcd") == has_recovered
     result = await run(cluster.session(), RUN)
     assert result.ended
     assert result.ended.outcome == "waiting"
-    assert versions(cluster)["etcd"] == {"3.5.33", "3.6.14"}
+    assert versions(cluster)["etcd"] == ({"3.5.33"} if has_recovered else {"3.5.33", "3.6.14"})
     assert cluster.world.runs("etcd-2", "etcd")
 
 

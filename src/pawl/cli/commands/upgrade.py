@@ -21,8 +21,8 @@ from pawl.cli.identity import current_operator
 from pawl.cli.options import SWITCH, ConfigFile
 from pawl.cli.prompt import confirm, is_interactive
 from pawl.cli.prompting_screen import PromptingScreen
+from pawl.core.decision.approvals import is_irreversible
 from pawl.core.engine.run_journal import read_run_state
-from pawl.core.model.actions import PointOfNoReturn
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, RunState, resume_command
@@ -159,7 +159,7 @@ async def _plan_and_run(
             return code
     if not (options.yes or await _confirm_plan(plan)):
         return exit_codes.FINDINGS
-    points = [s.approval for s in plan.steps if isinstance(s.action, PointOfNoReturn)]
+    points = [s.approval for s in plan.steps if is_irreversible(s)]
     await _approve(config, plan, "plan", *filter(None, points if options.yes else ()))
     screen = PromptingScreen("table", plan, config)
     code = await screen.prompt_during(

@@ -66,6 +66,11 @@ def consequence(step: Step) -> str:
     return f"{step.why} User impact: {step.disruption or 'none'}."
 
 
+def is_irreversible(step: Step) -> bool:
+    """Return whether a step's approval passes a point of no return."""
+    return isinstance(step.action, PointOfNoReturn)
+
+
 def consequences(plan: Plan) -> dict[str, str]:
     """Return the consequence of each step's approval, by approval name."""
     return {step.approval: consequence(step) for step in plan.steps if step.approval}
