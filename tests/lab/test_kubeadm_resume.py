@@ -56,12 +56,12 @@ def test_killed_upgrade_resumes_without_losing_writes_or_requests(lab: Lab, tmp_
 
 
 def publish_bad_etcd_image(cluster: Cluster) -> None:
-    """Serve an etcd image with the real binaries, and a file where the data volume is mounted."""
+    """Serve an etcd image with the real binaries, and a file that blocks a volume mount."""
     mirror = next(m.name for m in cluster.lab.dir.machines() if m.role == "mirror")
     etcd = anyio.run(lab_store().resolver.fetch, "etcd", NEW_ETCD)
     files = {f"{registry.BIN}/{file.name}": file.path for file in etcd.files}
     root = Path(f"/proc/{cluster.lab.machine(mirror).leader()}/root", ROOT, "images")
-    registry.publish(root, f"etcd:{NEW_ETCD}-0", files | {"/var/lib/etcd": Path("/dev/null")})
+    registry.publish(root, f"etcd:{NEW_ETCD}-0", files | {"/etc/kubernetes": Path("/dev/null")})
 
 
 def test_step_waits_for_a_partition_and_rolls_back_a_bad_image(lab: Lab, tmp_path: Path) -> None:
