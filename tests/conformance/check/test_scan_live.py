@@ -276,11 +276,10 @@ async def run_scan(
     routes_: dict[str, Any],
     *,
     announced: bool = False,
-    timeout: float = 5.0,
     target: str = "1.25",
 ) -> tuple[Report, FakeApi]:
     async with fake_api(directory, routes_) as (api, kubeconfig):
-        client = KubeClient(kubeconfig, "", timeout)
+        client = KubeClient(kubeconfig, "", 5.0)
         collector = Collector(ManifestChecker(default_release_data(), target), now=NOW)
         servers = [
             ApiServerAddress(host=f"cp-{n}", url=f"https://127.0.0.{n}:{api.port}") for n in (1, 2)
@@ -414,7 +413,7 @@ def always_expired() -> Callable[[RecordedRequest], Answer]:
 async def test_failing_source_is_reported_without_affecting_the_others(
     tmp_path: Path, path: str, answer: Answer | Callable[[RecordedRequest], Answer], where: str
 ) -> None:
-    report, _ = await run_scan(tmp_path, {**routes(), path: answer}, timeout=0.5)
+    report, _ = await run_scan(tmp_path, {**routes(), path: answer})
     assert where in {n.path for n in report.not_read}
     assert any(f.path == "helm/a/web" for f in report.findings)
 

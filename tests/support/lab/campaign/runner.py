@@ -80,7 +80,7 @@ class Campaign:
             if outcome == "killed":
                 words = ("run",)
             else:
-                printed = re.findall(r"`pawl (run\b[^`]*)`", message)
+                printed = re.findall(r"(?:`|continue with: )pawl (run\b[^`\n]*)", message)
                 assert printed, f"pawl printed no command that continues the run: {message}"
                 words = shlex.split(printed[0])
                 await anyio.sleep(REACTION_SECONDS)
