@@ -9,6 +9,8 @@ import json
 import os
 import shutil
 import time
+from collections.abc import Iterator
+from itertools import zip_longest
 from pathlib import Path
 
 import pytest
@@ -16,7 +18,6 @@ from anyio.from_thread import start_blocking_portal
 
 from lab.chaos import Chaos
 from lab.cluster import Lab
-from lab.kubeadm.releases import default_etcd
 from lab.workloads import NAMESPACE
 from support.lab.campaign import checker
 from support.lab.campaign.runner import Campaign, lab_clients, log
@@ -33,8 +34,17 @@ from support.paths import ROOT
 from support.versions import PREBUILT
 
 OLD, NEW = PREBUILT
-SEEDS = [int(seed) for seed in os.environ.get("PAWL_TEST_SEEDS", "1 2 3 4 5 6 7 8").split()]
-pytestmark = pytest.mark.irreversible
+SEEDS = [int(seed) for seed in os.environ.get("PAWL_TEST_SEEDS", "3 2 1 6 5 4 8 7").split()]
+"""In the default order, each lab serves a rollback, an etcd upgrade and a Kubernetes upgrade."""
+
+
+def seed_parameters() -> Iterator[object]:
+    """Yield the seeds, marking those after which the next test needs a new lab."""
+    scenarios = [schedule(seed)[0] for seed in SEEDS]
+    for seed, scenario, following in zip_longest(SEEDS, scenarios, scenarios[1:]):
+        is_reusable = "rollback" in scenario and following == "Kubernetes upgrade"
+        is_reusable |= "upgrade" not in scenario
+        yield pytest.param(seed, marks=() if is_reusable else pytest.mark.irreversible)
 
 
 @pytest.fixture
@@ -64,14 +74,14 @@ def assert_runs(cluster: Cluster, kubernetes: str, etcd: str) -> None:
     assert [n["metadata"]["name"] for n in nodes if n["spec"].get("unschedulable")] == []
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", [*seed_parameters()])
 def test_random_faults_violate_no_guarantee(lab: Lab, tmp_path: Path, seed: int) -> None:
     scenario, faults = schedule(seed)
     log("\n  ".join([f"PAWL_TEST_SEEDS={seed}: {scenario}", *map(str, faults)]))
     cluster, pawl = Cluster(lab, tmp_path), initialized_pawl(lab, tmp_path)
     clients = lab_clients(lab)
     campaign = Campaign(lab, pawl, faults, clients)
-    is_etcd, old_etcd = scenario.startswith("etcd"), default_etcd(OLD)
+    is_etcd, old_etcd = scenario.startswith("etcd"), cluster.etcd_versions()[HOSTS[0]]
     goal = ("--only", "etcd", "--etcd", NEW_ETCD) if is_etcd else ("--to", NEW, "--etcd", "keep")
     may_fail("")
 
@@ -109,6 +119,7 @@ def without_quorum_check(directory: Path) -> str:
     return os.pathsep.join([str(directory), os.environ["PYTHONPATH"]])
 
 
+@pytest.mark.irreversible
 def test_checker_detects_a_removed_quorum_check(lab: Lab, tmp_path: Path) -> None:
     cluster, pawl = Cluster(lab, tmp_path), initialized_pawl(lab, tmp_path)
     pawl.plan("--only", "etcd", "--etcd", NEW_ETCD)

@@ -51,18 +51,21 @@ class Clients:
         """Send requests for the duration of a `with` block."""
         stop = threading.Event()
 
-        def repeat(component: str, host: str, request: Callable[[str], None]) -> None:
-            while not stop.wait(INTERVAL_SECONDS):
-                start, ok = time.time(), True
-                try:
-                    request(host)
-                except (OSError, HTTPException):
-                    ok = False
-                self.samples.append(Sample(component, host, start, time.time(), ok))
+        def repeat(component: str, host: str, request: Callable[[HTTPSConnection], None]) -> None:
+            with closing(self._connect(component, host, TIMEOUT_SECONDS)) as connection:
+                while not stop.wait(INTERVAL_SECONDS):
+                    start, ok = time.time(), True
+                    try:
+                        request(connection)
+                    except (OSError, HTTPException):
+                        ok = False
+                    self.samples.append(Sample(component, host, start, time.time(), ok))
+                    if not ok or host == BALANCER:  # The balancer picks a server per connection.
+                        connection.close()
 
         with ThreadPoolExecutor(2 * len(self._addresses)) as threads:
             loops = [threads.submit(repeat, ETCD, host, self._write) for host in self._members]
-            loops += [threads.submit(repeat, API, host, self._read) for host in self._addresses]
+            loops += [threads.submit(repeat, API, host, _read) for host in self._addresses]
             try:
                 yield
             finally:
@@ -73,30 +76,36 @@ class Clients:
     def stored(self) -> dict[str, set[str]]:
         """Return the written keys that each etcd member has."""
         query = {"key": _encode("/campaign/"), "range_end": _encode("/campaign0")}
-        replies = {h: self._request(h, 2379, "/v3/kv/range", query, 60) for h in self._members}
-        return {host: {kv["key"] for kv in reply.get("kvs", ())} for host, reply in replies.items()}
+        keys = {}
+        for host in self._members:
+            with closing(self._connect(ETCD, host, 60)) as connection:
+                reply = _request(connection, "/v3/kv/range", query)
+            keys[host] = {kv["key"] for kv in reply.get("kvs", ())}
+        return keys
 
-    def _write(self, host: str) -> None:
-        key = _encode(f"/campaign/{host}/{time.time_ns()}")
-        self._request(host, 2379, "/v3/kv/put", {"key": key})
+    def _write(self, connection: HTTPSConnection) -> None:
+        key = _encode(f"/campaign/{connection.host}/{time.time_ns()}")
+        _request(connection, "/v3/kv/put", {"key": key})
         self.acknowledged.add(key)
 
-    def _read(self, host: str) -> None:
-        self._request(host, 6443, "/api/v1/namespaces/default")  # a linearizable read from etcd
-
-    def _request(
-        self, host: str, port: int, path: str, body: object = None, timeout: float = TIMEOUT_SECONDS
-    ) -> Any:
-        connection = HTTPSConnection(
+    def _connect(self, component: str, host: str, timeout: float) -> HTTPSConnection:
+        port = 2379 if component == ETCD else 6443
+        return HTTPSConnection(
             self._addresses[host],
             port,
             context=self._tls[port],
             timeout=timeout,
             source_address=(self._source, 0),
         )
-        with closing(connection):
-            connection.request("POST" if body else "GET", path, json.dumps(body) if body else None)
-            response = connection.getresponse()
-            if response.status != 200:
-                raise HTTPException(response.status)
-            return json.load(response)
+
+
+def _read(connection: HTTPSConnection) -> None:
+    _request(connection, "/api/v1/namespaces/default")  # a linearizable read from etcd
+
+
+def _request(connection: HTTPSConnection, path: str, body: object = None) -> Any:
+    connection.request("POST" if body else "GET", path, json.dumps(body) if body else None)
+    response = connection.getresponse()
+    if response.status != 200:
+        raise HTTPException(response.status)
+    return json.load(response)
