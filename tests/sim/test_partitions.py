@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from pawl.core.engine.effects import Effect
+from pawl.core.engine.run_journal import RunListener
 from pawl.core.model.actions import MoveEtcdLeader, PointOfNoReturn, UpgradeControlPlaneNode
 from pawl.core.model.errors import Unreachable
+from pawl.core.model.events import AnyEvent, RunStarted
 from pawl.core.model.plan import Target
 from pawl.core.steps.etcd_links import link_blocker
 from pawl.simulator.cluster import SimCluster
@@ -14,7 +16,7 @@ from pawl.simulator.world import World
 from support.groups import replacing
 from support.sim.clusters import CONTROL_PLANE, ETCD, FAST_POLICY
 from support.sim.faults import OnStepStart, resume_and_complete
-from support.sim.harness import EffectRecorder, build_plan, run_plan, virtual
+from support.sim.harness import Crash, EffectRecorder, build_plan, run_plan, virtual
 from support.sim.outcomes import is_in_service
 
 KUBERNETES = Target(kubernetes="1.37.0")
@@ -97,6 +99,34 @@ async def test_api_server_serves_while_its_step_waits_for_another_member(
                 world.later(50.0, lambda: serving.append(is_serving(world, "cp-2")))
 
     result = await run_plan(cluster, build_plan(cluster, target), hook=Fault())
+    assert (result.outcome, world.violations, serving) == ("done", [], [True]), result.why
+
+
+@pytest.mark.parametrize("target", [ETCD, KUBERNETES], ids=["etcd", "node"])
+@pytest.mark.parametrize("effect", [("drain-balancer", "cp-2"), ("stop", "cp-2/kube-apiserver")])
+@virtual
+async def test_api_server_serves_while_its_interrupted_step_cannot_resume(
+    target: Target, effect: tuple[str, str]
+) -> None:
+    cluster = kubeadm_cluster(target)
+    world, plan, serving = cluster.world, build_plan(cluster, target), []
+
+    class Kill(EffectRecorder):
+        async def after(self, done: Effect) -> None:
+            stops_etcd = target.etcd or "/finalize/" in done.step
+            if stops_etcd and (done.name, done.target) == effect:
+                raise Crash
+
+    class Fault(RunListener):
+        def event(self, event: AnyEvent) -> None:
+            if isinstance(event, RunStarted):
+                world.later(30.0, lambda: serving.append(is_serving(world, "cp-2")))
+                world.later(35.0, world.etcd.stalled.clear)
+
+    with pytest.raises(Crash):
+        await run_plan(cluster, plan, hook=Kill())
+    world.etcd.stalled.add("cp-3")
+    result = await run_plan(cluster, plan, listener=Fault())
     assert (result.outcome, world.violations, serving) == ("done", [], [True]), result.why
 
 

@@ -6,9 +6,10 @@ components pawl has temporarily stopped, with their version and flags, and which
 has drained. The host returns these records to the next process that claims it.
 
 That process restores the components before doing anything else, unless its own plan is about to
-complete their upgrade. It checks again before it exits, so that a refused or failed run leaves
-nothing down. This also covers components that the run itself stopped, because a run can fail
-between a stop and a start, be interrupted while stopping static pods, or lose its journal.
+complete their upgrade. It checks again if that step has to wait, and before it exits, so that a
+refused or failed run leaves nothing down. This also covers components that the run itself stopped,
+because a run can fail between a stop and a start, be interrupted while stopping static pods, or
+lose its journal.
 """
 
 from __future__ import annotations
@@ -28,6 +29,9 @@ from pawl.core.model.settings.layout import CONTAINERD, MANAGED_COMPONENTS
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 
 API_SERVER = "kube-apiserver"
+STALLED_SECONDS = 5.0
+"""The seconds for which an unfinished step can wait to resume before its components are restored.
+This outlasts a leader election."""
 
 
 class Recovery:
@@ -42,6 +46,7 @@ class Recovery:
         self._balancer_host = balancer.host if balancer else ""
         self._plan = plan
         self._tried: set[OutOfService] = set()
+        self._restored_wait: float | None = None
 
     @property
     def hosts(self) -> tuple[str, ...]:
@@ -69,9 +74,22 @@ class Recovery:
         for note in await self._executor.restore_components(ctx, outages):
             ctx.waiting(note)
 
+    def is_stalled(self, view: RunState, now: float) -> bool:
+        """Return whether a fault elsewhere keeps an unfinished step from resuming, and
+        `restore_stalled` has not run during this wait."""
+        since = view.waiting_since
+        if since is None or since == self._restored_wait or now - since < STALLED_SECONDS:
+            return False
+        return view.step(view.unhealthy_step).attempts > 0
+
+    async def restore_stalled(self, ctx: Context) -> None:
+        """Bring back the components of a step that cannot resume. It stops them again later."""
+        self._restored_wait = ctx.view().waiting_since
+        for note in await self.restore_all(ctx):
+            ctx.waiting(note)
+
     async def restore_all(self, ctx: Context) -> list[str]:
-        """Bring all out-of-service components back into service when the run ends early, and return
-        a message about each.
+        """Bring all out-of-service components back into service, and return a message about each.
 
         This includes components whose upgrade this run was going to complete, those that it stopped
         itself, and those that a process without the Lease has stopped since the run began.

@@ -276,6 +276,13 @@ class Runner:
                     continue
                 case Wait() if self._should_pause_for_approval(decision):
                     return await ending.end("paused", decision.why)
+                case Wait(unhealthy=True) if (
+                    not self._active.steps and self._recovery.is_stalled(view, now)
+                ):
+                    ctx = steps.context(steps.internal_step(RECOVERY_STEP), state)
+                    await self._recovery.restore_stalled(ctx)
+                    state = await self._cluster.observe_all(state)
+                    continue
                 case Wait() if decision.step not in self._active.steps:
                     self._journal.waiting(
                         decision.step,
