@@ -50,6 +50,20 @@ async def test_abort_reverts_the_kubelet_after_a_failed_cleanup(name: str, compo
 
 
 @virtual
+async def test_abort_fails_if_a_starting_api_server_cannot_rejoin_the_load_balancer() -> None:
+    cluster = SimCluster(**SMALL)
+    plan = build_plan(cluster, MINOR)
+    step = "control-plane/1.37.0/upgrade/cp-1"
+    error = PermanentError(Effect(step=step, name="start", target="cp-1/kube-apiserver"), "outage")
+    await run_plan(cluster, plan, hook=error)
+    await cluster.world.clock.sleep(90.0)  # The host's watchdog starts the API server.
+    request_abort(cluster)
+    assert (await run_plan(cluster, plan, hook=error)).outcome == "failed"
+    request_abort(cluster)
+    assert ((await run_plan(cluster, plan)).outcome, leftovers(cluster)) == ("aborted", set())
+
+
+@virtual
 async def test_rollback_uncordons_a_node_that_was_drained_but_not_changed() -> None:
     cluster = cluster_with(*HOOKS, containerd="1.7.28")
     plan = build_plan(cluster, Target(containerd="2.2.0"))

@@ -17,6 +17,7 @@ An API server that an operator drained stays drained.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 
 from msgspec.structs import replace
@@ -24,7 +25,7 @@ from msgspec.structs import replace
 from pawl.core.decision import leftovers
 from pawl.core.drain.execution import temporary_changes
 from pawl.core.drain.execution.node_markers import NODES
-from pawl.core.engine.context import HOSTS_ONLY, Context
+from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
 from pawl.core.engine.executor import OutOfService
 from pawl.core.model.actions import NodeAction, UpgradeControlPlaneNode, UpgradeNode
 from pawl.core.model.actions.api_server import ApiServerAction
@@ -228,8 +229,9 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
     notes += await temporary_changes.revert_changes(ctx, include_in_use=True)
     for host in _drained_hosts(state):
         if host in {*view.drained, *completed_hosts}:
-            await api_server.enter_balancer(ctx, host)
-            notes.append(f"Returned API server {host} to the load balancer.")
+            with suppress(WaitTimeout):  # A server that never becomes ready is listed at the end.
+                await api_server.enter_balancer(ctx, host)
+                notes.append(f"Returned API server {host} to the load balancer.")
         elif host in _api_server_hosts(plan):
             notes.append(f"API server {host} stays drained, because this run did not drain it.")
     if first_error is not None:
@@ -254,12 +256,10 @@ async def _observe_completely(ctx: Context) -> ClusterState:
 
 
 def _drained_hosts(state: ClusterState) -> list[str]:
-    """Return the hosts whose API server is ready but drained in the load balancer."""
-    return [
-        b.host
-        for b in state.balancer
-        if b.admin != "ready" and (server := state.api_server(b.host)) is not None and server.ready
-    ]
+    """Return the hosts whose API server is ready or starting, but drained."""
+    ready = {server.host for server in state.api_servers if server.ready}
+    drained = (b.host for b in state.balancer if b.admin != "ready")
+    return [h for h in drained if h in ready or state.installed(h, api_server.COMPONENT).up]
 
 
 def _api_server_hosts(plan: Plan) -> set[str]:
