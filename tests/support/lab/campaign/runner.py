@@ -21,6 +21,7 @@ from support.lab.campaign.schedule import HOSTS, Fault
 from support.lab.pawl_process import COMMAND_TIMEOUT_SECONDS, Event, Pawl
 
 RESTARTING_STEP = re.compile(r"/(upgrade|finalize)/cp-\d$")
+PRINTED_COMMAND = re.compile(r"(?:`|continue with: )pawl (run\b[^`\n]*)")
 MAX_COMMANDS = 3
 """How often pawl may stop after the same fault before the run counts as needing manual repair."""
 REACTION_SECONDS = 10
@@ -80,9 +81,9 @@ class Campaign:
             if outcome == "killed":
                 words = ("run",)
             else:
-                printed = re.findall(r"(?:`|continue with: )pawl (run\b[^`\n]*)", message)
+                printed = PRINTED_COMMAND.findall(message)
                 assert printed, f"pawl printed no command that continues the run: {message}"
-                words = shlex.split(printed[0])
+                words = shlex.split(printed[0].replace(f"--config {self._pawl.config}", ""))
                 await anyio.sleep(REACTION_SECONDS)
             entered = self.commands[list(self.injected)[-1]]
             entered.append(f"pawl {words[0]}")
@@ -112,7 +113,8 @@ class Campaign:
                 self._process = None
         if process.returncode == -9:
             outcome = "killed"
-        message += re.sub(r"\Aresuming .*", "", errors.read_text())  # an earlier attempt's advice
+        # Omit the progress lines, and the advice of an earlier attempt.
+        message += "\n" + re.sub(r"(?m)^(resuming|still running:) .*\n", "", errors.read_text())
         return "approval" if needs_approval else outcome, message.strip()
 
     def _record(self, event: Event) -> None:
