@@ -8,7 +8,7 @@ from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import RunListener
 from pawl.core.model.actions import MoveEtcdLeader, PointOfNoReturn, UpgradeControlPlaneNode
 from pawl.core.model.errors import Unreachable
-from pawl.core.model.events import AnyEvent, RunStarted
+from pawl.core.model.events import AnyEvent, RunStarted, StepDone
 from pawl.core.model.plan import Target
 from pawl.core.steps.etcd_links import link_blocker
 from pawl.simulator.cluster import SimCluster
@@ -48,6 +48,19 @@ async def test_broken_link_between_followers_blocks_the_step(target: Target, kin
     assert is_in_service(cluster)
     etcd.partitioned.clear()
     await resume_and_complete(cluster)
+
+
+@virtual
+async def test_run_that_waits_between_steps_names_the_broken_link_to_the_leader() -> None:
+    cluster = kubeadm_cluster(ETCD)
+
+    class Fault(RunListener):
+        def event(self, event: AnyEvent) -> None:
+            if isinstance(event, StepDone) and event.step.endswith("/upgrade/cp-2"):
+                cluster.world.etcd.partitioned = {"cp-1", "cp-2"}
+
+    result = await run_plan(cluster, build_plan(cluster, ETCD), listener=Fault())
+    assert "Likely cause: the link between etcd members cp-1 and cp-2 is down" in result.why
 
 
 @pytest.mark.parametrize(("stopping", "is_blocked"), [("etcd-2", True), ("etcd-4", False)])

@@ -12,6 +12,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.config import Config
+from pawl.core.ports.etcd import Etcd
 
 
 class OutOfService(NamedTuple):
@@ -43,6 +44,9 @@ class StepExecutor(Protocol):
     async def perform(self, action: Action, ctx: Context, /) -> str:
         """Execute a step's action, verify that the cluster reached the intended state, and return a
         message to record in the journal."""
+
+    async def link_blocker(self, etcd: Etcd, state: ClusterState, /) -> str | None:
+        """Return a message that names a broken link between etcd members, or None."""
 
     async def restore_components(
         self, ctx: Context, outages: Sequence[OutOfService], /

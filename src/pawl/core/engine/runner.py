@@ -35,7 +35,7 @@ from pawl.core.engine.finalizer import RunFinalizer
 from pawl.core.engine.host_outages import HostOutages
 from pawl.core.engine.monitors import Monitors
 from pawl.core.engine.prober_load import regulate_prober
-from pawl.core.engine.recovery import Recovery
+from pawl.core.engine.recovery import STALLED_SECONDS, Recovery
 from pawl.core.engine.run_journal import RunJournal, RunListener
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.engine.state_cache import StateCache
@@ -266,7 +266,8 @@ class Runner:
                 case Halt() if not self._active.steps:
                     if decision.outcome == "aborted":
                         return await ending.abort(view, state, decision.why)
-                    return await ending.end(decision.outcome, decision.why)
+                    why = await self._with_broken_link(decision.why, view, state)
+                    return await ending.end(decision.outcome, why)
                 case Start() if shortage := await steps.capacity_blocker(decision.step, state):
                     self._journal.waiting("", shortage)
                 case Start() if not steps.stop_reason() and steps.can_start(decision.step):
@@ -286,7 +287,7 @@ class Runner:
                 case Wait() if decision.step not in self._active.steps:
                     self._journal.waiting(
                         decision.step,
-                        decision.why,
+                        await self._with_broken_link(decision.why, view, state),
                         unhealthy=decision.unhealthy,
                         approval=decision.approval,
                     )
@@ -295,6 +296,16 @@ class Runner:
                 continue
             for_cluster = isinstance(decision, Wait) and decision.until is not None
             state = await self._cluster.refresh(state, for_cluster=for_cluster)
+
+    async def _with_broken_link(self, why: str, view: RunState, state: ClusterState) -> str:
+        """Add the broken link, if any, for which a running etcd member has stayed unhealthy."""
+        since = view.waiting_since
+        is_lasting = since is not None and self._ports.clock.now() - since >= STALLED_SECONDS
+        is_cut_off = any(m.version and not m.healthy for m in state.voters)
+        if not (state.etcd_access and is_lasting and is_cut_off):
+            return why
+        link = await self._executor.link_blocker(self._ports.etcd, state)
+        return f"{why} Likely cause: {link}" if link else why
 
     def _should_pause_for_approval(self, decision: Wait) -> bool:
         """Return whether the run is blocked only by a missing approval, and is configured to exit

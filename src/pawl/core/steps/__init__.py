@@ -21,6 +21,7 @@ from pawl.core.steps import (
     staging,  # noqa: F401
 )
 from pawl.core.steps.checkpoints import clock_blockers
+from pawl.core.steps.etcd_links import link_blocker
 from pawl.core.steps.executors import perform
 from pawl.core.steps.groups import rollout  # noqa: F401
 from pawl.core.steps.groups.control import restore_groups
@@ -31,6 +32,7 @@ from pawl.core.steps.staging import stage_ahead
 __all__ = [
     "clock_blockers",
     "delete_test_pods",
+    "link_blocker",
     "perform",
     "restore_components",
     "restore_groups",
