@@ -10,7 +10,7 @@ import pytest
 from pawl.core.engine.effects import Effect
 from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
-from support.sim.errors import MINOR, SMALL, PermanentError, leftovers, sweep
+from support.sim.errors import MINOR, SMALL, PermanentError, leftovers, power_loss_sweep, sweep
 from support.sim.faults import request_abort
 from support.sim.harness import build_plan, run_plan, virtual
 from support.sim.maintenance import HOOKS, cluster_with, history
@@ -21,6 +21,11 @@ from support.sim.rollback import roll_back
 @virtual
 async def test_resume_abort_and_rollback_recover_from_each_kind_of_error(scenario: str) -> None:
     assert await sweep(scenario, "rejected", exhaustive=False) == []
+
+
+@virtual
+async def test_step_returns_its_host_to_service_after_a_power_loss_at_any_effect() -> None:
+    assert await power_loss_sweep("kubeadm", "cp-2", steps_of="cp-2") == []
 
 
 @virtual

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Literal
 
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
-from pawl.core.engine.effects import Effect, EffectHook
+from pawl.core.engine.effects import Effect, EffectHook, NoHook
 from pawl.core.engine.run_journal import RunListener, read_run_state
 from pawl.core.engine.runner import StopRequest
 from pawl.core.model.errors import PawlError, Refused, StepFailed
@@ -231,6 +231,38 @@ def _fingerprint(cluster: SimCluster) -> str:
             state.add_ons,
         )
     )
+
+
+class PowerLoss(NoHook):
+    """An effect hook that reboots a host without warning, just before an effect."""
+
+    def __init__(self, cluster: SimCluster, effect: Effect, host: str) -> None:
+        self._world, self._pending = cluster.world, {effect: host}
+
+    async def before(self, effect: Effect) -> None:
+        if host := self._pending.pop(effect, ""):
+            self._world.reboot(host, 8.0)
+
+
+async def power_loss_sweep(scenario: str, host: str, steps_of: str) -> list[str]:
+    """Reboot `host` at each effect of the steps on the host `steps_of`. Return a message for each
+    step that then does not complete, even when resumed, or that leaves a component stopped."""
+    make, target = SCENARIOS[scenario]
+    cluster = make()
+    plan, problems, cases = build_plan(cluster, target), [], 0
+    steps = {s.id for s in plan.steps if s.action.host == steps_of and not s.action.NON_DISRUPTIVE}
+    async for start, effect in _effects(cluster, plan):
+        if effect.step not in steps:
+            continue
+        cluster, is_step, cases = start.restore(), effect.step.__eq__, cases + 1
+        ended = await _run_until(cluster, plan, is_step, PowerLoss(cluster, effect, host))
+        if ended.outcome == "failed":
+            resume(cluster)
+            ended = await _run_until(cluster, plan, is_step)
+        if ended.outcome != "interrupted" or "out of service" in ended.why:
+            problems.append(f"{effect}: {ended.why}")
+    assert cases, "no step matched"
+    return problems
 
 
 async def sweep(scenario: str, mode: Mode, *, exhaustive: bool) -> list[str]:

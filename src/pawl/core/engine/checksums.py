@@ -253,7 +253,7 @@ def _current_releases(
     components |= {
         (m.host, "kube-apiserver")
         for m in state.members
-        if m.host in upgraded_members and stacked.is_only_etcd_endpoint(m, state)
+        if m.host in upgraded_members and stacked.is_only_etcd_endpoint(m.host, state)
     }
     for action in (s.action for s in plan.steps):
         if isinstance(action, UpgradeControlPlaneNode):

@@ -74,13 +74,14 @@ class Recovery:
         for note in await self._executor.restore_components(ctx, outages):
             ctx.waiting(note)
 
-    def is_stalled(self, view: RunState, now: float) -> bool:
-        """Return whether a fault elsewhere keeps an unfinished step from resuming, and
+    def is_stalled(self, view: RunState, state: ClusterState, now: float) -> bool:
+        """Return whether the run waits for the cluster with a component out of service, and
         `restore_stalled` has not run during this wait."""
         since = view.waiting_since
         if since is None or since == self._restored_wait or now - since < STALLED_SECONDS:
             return False
-        return view.step(view.unhealthy_step).attempts > 0
+        is_stopped = any(it.stopped_by_pawl for host in state.hosts for it in host.installed)
+        return is_stopped or any(entry.admin != "ready" for entry in state.balancer)
 
     async def restore_stalled(self, ctx: Context) -> None:
         """Bring back the components of a step that cannot resume. It stops them again later."""

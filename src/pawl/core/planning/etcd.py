@@ -284,7 +284,7 @@ def _disruption(draft: Draft, member: EtcdMember) -> str:
     if minor_of(member.version or "") == ABORTS_REQUESTS_ON_STOP:
         impact += f"; etcd {ABORTS_REQUESTS_ON_STOP} can fail API writes that are in flight"
     pods = stacked.static_pods_of(host, state)
-    if not {"etcd", API_SERVER} <= set(pods) or not stacked.is_only_etcd_endpoint(member, state):
+    if not {"etcd", API_SERVER} <= set(pods) or not stacked.is_only_etcd_endpoint(host, state):
         return impact
     impact = f"{impact}; the API server on the same host restarts"
     return with_api_server_impact(impact, host, state, draft.config)

@@ -19,6 +19,7 @@ from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Context, WaitTimeout
 from pawl.core.model.actions import UpgradeControlPlaneNode
 from pawl.core.model.binaries import HostComponent
+from pawl.core.model.errors import Temporary
 from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.plural import counted
@@ -54,7 +55,7 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
         await nodes.drain_and_maintain(ctx, action, required=True)
         await nodes.run_kubeadm(ctx, host, action)
 
-    while await kubelet.needs_stop():
+    while await kubelet.needs_stop() or (kubelet.installed.up and _has_old_manifest(ctx, action)):
         await kubelet.prepare()
         await _stage_images(ctx, action)
         if is_untouched:
@@ -79,6 +80,9 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
             await kubelet.wait_until(partial(_unhealthy_reason, action, action.source))
             await static_pods.rejoin(ctx, host, pods, times=1)
     await kubelet.verify_checksum()
+    await wait_for_host(ctx, host)
+    if _has_old_manifest(ctx, action):
+        raise Temporary(f"a static pod on {host} started with its old manifest.", delay=1.0)
 
     await gather(partial(binaries.require_approved, ctx), action.installs(ctx.state))
     await static_pods.rejoin(ctx, host, pods, times=1)
@@ -113,6 +117,15 @@ def _pod_configurations(
         },
     )
     return new, old
+
+
+def _has_old_manifest(ctx: Context, action: UpgradeControlPlaneNode) -> bool:
+    """Return whether a manifest still has its old version or emulation. A reboot can start the new
+    kubelet before pawl has written the manifests."""
+    installed = partial(ctx.state.installed, action.host)
+    return bool(flags.emulated_minor(installed(api_server.COMPONENT).flags)) or any(
+        installed(change.component).selected_version != change.target for change in action.changes
+    )
 
 
 async def _stage_images(ctx: Context, action: UpgradeControlPlaneNode) -> None:

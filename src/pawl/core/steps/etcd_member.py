@@ -13,20 +13,21 @@ from functools import partial
 from pawl.core.engine.context import Context, WaitTimeout
 from pawl.core.model.actions import DefragmentEtcd, UpgradeEtcdMember
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
-from pawl.core.model.facts import etcd_flags, stacked
+from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Minor, minor_of
 from pawl.core.preflight import drift
 from pawl.core.steps import api_server, component, etcd_health, static_pods, v2_store
 from pawl.core.steps.executors import performs
+from pawl.core.steps.reachability import wait_for_host
 
 
 @performs(UpgradeEtcdMember)
 async def upgrade_etcd_member(action: UpgradeEtcdMember, ctx: Context) -> str:
     """Upgrade one etcd member. If an API server uses only this member, it is taken out of service
     until the member is back."""
-    host, member = action.host, ctx.state.member(action.host)
-    with_api_server = member is not None and stacked.is_only_etcd_endpoint(member, ctx.state)
+    host = (await wait_for_host(ctx, action.host)).name
+    with_api_server = action.leaves_balancer(ctx.state)
     try:
         await _restart(ctx, action, with_api_server)
     except StepFailed:
@@ -114,6 +115,8 @@ async def _start_api_server(ctx: Context, host: str) -> None:
 async def defragment_etcd(action: DefragmentEtcd, ctx: Context) -> str:
     """Defragment one etcd member, with the same safety checks as for stopping it."""
     host = action.host
+    if (found := ctx.state.host(host)) and found.ssh:
+        await wait_for_host(ctx, host)
     before = (await etcd_health.observe_members(ctx)).member(host)
     with_api_server = action.leaves_balancer(ctx.state)
     affected = ("etcd", api_server.COMPONENT) if with_api_server else ("etcd",)

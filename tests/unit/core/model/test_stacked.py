@@ -26,7 +26,7 @@ def test_api_server_that_uses_only_the_local_etcd_member_is_detected(
     member = state.members[0]
     flags = (f"--etcd-servers={servers}",)
     state = edits.installed(state, member.host, "kube-apiserver", flags=flags)
-    assert stacked.is_only_etcd_endpoint(member, state) is alone
+    assert stacked.is_only_etcd_endpoint(member.host, state) is alone
 
 
 def test_new_package_with_the_old_kubelet_running_is_half_complete() -> None:

@@ -49,8 +49,7 @@ class DefragmentEtcd(Action, frozen=True, kw_only=True, tag="defragment-etcd"):
     host: Name
 
     def leaves_balancer(self, state: ClusterState) -> bool:
-        member = state.member(self.host)
-        return member is not None and stacked.is_only_etcd_endpoint(member, state)
+        return stacked.is_only_etcd_endpoint(self.host, state)
 
     def during(self, state: ClusterState) -> ClusterState:
         if self.leaves_balancer(state):

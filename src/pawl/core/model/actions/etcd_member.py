@@ -71,8 +71,7 @@ class UpgradeEtcdMember(EtcdMemberAction, frozen=True, kw_only=True, tag="upgrad
         return super().rollout_seconds(state) + 2 * (milliseconds - 1000) / 1000
 
     def leaves_balancer(self, state: ClusterState) -> bool:
-        member = state.member(self.host)
-        return member is not None and stacked.is_only_etcd_endpoint(member, state)
+        return stacked.is_only_etcd_endpoint(self.host, state)
 
     def during(self, state: ClusterState) -> ClusterState:
         if self.leaves_balancer(state):

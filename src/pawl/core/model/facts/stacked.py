@@ -9,20 +9,20 @@ from __future__ import annotations
 
 from pawl.core.model.endpoints import LOOPBACK, host_and_port
 from pawl.core.model.facts import flags
-from pawl.core.model.facts.cluster import ClusterState, EtcdMember
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.layout import STATIC_PODS
 
 
-def is_only_etcd_endpoint(member: EtcdMember, state: ClusterState) -> bool:
-    """Return whether this etcd member is the only entry in the --etcd-servers flag of the API
-    server on the same host.
+def is_only_etcd_endpoint(name: str, state: ClusterState) -> bool:
+    """Return whether the etcd member on a host is the only entry in the --etcd-servers flag of the
+    API server on that host. The result is False while the host is unreachable.
 
     Stopping the member then also takes that API server out of service.
     """
-    in_use = state.installed(member.host, "kube-apiserver").flags
+    in_use = state.installed(name, "kube-apiserver").flags
     endpoints = (flags.value_of(in_use, "--etcd-servers") or "").split(",")
     hosts = {host_and_port(url)[0] for url in endpoints if url}
-    host = state.host(member.host)
+    host = state.host(name)
     return bool(hosts) and hosts <= {*LOOPBACK, host.address if host else ""}
 
 

@@ -301,7 +301,7 @@ def endpoints(facts: Facts) -> Iterator[Finding]:
         if (
             servers
             and "," not in servers
-            and not (local and stacked.is_only_etcd_endpoint(local, facts.state))
+            and not (local and stacked.is_only_etcd_endpoint(local.host, facts.state))
         ):
             yield finding(
                 "C011",
