@@ -65,7 +65,7 @@ def _kubeadm_upgrade(source: str, target: str, artifacts: str = "cluster") -> di
 _PYTHON_ONLY = ("tests/sim", "tests/property", "tests/unit", "tests/web")
 _REAL_SOFTWARE = ("tests/conformance", "tests/security")
 _REHEARSAL_INCIDENTS = "tests/slow/test_rehearsal_incidents.py"
-_FAULTS = _labs("faults_operator", "faults_etcd", "faults_replace")
+_ETCD_FAULTS = _labs("faults_etcd", "faults_replace")
 
 TEST = Tier(
     "Static checks, and the tests that need only Python",
@@ -74,13 +74,13 @@ TEST = Tier(
     newest=False,
 )
 CLUSTER = Tier(
-    "Conformance, security and browser tests, a killed kubeadm upgrade, and the fault suites",
+    "Conformance, security and browser tests, and faults during kubeadm and etcd upgrades",
     suites=(
         Suite("system", _PYTHON_ONLY, "system"),
         Suite("conformance", ("tests/slow", *_REAL_SOFTWARE), "not full"),
     ),
-    exclusive_labs=_labs("kubeadm_resume", "applications", "faults_control_plane"),
-    parallel_labs=_FAULTS,
+    exclusive_labs=_labs("kubeadm_resume", "applications"),
+    parallel_labs=_ETCD_FAULTS,
     artifacts="cluster",
     newest=False,
 )
@@ -221,7 +221,7 @@ SHARDS = {
     "faults": Tier(
         "The fault suites with the newest releases",
         exclusive_labs=_labs("faults_control_plane"),
-        parallel_labs=_FAULTS,
+        parallel_labs=(*_labs("faults_operator"), *_ETCD_FAULTS),
     ),
     "campaign": Tier(
         "Random faults during kubeadm upgrades and rollbacks, with eight seeds",
