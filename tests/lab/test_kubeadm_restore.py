@@ -43,11 +43,11 @@ def test_restore_completes_after_a_kill_in_each_phase(lab_maker: LabMaker, tmp_p
 
     def write(value: str) -> int:
         """Label a namespace, and return the revision of that write."""
-        command = f"label --overwrite namespace default written={value}"
-        return int(ssh(lab, "cp-1", *KUBECTL, command, "-o jsonpath={.metadata.resourceVersion}"))
+        ssh(lab, "cp-1", *KUBECTL, f"label --overwrite namespace default written={value}")
+        return int(read("resourceVersion"))
 
-    def read() -> str:
-        command = "get namespace default -o jsonpath={.metadata.labels.written}"
+    def read(field: str = "labels.written") -> str:
+        command = f"get namespace default -o jsonpath={{.metadata.{field}}}"
         return ssh(lab, "cp-1", *KUBECTL, command)
 
     write("before-snapshot")
