@@ -112,10 +112,15 @@ def test_random_faults_violate_no_guarantee(lab: Lab, tmp_path: Path, seed: int)
 
 
 def without_quorum_check(directory: Path) -> str:
-    """Copy pawl's source without its quorum check, and return a PYTHONPATH for the copy."""
+    """Copy pawl's source without its quorum check, and return a PYTHONPATH for the copy.
+
+    The last check before a stop is removed entirely. It also covers the other API servers, which
+    protects the quorum of stacked etcd.
+    """
     shutil.copytree(ROOT / "src/pawl", directory / "pawl")
-    with (directory / "pawl/core/steps/etcd_health.py").open("a") as module:
-        module.write("\n_quorum_blocker = lambda *_: None\n")
+    for name, function in (("etcd_health", "_quorum_blocker"), ("static_pods", "stop_blocker")):
+        with (directory / f"pawl/core/steps/{name}.py").open("a") as module:
+            module.write(f"\n{function} = lambda *_: None\n")
     return os.pathsep.join([str(directory), os.environ["PYTHONPATH"]])
 
 
@@ -131,7 +136,7 @@ def test_checker_detects_a_removed_quorum_check(lab: Lab, tmp_path: Path) -> Non
         run = PawlRun(pawl, hold=[f"after stop {host}/kube-apiserver", f"after stop {host}/etcd"])
         run.until_held()
         follower, start = min(set(HOSTS) - {host, cluster.leader()}), time.time()
-        with portal.wrap_async_context_manager(Chaos(lab).frozen(follower, "etcd")):
+        with portal.wrap_async_context_manager(Chaos(lab).power_loss(follower)):
             time.sleep(2 * checker.OBSERVABLE_SECONDS)
             run.go()
             run.until_held()
