@@ -277,8 +277,8 @@ class Runner:
                     continue
                 case Wait() if self._should_pause_for_approval(decision):
                     return await ending.end("paused", decision.why)
-                case Wait(unhealthy=True) if (
-                    not self._active.steps and self._recovery.is_stalled(view, state, now)
+                case Wait(unhealthy=True) if not self._active.steps and self._recovery.is_stalled(
+                    view, state, now
                 ):
                     ctx = steps.context(steps.internal_step(RECOVERY_STEP), state)
                     await self._recovery.restore_stalled(ctx)
