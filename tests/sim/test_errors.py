@@ -10,7 +10,15 @@ import pytest
 from pawl.core.engine.effects import Effect
 from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
-from support.sim.errors import MINOR, SMALL, PermanentError, leftovers, power_loss_sweep, sweep
+from support.sim.errors import (
+    MINOR,
+    SCENARIOS,
+    SMALL,
+    PermanentError,
+    leftovers,
+    power_loss_sweep,
+    sweep,
+)
 from support.sim.faults import request_abort
 from support.sim.harness import build_plan, run_plan, virtual
 from support.sim.maintenance import HOOKS, cluster_with, history
@@ -66,6 +74,20 @@ async def test_abort_fails_if_a_starting_api_server_cannot_rejoin_the_load_balan
     assert (await run_plan(cluster, plan, hook=error)).outcome == "failed"
     request_abort(cluster)
     assert ((await run_plan(cluster, plan)).outcome, leftovers(cluster)) == ("aborted", set())
+
+
+@virtual
+async def test_etcd_member_that_starts_late_is_not_rolled_back_below_the_cluster_version() -> None:
+    make, target = SCENARIOS["kubeadm-single"]
+    cluster, start = (
+        make(),
+        Effect(step="etcd/3.6.14/upgrade/cp-1", name="start", target="cp-1/etcd"),
+    )
+    ended = await run_plan(
+        cluster, build_plan(cluster, target), hook=PermanentError(start, "applied")
+    )
+    assert "the cluster version is already 3.6" in ended.why
+    assert leftovers(cluster) == set()
 
 
 @virtual

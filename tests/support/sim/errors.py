@@ -149,6 +149,9 @@ def leftovers(cluster: SimCluster) -> set[str]:
     """Return what is out of service in the simulated world, as pawl should describe it."""
     state, world, found = cluster.state(), cluster.world, set()
     for host in (h for h in world.hosts.values() if not h.group):
+        if not host.up:
+            found.add(f"host {host.name} is unreachable, so its components may be stopped")
+            continue
         for name, unit in host.units.items():
             if not unit.up:
                 found.add(f"{name} on {host.name} is not running")

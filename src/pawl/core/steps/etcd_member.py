@@ -77,6 +77,9 @@ async def _restart(ctx: Context, action: UpgradeEtcdMember, with_api_server: boo
         async with member.rollback(cause, rollback_blocker) as version:
             if is_only_api_server:
                 await _stop_api_server(ctx, host)
+            # A slow member may have started, and raised the cluster version, since the last check.
+            if reason := rollback_blocker(await ctx.observe(parts=etcd_health.ETCD)):
+                raise StepFailed(reason) from cause
             await member.restart_previous()
             if is_only_api_server:
                 await _start_api_server(ctx, host)
