@@ -133,7 +133,7 @@ def test_checker_detects_a_removed_quorum_check(lab: Lab, tmp_path: Path) -> Non
     may_fail("")
 
     with clients.running(), start_blocking_portal() as portal:
-        run = PawlRun(pawl, hold=[f"after stop {host}/kube-apiserver", f"after stop {host}/etcd"])
+        run = PawlRun(pawl, hold=[f"after stop {host}/kube-apiserver", f"before switch {host}/"])
         run.until_held()
         follower, start = min(set(HOSTS) - {host, cluster.leader()}), time.time()
         with portal.wrap_async_context_manager(Chaos(lab).power_loss(follower)):
