@@ -48,7 +48,10 @@ def ensure_bridge(lab: str, network: Network) -> None:
     """Create or repair the lab's bridge and assign the host's addresses to it."""
     bridge = network.bridge
     if bridge not in {link["ifname"] for link in _links()}:
-        run(["ip", "link", "add", bridge, "type", "bridge"])
+        # By default, a bridge takes the lowest MAC address of its ports. A machine that boots can
+        # then make the host unreachable until the ARP entries of the other machines expire.
+        mac = f"02:70:{network.gateway.packed.hex(':')}"
+        run(["ip", "link", "add", bridge, "address", mac, "type", "bridge"])
     run(["ip", "link", "set", bridge, "up", "alias", _ALIAS + lab])
     for address in (network.gateway, network.observer):  # the first is the default source
         run(["ip", "addr", "replace", f"{address}/24", "dev", bridge])
