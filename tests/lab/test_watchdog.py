@@ -1,4 +1,4 @@
-"""A kubeadm control plane node returns to service by itself when pawl dies after a stop."""
+"""A kubeadm control plane node returns to service automatically when pawl dies after a stop."""
 
 from __future__ import annotations
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from support.paths import ROOT
 
-PROGRAM = """
+SCRIPT = """
 import pathlib, subprocess
 from pawl.cli.main import main
 from pawl.core.verify.prober.process import start_detached
@@ -26,7 +26,7 @@ main(dispatch=command)
 
 def test_only_a_detached_run_inherits_the_password(tmp_path: Path) -> None:
     log, environment = tmp_path / "log", os.environ | {"PAWL_SUDO_PASSWORD": "secret"}
-    printed = subprocess.check_output([sys.executable, "-c", PROGRAM, log], env=environment)
+    printed = subprocess.check_output([sys.executable, "-c", SCRIPT, log], env=environment)
     assert (printed, log.read_bytes()) == (b"unset\n", b"secret\n")
 
 

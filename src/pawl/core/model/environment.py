@@ -1,4 +1,4 @@
-"""Keep the sudo password out of the environment of other programs."""
+"""Keep the sudo password out of the environment of child processes."""
 
 from __future__ import annotations
 
