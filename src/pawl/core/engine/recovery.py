@@ -34,6 +34,11 @@ STALLED_SECONDS = 5.0
 This outlasts a leader election."""
 
 
+def is_lasting_wait(view: RunState, now: float) -> bool:
+    """Return whether the run has waited for the cluster for at least `STALLED_SECONDS`."""
+    return view.waiting_since is not None and now - view.waiting_since >= STALLED_SECONDS
+
+
 class Recovery:
     """Restores the components that, according to their hosts, a pawl process stopped or drained
     from the load balancer."""
@@ -77,8 +82,7 @@ class Recovery:
     def is_stalled(self, view: RunState, state: ClusterState, now: float) -> bool:
         """Return whether the run waits for the cluster with a component out of service, and
         `restore_stalled` has not run during this wait."""
-        since = view.waiting_since
-        if since is None or since == self._restored_wait or now - since < STALLED_SECONDS:
+        if not is_lasting_wait(view, now) or view.waiting_since == self._restored_wait:
             return False
         is_stopped = any(it.stopped_by_pawl for host in state.hosts for it in host.installed)
         return is_stopped or any(entry.admin != "ready" for entry in state.balancer)

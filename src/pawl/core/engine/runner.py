@@ -35,7 +35,7 @@ from pawl.core.engine.finalizer import RunFinalizer
 from pawl.core.engine.host_outages import HostOutages
 from pawl.core.engine.monitors import Monitors
 from pawl.core.engine.prober_load import regulate_prober
-from pawl.core.engine.recovery import STALLED_SECONDS, Recovery
+from pawl.core.engine.recovery import Recovery, is_lasting_wait
 from pawl.core.engine.run_journal import RunJournal, RunListener
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.engine.state_cache import StateCache
@@ -100,6 +100,7 @@ class Runner:
             ports.journal, ports.clock, self._fence, run, listener or RunListener()
         )
         self._recovery = Recovery(self._fence, plan, ports.config.load_balancer, executor)
+        self._broken_links: dict[tuple[float | None, frozenset[str]], str | None] = {}
         self._active = ActiveSteps()
         self._completion = Completion(plan)
         self._cluster = StateCache(ports.observer, self._active, HostOutages(self._journal))
@@ -298,13 +299,18 @@ class Runner:
             state = await self._cluster.refresh(state, for_cluster=for_cluster)
 
     async def _with_broken_link(self, why: str, view: RunState, state: ClusterState) -> str:
-        """Add the broken link, if any, for which a running etcd member has stayed unhealthy."""
-        since = view.waiting_since
-        is_lasting = since is not None and self._ports.clock.now() - since >= STALLED_SECONDS
-        is_cut_off = any(m.version and not m.healthy for m in state.voters)
-        if not (state.etcd_access and is_lasting and is_cut_off):
+        """Add the broken link, if any, for which a running etcd member has stayed unhealthy.
+
+        A measurement takes several seconds, so it is reused while the same members are unhealthy.
+        """
+        cut_off = frozenset(m.host for m in state.voters if m.version and not m.healthy)
+        is_lasting = is_lasting_wait(view, self._ports.clock.now())
+        if view.paused or not (state.etcd_access and is_lasting and cut_off):
             return why
-        link = await self._executor.link_blocker(self._ports.etcd, state)
+        wait = (view.waiting_since, cut_off)
+        if wait not in self._broken_links:
+            self._broken_links = {wait: await self._executor.link_blocker(self._ports.etcd, state)}
+        link = self._broken_links[wait]
         return f"{why} Likely cause: {link}" if link else why
 
     def _should_pause_for_approval(self, decision: Wait) -> bool:

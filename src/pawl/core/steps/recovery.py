@@ -17,7 +17,6 @@ An API server that an operator drained stays drained.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import partial
 
 from msgspec.structs import replace
@@ -229,9 +228,11 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
     notes += await temporary_changes.revert_changes(ctx, include_in_use=True)
     for host in _drained_hosts(state):
         if host in {*view.drained, *completed_hosts}:
-            with suppress(WaitTimeout):  # A server that never becomes ready is listed at the end.
+            try:
                 await api_server.enter_balancer(ctx, host)
                 notes.append(f"Returned API server {host} to the load balancer.")
+            except WaitTimeout as error:  # A broken server must not prevent the abort.
+                notes.append(f"API server {host} is still out of service: {error}")
         elif host in _api_server_hosts(plan):
             notes.append(f"API server {host} stays drained, because this run did not drain it.")
     if first_error is not None:
