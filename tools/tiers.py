@@ -62,6 +62,20 @@ def _kubeadm_upgrade(source: str, target: str, artifacts: str = "cluster") -> di
     return {name: tier}
 
 
+def _campaign(seeds: tuple[int, ...], *other_tests: str) -> dict[str, Tier]:
+    """Return the shard for the seeds of the fault campaign that share one lab."""
+    name = f"campaign-{min(seeds)}-{max(seeds)}"
+    tests = (*(f"test_random_faults_violate_no_guarantee[{seed}]" for seed in seeds), *other_tests)
+    paths = tuple(f"tests/lab/test_fault_campaign.py::{test}" for test in tests)
+    tier = Tier(
+        f"Random faults during kubeadm upgrades and rollbacks, seeds {min(seeds)} to {max(seeds)}",
+        exclusive_labs=(Suite(name, paths),),
+        artifacts="cluster",
+        newest=False,
+    )
+    return {name: tier}
+
+
 _PYTHON_ONLY = ("tests/sim", "tests/property", "tests/unit", "tests/web")
 _REAL_SOFTWARE = ("tests/conformance", "tests/security")
 _REHEARSAL_INCIDENTS = "tests/slow/test_rehearsal_incidents.py"
@@ -223,12 +237,9 @@ SHARDS = {
         exclusive_labs=_labs("faults_control_plane"),
         parallel_labs=(*_labs("faults_operator"), *_ETCD_FAULTS),
     ),
-    "campaign": Tier(
-        "Random faults during kubeadm upgrades and rollbacks, with eight seeds",
-        exclusive_labs=_labs("fault_campaign"),
-        artifacts="cluster",
-        newest=False,
-    ),
+    **_campaign((3, 2, 1)),
+    **_campaign((6, 5, 4)),
+    **_campaign((8, 7), "test_checker_detects_a_removed_quorum_check"),
     "builds": Tier(
         "Building etcd and regenerating the release data from source",
         suites=(
