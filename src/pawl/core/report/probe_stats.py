@@ -8,7 +8,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 
 import msgspec
@@ -29,6 +29,9 @@ MIN_BASELINE_FAILURES = 5
 MIN_OUTAGE_SECONDS = 2.0
 """Seconds for which requests must keep failing to count as an outage. Shorter failures only miss
 the target for failed requests."""
+OUTAGE_GAP_SECONDS = 3.0
+"""Seconds without a failure that do not end an outage. If one server behind a load balancer fails,
+only every second or third request does."""
 IDLE_THRESHOLD = 30.0
 """Seconds without a request after which a probe counts as idle. Probes with a low request rate
 get a longer threshold."""
@@ -245,15 +248,13 @@ class ProbeAggregator:
         threshold = SLOW_MS + ((before and before.p90_ms) or 0.0)
         for ms in sorted(self._announced_ms, reverse=True):
             del times[bisect_right(times, ms) - 1]
-        outages, announced = (
-            merge_intervals((Interval(s, s + 1) for s in seconds), gap=1 / (rate or 1))
-            for seconds in (self._failed_seconds, self._announced_seconds)
-        )
+        interval = 1 / (rate or 1)
+        announced = merge_intervals((Interval(s, s + 1) for s in self._announced_seconds), interval)
         return ProbeStats(
             name=name,
             requests=len(times) + len(self._announced_ms),
             announced_failures=self._announced_failures,
-            outages=tuple(o for o in outages if o.seconds > MIN_OUTAGE_SECONDS),
+            outages=tuple(self._outages(interval)),
             announced_outages=announced,
             failed=self._failed,
             retried=self._retried,
@@ -280,6 +281,13 @@ class ProbeAggregator:
             buckets=self._buckets.buckets(),
             before=before,
         )
+
+    def _outages(self, interval: float) -> Iterator[Interval]:
+        """Yield the unannounced outages of a probe that sends every `interval` seconds."""
+        failures = merge_intervals((Interval(s, s + 1) for s in self._failed_seconds), interval)
+        for span in merge_intervals(failures, OUTAGE_GAP_SECONDS):
+            if sum(f.seconds for f in failures if span.contains(f.start)) > MIN_OUTAGE_SECONDS:
+                yield span
 
     def _slowest(self) -> list[Request]:
         return sorted(self._samples, key=lambda r: (r.ok, -r.ms))[:MAX_SAMPLES]
