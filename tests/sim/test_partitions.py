@@ -8,7 +8,7 @@ from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import RunListener
 from pawl.core.model.actions import MoveEtcdLeader, PointOfNoReturn, UpgradeControlPlaneNode
 from pawl.core.model.errors import Unreachable
-from pawl.core.model.events import AnyEvent, RunStarted, StepDone
+from pawl.core.model.events import AnyEvent, Paused, RunStarted, StepDone
 from pawl.core.model.plan import Target
 from pawl.core.steps.etcd_links import link_blocker
 from pawl.simulator.cluster import SimCluster
@@ -16,7 +16,7 @@ from pawl.simulator.world import World
 from support.groups import replacing
 from support.sim.clusters import CONTROL_PLANE, ETCD, FAST_POLICY
 from support.sim.faults import OnStepStart, resume_and_complete
-from support.sim.harness import Crash, EffectRecorder, build_plan, run_plan, virtual
+from support.sim.harness import RUN, Crash, EffectRecorder, build_plan, run_plan, virtual
 from support.sim.outcomes import is_in_service
 
 KUBERNETES = Target(kubernetes="1.37.0")
@@ -61,6 +61,23 @@ async def test_run_that_waits_between_steps_names_the_broken_link_to_the_leader(
 
     result = await run_plan(cluster, build_plan(cluster, ETCD), listener=Fault())
     assert "Likely cause: the link between etcd members cp-1 and cp-2 is down" in result.why
+
+
+@virtual
+async def test_broken_link_is_not_given_as_the_cause_of_a_requested_pause() -> None:
+    cluster = kubeadm_cluster(ETCD)
+
+    def pause() -> None:
+        cluster.journal.append(Paused(at=cluster.world.now, run=RUN, why="handover.", by="ana"))
+
+    class Fault(RunListener):
+        def event(self, event: AnyEvent) -> None:
+            if isinstance(event, StepDone) and event.step.endswith("/upgrade/cp-2"):
+                cluster.world.etcd.partitioned = {"cp-1", "cp-2"}
+                cluster.world.later(30.0, pause)
+
+    result = await run_plan(cluster, build_plan(cluster, ETCD), listener=Fault())
+    assert result.why.splitlines()[0] == "Paused by ana: handover."
 
 
 @pytest.mark.parametrize(("stopping", "is_blocked"), [("etcd-2", True), ("etcd-4", False)])

@@ -10,6 +10,7 @@ import pytest
 from pawl.core.report import evidence as ev
 from pawl.core.report.indicators import WRITES_LOST, Indicator, evaluate_indicators
 from pawl.core.report.measured import measure
+from pawl.core.report.probe_stats import ProbeAggregator
 from pawl.core.verify.prober.process import ProberProcess
 
 
@@ -266,3 +267,22 @@ def test_only_probe_files_that_overlap_the_interval_are_read(tmp_path: Path) -> 
     assert isinstance(truncated, ev.Unreadable)
     assert not list(prober.records(150.0, 199.0))
     assert {r.at // 100 for r in prober.records(105.0, 205.0)} == {1.0, 2.0}
+
+
+@pytest.mark.parametrize(
+    ("failures", "outages"),
+    [
+        pytest.param((2.5, 3.5, 5.0, 7.5, 8.5), [(2, 9)], id="one of two servers fails"),
+        pytest.param((2.0, 3.0, 4.0, 10.0), [(2, 5)], id="a later failure is separate"),
+        pytest.param((2.0, 5.0), [], id="two failures"),
+        pytest.param((2.0, 8.0, 14.0), [], id="isolated failures"),
+    ],
+)
+def test_repeated_failures_are_an_outage_even_if_other_requests_succeed(
+    failures: tuple[float, ...], outages: list[tuple[int, int]]
+) -> None:
+    requests = ProbeAggregator(0, 20)
+    for at in (number / 2 for number in range(40)):
+        status, error = (500, "status 500") if at in failures else (200, "")
+        requests.add(ev.Request(at=at, probe="api new", op="get", ms=9, status=status, error=error))
+    assert [(o.start, o.end) for o in requests.probe("api new", {}, (), 2).outages] == outages
