@@ -129,6 +129,20 @@ async def test_crash_loop_is_reported_early_with_its_log(
 
 
 @virtual
+async def test_full_disk_is_not_reported_as_a_kubelet_error() -> None:
+    class FullDisk(SimRuntime):
+        async def start(self, host: str, component: str, epoch: int) -> None:
+            raise StepFailed(f"`start-pod` failed on {host}: cp: No space left on device")
+
+    cluster = SimCluster(policy=POLICY, workers=1, kubeadm=True, etcd_version="3.6.14")
+    session = cluster.session()
+    session.runtime = FullDisk(session.process, session.hosts, packages=True)
+    result, _, _ = await run_with_output(cluster, session, Target(kubernetes="1.37.0"))
+    assert result.ended
+    assert result.ended.why.endswith("Next: free disk space on cp-1, then run `pawl run`.")
+
+
+@virtual
 async def test_journal_shows_the_current_wait_or_change() -> None:
     cluster = SimCluster(policy=POLICY, workers=1)
     cluster.world.never_ready.add(("etcd", "3.6.14"))

@@ -47,6 +47,8 @@ async def diagnose(
 ) -> Failure:
     """Read the log of a component that failed to start, and return a diagnosis. Call this before a
     rollback writes more lines to that log."""
+    if "No space left on device" in summary:  # The component's log would show unrelated errors.
+        return Failure(summary, f"free disk space on {host}, then run `pawl run`.")
     culprit = cause.culprit if isinstance(cause, StartFailed) else component
     source = f"{ctx.state.installed(host, culprit).log_hint} on {host}"
     try:

@@ -72,6 +72,15 @@ def test_previous_manifest_is_restored_and_the_next_change_is_rejected(host: Hos
     assert [host.guard("stop", "kubelet", "kubelet.service") for _ in range(2)] == [75, 0]
 
 
+def test_manifest_is_restored_on_a_full_disk(host: Host) -> None:
+    host.stop_pod()
+    full = host.at / "bin/cp"
+    full.write_text('#!/bin/sh\nfor last; do :; done; : >"$last"; exit 1')
+    full.chmod(0o755)
+    assert host.guard("start-pod", "etcd", host.manifest, "before") == 0
+    assert (host.manifest.read_text(), host.manifest.stat().st_nlink) == (host.original, 1)
+
+
 def test_new_manifest_is_used_after_the_new_kubelet_has_started(host: Host) -> None:
     host.stop_pod()
     assert host.guard("start", "kubelet", "kubelet.service") == 0

@@ -268,6 +268,12 @@ record_unit() {
 	arm
 }
 
+# copy_saved FILE DESTINATION [OPTION]: copy a saved file with cp. On a full disk, create a hard link, which needs no space.
+copy_saved() {
+	rm -f -- "$2"
+	cp ${3:+"$3"} -- "$1" "$2" || { ln -f -- "$1" "$2" 2>/dev/null && touch -- "$2"; }
+}
+
 recover() { # COMPONENT UNIT
 	[ -e "$stopped/$1/record" ] || return 0
 	[ "$1" != kubelet ] || rm -f -- "$stopped"/*/forward
@@ -289,7 +295,7 @@ recover() { # COMPONENT UNIT
 	fi
 	find "$stopped/$1/flags" -type f -printf '/%P\n' 2>/dev/null | while IFS= read -r flags; do
 		[ "$(digest "$stopped/$1/flags$flags")" != "$(digest "$flags")" ] || continue
-		cp -- "$stopped/$1/flags$flags" "$flags.pawl" # without -p, because systemd detects only a newer mtime
+		copy_saved "$stopped/$1/flags$flags" "$flags.pawl" # without -p, because systemd detects only a newer mtime
 		install_file "$flags" "$flags.pawl"
 	done
 	start "$1" "$2"
@@ -300,7 +306,7 @@ start_pod() { # COMPONENT MANIFEST pod|before
 	if [ ! -e "$2" ]; then
 		[ -e "$stopped/$1/$3.yaml" ] || fail 74 "$2 does not exist, and there is no saved copy"
 		new=$(dirname -- "$2")/.$1.pawl # the kubelet ignores dot files
-		cp --preserve=all -- "$stopped/$1/$3.yaml" "$new"
+		copy_saved "$stopped/$1/$3.yaml" "$new" --preserve=all
 		flush "$new"
 		mv -f -- "$new" "$2"
 		flush "$(dirname -- "$2")"
