@@ -24,7 +24,7 @@ from support.lab.campaign.runner import Campaign, lab_clients, log
 from support.lab.campaign.schedule import HOSTS, schedule
 from support.lab.discovery import initialized_pawl
 from support.lab.fault_injection import NEW as NEW_ETCD
-from support.lab.fault_injection import Cluster, upgrade_order
+from support.lab.fault_injection import Cluster, eventually, upgrade_order
 from support.lab.health import wait_until_healthy
 from support.lab.journal_checks import may_fail
 from support.lab.kubeadm import KUBECTL, images
@@ -68,7 +68,11 @@ def assert_runs(cluster: Cluster, kubernetes: str, etcd: str) -> None:
     wait_until_healthy(cluster.lab)
     components = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
     expected = {f"etcd:{etcd}-0", *(f"{name}:v{kubernetes}" for name in components)}
-    assert images(cluster, "kube-system", "tier=control-plane") == expected
+    # A kubelet that could not reach the API updates its mirror pods up to 90 seconds later.
+    eventually(
+        f"the static pods have the images {sorted(expected)}",
+        lambda: images(cluster, "kube-system", "tier=control-plane") == expected,
+    )
     nodes = json.loads(cluster.ssh(HOSTS[0], *KUBECTL, "get", "nodes", "-o", "json"))["items"]
     assert {n["status"]["nodeInfo"]["kubeletVersion"] for n in nodes} == {f"v{kubernetes}"}
     assert [n["metadata"]["name"] for n in nodes if n["spec"].get("unschedulable")] == []
