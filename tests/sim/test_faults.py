@@ -699,16 +699,30 @@ async def test_abort_of_a_killed_run_completes_the_interrupted_step() -> None:
     assert cluster.world.violations == []
 
 
+class KillOnceDrained(EffectRecorder):
+    async def after(self, effect: Effect) -> None:
+        if effect.name == "drain-balancer":
+            raise Crash
+
+
+@virtual
+async def test_abort_names_a_drained_api_server_that_is_not_ready() -> None:
+    cluster = fast_cluster()
+    plan = build_plan(cluster, CONTROL_PLANE)
+    with pytest.raises(Crash):
+        await run_plan(cluster, plan, hook=KillOnceDrained(), holder="killed")
+    (drained,) = [b.host for b in cluster.state().balancer if b.admin != "ready"]
+    cluster.world.unready.add(drained)
+    cluster.journal.append(Aborted(at=0.0, run=RUN, why="enough.", by="test"))
+    result = await run_plan(cluster, plan, holder="aborting")
+    assert result.outcome == "aborted"
+    assert f"API server {drained} is still out of service" in result.why
+
+
 @virtual
 async def test_abort_reenables_only_the_backends_that_the_run_drained() -> None:
     cluster = fast_cluster()
     plan = build_plan(cluster, CONTROL_PLANE)
-
-    class KillOnceDrained(EffectRecorder):
-        async def after(self, effect: Effect) -> None:
-            if effect.name == "drain-balancer":
-                raise Crash
-
     with pytest.raises(Crash):
         await run_plan(cluster, plan, hook=KillOnceDrained(), holder="killed")
     (drained_by_run,) = [b.host for b in cluster.state().balancer if b.admin != "ready"]
@@ -731,11 +745,6 @@ async def test_plan_that_needs_a_drained_server_requires_an_abort_first() -> Non
     cluster = fast_cluster()
     forward = Target(kubernetes="1.37.0", etcd="3.6.14")
     plan = build_plan(cluster, forward)
-
-    class KillOnceDrained(EffectRecorder):
-        async def after(self, effect: Effect) -> None:
-            if effect.name == "drain-balancer" and "finalize" in effect.step:
-                raise Crash
 
     with pytest.raises(Crash):
         await run_plan(cluster, plan, hook=KillOnceDrained(), holder="killed")

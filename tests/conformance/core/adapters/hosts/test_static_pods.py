@@ -262,11 +262,16 @@ async def test_copy_of_a_manifest_is_reported(
 async def test_unresponsive_container_runtime_is_reported(
     connections: Connections, layout: LayoutConfig, server: SshConfig
 ) -> None:
-    """Regression test: pods that could not be listed were reported as starting."""
+    """Regression test: pods that could not be listed were reported as starting or as failed."""
     crictl = Path(server.key).parent / "sshd-bin/crictl"
     crictl.write_text("#!/bin/sh\necho 'dial unix: no such file' >&2\nexit 1\n")
     with pytest.raises(Unreachable, match="dial unix"):
         await HostReader(connections, layout, "/nonexistent", 10.0).read(H1)
+    pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
+    with pytest.raises(Unreachable, match=r"dial unix.*check the container runtime"):
+        await pods.running_checksum("h1", "etcd")
+    with pytest.raises(Unreachable, match=r"dial unix.*check the container runtime"):
+        await pods.start("h1", "etcd", 1)
 
 
 @pytest.mark.parametrize(

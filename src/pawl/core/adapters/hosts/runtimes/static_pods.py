@@ -26,7 +26,7 @@ from pawl.core.adapters.hosts.runtimes.manifest import Manifest
 from pawl.core.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
 from pawl.core.adapters.hosts.runtimes.units import Units
 from pawl.core.adapters.hosts.ssh import SshHosts
-from pawl.core.model.errors import StepFailed, Temporary
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import FileChecksums
 from pawl.core.model.facts.images import image_of
 from pawl.core.model.packages import Capability
@@ -299,10 +299,22 @@ class StaticPods:
         self, host: str, component: str, script: str, *more: str, seconds: float = 0.0
     ) -> str:
         """Run a read-only script on a host to inspect a static pod, and return its output. The
-        script must start with the shared shell code in `_CRICTL`."""
+        script must start with the shared shell code in `_CRICTL`.
+
+        Raises:
+            Unreachable: The script failed, for example because the container runtime did not
+                respond. The pod may be healthy, so the step is retried instead of rolled back.
+        """
         node = (await self._hosts.connections.inventory.find(host)).node_name
         argv = ["/bin/sh", "-c", script, "sh", component, f"{component}-{node}", *more]
-        return await self._hosts.query(host, argv, seconds=seconds)
+        timeout = seconds or self._hosts.call_seconds
+        result = await self._hosts.connections.query(host, argv, timeout=timeout)
+        if result.code != 0:
+            raise Unreachable(
+                f"the {component} pod on {host} cannot be inspected ({result.error_line}); check "
+                "the container runtime on the host"
+            )
+        return result.out
 
     async def _manifest(self, host: str, component: str) -> Manifest:
         """Return the manifest that a static pod will use at its next start. This is pawl's edited

@@ -6,6 +6,7 @@ running() { # print the IDs of the running containers of the pod
 		--label "io.kubernetes.pod.name=$pod" --label "io.kubernetes.container.name=$component"
 }
 pid() { # print the host PID of the main process of the container
-	id=$(running | head -n 1)
+	ids=$(running) || return
+	id=${ids%%[[:space:]]*}
 	[ -z "$id" ] || crictl inspect --output go-template --template '{{.info.pid}}' "$id"
 }
