@@ -746,8 +746,13 @@ async def test_plan_that_needs_a_drained_server_requires_an_abort_first() -> Non
     forward = Target(kubernetes="1.37.0", etcd="3.6.14")
     plan = build_plan(cluster, forward)
 
+    class KillWhileFinalizing(EffectRecorder):
+        async def after(self, effect: Effect) -> None:
+            if effect.name == "drain-balancer" and "finalize" in effect.step:
+                raise Crash
+
     with pytest.raises(Crash):
-        await run_plan(cluster, plan, hook=KillOnceDrained(), holder="killed")
+        await run_plan(cluster, plan, hook=KillWhileFinalizing(), holder="killed")
     assert "PAWL-C008" in [f.code for f in build_plan(cluster, forward).findings]
     back = Target(kubernetes="1.36.0", etcd="3.5.33")
     with pytest.raises(Refused, match="pawl runs abort"):
