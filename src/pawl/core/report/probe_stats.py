@@ -29,6 +29,9 @@ MIN_BASELINE_FAILURES = 5
 MIN_OUTAGE_SECONDS = 2.0
 """Seconds for which requests must keep failing to count as an outage. Shorter failures only miss
 the target for failed requests."""
+HANG_MS = 5000.0
+"""Added latency in milliseconds at which a successful request counts toward an outage. With their
+default settings, the control plane's leader election clients time out after this long."""
 OUTAGE_GAP_SECONDS = 3.0
 """Seconds without a failure that do not end an outage. If one server behind a load balancer fails,
 only every second or third request does."""
@@ -84,7 +87,7 @@ class ProbeStats(msgspec.Struct, frozen=True, kw_only=True):
         before: The baseline, or None if there were too few requests before the run.
         announced_failures: The part of `failed` that occurred during announced downtime. The
             latency statistics exclude failed and delayed requests during that time.
-        outages: The unannounced periods in which requests kept failing, in whole seconds.
+        outages: The unannounced periods in which requests kept failing or hung, in whole seconds.
         announced_outages: The periods of announced downtime in which requests failed or waited.
     """
 
@@ -204,6 +207,7 @@ class ProbeAggregator:
         self._buckets, self._activity = LatencyBuckets(start, end), ProbeActivity()
         self._stalled = self._failed = self._retried = 0
         self._failed_seconds = set[int]()
+        self._hung_ms: dict[int, float] = {}
         self._rules, self._errors = Counter[str](), Counter[str]()
         self._samples: list[Request] = []
         self._baseline_failed = 0
@@ -223,6 +227,8 @@ class ProbeAggregator:
             self._announced_seconds.update(range(int(r.at), int(until) + 1))
         elif r.error:
             self._failed_seconds.add(int(r.at))
+        elif r.ms > HANG_MS:
+            self._hung_ms[int(r.at)] = max(r.ms, self._hung_ms.get(int(r.at), 0.0))
         if r.error:
             self._failed += 1
             self._errors[r.error] += 1
@@ -245,7 +251,7 @@ class ProbeAggregator:
         """Return the request statistics of the probe. `control` maps each second to the longest
         delay inside the probing process itself, in milliseconds."""
         times, before = self._buckets.all_ms(), self._baseline()
-        threshold = SLOW_MS + ((before and before.p90_ms) or 0.0)
+        usual_ms = (before and before.p90_ms) or 0.0
         for ms in sorted(self._announced_ms, reverse=True):
             del times[bisect_right(times, ms) - 1]
         interval = 1 / (rate or 1)
@@ -254,12 +260,12 @@ class ProbeAggregator:
             name=name,
             requests=len(times) + len(self._announced_ms),
             announced_failures=self._announced_failures,
-            outages=tuple(self._outages(interval)),
+            outages=merge_intervals(self._outages(interval, usual_ms)),
             announced_outages=announced,
             failed=self._failed,
             retried=self._retried,
             stalled=self._stalled,
-            over_threshold=len(times) - bisect_right(times, threshold),
+            over_threshold=len(times) - bisect_right(times, usual_ms + SLOW_MS),
             lost_seconds=len(self._failed_seconds),
             idle_seconds=self._activity.idle_seconds(self._start, self._end, holes, rate),
             p50_ms=percentile(times, 0.5),
@@ -282,12 +288,18 @@ class ProbeAggregator:
             before=before,
         )
 
-    def _outages(self, interval: float) -> Iterator[Interval]:
-        """Yield the unannounced outages of a probe that sends every `interval` seconds."""
-        failures = merge_intervals((Interval(s, s + 1) for s in self._failed_seconds), interval)
+    def _outages(self, interval: float, usual_ms: float) -> Iterator[Interval]:
+        """Yield the unannounced outages of a probe that sends every `interval` seconds.
+
+        An outage lasts until the requests that hung during it receive their responses.
+        """
+        hung = {s: s + ms // 1000 for s, ms in self._hung_ms.items() if ms > usual_ms + HANG_MS}
+        seconds = self._failed_seconds | hung.keys()
+        failures = merge_intervals((Interval(s, s + 1) for s in seconds), interval)
         for span in merge_intervals(failures, OUTAGE_GAP_SECONDS):
             if sum(f.seconds for f in failures if span.contains(f.start)) > MIN_OUTAGE_SECONDS:
-                yield span
+                ends = (end for second, end in hung.items() if span.contains(second))
+                yield Interval(span.start, max([span.end, *ends]))
 
     def _slowest(self) -> list[Request]:
         return sorted(self._samples, key=lambda r: (r.ok, -r.ms))[:MAX_SAMPLES]

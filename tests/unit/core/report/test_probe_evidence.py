@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
@@ -285,4 +286,23 @@ def test_repeated_failures_are_an_outage_even_if_other_requests_succeed(
     for at in (number / 2 for number in range(40)):
         status, error = (500, "status 500") if at in failures else (200, "")
         requests.add(ev.Request(at=at, probe="api new", op="get", ms=9, status=status, error=error))
+    assert [(o.start, o.end) for o in requests.probe("api new", {}, (), 2).outages] == outages
+
+
+@pytest.mark.parametrize(
+    ("hung", "usual_ms", "outages"),
+    [
+        pytest.param(range(2, 12), 9, [(2, 12)], id="a frozen server responds afterward"),
+        pytest.param((3,), 9, [], id="one slow request"),
+        pytest.param((), 6000, [], id="the service is always slow"),
+    ],
+)
+def test_requests_that_hang_are_an_outage_even_if_they_succeed(
+    hung: Sequence[int], usual_ms: float, outages: list[tuple[int, int]]
+) -> None:
+    requests = ProbeAggregator(0, 20)
+    for at in (number / 2 for number in range(-20, 40)):
+        ms = (12 - at) * 1000 if at in hung else usual_ms
+        add = requests.add_baseline if at < 0 else requests.add
+        add(ev.Request(at=at, probe="api new", op="get", ms=ms, status=200))
     assert [(o.start, o.end) for o in requests.probe("api new", {}, (), 2).outages] == outages
