@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -26,6 +29,18 @@ def output_of(job: subprocess.Popen[str], code: int = 0) -> str:
     return text
 
 
+def acknowledge_release_notes(forge: Forge, comment: str) -> None:
+    """Run the commands from a pull request comment in the working copy, and push the result."""
+    commands = re.findall(r"pawl check changelog [^`]* --ack \S+", comment)
+    assert commands, "without SSH, the notes about the kubelet need a review"
+    for command in commands:
+        argv = [sys.executable, "-m", *shlex.split(command), "--by=ben", "--note=not affected"]
+        subprocess.run(argv, cwd=forge.work, check=False)  # fails while other notes are open
+    forge.git("add", "--all")
+    forge.git("commit", "--quiet", "--message=dev: review the release notes", by="ben")
+    forge.git("push", "--quiet", "origin", "HEAD:main")
+
+
 def test_merge_replaces_every_machine_and_survives_a_killed_runner(
     lab_maker: LabMaker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -38,6 +53,7 @@ def test_merge_replaces_every_machine_and_survives_a_killed_runner(
     instances, member_ids = aws.instances().keys(), cluster.member_ids()
 
     forge.merge("dev", NEW, NEW_ETCD)
+    acknowledge_release_notes(forge, output_of(forge.job("plan", "envs/dev"), code=2))
     assert "module.web" in output_of(forge.job("plan", "envs/dev"))
     runner = forge.job("apply", "envs/dev", "--no-probe")
     while aws.instances().keys() == instances:
