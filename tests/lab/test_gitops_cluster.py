@@ -30,15 +30,13 @@ def output_of(job: subprocess.Popen[str], code: int = 0) -> str:
 
 
 def acknowledge_release_notes(forge: Forge, comment: str) -> None:
-    """Run the commands from a pull request comment in the working copy, and push the result."""
+    """Run the commands from a pull request comment on a runner, as the comment instructs."""
     commands = re.findall(r"pawl check changelog [^`]* --ack \S+", comment)
     assert commands, "without SSH, the notes about the kubelet need a review"
+    assert "Acknowledge release notes on the runner" in comment
     for command in commands:
         argv = [sys.executable, "-m", *shlex.split(command), "--by=ben", "--note=not affected"]
-        subprocess.run(argv, cwd=forge.work, check=False)  # fails while other notes are open
-    forge.git("add", "--all")
-    forge.git("commit", "--quiet", "--message=dev: review the release notes", by="ben")
-    forge.git("push", "--quiet", "origin", "HEAD:main")
+        subprocess.run(argv, cwd=forge.checkout(), check=False)  # fails while notes remain
 
 
 def test_merge_replaces_every_machine_and_survives_a_killed_runner(

@@ -91,6 +91,12 @@ def _lines(p: Proposal) -> Iterator[str]:
         yield ""
         yield from (f"- {markdown(r)}" for r in similar_findings.merge_reasons(p.refused))
         yield ""
+        if any(blocker.code == "PAWL-K001" for blocker in p.blockers):
+            yield (
+                "Acknowledge release notes on the runner, because pawl records them in the "
+                "environment's state directory. Then run this job again."
+            )
+            yield ""
     elif p.nothing:
         yield "The cluster already runs these versions, so merging does not start an upgrade."
         yield ""
