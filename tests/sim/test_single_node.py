@@ -47,7 +47,8 @@ async def test_only_node_is_upgraded_with_its_pods_in_place(
     cluster = wiki_on(node, control_planes, workers)
     pods = set(cluster.world.pods.pods)
     plan = plan_with_drain_forecast(cluster, UPGRADE)
-    assert plan.downtime == ()
+    assert [(d.workload, d.cause) for d in plan.downtime] == [("home/Deployment/wiki", "kubelet")]
+    assert "App downtime" not in overview.text(plan)
     assert ("  Drains " in overview.text(plan)) is bool(workers)
     assert "PAWL-N007" in {f.code for f in plan.findings}
     ended = await run_plan(cluster, plan)

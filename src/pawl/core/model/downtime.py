@@ -6,7 +6,7 @@ from typing import Literal
 
 import msgspec
 
-DowntimeCause = Literal["eviction", "node-bound", "switchover", "leader-election"]
+DowntimeCause = Literal["eviction", "node-bound", "switchover", "leader-election", "kubelet"]
 
 
 class AnnouncedDowntime(msgspec.Struct, frozen=True, kw_only=True, order=True):
@@ -21,7 +21,8 @@ class AnnouncedDowntime(msgspec.Struct, frozen=True, kw_only=True, order=True):
         cause: "eviction" if its last Ready pod stops before a replacement is Ready, "node-bound"
             if that pod must wait for its own node, or "switchover" if an operator replaces a
             primary, which interrupts writes although other pods stay Ready. "leader-election"
-            permits the eviction of a leader whose rolling restart stalls.
+            permits the eviction of a leader whose rolling restart stalls. "kubelet" if its node is
+            upgraded without a drain, because a new kubelet can restart pods or mark them unready.
         seconds: The predicted duration of one outage.
         nodes: The drained nodes that ran the affected pods when the plan was made.
         services: The Services that select the workload, as "namespace/Service/name".
@@ -37,8 +38,8 @@ class AnnouncedDowntime(msgspec.Struct, frozen=True, kw_only=True, order=True):
 
     @property
     def is_predicted(self) -> bool:
-        """Return whether the outage is likely. Most pods are also Ready while on standby."""
-        return self.cause != "leader-election"
+        """Return whether the outage is likely, rather than only possible."""
+        return self.cause not in ("leader-election", "kubelet")
 
     def covers(self, subject: str) -> bool:
         """Return whether this explains an outage of a workload or Service (namespace/Kind/name)."""

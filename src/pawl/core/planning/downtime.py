@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from pawl.core.drain.planning.forecast import DrainForecast
+from pawl.core.model.actions import MaintainNode
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.durations import format_duration
 from pawl.core.model.findings import Finding
@@ -37,7 +38,10 @@ def announce_downtime(
         if s.action.maintenance.reboot != "never" or s.action.maintenance.containerd
     }
     stopped = (d for d in moves.undrained if restarted.intersection(d.nodes))
-    return tuple(map(complete, {d.workload: d for d in (*moves.downtime, *stopped)}.values()))
+    upgraded = {s.action.node for s in steps if not isinstance(s.action, MaintainNode)}
+    possible = (replace(d, cause="kubelet") for d in moves.undrained if upgraded & set(d.nodes))
+    worst = {d.workload: d for d in (*possible, *moves.downtime, *stopped)}
+    return tuple(map(complete, worst.values()))
 
 
 def with_downtime(
