@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import shutil
 import sys
 from collections.abc import Sequence
 from typing import Annotated, Any
@@ -343,6 +344,8 @@ def env(*, name: Name = DEFAULT) -> None:
         raise PawlError(f"lab {name} has no AWS emulator; create a lab with `--layout immutable`")
     for variable, value in Account(lab.dir).environment.items():
         print(f"export {variable}={shlex.quote(value)}")
+    if tofu := shutil.which("tofu"):  # tools/setup may have installed it in pawl's cache
+        print(f'export PATH="$PATH":{shlex.quote(os.path.dirname(tofu))}')
 
 
 @app.command

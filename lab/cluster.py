@@ -307,6 +307,11 @@ class Lab:
             if any(m.role == "worker" for m in nodes):
                 self._await_nodes(prober, nodes, progress)
             self._await_add_ons(prober, balancer)
+            if lab.layout == "immutable":  # `pawl init --no-ssh` reads the API servers' flags there
+                for m in (m for m in machines if m.role == "control-plane"):
+                    path = f"/api/v1/namespaces/kube-system/pods/kube-apiserver-{m.name}"
+                    read = partial(prober.request, balancer, "GET", path)
+                    wait(f"the API server's mirror pod on {m.name}", read, interval=1)
             if lab.scrape:
                 progress.enter("monitoring", monitoring.url(lab))
                 self._await_scrapes(prober)

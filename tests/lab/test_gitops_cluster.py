@@ -36,7 +36,7 @@ def acknowledge_release_notes(forge: Forge, comment: str) -> None:
     assert "Acknowledge release notes on the runner" in comment
     for command in commands:
         argv = [sys.executable, "-m", *shlex.split(command), "--by=ben", "--note=not affected"]
-        subprocess.run(argv, cwd=forge.checkout(), check=False)  # fails while notes remain
+        subprocess.run(argv, cwd=forge.checkout(), check=True)
 
 
 def test_merge_replaces_every_machine_and_survives_a_killed_runner(

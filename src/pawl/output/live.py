@@ -9,6 +9,7 @@ import contextlib
 import os
 import re
 import sys
+import textwrap
 import time
 from collections import defaultdict
 from collections.abc import Callable
@@ -57,6 +58,8 @@ between similar wait messages."""
 MAX_ACTIVE_LINES = 10
 """The maximum number of active steps in the live view, so that it fits a terminal with 24 rows.
 The steps that have run longest are shown."""
+MAX_DETAILED_STEPS = 3
+"""The number of active steps up to which a long status gets two lines of its own."""
 _DETAILS = re.compile(r"\d+|(?s:[;(].*)")
 """Matches the numbers and trailing details in a wait message. They are ignored when deciding
 whether a step is still waiting for the same reason."""
@@ -365,17 +368,22 @@ class LiveView(RunListener):
         return Group(*lines, footer, *(note for note in notes if note))
 
     def _step_line(self, step: str, seconds: float) -> Text:
-        """Return the progress line for one step. The step's status comes last, so that a narrow
-        terminal truncates only the status."""
+        """Return the progress line for one step. A status that does not fit moves below the step,
+        or is truncated if many steps are active."""
         status = (self._why.get(step) or self._effect.get(step, "")).partition("\n")[0]
-        return Text.assemble(
+        line = Text.assemble(
             cast(Text, self._spinner.render(time.monotonic())),
             (f" {step}", "bold"),
             (f"  {format_duration(round(seconds))}  ", "dim"),
-            (status, "yellow"),
             no_wrap=True,
             overflow="ellipsis",
         )
+        width = self._console.width
+        if len(line) + len(status) > width and len(self._started) <= MAX_DETAILED_STEPS:
+            line.rstrip()
+            rows = textwrap.wrap(status, max(width - 4, 1), max_lines=2, placeholder="…")
+            status = "".join(f"\n    {row}" for row in rows)
+        return line.append(status, "yellow")
 
 
 def screen_for(output: str, plan: Plan, done: set[str]) -> JsonLines | PlainLines | LiveView:

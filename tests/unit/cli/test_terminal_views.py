@@ -53,7 +53,7 @@ def live_lines(view: LiveView) -> list[str]:
 
 def test_live_view_has_one_line_per_active_step_and_truncates_only_its_status() -> None:
     view = LiveView(PLAN, set(), Console(file=io.StringIO()))
-    steps = sorted(STAGING, key=len)[-2:]
+    steps = sorted(STAGING, key=len)[-5:]
     for step in steps:
         view.event(StepStarted(at=5.0, run="r", step=step, attempt=1))
         view.progress(step, "waiting " * 30)
@@ -63,6 +63,17 @@ def test_live_view_has_one_line_per_active_step_and_truncates_only_its_status() 
     assert f"0/{len(PLAN.steps)} steps" in progress_bar
     view.event(StepDone(at=6.0, run="r", step=steps[0]))
     assert [line.split()[1] for line in live_lines(view)[:-1]] == steps[1:]
+
+
+def test_live_view_shows_a_long_status_below_the_only_active_step() -> None:
+    view = LiveView(PLAN, set(), Console(file=io.StringIO(), width=80))
+    step = max(STAGING, key=len)
+    why = "waiting for the load balancer to stop sending new connections to i-e0cacfca612b26432."
+    view.event(StepStarted(at=5.0, run="r", step=step, attempt=1))
+    view.progress(step, why)
+    title, *status, _ = live_lines(view)
+    assert step in title
+    assert " ".join(line.strip() for line in status) == why
 
 
 def test_live_view_fits_the_terminal_when_many_steps_are_active() -> None:

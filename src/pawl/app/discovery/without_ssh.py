@@ -97,6 +97,8 @@ async def discover_without_ssh(kubeconfig: Path, cluster: str, etcd: EtcdConfig 
         notes.append(
             "to upgrade by replacing machines, add `groups` (docs/how-to/machine-groups.md)"
         )
+    elif etcd is not None:
+        notes.append("to upgrade separate etcd machines, add a group with the role `etcd`")
     return ApiDraft(config=config, hosts=hosts, notes=[single_line(note) for note in notes])
 
 

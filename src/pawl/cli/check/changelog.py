@@ -72,6 +72,7 @@ def changelog(
     """List urgent release notes, breaking changes, removals and deprecations between versions.
 
     Exit codes: 0 no open notes, 2 notes need review, 3 a changelog or manifest could not be read.
+    With --ack, the default output is only a confirmation, and the exit code is 0.
 
     For example:
 
@@ -91,6 +92,9 @@ def changelog(
     store = _open_acknowledgment_store(acks, config)
     if ack:
         store.add(_build_acknowledgments(ack, {i.id for i in notes.items}, by, note))
+        if output == "markdown":
+            print(f"{by} acknowledged {', '.join(ack)}")
+            return exit_codes.DONE
     elif by or note:
         raise ConfigError("pawl check changelog", ["--by and --note require --ack ID"])
     facts = _load_facts(state, config, manifests, to)
@@ -111,6 +115,8 @@ def changelog(
             from pawl.output.markdown import print_markdown
 
             print_markdown(render.markdown(checklist))
+    if ack:
+        return exit_codes.DONE
     if checklist.open:
         return exit_codes.REFUSED
     return exit_codes.INCOMPLETE if notes.unread or facts.uses_unread else exit_codes.DONE

@@ -410,6 +410,7 @@ def test_command_reads_offline_and_keeps_acknowledgements(
     with pytest.raises(ConfigError, match="--by"):
         command("1.36", "1.37", ack=(found,), **run)  # type: ignore[arg-type]
     assert command("1.36", "1.37", ack=(found,), by="Ada", **run) == 0  # type: ignore[arg-type]
+    assert capsys.readouterr().out.endswith(f"\nAda acknowledged {found}\n")
     assert command("1.36", "1.37", **run) == 0  # type: ignore[arg-type]
     assert command("1.36", "1.38", **run) == 3  # type: ignore[arg-type]
     assert "Not read" in capsys.readouterr().out
@@ -447,7 +448,8 @@ def test_notes_are_still_shown_when_the_tree_contains_a_chart(
     (tmp_path / "ingress.yaml").write_text("{{- if x }}\napiVersion: v1\n{{- end }}\n")
     run = {"source": str(tmp_path), "manifests": (str(tmp_path),), "acks": tmp_path / "acks"}
     ack = {"ack": (notes()[11].id,), "by": "Ada"}
-    assert command("1.36", "1.37", **run, **ack) == 3  # type: ignore[arg-type]
+    assert command("1.36", "1.37", **run, **ack) == 0  # type: ignore[arg-type]
+    assert command("1.36", "1.37", **run) == 3  # type: ignore[arg-type]
     output = capsys.readouterr().out
     assert "ingress.yaml:1: is a template" in output
     assert "Dropped the API" in output

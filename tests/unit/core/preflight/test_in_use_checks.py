@@ -273,6 +273,7 @@ def test_missing_information_is_reported() -> None:
     assert (unread.code, unread.severity) == ("PAWL-K002", B)
     (requests,) = found(None, not_validated=(Unread(source="kubelet 1.37.0", why="nowhere"),))
     assert (requests.code, requests.severity) == ("PAWL-U013", W)
+    assert "`pawl artifact fetch kubernetes 1.37.0`" in requests.remedy
     unknown = [f for f in found(None, target=Target(kubernetes="1.44.0")) if "-K" in f.code]
     assert [f.code for f in unknown] == ["PAWL-K003"]
 

@@ -104,6 +104,7 @@ class LiveObserver:
         taken_at = self._clock.now()
         failures: list[Unread] = []
         groups = await self._read_groups(failures)
+        has_all_groups = not failures
         listed = await self._read_source("nodes", self._read_api_hosts(), None, failures)
         inventory = self._inventory.all()
         before = {h.name: h for h in known.hosts} if known is not None else {}
@@ -122,7 +123,7 @@ class LiveObserver:
             self._read_source(
                 "API servers", unlisted_api_servers(self._client, control_plane_count), (), failures
             )
-            if first and self._has_listed_servers
+            if first and has_all_groups and self._has_listed_servers
             else _unchanged(()),
         )
         members, etcd_unread = etcd

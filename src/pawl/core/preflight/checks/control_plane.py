@@ -179,6 +179,8 @@ def two_step(facts: Facts) -> Iterator[Finding]:
         remedy = "Check the canary during its soak, before you approve the point of no return."
     else:
         return
+    if facts.replaced_groups("control-plane"):  # Its point of no return precedes the canary.
+        remedy = "Upgrade a test cluster with the same template first."
     yield finding(
         "C005",
         "control plane",

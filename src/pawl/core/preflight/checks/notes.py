@@ -95,8 +95,8 @@ def untested_binaries(facts: Facts) -> Iterator[Finding]:
             binary.source,
             f"was not tested against the current flags and configuration: {binary.why}. Only the "
             "release data was checked.",
-            "Run `pawl artifact fetch COMPONENT VERSION`, then plan again on a Linux system that "
-            "supports Landlock.",
+            f"Run `pawl artifact fetch kubernetes {binary.source.split()[-1]}`, then plan again on "
+            "a Linux system that supports Landlock.",
             warn=True,
         )
 
