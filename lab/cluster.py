@@ -309,9 +309,8 @@ class Lab:
             self._await_add_ons(prober, balancer)
             if lab.layout == "immutable":  # `pawl init --no-ssh` reads the API servers' flags there
                 for m in (m for m in machines if m.role == "control-plane"):
-                    path = f"/api/v1/namespaces/kube-system/pods/kube-apiserver-{m.name}"
-                    read = partial(prober.request, balancer, "GET", path)
-                    wait(f"the API server's mirror pod on {m.name}", read, interval=1)
+                    exists = partial(_has_mirror_pod, prober, balancer, m.name)
+                    wait(f"the API server's mirror pod on {m.name}", exists, interval=1)
             if lab.scrape:
                 progress.enter("monitoring", monitoring.url(lab))
                 self._await_scrapes(prober)
@@ -541,6 +540,11 @@ def _node_ready(prober: Prober, address: str, name: str) -> bool:
     node = prober.request(address, "GET", f"/api/v1/nodes/{name}")
     conditions = node.get("status", {}).get("conditions", [])
     return any(c["type"] == "Ready" and c["status"] == "True" for c in conditions)
+
+
+def _has_mirror_pod(prober: Prober, address: str, node: str) -> bool:
+    path = f"/api/v1/namespaces/kube-system/pods/kube-apiserver-{node}"
+    return bool(prober.request(address, "GET", path))
 
 
 def _in_parallel(action: Callable[[MachineSpec], T], machines: list[MachineSpec]) -> list[T]:
