@@ -273,6 +273,10 @@ class Context:
         """Report why this step is waiting."""
         self._record.waiting(self.step.id, why)
 
+    def progress(self, activity: str) -> None:
+        """Show routine work in the live view. Unlike a wait, it is not journaled."""
+        self._record.listener.progress(self.step.id, activity)
+
     async def sleep(self, seconds: float) -> None:
         await self.ports.clock.sleep(seconds)
 

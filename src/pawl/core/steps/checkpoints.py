@@ -179,6 +179,7 @@ async def point_of_no_return(action: PointOfNoReturn, ctx: Context) -> str:
 
     The checkpoint's condition is verified both before and after the snapshot.
     """
+    ctx.progress("checking the hosts, the applications and the links between etcd members.")
     await _require_condition(action, ctx)
     await startup.require_restartable(ctx, *(server.host for server in ctx.state.api_servers))
     await wait_for_applications(ctx)
