@@ -163,7 +163,7 @@ class Pawl:
         if notes := re.findall(r"PAWL-K001 release note (\S+)", result.stdout + result.stderr):
             acks = [word for note in notes for word in ("--ack", note)]
             ack_options = ("--by", "lab", "--note", "nothing of it here")
-            self("check", "changelog", *self.minors, *acks, *ack_options, ok=(0, 2, 3))
+            self("check", "changelog", *self.minors, *acks, *ack_options)
             result = self.when_healthy(*command)
         assert result.returncode == 0, _describe_failure(words, result)
         plan = json.loads(out.read_text())

@@ -93,8 +93,8 @@ def _lines(p: Proposal) -> Iterator[str]:
         yield ""
         if any(blocker.code == "PAWL-K001" for blocker in p.blockers):
             yield (
-                "Acknowledge release notes on the runner, because pawl records them in the "
-                "environment's state directory. Then run this job again."
+                "Acknowledge release notes on the runner, because pawl stores acknowledgments in "
+                "the environment's state directory. Then run this job again."
             )
             yield ""
     elif p.nothing:

@@ -56,7 +56,8 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
         unhealthy: The workloads with pods that are not Ready, each with the Services that select
             it.
         downtime: The expected outages, without the time for which a pod waits for its node.
-        undrained: The outages if a node that is not drained reboots or restarts containerd.
+        undrained: The outages if a node that is not drained reboots, restarts containerd or gets a
+            new kubelet.
         node_groups: The groups of nodes that must not all be drained at once.
         obstacles: The obstacles that become findings of the plan.
         unread: The resource lists that could not be read. If there are any, all other fields are
