@@ -25,6 +25,7 @@ _THEME = Theme(
         "markdown.table.border": "dim",
     }
 )
+_COLUMN_GAP = 2
 _LINE_BREAK_TAG = re.compile(r"\n( +)<br>")
 _TASK_BOX = re.compile(r"^- \[ \] ", re.MULTILINE)
 
@@ -35,15 +36,36 @@ class _LeftHeading(Heading):
 
 
 class _FoldingTable(TableElement):
-    """A table that wraps long names in its cells instead of truncating them."""
+    """A table that wraps long names in its cells instead of truncating them.
+
+    If the names do not fit side by side, each row is printed as a list of headings and values.
+    """
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         for table in super().__rich_console__(console, options):
-            if isinstance(table, Table):
-                table.show_edge = False
-                for column in table.columns:
-                    column.overflow = "fold"
+            assert isinstance(table, Table)
+            if _unbroken_width(table) > options.max_width:
+                table = _transposed(table)
+            table.show_edge = False
+            for column in table.columns:
+                column.overflow = "fold"
             yield table
+
+
+def _unbroken_width(table: Table) -> int:
+    """Return the smallest width at which a table splits no word."""
+    columns = (" ".join(map(str, (c.header, *c.cells))).split() for c in table.columns)
+    return sum(max(map(len, words), default=0) + _COLUMN_GAP for words in columns) - _COLUMN_GAP
+
+
+def _transposed(table: Table) -> Table:
+    grid = Table.grid(padding=(0, _COLUMN_GAP))
+    for row in zip(*(column.cells for column in table.columns), strict=True):
+        if grid.rows:
+            grid.add_row()
+        for column, cell in zip(table.columns, row, strict=True):
+            grid.add_row(column.header, cell)
+    return grid
 
 
 class _Document(Markdown):

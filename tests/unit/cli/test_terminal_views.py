@@ -134,6 +134,23 @@ def test_overview_shows_the_impact_of_restarts_without_a_load_balancer() -> None
     assert re.search(r"Restart impact +clients that connect directly", overview.text(plan))
 
 
+def test_overview_announces_restarts_of_components_that_keep_their_version() -> None:
+    assert re.search("Restarts .* etcd 1×", overview.text(replace(PLAN, restarts={"etcd": 1})))
+
+
+def test_last_cell_of_a_phase_wraps_within_its_column() -> None:
+    line = "  Control plane  9      4 min 10 s  previous binaries, until control-plane-finalize"
+    first, second = wrap(line, 80).splitlines()
+    assert second.index("control-plane-finalize") == first.index("previous")
+
+
+def test_narrow_markdown_table_keeps_names_whole(monkeypatch: pytest.MonkeyPatch) -> None:
+    terminal = use_terminal(monkeypatch, color=False)
+    names = ("pawl-lab/StatefulSet/redis", "nodes/1.31.4/web/replace/i-d954abf5ee7c6408d")
+    print_markdown(f"| application | step |\n| --- | --- |\n| {' | '.join(names)} |\n")
+    assert [name for name in names if name not in terminal.getvalue()] == []
+
+
 def test_wrapping_keeps_commands_on_one_line() -> None:
     line = "  warning  Upgrade etcd first with `pawl plan --etcd 3.6`, then plan again."
     assert wrap(line, 45).splitlines() == [

@@ -67,8 +67,9 @@ UNAVAILABLE_DATA_CODES = {
 MAX_TEXT_WIDTH = 110
 _CODE_SPAN = re.compile(r"`[^`]*`")
 _NO_BREAK = "\N{NO-BREAK SPACE}"
-_LABEL = re.compile(r" +(?:\S+(?: \S+)? {2,}|- )?")
-"""Matches the indentation and label at the start of a line. Wrapped text is indented past them."""
+_LABEL = re.compile(r" +(?:(?:\S+(?: \S+){0,3} {2,}){3}|\S+(?: \S+)? {2,}|- )?")
+"""Matches the indentation at the start of a line, and its label or the first three cells of a
+table row. Wrapped text is indented past them."""
 
 
 def format_plan(plan: Plan, output: Output, *, details: bool = False) -> str:

@@ -53,6 +53,8 @@ def key_facts(plan: Plan) -> list[tuple[str, str]]:
     predicted = (d for d in plan.downtime if d.is_predicted)
     if down := [f"{d.workload} (about {format_duration(d.seconds)})" for d in predicted]:
         facts.append(("App downtime", f"{abbreviate(down)}, per drain"))
+    if plan.restarts:
+        facts.append(("Restarts", f"per node, at most: {render.restart_counts(plan)}"))
     restarts = [s for s in plan.steps if s.phase == "control-plane" and _has_impact(s)]
     restarts.sort(key=lambda s: not isinstance(s.action, ApiServerAction))
     impact = restarts[0].disruption if restarts else ""

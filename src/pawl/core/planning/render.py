@@ -119,12 +119,16 @@ def duration(plan: Plan) -> str:
     return f"{counted(len(plan.steps), 'step')}, about {wall}{soaking}"
 
 
+def restart_counts(plan: Plan) -> str:
+    """List the maximum number of restarts of each static pod on one node, such as "etcd 2×"."""
+    return ", ".join(f"{name} {n}×" for name, n in plan.restarts.items())
+
+
 def summary(plan: Plan) -> list[str]:
     """Return summary lines with a plan's target, duration, restarts and points of no return."""
     lines = [title(plan), f"{duration(plan)}."]
     if plan.restarts:
-        counts = ", ".join(f"{name} {n}×" for name, n in plan.restarts.items())
-        lines.append(f"Maximum static pod restarts per control plane node: {counts}.")
+        lines.append(f"Maximum static pod restarts per control plane node: {restart_counts(plan)}.")
         if plan.restarts.get(API_SERVER):
             lines.append(  # measured: docs/project/benchmarks.md
                 "The leading controller restarts whenever its local API server does, which leaves "

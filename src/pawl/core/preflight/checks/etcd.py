@@ -428,7 +428,7 @@ def initial_cluster(facts: Facts) -> Iterator[Finding]:
                 "bootstrap an empty cluster and report healthy, and the local API server would "
                 "serve that cluster.",
                 "Preserve its data disk. pawl lists all members the next time it upgrades this "
-                "member.",
+                "member or, for a static pod, its node.",
                 warn=True,
                 where=facts.flags_at(m.host, "etcd"),
             )
