@@ -26,7 +26,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from kubeadm import create_approved_plan, run_visibly
+from _commands import create_approved_plan, run_visibly
 from rolling_upgrade import PAWL, call
 
 from lab.labs import LAB_COMMAND

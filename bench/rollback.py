@@ -28,7 +28,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import anyio
-from kubeadm import create_approved_plan, read_report
+from _commands import create_approved_plan, read_report
 from rolling_upgrade import PAWL, call
 
 from lab.labs import LAB_COMMAND

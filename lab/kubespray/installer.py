@@ -27,7 +27,8 @@ _MITOGEN = "mitogen==0.3.54"
 class Kubespray:
     """Kubespray and its inventory for one lab.
 
-    All machines are workers. The last one runs etcd, and the others run the control plane.
+    All machines are workers. All but the last run the control plane, and the last
+    `etcd_members` run etcd.
 
     Attributes:
         inventory: The inventory file. Its `group_vars` start as a copy of Kubespray's sample.
@@ -35,8 +36,8 @@ class Kubespray:
         log: The output of all playbooks.
     """
 
-    def __init__(self, lab: Lab, checkout: Path) -> None:
-        self.lab, self.checkout = lab, checkout
+    def __init__(self, lab: Lab, checkout: Path, etcd_members: int = 1) -> None:
+        self.lab, self.checkout, self._etcd_members = lab, checkout, etcd_members
         self._directory = lab.dir.path / "kubespray"
         self._environment = cache_home() / "ansible"
         self.inventory = self._directory / "inventory/inventory.ini"
@@ -54,10 +55,14 @@ class Kubespray:
         requirements = ("-r", str(self.checkout / "requirements.txt"), _MITOGEN)
         run([str(pip), "install", "--no-compile", *requirements], timeout=900)
         self._write_inventory()
-        self.playbook(str(_HERE / "prepare.yml"))
+        self.prepare()
         self.playbook("cluster.yml")
         self.kubeconfig.chmod(0o600)
         marker.touch()
+
+    def prepare(self) -> None:
+        """Make the machines suitable for the playbooks. Call this again after a reboot."""
+        self.playbook(str(_HERE / "prepare.yml"))
 
     def playbook(self, *arguments: str) -> None:
         """Run `ansible-playbook` in the checkout. Raises `ToolFailed` with the end of the log."""
@@ -110,7 +115,8 @@ class Kubespray:
             *(f"{n.name} ansible_host={n.address()} ip={n.address()}" for n in nodes),
             "[kube_control_plane]",
             *(n.name for n in nodes[:-1]),
-            f"[etcd]\n{nodes[-1].name}",
+            "[etcd]",
+            *(n.name for n in nodes[-self._etcd_members :]),
             f"[all:vars]\nansible_user={USER}",
             f"ansible_ssh_private_key_file={self.lab.dir.ssh / 'id_ed25519'}\n",
         ]

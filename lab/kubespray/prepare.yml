@@ -10,11 +10,16 @@
         dpkg --remove --force-depends containerd runc
         rm -f /etc/systemd/system/containerd.service
         chown {{ ansible_user }} /home/{{ ansible_user }}
+      args:
+        removes: /usr/bin/containerd
+      vars:
+        ansible_remote_tmp: /tmp/prepare
+    - name: Set kernel parameters until the next reboot
+      ansible.builtin.shell: |
+        set -eu
         # Kubespray raises this host-wide limit unless it reads a high value.
         echo 1048576 >/run/max_user_instances
         mount --bind /run/max_user_instances /proc/sys/fs/inotify/max_user_instances
         sysctl -qw net.ipv6.conf.lo.disable_ipv6=0
       args:
-        removes: /usr/bin/containerd
-      vars:
-        ansible_remote_tmp: /tmp/prepare
+        creates: /run/max_user_instances

@@ -5,10 +5,6 @@ Set PAWL_TEST_KUBESPRAY to a checkout of Kubespray 2.31.
 
 from __future__ import annotations
 
-import json
-import os
-import shlex
-import subprocess
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,68 +13,32 @@ import msgspec
 import pytest
 import yaml
 
-from lab import workloads
-from lab.artifacts import LAB_ARTIFACTS
 from lab.cluster import Lab
 from lab.kubespray.installer import Kubespray
 from lab.roles.load_balancer import NODE_PORTS
 from lab.versions import ETCD
-from support.lab import discovery
 from support.lab.ecosystem.clients import http_get, traffic
+from support.lab.kubespray import (
+    KUBECTL,
+    NODES,
+    deploy,
+    initialize,
+    provided_checkout,
+    wait_for_pods,
+)
 from support.lab.machines import LabMaker, ssh
-from support.lab.pawl_process import Pawl, PawlRun
+from support.lab.pawl_process import PawlRun
 from support.versions import NEW, OLD
-
-NODES = ("node-1", "node-2", "node-3")
-KUBECTL = "/usr/local/bin/kubectl --kubeconfig /etc/kubernetes/admin.conf"
-
-
-def wait_for_pods(lab: Lab) -> None:
-    ssh(lab, "node-1", KUBECTL, "wait --for=condition=Ready pods --all -A --timeout=60s")
-
-
-class KubesprayPawl(Pawl):
-    """Checks the cluster's health with kubectl, because it does not trust the lab's CA."""
-
-    def when_healthy(self, *words: str) -> subprocess.CompletedProcess[str]:
-        wait_for_pods(self._lab)
-        return self.ended(*words)
 
 
 @pytest.fixture(scope="module")
 def kubespray(lab_maker: LabMaker) -> Kubespray:
-    checkout = Path(os.environ.get("PAWL_TEST_KUBESPRAY", "")).resolve()
-    assert (checkout / "cluster.yml").exists(), "set PAWL_TEST_KUBESPRAY to a Kubespray checkout"
+    checkout = provided_checkout()
     lab = lab_maker("spray", layout="bare", kubernetes=OLD, to=(NEW,), workers=len(NODES))
     installer = Kubespray(lab, checkout)
     installer.install()
-    for node in NODES:
-        ssh(lab, node, "/usr/local/bin/ctr -n k8s.io images import /opt/pawl/containers/lab.tar")
-    objects = (*workloads.access(), *workloads.applications())
-    items = [o for o in objects if o["metadata"]["name"] in (workloads.NAMESPACE, "web")]
-    manifest = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
-    ssh(lab, "node-1", f"echo {shlex.quote(manifest)} | {KUBECTL} apply -f -")
-    ssh(lab, "node-1", KUBECTL, f"-n {workloads.NAMESPACE} rollout status deploy/web --timeout=60s")
+    deploy(lab)
     return installer
-
-
-def initialize(kubespray: Kubespray, directory: Path) -> Pawl:
-    """Run `pawl init`, and add only short soaks and the lab's artifact sources."""
-    options = {
-        "kubeconfig": kubespray.kubeconfig,
-        "inventory": kubespray.inventory,
-        "kubespray": kubespray.checkout,
-        "known-hosts": kubespray.lab.dir.ssh / "known_hosts",
-    }
-    discovery.pawl(directory, "init", *(f"--{name}={path}" for name, path in options.items()))
-    config = directory / "pawl.yaml"
-    written = yaml.safe_load(config.read_text())
-    assert written["hosts"][-1]["roles"] == ["etcd", "worker"]
-    assert written["load_balancer"]["kind"] == "local"
-    soak = dict.fromkeys(("etcd", "control_plane", "node", "add_on", "final"), 5)
-    written |= {"artifacts": msgspec.to_builtins(LAB_ARTIFACTS), "policy": {"soak": soak}}
-    config.write_text(yaml.safe_dump(written | {"state": str(directory / "state")}))
-    return KubesprayPawl(kubespray.lab, config)
 
 
 def managed_state(lab: Lab) -> dict[str, Any]:
@@ -106,6 +66,9 @@ def test_cluster_playbook_reverts_nothing_after_an_upgrade(
     kubespray: Kubespray, tmp_path: Path
 ) -> None:
     lab, pawl = kubespray.lab, initialize(kubespray, tmp_path)
+    written = yaml.safe_load(pawl.config.read_text())
+    assert written["hosts"][-1]["roles"] == ["etcd", "worker"]
+    assert written["load_balancer"]["kind"] == "local"
     assert managed_state(lab)["kubelets"] == [f"v{OLD}"] * len(NODES)
     goal = ("--to", NEW, "--etcd", ETCD["3.6"])
     pawl.plan(*goal)

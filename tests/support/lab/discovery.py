@@ -12,6 +12,7 @@ import yaml
 
 from lab.cluster import Lab
 from pawl.core.adapters.config import load_config
+from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.model.settings.config import Config
 from support.lab.fault_injection import QUICK, merged
 from support.lab.health import wait_until_healthy
@@ -35,6 +36,19 @@ def run_init(lab: Lab, at: Path) -> tuple[Config, dict[str, Any]]:
     login = ("--ssh-user", ssh.user, "--ssh-key", ssh.key, "--known-hosts", ssh.known_hosts)
     pawl(at, "init", "--kubeconfig", known.api.kubeconfig, *login)
     return known, yaml.safe_load((at / "pawl.yaml").read_text())
+
+
+def with_lab_settings(directory: Path, artifacts: ArtifactsConfig) -> Path:
+    """Add short soaks, the lab's artifact sources and a state directory to the pawl.yaml in
+    `directory`, and return its path."""
+    config = directory / "pawl.yaml"
+    additions = {
+        "artifacts": msgspec.to_builtins(artifacts),
+        "policy": {"soak": dict.fromkeys(("etcd", "control_plane", "node", "add_on", "final"), 5)},
+        "state": str(directory / "state"),
+    }
+    config.write_text(yaml.safe_dump(merged(yaml.safe_load(config.read_text()), additions)))
+    return config
 
 
 def initialized_pawl(lab: Lab, directory: Path, **over: Any) -> Pawl:

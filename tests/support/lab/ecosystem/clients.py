@@ -98,7 +98,7 @@ def traffic(
             for name in requests:
                 threads.submit(send, name)
 
-    with ThreadPoolExecutor(len(requests) * int(TIMEOUT_SECONDS / INTERVAL_SECONDS + 2)) as threads:
+    with ThreadPoolExecutor(len(requests) * int(TIMEOUT_SECONDS / interval + 2)) as threads:
         scheduler = threads.submit(schedule)
         try:
             yield results
