@@ -184,7 +184,10 @@ def test_clean_cluster_has_no_blockers(lab: Lab, pawl: Pawl) -> None:
         "kube-scheduler",
         "kubelet",
     ]
-    assert plan["skipped_checks"] == []
+    # The pod network check needs CoreDNS, which a lab with systemd units does not run.
+    assert plan["skipped_checks"] == [
+        {"name": "pod network", "why": "kube-system has no DNS Service with a Ready CoreDNS pod"}
+    ]
 
 
 def test_breaking_changes_are_found_before_the_first_step(

@@ -86,7 +86,9 @@ def test_drain_moves_the_virtual_ip_off_the_control_plane_node(
                     await anyio.sleep(0.2)
             await balancer.enable("cp-1", 6)
             assert await guard.claim("cp-1", 6) == ()
-            assert {admin for _, _, admin in await seen()} == {"ready"}
+            with anyio.fail_after(60):  # `enable` does not wait for keepalived to start.
+                while {admin for _, _, admin in await seen()} != {"ready"}:
+                    await anyio.sleep(0.2)
         finally:
             await connections.aclose()
 
