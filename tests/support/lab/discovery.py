@@ -38,28 +38,23 @@ def run_init(lab: Lab, at: Path) -> tuple[Config, dict[str, Any]]:
     return known, yaml.safe_load((at / "pawl.yaml").read_text())
 
 
-def with_lab_settings(directory: Path, artifacts: ArtifactsConfig) -> Path:
-    """Add short soaks, the lab's artifact sources and a state directory to the pawl.yaml in
-    `directory`, and return its path."""
+def with_lab_settings(directory: Path, artifacts: ArtifactsConfig, /, **over: Any) -> Path:
+    """Add short soaks, the lab's artifact sources, a state directory and the settings in `over`
+    to the pawl.yaml in `directory`, and return its path."""
     config = directory / "pawl.yaml"
     additions = {
         "artifacts": msgspec.to_builtins(artifacts),
         "policy": {"soak": dict.fromkeys(("etcd", "control_plane", "node", "add_on", "final"), 5)},
         "state": str(directory / "state"),
     }
-    config.write_text(yaml.safe_dump(merged(yaml.safe_load(config.read_text()), additions)))
+    written = yaml.safe_load(config.read_text())
+    config.write_text(yaml.safe_dump(merged(written, merged(additions, over))))
     return config
 
 
 def initialized_pawl(lab: Lab, directory: Path, **over: Any) -> Pawl:
     """Run `pawl init`, and add only the lab's artifact sources, a policy, a state directory and
     the settings in `over`."""
-    known, written = run_init(lab, directory)
-    additions = {
-        "artifacts": msgspec.to_builtins(known.artifacts),
-        "policy": merged(QUICK, {"soak": {"final": 5}}),
-        "state": str(directory / "state"),
-    }
-    config = directory / "pawl.yaml"
-    config.write_text(yaml.safe_dump(merged(written, merged(additions, over))))
-    return Pawl(lab, config)
+    known, _ = run_init(lab, directory)
+    settings = merged({"policy": QUICK}, over)
+    return Pawl(lab, with_lab_settings(directory, known.artifacts, **settings))
