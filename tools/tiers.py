@@ -209,7 +209,7 @@ SHARDS = {
         parallel_labs=_labs("prometheus", "recorded_upgrade_metrics", "workload_rules"),
     ),
     "verification": Tier(
-        "k6, the Chaos Mesh and prometheus-operator CRDs, and kubernetes-mixin alerts",
+        "k6, Chaos Mesh, the prometheus-operator CRDs, and kubernetes-mixin alerts",
         suites=(Suite("verification", ("tests/slow/verification",)),),
         artifacts="cluster",
         newest=False,

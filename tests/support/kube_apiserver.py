@@ -10,10 +10,13 @@ import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
+import anyio
 import msgspec
 import yaml
 
+from pawl.core.adapters.kube import KubeClient
 from pawl.core.model.settings.config import Config
 from support.binaries import binaries
 from support.pki import Authority
@@ -48,6 +51,27 @@ def prober_config(api: Api, **probes: float) -> Config:
         "probes": {"timeout": 60, **probes},
     }
     return msgspec.convert(settings, Config)
+
+
+def read_crd(path: Path) -> Any:
+    return yaml.load(path.read_text(), yaml.CSafeLoader)
+
+
+def install_crds(api: Api, *paths: Path) -> None:
+    """Create the CustomResourceDefinition in each file, and wait until its resource is served."""
+    crds, timeout = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", 300
+
+    async def install() -> None:
+        client = KubeClient(api.kubeconfig, "", timeout)
+        for path in paths:
+            spec = (await client.send("POST", crds, read_crd(path), dict))["spec"]
+            url = f"/apis/{spec['group']}/{spec['versions'][0]['name']}/{spec['names']['plural']}"
+            with anyio.fail_after(timeout):
+                while not await client.find(url, dict, 429):
+                    await anyio.sleep(0.2)
+        await client.aclose()
+
+    anyio.run(install)
 
 
 @contextmanager

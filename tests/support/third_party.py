@@ -13,7 +13,13 @@ import anyio
 from lab.artifacts import lab_store
 from lab.sources.conda import CondaForge
 from lab.sources.gobuild import GoModules
+from lab.sources.gomodule import go_directive, replacements
 from pawl.core.adapters.files import cache_home, flock
+
+CHAOS_MESH = ("github.com/chaos-mesh/chaos-mesh", "v0.9.1-0.20260902003049-47411975a8cb")
+"""A commit of Chaos Mesh 2. Its module path lacks /v2, so Go cannot select its release tags."""
+_CHAOS_MESH_API = "v0.0.0-20260906172039-d70b66ad97ac"
+"""A version of the separate `api` module that is compatible with that commit."""
 
 
 def conda_package(name: str, version: str) -> Path:
@@ -35,6 +41,25 @@ def go_module_directory(module: str, version: str, directory: str) -> Path:
         return Path(shutil.copytree(Path(source.strip(), directory), work / "copy"))
 
     return _cached(f"{Path(module).name}-{version}-{Path(directory).name}", download)
+
+
+def chaos_controller_manager() -> Path:
+    """Return the Chaos Mesh controller's binary, built without optimization to save time."""
+    module, version = CHAOS_MESH
+
+    async def build(work: Path) -> Path:
+        go = await GoModules(work, go_cache=os.environ.get("PAWL_GO_CACHE", "")).toolchain(work)
+        path = await go.run("list", "-m", "-f", "{{.GoMod}}", f"{module}@{version}")
+        upstream = await anyio.Path(path.strip()).read_text()
+        replaced = (*replacements(upstream), f"{module}/api => {module}/api {_CHAOS_MESH_API}")
+        lines = ["module pawl.invalid/build", f"go {go_directive(upstream)}"]
+        lines += [f"require {module} {version}", *(f"replace {each}" for each in replaced)]
+        (work / "go.mod").write_text("\n".join(lines) + "\n")
+        flags = ("-mod=mod", "-buildvcs=false", "-gcflags=all=-dwarf=false -N -l")
+        await go.run("build", *flags, "-o", "binary", f"{module}/cmd/chaos-controller-manager")
+        return work / "binary"
+
+    return _cached(f"chaos-controller-manager-{version}", build)
 
 
 def _cached(name: str, download: Callable[[Path], Awaitable[Path]]) -> Path:

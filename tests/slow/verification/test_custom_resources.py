@@ -21,24 +21,17 @@ from pawl.core.adapters.packs.chaos_mesh import WAIT_SECONDS, ChaosMeshExperimen
 from pawl.core.model.errors import Unreachable
 from pawl.core.verify.analysis.pack import Check, CommandResult, Outcome, Pack
 from pawl.core.verify.checks.pack_runner import PackRunner
-from support.kube_apiserver import Api, api_server
+from support.kube_apiserver import Api, api_server, install_crds, read_crd
 from support.paths import ROOT
-from support.third_party import go_module_directory
+from support.third_party import CHAOS_MESH, go_module_directory
 
 pytestmark = [pytest.mark.full, pytest.mark.anyio]
 
-CHAOS_MESH = ("github.com/chaos-mesh/chaos-mesh", "v0.9.1-0.20260902003049-47411975a8cb")
-"""A commit of Chaos Mesh 2. Its module path lacks /v2, so Go cannot select its release tags."""
 OPERATOR = ("github.com/prometheus-operator/prometheus-operator", "v0.88.0")
-CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 EXPERIMENTS = "/apis/chaos-mesh.org/v1alpha1/namespaces/default/podchaos"
 SPEC = {"action": "pod-failure", "mode": "all", "selector": {"labelSelectors": {"app": "web"}}}
 MANIFEST = {"apiVersion": "chaos-mesh.org/v1alpha1", "kind": "PodChaos", "spec": SPEC}
 TIMEOUT = 300.0
-
-
-def read_crd(path: Path) -> Any:
-    return yaml.load(path.read_text(), yaml.CSafeLoader)
 
 
 @pytest.fixture(scope="module")
@@ -49,23 +42,13 @@ def chaos_crds() -> Path:
 @pytest.fixture(scope="module")
 def api(tmp_path_factory: pytest.TempPathFactory, chaos_crds: Path) -> Iterator[Api]:
     operator_crds = go_module_directory(*OPERATOR, "example/prometheus-operator-crd")
-
-    async def install(server: Api) -> None:
-        client = KubeClient(server.kubeconfig, "", TIMEOUT)
-        for path in (
+    with api_server(tmp_path_factory.mktemp("api")) as server:
+        install_crds(
+            server,
             chaos_crds / "chaos-mesh.org_podchaos.yaml",
             operator_crds / "monitoring.coreos.com_servicemonitors.yaml",
             operator_crds / "monitoring.coreos.com_prometheusrules.yaml",
-        ):
-            spec = (await client.send("POST", CRDS, read_crd(path), dict))["spec"]
-            url = f"/apis/{spec['group']}/{spec['versions'][0]['name']}/{spec['names']['plural']}"
-            with anyio.fail_after(TIMEOUT):
-                while not await client.find(url, dict, 429):
-                    await anyio.sleep(0.2)
-        await client.aclose()
-
-    with api_server(tmp_path_factory.mktemp("api")) as server:
-        anyio.run(install, server)
+        )
         yield server
 
 
