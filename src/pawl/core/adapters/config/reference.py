@@ -63,10 +63,11 @@ pawl: pawl.yaml:
 
 ## What pawl expects of a cluster
 
-- **Every host** runs Linux with systemd and is reachable over SSH. `ssh.user` is root, or can run
-  any command with `sudo` without a terminal, with or without a password. The login shell is bash,
-  dash, zsh or another `sh`-compatible shell, and its startup files print nothing in non-interactive
-  sessions. `pawl config check --hosts` verifies these requirements.
+- **Every host** that is upgraded in place runs Linux with systemd and is reachable over SSH.
+  `ssh.user` is root, or can run any command with `sudo` without a terminal, with or without a
+  password. The login shell is bash, dash, zsh or another `sh`-compatible shell, and its startup
+  files print nothing in non-interactive sessions. `pawl config check --hosts` verifies these
+  requirements.
 - **etcd, API servers, controllers and kubelets** are installed by
   [kubeadm](../explanation/kubeadm.md) or [Kubespray](../how-to/kubespray.md), or run as
   [systemd units](../how-to/systemd-units.md).
