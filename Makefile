@@ -10,7 +10,7 @@ help:
 	@echo "make test-extended SHARD=NAME  run one shard of the remaining tests, or list the shards"
 	@echo "make docs    build the documentation site in site/"
 	@echo "make dist    build the wheel and the sdist in dist/"
-	@echo "make pages   regenerate docs/reference/commands.md, the completion scripts and other generated files"
+	@echo "make pages   regenerate docs/reference/commands.md and the other generated pages"
 	@echo "make golden  regenerate the expected output of simulated upgrades (tests/golden)"
 	@echo "make pictures  regenerate the terminal recording and the web UI screenshots in docs/images"
 	@echo "make bench   run every benchmark in bench/"
