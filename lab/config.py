@@ -66,11 +66,11 @@ def _artifacts(lab: LabSpec) -> ArtifactsConfig:
     """Return the artifact settings, using the lab's package mirror if it has one."""
     if lab.layout != "kubeadm":
         return LAB_ARTIFACTS
-    place = f"http://{lab.network.mirror}/{packages.repository('{minor}')}"
+    url = f"http://{lab.network.mirror}/{packages.repository('{minor}')}"
     containerd = (
         f"http://{lab.network.mirror}/{packages.CONTAINERD}" if lab.containerd_target else ""
     )
-    return msgspec.structs.replace(LAB_ARTIFACTS, packages=place, containerd_packages=containerd)
+    return msgspec.structs.replace(LAB_ARTIFACTS, packages=url, containerd_packages=containerd)
 
 
 def build(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> Config:

@@ -156,8 +156,8 @@ def _package(
         run(["dpkg-deb", "--root-owner-group", "-Znone", "--build", work, str(file)])
     with file.open("rb") as data:
         digest = hashlib.file_digest(data, "sha256").hexdigest()
-    place = file.relative_to(directory)
-    return f"{control}Filename: {place}\nSize: {file.stat().st_size}\nSHA256: {digest}\n"
+    relative = file.relative_to(directory)
+    return f"{control}Filename: {relative}\nSize: {file.stat().st_size}\nSHA256: {digest}\n"
 
 
 def _architecture() -> str:

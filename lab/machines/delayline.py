@@ -71,14 +71,14 @@ def numbers(data: bytes) -> list[int]:
             if code:
                 raise OSError(-code, "the kernel refuses the packet queue")
         elif kind == PACKET:
-            place, end = 20, length
-            while place + 4 <= end:
-                size, name = struct.unpack_from("=HH", data, place)
+            offset, end = 20, length
+            while offset + 4 <= end:
+                size, name = struct.unpack_from("=HH", data, offset)
                 if name & 0x3FFF == 1:  # NFQA_PACKET_HDR: number, protocol, hook
-                    found.append(struct.unpack_from("!I", data, place + 4)[0])
+                    found.append(struct.unpack_from("!I", data, offset + 4)[0])
                 if size < 4:
                     break
-                place += (size + 3) & ~3
+                offset += (size + 3) & ~3
         data = data[(length + 3) & ~3 :] if length >= 16 else b""
     return found
 

@@ -60,7 +60,7 @@ class CondaForge:
     """The `conda-forge` artifact source. Tests replace `channel` with a local directory."""
 
     name = "conda-forge"
-    place = "micromamba"
+    location = "micromamba"
 
     def __init__(
         self,

@@ -88,7 +88,7 @@ class GoModules:
         self._go = go
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         return "Go modules"
 
     async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided:

@@ -337,7 +337,7 @@ def test_redirect_loop_fails_the_fetch(tmp_path: Path) -> None:
 class DiskFullSource:
     """A source that fails because the disk is full."""
 
-    name, place = "download", "somewhere"
+    name, location = "download", "somewhere"
 
     async def provide(self, *_: object) -> dict[str, dict[str, Path]]:
         raise OSError(28, os.strerror(28), "/cache/tmp/kubelet")
@@ -353,7 +353,7 @@ def test_production_never_uses_cached_unofficial_builds(source: str, tmp_path: P
     """A lab and production share a cache."""
 
     class Builder:
-        name, place = source, "somewhere"
+        name, location = source, "somewhere"
 
         async def provide(self, _: object, into: Path, *__: object) -> Provided:
             return {"kubelet": Files(write_binaries(into, ["kubelet"], V), "a build")}

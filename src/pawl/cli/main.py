@@ -147,8 +147,8 @@ def _run(args: list[str], dispatch: Callable[[list[str]], object]) -> None:
         raise
     except Exception as error:
         if isinstance(error, OSError) and (error.filename or error.errno in _DISK_ERRNOS):
-            place = error.filename or "the output"
-            print(f"pawl: {place}: {error.strerror}", file=sys.stderr)
+            target = error.filename or "the output"
+            print(f"pawl: {target}: {error.strerror}", file=sys.stderr)
             _discard_output()
             sys.exit(exit_codes.ERROR)
         # This is a bug. Print the traceback, but avoid Python's exit code 1, which means

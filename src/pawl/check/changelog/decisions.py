@@ -14,7 +14,7 @@ from pawl.check.changelog.facts import Facts
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.release_notes import ReleaseNote, Verdict
 from pawl.core.model.settings.layout import CONTROL_PLANE
-from pawl.core.preflight.host_config.facts import HostUse, place
+from pawl.core.preflight.host_config.facts import HostUse, file_location
 
 Decision = tuple[Verdict, tuple[str, ...]]
 Rule = Callable[[Facts], Decision | None]
@@ -119,7 +119,8 @@ def _off_by_default(api: str) -> Rule:
             return None
         words = ("api/all", "api/alpha", api)
         on = [
-            f"kube-apiserver on {u.host} serves the API: {place(u.host, f.path, f.line)} sets "
+            f"kube-apiserver on {u.host} serves the API: "
+            f"{file_location(u.host, f.path, f.line)} sets "
             f"--runtime-config={f.value}"
             for u in servers
             for f in u.of("kube-apiserver")
@@ -154,13 +155,13 @@ def event_record_qps(facts: Facts) -> Decision | None:
     if not facts.settings_read("kubelet") or not kubelets:
         return None
     zero = [
-        f"kubelet on {u.host} sets --event-qps to 0: {place(u.host, f.path, f.line)}"
+        f"kubelet on {u.host} sets --event-qps to 0: {file_location(u.host, f.path, f.line)}"
         for u in kubelets
         for f in u.of("kubelet")
         if f.name == "event-qps" and f.value == "0"
     ]
     zero += [
-        f"kubelet on {u.host} sets eventRecordQPS to 0: {place(u.host, d.path, s.line)}"
+        f"kubelet on {u.host} sets eventRecordQPS to 0: {file_location(u.host, d.path, s.line)}"
         for u in kubelets
         for d in u.config("kubelet")
         if (s := d.setting("eventRecordQPS")) and s.value == "0"
@@ -233,7 +234,7 @@ def pause_image_flag(facts: Facts) -> Decision | None:
     name = "pod-infra-container-image"
     flags = [(u.host, f) for u in _kubelets(facts) for f in u.of("kubelet") if f.name == name]
     remaining = [
-        f"kubelet on {host} runs with --{name}: {place(host, flag.path, flag.line)}"
+        f"kubelet on {host} runs with --{name}: {file_location(host, flag.path, flag.line)}"
         for host, flag in flags
         if flag.path != kubeadm_flags.FILE
     ]
@@ -248,7 +249,7 @@ def static_pod_references(facts: Facts) -> Decision | None:
     if not facts.files_read:
         return None
     rejected = [
-        f"the static pod in {place(use.host, reference.path, reference.line)} "
+        f"the static pod in {file_location(use.host, reference.path, reference.line)} "
         f"uses {reference.field}"
         for use in facts.in_use or ()
         for reference in use.api_references
@@ -318,7 +319,7 @@ def nftables_kernel_check(facts: Facts) -> Decision | None:
         return None
     name = "KUBE_PROXY_NFTABLES_SKIP_KERNEL_VERSION_CHECK"
     empty = [
-        f"{place(u.host, v.path, v.line)} sets {name} to an empty value"
+        f"{file_location(u.host, v.path, v.line)} sets {name} to an empty value"
         for u in facts.all_configurations
         for v in u.variables
         if v.name == name and not v.value

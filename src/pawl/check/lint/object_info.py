@@ -54,8 +54,8 @@ class ObjectInfo:
 
 def owner_of(node: Node) -> str:
     """Return the owner from an object's annotations or labels, or "" if it has none."""
-    for place in ("annotations", "labels"):
+    for section in ("annotations", "labels"):
         for name in OWNER_KEYS:
-            if found := node.text("metadata", place, name):
+            if found := node.text("metadata", section, name):
                 return found
     return ""

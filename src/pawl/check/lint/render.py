@@ -110,7 +110,7 @@ def sarif(
         working_directory: The directory that the report's paths are relative to.
     """
 
-    def place(path: str, line: int) -> dict[str, Any]:
+    def location(path: str, line: int) -> dict[str, Any]:
         artifact = (
             _artifact(path, root, working_directory)
             if root and path != "-"
@@ -129,7 +129,7 @@ def sarif(
             "message": {
                 "text": _escape_links("; ".join([f"{f.subject}: {f.message}", *f.evidence]))
             },
-            "locations": [place(f.path, f.line)],
+            "locations": [location(f.path, f.line)],
             "partialFingerprints": {"pawl/v1": f"{f.code}:{f.api_version}:{f.subject}"},
             "properties": {"minor": f.minor, "replacement": f.replacement, "owner": f.owner},
         }
@@ -144,7 +144,7 @@ def sarif(
             "message": {
                 "text": _escape_links("; ".join(filter(None, (f"not read: {n.why}", n.waived))))
             },
-            "locations": [place(n.path, n.line)],
+            "locations": [location(n.path, n.line)],
         }
         for n in report.not_read
     ]

@@ -54,11 +54,11 @@ class Volumes:
         return any(contains_key(word, text) or name in text for word, name in self._words)
 
     def findings(self, info: ObjectInfo) -> Iterator[LintFinding]:
-        places = [info.node.get("spec")] if info.kind == "PersistentVolume" else []
+        volumes = [info.node.get("spec")] if info.kind == "PersistentVolume" else []
         for prefix in TEMPLATES:
-            places += nodes_at(info.node, f"{prefix}.volumes[]")
+            volumes += nodes_at(info.node, f"{prefix}.volumes[]")
         for word, row in self._gone.items():
-            named_by = [p.get(word) for p in places if p]
+            named_by = [p.get(word) for p in volumes if p]
             if info.node.text("provisioner") == row.name:
                 named_by.append(info.node.get("provisioner"))
             for node in named_by:

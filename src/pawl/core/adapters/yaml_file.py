@@ -96,8 +96,8 @@ def _describe_error(error: yaml.YAMLError | RecursionError) -> str:
     match error:
         case yaml.MarkedYAMLError():
             mark = error.problem_mark or error.context_mark
-            place = f"line {mark.line + 1}: " if mark else ""
-            return place + " ".join(word for word in (error.context, error.problem) if word)
+            location = f"line {mark.line + 1}: " if mark else ""
+            return location + " ".join(word for word in (error.context, error.problem) if word)
         case yaml.reader.ReaderError():
             return describe_encoding_error(error)
         case RecursionError():

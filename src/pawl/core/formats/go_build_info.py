@@ -110,14 +110,14 @@ def _read() -> BuildInfoParser:
     if head[:4] != b"\x7fELF":
         raise NotGo("it is not an ELF executable")
     elf = _Elf(head)
-    place = yield from _find_build_info(elf)
-    if place is None:
+    info_offset = yield from _find_build_info(elf)
+    if info_offset is None:
         raise NotGo("it has no Go build information (not written in Go, or older than Go 1.13)")
-    start = yield (place, 32)
+    start = yield (info_offset, 32)
     if len(start) < 32 or not start.startswith(MAGIC):
         raise NotGo("its build information is damaged")
     if start[15] & _INLINE:
-        go, body = yield from _inline(place + 32)
+        go, body = yield from _inline(info_offset + 32)
     else:
         go, body = yield from _read_by_pointers(elf, start)
     return parse(go, body)

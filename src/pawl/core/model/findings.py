@@ -113,9 +113,9 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
     def sentence(self) -> str:
         if not self.subject:  # The planner's findings concern the whole plan.
             return f"{self.code} {self.message} {self.remedy}".rstrip()
-        place = f" ({self.where})" if self.where and self.where not in self.subject else ""
+        location = f" ({self.where})" if self.where and self.where not in self.subject else ""
         stop = "" if self.message.endswith((".", "?", "!")) else "."
-        return f"{self.code} {self.subject}{place}: {self.message}{stop} {self.remedy}"
+        return f"{self.code} {self.subject}{location}: {self.message}{stop} {self.remedy}"
 
 
 def finding(

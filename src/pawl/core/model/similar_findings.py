@@ -58,14 +58,14 @@ def merge_similar(
     seen: Counter[tuple[str, str]] = Counter()
     for subject, text in pairs:
         found = (_SOURCE if causes[text] > 1 else _SUBJECT).fullmatch(subject)
-        kind, name, place = found.groups("") if found else ("", "", subject)
-        same = _FIGURE.sub("#", _without(name, f"{place}\n{text}"))
+        kind, name, location = found.groups("") if found else ("", "", subject)
+        same = _FIGURE.sub("#", _without(name, f"{location}\n{text}"))
         seen[subject, same] += 1  # Findings about the same object are never merged.
-        groups.setdefault((kind, same, seen[subject, same]), []).append((name, place, text))
+        groups.setdefault((kind, same, seen[subject, same]), []).append((name, location, text))
     joined = []
     for (kind, *_), members in groups.items():
-        (first, place, text), *others = members
-        subject = f"{kind} {first}{place}".strip()
+        (first, location, text), *others = members
+        subject = f"{kind} {first}{location}".strip()
         if others:
             names = ", ".join(name for name, *_ in others[:MAX_NAMES]) + (
                 " …" if others[MAX_NAMES:] else ""

@@ -102,11 +102,11 @@ def _merge_certificate_copies(blockers: list[Finding], state: ClusterState) -> l
                 identity = c.subject, c.not_before, c.not_after
                 copies.setdefault(identity, {})[found] = c.where, host.name
     merged: dict[Finding, Finding | None] = {}
-    for places in copies.values():
-        first, *others = places
+    for locations in copies.values():
+        first, *others = locations
         hosts: dict[str, list[str]] = {}
         for other in others:
-            path, name = places[other]
+            path, name = locations[other]
             hosts.setdefault(path, []).append(name)
             merged[other] = None
         if listed := "; ".join(f"{path} on {abbreviate(names)}" for path, names in hosts.items()):

@@ -146,8 +146,8 @@ def _after_completion(plan: Plan, layout: LayoutConfig) -> Iterator[str]:
     if plan.releases and not plan.kubespray_inventory:
         versions = " and ".join(f"{name} {version}" for name, version in plan.releases.items())
         versions = versions.replace("kubernetes", "Kubernetes")
-        place = "your configuration management and machine images"
-        yield f"Record {versions} in {place}, so that the previous versions are not reinstalled."
+        sources = "your configuration management and machine images"
+        yield f"Record {versions} in {sources}, so that the previous versions are not reinstalled."
     lasting = (
         (f"{f.code} {f.subject}", f"{f.message} {f.remedy}")
         for f in plan.findings

@@ -109,7 +109,7 @@ class Upgrade:
             return True
         state = await self._ctx.observe(self._host_name, parts=self._parts)
         return self._action.reports_other_version(state) or bool(
-            await binaries.checksum_mismatch(self._ctx, self._place(target))
+            await binaries.checksum_mismatch(self._ctx, self._host_component(target))
         )
 
     async def prepare(self, *, can_roll_back: bool = True) -> None:
@@ -120,9 +120,9 @@ class Upgrade:
             StepFailed: Stopping the component would leave it down.
         """
         ctx, action = self._ctx, self._action
-        await staging.ensure_staged(ctx, self._place(action.target))
+        await staging.ensure_staged(ctx, self._host_component(action.target))
         if can_roll_back and self._changes_binary():
-            await staging.ensure_staged(ctx, self._place(action.source))
+            await staging.ensure_staged(ctx, self._host_component(action.source))
         await startup.require_restartable(ctx, self._host_name, restarted=(self._name,))
         if ctx.ports.runtime.delivery(self._name) == "packages":
             await wait_for_package_manager(ctx, self._host_name)
@@ -139,7 +139,7 @@ class Upgrade:
         ctx, target = self._ctx, self._action.target
         while not self.installed.up:
             is_selected = self.installed.selected_version == target
-            if not (is_selected and await binaries.is_staged(ctx, self._place(target))):
+            if not (is_selected and await binaries.is_staged(ctx, self._host_component(target))):
                 await select_version(ctx, self._host_name, self._name, target)
             elif not self._has_flags():
                 await set_flags(ctx, self._host, self._name, self._flags)
@@ -172,7 +172,7 @@ class Upgrade:
     async def verify_checksum(self) -> None:
         """Raise `StepFailed` unless the checksum of the component's running binary matches the one
         that the upgrade plan approves."""
-        await binaries.require_approved(self._ctx, self._place(self._action.target))
+        await binaries.require_approved(self._ctx, self._host_component(self._action.target))
 
     @asynccontextmanager
     async def rollback(
@@ -264,7 +264,7 @@ class Upgrade:
     def _has_flags(self) -> bool:
         return flags.are_equivalent(self.installed.flags, self._flags(self.installed.flags))
 
-    def _place(self, version: str) -> HostComponent:
+    def _host_component(self, version: str) -> HostComponent:
         return HostComponent(host=self._host_name, component=self._name, version=version)
 
 

@@ -58,7 +58,7 @@ class FakeSource:
         self, name: str, *components: str, reported_version: str = "", wait: float = 0
     ) -> None:
         self.name = name
-        self.place = f"{name} shelf"
+        self.location = f"{name} shelf"
         self.requests: list[str] = []
         self.platforms: list[Platform] = []
         self._components = components

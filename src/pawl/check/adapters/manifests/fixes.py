@@ -90,21 +90,21 @@ class ManifestFixer:
     ) -> None:
         """Fix the apiVersions in a manifest file, and update the fix status of its lint findings.
         The file is written only if `write` is set."""
-        places: frozenset[fix.Place] = frozenset()
+        locations: frozenset[fix.Place] = frozenset()
         why = _NOT_PLAIN
         real = os.path.realpath(self._files[path])
         try:
             with open(real, "rb") as handle:
-                new, places = fix.rewrite(handle.read(), [findings[n] for n in numbers])
+                new, locations = fix.rewrite(handle.read(), [findings[n] for n in numbers])
             if not os.access(os.path.dirname(real), os.W_OK):
                 raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
-            if write and places:
+            if write and locations:
                 _replace(real, new)
         except OSError as error:
-            places, why = frozenset(), f"not fixed: cannot be written ({error.strerror})"
+            locations, why = frozenset(), f"not fixed: cannot be written ({error.strerror})"
         for number in numbers:
             found = findings[number]
-            if not (found.fixable and (found.line, found.api_version) in places):
+            if not (found.fixable and (found.line, found.api_version) in locations):
                 findings[number] = mark_unfixable(found, why)
             elif write:
                 findings[number] = msgspec.structs.replace(found, fixed=True)
@@ -119,15 +119,15 @@ class ManifestFixer:
         selections = self._selections
         patches = {s.path for s in selections.selectors if s.patch}
         while todo:
-            places: dict[tuple[str, str, str], set[str]] = defaultdict(set)
+            locations: dict[tuple[str, str, str], set[str]] = defaultdict(set)
             for f in todo.values():
-                places[f.api_version, f.kind, f.name].add(self._real(f))
+                locations[f.api_version, f.kind, f.name].add(self._real(f))
             reasons = {
                 n: reason
                 for n, f in todo.items()
                 if (
                     reason := self._fix_blocker(
-                        f, places[f.api_version, f.kind, f.name], selections, patches
+                        f, locations[f.api_version, f.kind, f.name], selections, patches
                     )
                 )
             }
@@ -150,7 +150,7 @@ class ManifestFixer:
         return next((n for n in self._roots if os.path.commonpath([n, directory]) == n), "")
 
     def _fix_blocker(
-        self, f: LintFinding, places: set[str], selections: Selections, patches: set[str]
+        self, f: LintFinding, locations: set[str], selections: Selections, patches: set[str]
     ) -> str | None:
         """Return the reason why an object's apiVersion must not be changed, or None if it can be.
 
@@ -162,10 +162,10 @@ class ManifestFixer:
             if s.patch and (s.path, s.name) == (real, f.name):
                 continue  # the selector is the patch being fixed
             if why := self._selector_conflict(
-                s, f, fixed_together=s.patch and s.path in places and s.name == f.name
+                s, f, fixed_together=s.patch and s.path in locations and s.name == f.name
             ):
                 return f"not fixed: {display_path(os.path.relpath(s.path))}:{s.line} {why}"
-        if real in patches and places <= patches:
+        if real in patches and locations <= patches:
             return "not fixed: the object that this patch applies to is not being changed"
         return None
 

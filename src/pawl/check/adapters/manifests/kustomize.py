@@ -51,7 +51,9 @@ def first_unread_source(path: str, read: frozenset[str]) -> str:
         for key in _GENERATOR_FIELDS:
             if (found := document.get(key)) and not found.is_empty:
                 return f"its {key}"
-        for name in (n.text() for place in _RESOURCE_FIELDS for n in nodes_at(document, place)):
+        for name in (
+            n.text() for field_path in _RESOURCE_FIELDS for n in nodes_at(document, field_path)
+        ):
             if not name.isprintable():
                 return "its resources"
             real = os.path.realpath(os.path.join(os.path.dirname(path), name))
@@ -83,7 +85,7 @@ def transformer_files(directory: str) -> frozenset[str]:
 
 @functools.cache
 def _files(
-    directory: str, places: tuple[str, ...] = _PATCHES, *, without_target: bool = False
+    directory: str, field_paths: tuple[str, ...] = _PATCHES, *, without_target: bool = False
 ) -> frozenset[str]:
     found = set()
     for name in NAMES:
@@ -91,8 +93,8 @@ def _files(
             documents = list(from_yaml(content(os.path.join(directory, name))))
         except Unparsable:
             continue
-        for place in places:
-            holder, _, key = place.rpartition("[]")
+        for field_path in field_paths:
+            holder, _, key = field_path.rpartition("[]")
             for document in documents:
                 for node in nodes_at(document, f"{holder}[]"):
                     file = node.get(key[1:]) if key else node

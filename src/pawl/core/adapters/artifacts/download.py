@@ -87,7 +87,7 @@ class OfficialRelease:
             raise ConfigError("release mirrors", [f"{base}: must be https" for base in bad])
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         return ", ".join(self._bases.values())
 
     async def releases(self) -> set[Version]:

@@ -52,7 +52,7 @@ class LocalDirectory:
         self._checksums = checksums
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         return str(self._directory)
 
     async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided:

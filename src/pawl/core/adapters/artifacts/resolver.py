@@ -191,7 +191,7 @@ class Resolver:
                 with anyio.CancelScope(shield=True):
                     await anyio.to_thread.run_sync(remove_tree, into)
         text = f"{_display_name(tuple(served))} {request.version}: served by {source.name}"
-        progress(ArtifactProgress(text=f"{text} ({source.place})"))
+        progress(ArtifactProgress(text=f"{text} ({source.location})"))
         await anyio.to_thread.run_sync(self._cache.prune, self._max_bytes)
         return served
 
@@ -209,7 +209,7 @@ class Resolver:
                 request.version,
                 request.platform,
                 files,
-                f"{source.name} ({source.place})",
+                f"{source.name} ({source.location})",
                 files.verified_by,
                 files.downloads,
                 files.packages,

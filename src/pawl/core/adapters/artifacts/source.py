@@ -81,7 +81,7 @@ class Source(Protocol):
     """One word that identifies the source in the cache and in the plan."""
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         """The path or URL of the source, shown in progress messages."""
         ...
 

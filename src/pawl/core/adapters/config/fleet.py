@@ -126,11 +126,11 @@ def _expand_patterns(patterns: tuple[str, ...], base: Path) -> tuple[tuple[str, 
     found: dict[str, None] = {}
     unknown = []
     for index, pattern in enumerate(patterns):
-        place = semantics.resolve_path(base, pattern)
-        root = Path(place.anchor)
-        files = sorted(root.glob(str(place.relative_to(root))))
+        resolved = semantics.resolve_path(base, pattern)
+        root = Path(resolved.anchor)
+        files = sorted(root.glob(str(resolved.relative_to(root))))
         if not files:
-            unknown.append(f"clusters[{index}]: no file matches {place}; correct the path")
+            unknown.append(f"clusters[{index}]: no file matches {resolved}; correct the path")
         found.update(dict.fromkeys(str(f) for f in files))
     return tuple(found), unknown
 

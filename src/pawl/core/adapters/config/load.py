@@ -102,18 +102,18 @@ def _merge_check(
 
 
 def _with_absolute_paths(config: Config, base: Path) -> Config:
-    def place(given: str) -> str:
+    def absolute(given: str) -> str:
         return str(semantics.resolve_path(base, given))
 
     repositories = {
-        name: place(location)
+        name: absolute(location)
         for name in ("packages", "containerd_packages")
         if (location := getattr(config.artifacts, name)) and not semantics.is_url(location)
     }
-    config = structure.map_local_paths(config, Config, place)
+    config = structure.map_local_paths(config, Config, absolute)
     return msgspec.structs.replace(
         config,
-        state=place(config.state.replace("{cluster}", config.cluster)),
+        state=absolute(config.state.replace("{cluster}", config.cluster)),
         layout=config.layout.for_cluster(config.cluster),
         artifacts=msgspec.structs.replace(config.artifacts, **repositories),
     )

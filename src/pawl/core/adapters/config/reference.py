@@ -140,8 +140,8 @@ def _section(
         meaning = meanings.get(info.name, "")
         section = named or structure.section_of(item if item is not None else hint)
         if section:
-            place = f"{path}.{info.encode_name}" if path else info.encode_name
-            inner.append((f"{place}.NAME" if named else place, section))
+            key_path = f"{path}.{info.encode_name}" if path else info.encode_name
+            inner.append((f"{key_path}.NAME" if named else key_path, section))
             meaning = meaning or _first_sentence(section)
         default = _default(info, hint)
         parts.append(f"| `{info.encode_name}` | {_value(hint)} | {default} | {meaning} |")

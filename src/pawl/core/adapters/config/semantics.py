@@ -114,8 +114,8 @@ def _host_problems(hosts: list[Mapping[str, Any]]) -> Iterator[str]:
         counts = Counter(str(h[key]) for h in hosts if h.get(key))
         for value, count in counts.items():
             if count > 1:
-                places = [i for i, h in enumerate(hosts) if str(h.get(key)) == value]
-                where = " and ".join(f"hosts[{i}]" for i in places)
+                indexes = [i for i, h in enumerate(hosts) if str(h.get(key)) == value]
+                where = " and ".join(f"hosts[{i}]" for i in indexes)
                 yield f"{where}: have the same {key} `{value}`; {fix}"
     nodes = Counter(str(h.get("node") or h.get("name")) for h in hosts if h.get("name"))
     for value, count in nodes.items():
@@ -127,9 +127,9 @@ def _host_problems(hosts: list[Mapping[str, Any]]) -> Iterator[str]:
 
 
 def _missing_file_problems(data: Mapping[str, Any], base: Path) -> Iterator[str]:
-    for place, given, kind in local_paths(data, Config):
+    for location, given, kind in local_paths(data, Config):
         if kind == "file" and not (path := resolve_path(base, given)).is_file():
-            yield f"{place}: no file at {path}; correct the path"
+            yield f"{location}: no file at {path}; correct the path"
 
 
 def _ssh_problems(ssh: Mapping[str, Any], hosts: list[Mapping[str, Any]]) -> Iterator[str]:
@@ -138,9 +138,9 @@ def _ssh_problems(ssh: Mapping[str, Any], hosts: list[Mapping[str, Any]]) -> Ite
         users[f"hosts[{index}].ssh_user"] = host.get("ssh_user")
         if (alias := host.get("ssh_host")) and not is_host(str(alias)):
             yield f"hosts[{index}].ssh_host: `{alias}` is not an alias, host name or IP address"
-    for place, user in users.items():
+    for location, user in users.items():
         if user and not re.fullmatch(r"\w[\w.@+\\-]*", str(user)):
-            yield f"{place}: `{user}` is not a valid user name"
+            yield f"{location}: `{user}` is not a valid user name"
     jump = ssh.get("jump")
     if isinstance(jump, str) and jump and not (is_endpoint(jump) or is_endpoint(f"{jump}:22")):
         yield f"ssh.jump: `{jump}` is not a valid host; expected USER@HOST:PORT"
@@ -227,28 +227,28 @@ def _binary_problems(where: str, name: str, binary: object) -> Iterator[str]:
 
 
 def _package_source_problems(artifacts: Mapping[str, Any]) -> Iterator[str]:
-    if isinstance(place := artifacts.get("packages"), str):
-        yield from _repository_problems("artifacts.packages", place)
-    if isinstance(place := artifacts.get("containerd_packages"), str) and place:
-        yield from _repository_problems("artifacts.containerd_packages", place)
+    if isinstance(location := artifacts.get("packages"), str):
+        yield from _repository_problems("artifacts.packages", location)
+    if isinstance(location := artifacts.get("containerd_packages"), str) and location:
+        yield from _repository_problems("artifacts.containerd_packages", location)
 
 
-def _repository_problems(setting: str, place: str) -> Iterator[str]:
+def _repository_problems(setting: str, location: str) -> Iterator[str]:
     try:
-        url = urlsplit(place)
+        url = urlsplit(location)
         host = url.hostname or ""
     except ValueError as error:
-        yield f"{setting}: `{place}` is not a URL ({error}); expected https://HOST/PATH"
+        yield f"{setting}: `{location}` is not a URL ({error}); expected https://HOST/PATH"
         return
-    if not place:
+    if not location:
         yield f"{setting}: is empty; specify a repository or a directory, or remove it"
-    elif is_url(place) and (url.scheme not in ("http", "https") or not host):
-        yield f"{setting}: `{place}` is not a URL; expected https://HOST/PATH"
+    elif is_url(location) and (url.scheme not in ("http", "https") or not host):
+        yield f"{setting}: `{location}` is not a URL; expected https://HOST/PATH"
     elif url.username or url.password:
         yield f"{setting}: contains a password; use a repository without authentication"
     elif url.scheme == "http" and not is_private(host):
         yield (
-            f"{setting}: `{place}` is not https, and plain HTTP is allowed only for "
+            f"{setting}: `{location}` is not https, and plain HTTP is allowed only for "
             "loopback and private IP addresses; use https or a local directory"
         )
 
@@ -396,17 +396,17 @@ def _duration_problems(durations: Mapping[str, Any]) -> Iterator[str]:
             yield f"policy.durations.{kind}: unknown step kind; {spelling_hint(kind, KINDS)}"
 
 
-def schedule_problems(data: Mapping[str, Any], place: str) -> Iterator[str]:
+def schedule_problems(data: Mapping[str, Any], location: str) -> Iterator[str]:
     """Yield the errors in the maintenance windows (`window`) and change freezes (`freeze`) of a
-    configuration section. Each message is prefixed with `place`."""
+    configuration section. Each message is prefixed with `location`."""
     for index, each in enumerate(as_list(data.get("window"))):
         with contextlib.suppress(msgspec.ValidationError):
             window = convert(each, Window)
-            yield from (f"{place}window[{index}].{m}" for m in windows.window_errors(window))
+            yield from (f"{location}window[{index}].{m}" for m in windows.window_errors(window))
     for index, each in enumerate(as_list(data.get("freeze"))):
         with contextlib.suppress(msgspec.ValidationError):
             freeze = convert(each, Freeze)
-            yield from (f"{place}freeze[{index}].{m}" for m in windows.freeze_errors(freeze))
+            yield from (f"{location}freeze[{index}].{m}" for m in windows.freeze_errors(freeze))
 
 
 def _metrics_problems(metrics: Mapping[str, Any]) -> Iterator[str]:
@@ -438,9 +438,9 @@ def _metrics_problems(metrics: Mapping[str, Any]) -> Iterator[str]:
         yield "metrics.user: use either a password or a token (`token_file`), not both"
 
 
-def is_url(place: str) -> bool:
+def is_url(location: str) -> bool:
     """Return whether a location is a URL rather than a local directory."""
-    return "://" in place
+    return "://" in location
 
 
 def is_private(host: str) -> bool:

@@ -74,8 +74,8 @@ def with_flag(flags: Iterable[str], name: str, value: str) -> tuple[str, ...]:
     flag = f"{name}={value}"
     if value_of(listed, name) is None:
         return (*listed, flag)
-    place = next(i for i, f in enumerate(listed) if name_of(f) == name)
-    kept = [f for i, f in enumerate(listed) if name_of(f) != name or i == place]
+    position = next(i for i, f in enumerate(listed) if name_of(f) == name)
+    kept = [f for i, f in enumerate(listed) if name_of(f) != name or i == position]
     return tuple(flag if name_of(f) == name else f for f in kept)
 
 

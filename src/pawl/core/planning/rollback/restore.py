@@ -353,8 +353,8 @@ def commands(
 
 def member_command(verb: str, member: Member, restore: Restore, *arguments: str) -> Command:
     """Return the command that runs a verb of restore.sh on a member's host."""
-    place = [restore.stamp, member.member_dir, member.wal_dir]
-    return Command(argv=["sh", "-s", "--", verb, *place, *arguments], stdin="script")
+    operands = [restore.stamp, member.member_dir, member.wal_dir]
+    return Command(argv=["sh", "-s", "--", verb, *operands, *arguments], stdin="script")
 
 
 def identity_flags(member: Member, restore: Restore) -> list[str]:

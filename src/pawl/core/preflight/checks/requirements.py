@@ -22,7 +22,7 @@ from pawl.core.model.version_table import (
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.preflight.checks.in_use import target_minor, upgraded_components
 from pawl.core.preflight.container_runtime import with_planned_runtimes
-from pawl.core.preflight.host_config.facts import HostUse, place
+from pawl.core.preflight.host_config.facts import HostUse, file_location
 from pawl.core.preflight.host_config.removed import gates
 from pawl.core.release_data.rows import VersionRequirement, minor_sort_key
 
@@ -167,14 +167,16 @@ def _allows_v1(use: HostUse) -> tuple[bool, str]:
     """
     allowed, where = False, use.host
     for document in use.config("kubelet"):
-        where = place(use.host, document.path, document.line) if where == use.host else where
+        where = (
+            file_location(use.host, document.path, document.line) if where == use.host else where
+        )
         if setting := document.setting("failCgroupV1"):
             allowed = setting.value.lower() == "false"
-            where = place(use.host, document.path, setting.line)
+            where = file_location(use.host, document.path, setting.line)
     for flag in use.of("kubelet"):
         if flag.name == "fail-cgroupv1":
             allowed = flag.value.lower() == "false"
-            where = place(use.host, flag.path, flag.line)
+            where = file_location(use.host, flag.path, flag.line)
     return allowed, where
 
 
@@ -215,11 +217,11 @@ def _enabled_at(use: HostUse, component: str, requirement: str) -> str:
     if requirement == "nftables kube proxy" and component == "kube-proxy":
         for flag in use.of(component):
             if flag.name == "proxy-mode" and flag.value == "nftables":
-                return place(use.host, flag.path, flag.line)
+                return file_location(use.host, flag.path, flag.line)
         for document in use.config(component):
             mode = document.setting("mode")
             if mode and mode.value == "nftables":
-                return place(use.host, document.path, mode.line)
+                return file_location(use.host, document.path, mode.line)
     if requirement == "Memory QoS min" and component == "kubelet":
         return next((g.where for g in gates(use, component) if g.name == "MemoryQoS" and g.on), "")
     return ""
@@ -246,5 +248,5 @@ def providers(facts: Facts) -> Iterator[Finding]:
                     f"{row.removed}, so the component would not start.",
                     "Migrate to an external cloud controller (--cloud-provider=external) first.",
                     minor=row.removed,
-                    where=place(use.host, flag.path, flag.line),
+                    where=file_location(use.host, flag.path, flag.line),
                 )

@@ -128,6 +128,6 @@ class HostUse(Fact, frozen=True, kw_only=True):
         return tuple(d for d in self.documents if d.component == component and d.role == "config")
 
 
-def place(host: str, path: str, line: int) -> str:
+def file_location(host: str, path: str, line: int) -> str:
     """Format a location as "worker-1:/etc/kubernetes/kubelet.env:1"; line 0 is omitted."""
     return f"{host}:{path}:{line}" if line else f"{host}:{path}"

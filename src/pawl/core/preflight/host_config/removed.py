@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.findings import Finding, Subject, finding
-from pawl.core.preflight.host_config.facts import Document, HostUse, place
+from pawl.core.preflight.host_config.facts import Document, HostUse, file_location
 from pawl.core.release_data.queries import (
     best_config_version,
     parse_feature_gates,
@@ -45,8 +45,8 @@ class ComponentUpgrade:
     def subject(self) -> Subject:
         return Subject(self.component, host=self.use.host)
 
-    def place(self, path: str, line: int) -> str:
-        return place(self.use.host, path, line)
+    def file_location(self, path: str, line: int) -> str:
+        return file_location(self.use.host, path, line)
 
     @property
     def documents(self) -> tuple[Document, ...]:
@@ -67,12 +67,14 @@ def gates(use: HostUse, component: str) -> Iterator[GateUse]:
     """Yield the feature gates that a component sets in its flags and configuration files."""
     for flag in use.of(component):
         for name, on in parse_feature_gates([flag.flag]).items():
-            yield GateUse(name, on, place(use.host, flag.path, flag.line), "--feature-gates")
+            yield GateUse(
+                name, on, file_location(use.host, flag.path, flag.line), "--feature-gates"
+            )
     for document in use.config(component):
         for setting in document.settings:
             head, dot, name = setting.key.rpartition(".")
             if dot and head == "featureGates":
-                where = place(use.host, document.path, setting.line)
+                where = file_location(use.host, document.path, setting.line)
                 yield GateUse(name, setting.value.lower() != "false", where, "featureGates")
 
 
@@ -137,7 +139,7 @@ def removed_flags(upgrade: ComponentUpgrade) -> Iterator[Finding]:
                 "Remove the flag, or move its value to the setting that replaces it, and restart "
                 "the component before the upgrade.",
                 minor=row.removed,
-                where=upgrade.place(flag.path, flag.line),
+                where=upgrade.file_location(flag.path, flag.line),
             )
 
 
@@ -151,14 +153,18 @@ def admission_plugins(upgrade: ComponentUpgrade) -> Iterator[Finding]:
         if minor_sort_key(p.removed) <= minor_sort_key(upgrade.target)
     }
     configured = [
-        (plugin.strip(), f"--{flag.name}", upgrade.place(flag.path, flag.line))
+        (plugin.strip(), f"--{flag.name}", upgrade.file_location(flag.path, flag.line))
         for flag in upgrade.use.of(upgrade.component)
         if flag.name in ("enable-admission-plugins", "disable-admission-plugins",
                          "admission-control")
         for plugin in flag.value.split(",")
     ]  # fmt: skip
     configured += [
-        (setting.value, "AdmissionConfiguration", upgrade.place(document.path, setting.line))
+        (
+            setting.value,
+            "AdmissionConfiguration",
+            upgrade.file_location(document.path, setting.line),
+        )
         for document in upgrade.use.documents
         if document.role == "admission"
         for setting in document.settings
@@ -199,7 +205,7 @@ def configuration(upgrade: ComponentUpgrade) -> Iterator[Finding]:
                 f"{document.component} {row.removed} cannot read this file.",
                 f"Convert the file to {best}." if best else "Remove it; there is no replacement.",
                 minor=row.removed,
-                where=upgrade.place(document.path, line),
+                where=upgrade.file_location(document.path, line),
             )
 
 
@@ -223,7 +229,7 @@ def served_apis(upgrade: ComponentUpgrade) -> Iterator[Finding]:
                 "Migrate the objects and clients to a supported API version, then remove the entry "
                 "from --runtime-config.",
                 minor=minor,
-                where=upgrade.place(flag.path, flag.line),
+                where=upgrade.file_location(flag.path, flag.line),
             )
     for variable in upgrade.use.variables:
         if variable.name == ONE_RELEASE and variable.component == upgrade.component:
@@ -238,7 +244,7 @@ def served_apis(upgrade: ComponentUpgrade) -> Iterator[Finding]:
                 "and unset the "
                 "variable.",
                 minor=upgrade.target,
-                where=upgrade.place(variable.path, variable.line),
+                where=upgrade.file_location(variable.path, variable.line),
             )
 
 

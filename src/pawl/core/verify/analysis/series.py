@@ -136,13 +136,15 @@ def group_series(
         for p in sorted(split.placements, key=lambda p: p.since):
             pods.setdefault((p.namespace, p.pod), []).append(p)
         for s in series:
-            places = pods.get((s.labels.get("namespace", ""), s.labels.get("pod", "")), [])
-            for i, place in enumerate(places):
-                if place.node in split.nodes:
-                    end = places[i + 1].since if i + 1 < len(places) else math.inf
-                    warmed_up = between(s, place.since + warm_up_seconds(gate, warm_up), end)
-                    for new, part in split.parts(place.node, warmed_up):
-                        gathered.setdefault((place.workload, place.node, new), []).append(part)
+            placements = pods.get((s.labels.get("namespace", ""), s.labels.get("pod", "")), [])
+            for i, placement in enumerate(placements):
+                if placement.node in split.nodes:
+                    end = placements[i + 1].since if i + 1 < len(placements) else math.inf
+                    warmed_up = between(s, placement.since + warm_up_seconds(gate, warm_up), end)
+                    for new, part in split.parts(placement.node, warmed_up):
+                        gathered.setdefault((placement.workload, placement.node, new), []).append(
+                            part
+                        )
     groups: dict[str, tuple[list[Line], list[Line]]] = {}
     for (group, node, new), parts in sorted(gathered.items()):
         line = mean_of(node, parts)

@@ -216,7 +216,7 @@ def test_source_name_matches_the_name_in_the_configuration(
 ) -> None:
     source = harness.serving(tmp_path, stack)
     assert source.name == harness.name
-    assert source.place
+    assert source.location
 
 
 def test_source_is_unavailable_for_a_missing_version(

@@ -128,7 +128,7 @@ class PackageRepository:
             self._location, self._suite, self._section = found.groups()
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         return self._location
 
     def cache_scope(self) -> str:
