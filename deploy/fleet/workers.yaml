@@ -39,7 +39,7 @@ spec:
             matchLabels: {app: worker}
       initContainers:
         - name: keys  # copies the keys, because pawl rejects group-readable Secret files
-          image: registry.example/pawl:0.2.0
+          image: registry.example/pawl:0.3.0
           command: [sh, -c, "install -d -m 700 keys && install -m 600 /secret/* keys"]
           securityContext: &confined
             allowPrivilegeEscalation: false
@@ -50,7 +50,7 @@ spec:
             - {name: home, mountPath: /home/pawl}
       containers:
         - name: pawl
-          image: registry.example/pawl:0.2.0
+          image: registry.example/pawl:0.3.0
           args: [fleet, work, --fleet, /etc/pawl/fleet.yaml]
           resources:
             requests: {cpu: 250m, memory: 256Mi}
