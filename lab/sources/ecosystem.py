@@ -17,7 +17,7 @@ import anyio
 from lab.artifacts import lab_store
 from lab.sources.conda import CondaForge
 from lab.sources.gobuild import GoModules
-from lab.sources.gomodule import go_directive, replacements
+from lab.sources.gomodule import pinned_go_mod
 from pawl.core.adapters.files import cache_home, flock, remove_tree
 
 TRAEFIK = "3.7.1"
@@ -74,10 +74,8 @@ async def _build(builds: GoModules, draft: Path) -> None:
         copy(sources[name] / manifest, draft / "manifests" / name)
     # Argo CD imports k8s.io/kubernetes, so its go.mod pins all Kubernetes libraries.
     argocd = (sources["argocd"] / "go.mod").read_text()
-    lines = ["module pawl.invalid/build", f"go {go_directive(argocd)}"]
-    lines += [f"require {module} v{version}" for module, version, _, _ in PROJECTS.values()]
-    lines += [f"replace {replacement}" for replacement in replacements(argocd)]
-    (draft / "work/go.mod").write_text("\n".join(lines) + "\n")
+    required = {module: f"v{version}" for module, version, _, _ in PROJECTS.values()}
+    (draft / "work/go.mod").write_text(pinned_go_mod(argocd, required))
     packages = {name: module + package for name, (module, _, package, _) in PROJECTS.items()}
     await go.run("list", "-mod=mod", "-deps", *packages.values())  # selects the shared versions
     for name, package in packages.items():

@@ -56,6 +56,20 @@ def replacements(go_mod: str) -> list[str]:
     return [f"{match[1]} => {match[2]}" for match in _REPLACED.finditer(go_mod)]
 
 
+def pinned_go_mod(upstream: str, required: Mapping[str, str], *replaced: str) -> str:
+    """Return a temporary go.mod with the Go version and the replacements of another go.mod.
+
+    Args:
+        upstream: The text of the other go.mod.
+        required: The version of each required module, such as "v1.2.3".
+        replaced: Additional replacements, each in the form "OLD => NEW VERSION".
+    """
+    lines = ["module pawl.invalid/build", f"go {go_directive(upstream)}"]
+    lines += [f"require {module} {version}" for module, version in required.items()]
+    lines += [f"replace {replacement}" for replacement in (*replacements(upstream), *replaced)]
+    return "\n".join(lines) + "\n"
+
+
 def go_at_least(installed: str, required: str) -> bool:
     """Return whether a Go version ("1.26.8", "go1.24.1", "1.27rc1") is at least `required`."""
     return _go_key(installed) >= _go_key(required)

@@ -13,7 +13,7 @@ import anyio
 from lab.artifacts import lab_store
 from lab.sources.conda import CondaForge
 from lab.sources.gobuild import GoModules
-from lab.sources.gomodule import go_directive, replacements
+from lab.sources.gomodule import pinned_go_mod
 from pawl.core.adapters.files import cache_home, flock
 
 CHAOS_MESH = ("github.com/chaos-mesh/chaos-mesh", "v0.9.1-0.20260902003049-47411975a8cb")
@@ -51,10 +51,8 @@ def chaos_controller_manager() -> Path:
         go = await GoModules(work, go_cache=os.environ.get("PAWL_GO_CACHE", "")).toolchain(work)
         path = await go.run("list", "-m", "-f", "{{.GoMod}}", f"{module}@{version}")
         upstream = await anyio.Path(path.strip()).read_text()
-        replaced = (*replacements(upstream), f"{module}/api => {module}/api {_CHAOS_MESH_API}")
-        lines = ["module pawl.invalid/build", f"go {go_directive(upstream)}"]
-        lines += [f"require {module} {version}", *(f"replace {each}" for each in replaced)]
-        (work / "go.mod").write_text("\n".join(lines) + "\n")
+        api = f"{module}/api => {module}/api {_CHAOS_MESH_API}"
+        (work / "go.mod").write_text(pinned_go_mod(upstream, {module: version}, api))
         flags = ("-mod=mod", "-buildvcs=false", "-gcflags=all=-dwarf=false -N -l")
         await go.run("build", *flags, "-o", "binary", f"{module}/cmd/chaos-controller-manager")
         return work / "binary"
