@@ -1,9 +1,9 @@
 """Measures upgrades by pawl and by a baseline with the same clients, and compares the results.
 
 The clients share no code with pawl. Each sends 10 requests per second: API reads on new
-connections, API writes on persistent connections, and requests to two applications. `web` has three
-replicas, and `backend` depends on a single Redis pod. Downtime is the sum of all periods of more
-than 2 seconds without a successful response.
+connections, API writes on persistent HTTP/1.1 connections, and requests to two applications. `web`
+has three replicas, and `backend` depends on a single Redis pod. Downtime is the sum of all periods
+of more than 2 seconds without a successful response.
 
 pawl starts from `pawl init`, with default settings apart from soaks and artifact sources. Its
 duration is that of `pawl run`, including staging, minus the time in which only soaks were running.
@@ -193,7 +193,7 @@ def measure_pawl(pawl: Pawl, clients: Clients, version: str) -> Metrics:
 
 def soak_seconds(steps: list[dict[str, Any]]) -> float:
     """Return the time in which soaks were the only running steps of a report."""
-    spans = [(s["start"], s["start"] + s["seconds"], s["kind"]) for s in steps if s.get("seconds")]
+    spans = [(s["start"], s["end"], s["kind"]) for s in steps if s["start"] is not None]
     times: list[float] = sorted({at for start, end, _ in spans for at in (start, end)})
     return sum(
         later - at
