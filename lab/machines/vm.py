@@ -1,7 +1,7 @@
 """A kubeadm node that is a QEMU virtual machine, with its own kernel and disk.
 
-QEMU uses KVM if the host offers it, and otherwise emulates the CPU. It runs in the machine's
-cgroup, and its tap interface on the lab's bridge disappears when it exits.
+QEMU uses KVM if the host's CPU supports it, and otherwise emulates the CPU. It runs in the
+machine's cgroup, and its tap interface on the lab's bridge disappears when it exits.
 """
 
 from __future__ import annotations
@@ -32,12 +32,22 @@ _KERNEL_OPTIONS = (
 _IN_CGROUPS = 'while [ "$1" != -- ]; do echo $$ >"$1"; shift; done; shift; exec "$@"'
 
 
-def _tsc_khz() -> int:
+def accelerators(cpuinfo: str) -> list[str]:
+    """Return QEMU's `-accel` options, given the host's /proc/cpuinfo.
+
+    QEMU uses the first accelerator that it can open. A host without Intel VT-x or AMD-V can still
+    have a /dev/kvm, from the kvm_pvm module, on which Debian's kernel fails to boot.
+    """
+    kvm = ["-accel", "kvm"] if {"vmx", "svm"} & set(cpuinfo.split()) else []
+    return [*kvm, "-accel", "tcg"]
+
+
+def _tsc_khz(cpuinfo: str) -> int:
     """Return the frequency of the host's time stamp counter (TSC), which the guest shares.
 
     A guest on a busy host cannot measure it reliably. On x86, BogoMIPS is twice its value in MHz.
     """
-    bogomips = re.findall(r"bogomips\s*: (\S+)", Path("/proc/cpuinfo").read_text())
+    bogomips = re.findall(r"bogomips\s*: (\S+)", cpuinfo)
     return round(float(bogomips[0]) * 500)
 
 
@@ -62,15 +72,16 @@ class VirtualMachine(LabMachine):
             self._create_disk(image, spec, disk)
         tap = network.interface(spec.role, spec.slot)
         mac = "52:54:" + network.address(spec.role, spec.slot).packed.hex(":")
+        cpuinfo = Path("/proc/cpuinfo").read_text()
         return [
             *self._in_cgroups(),
             "qemu-system-x86_64",
-            *("-accel", "kvm", "-accel", "tcg"),  # QEMU uses the first one that works
+            *accelerators(cpuinfo),
             *("-cpu", "Westmere"),  # has no AVX, which is slow to emulate
             *("-smp", "1", "-m", "3072", "-nodefaults", "-display", "none", "-serial", "stdio"),
             *("-monitor", f"unix:{self.dir.scratch}/monitor,server=on,wait=off"),
             *("-kernel", str(image / "vmlinuz")),
-            *("-append", f"{_KERNEL_OPTIONS} tsc_early_khz={_tsc_khz()}"),
+            *("-append", f"{_KERNEL_OPTIONS} tsc_early_khz={_tsc_khz(cpuinfo)}"),
             *("-device", "nvme,drive=root,serial=root"),  # its driver needs no initramfs
             *("-drive", f"file={disk},format=raw,if=none,id=root,cache=unsafe"),
             *("-netdev", f"tap,id=lab,ifname={tap},script={attach},downscript=no"),
