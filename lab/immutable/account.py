@@ -21,6 +21,13 @@ CGROUP = "aws.cloud"
 MODULE = Path(__file__).with_name("module")
 
 
+def copy_module(directory: Path) -> None:
+    """Copy the Terraform module. Its `stop` script gets the lab's interpreter, which has boto3."""
+    shutil.copytree(MODULE, directory, dirs_exist_ok=True)
+    _, script = (MODULE / "stop").read_text().split("\n", 1)
+    write(directory / "stop", f"#!{sys.executable}\n{script}", 0o755)
+
+
 class Account:
     """The AWS account of a lab with the `immutable` layout."""
 
@@ -65,7 +72,7 @@ class Account:
         if not shutil.which("tofu"):
             raise PawlError("the immutable layout needs OpenTofu: install it, with `tofu` in PATH")
         if not self.environment_file.exists():
-            shutil.copytree(MODULE, self.module, dirs_exist_ok=True)
+            copy_module(self.module)
             self.set_versions(**self._dir.read().versions)
             self._start_cloud()
         self.tofu("init")

@@ -83,7 +83,7 @@ def _evaluate(
     item: ReleaseNote, facts: Facts, release_data: ReleaseData
 ) -> tuple[Verdict, tuple[str, ...]]:
     if facts.state is None and facts.uses is None:
-        return "needs review", ("no information about the cluster was provided",)
+        return "needs review", ("not checked against a cluster: add --config pawl.yaml",)
     if decided := decide(item, facts):
         return decided
     if why := _irrelevance_reason(item, facts):
