@@ -174,6 +174,12 @@ def test_upgrade_without_a_terminal_approves_nothing(sandbox: Path) -> None:
     assert "nothing to run" in pawl(sandbox, "run", code=4)
 
 
+def test_upgrade_accepts_the_release_pins_of_plan(sandbox: Path) -> None:
+    minor = NEW.rpartition(".")[0]
+    output = pawl(sandbox, "upgrade", "--to", minor, f"--release={minor}={minor}.99", code=1)
+    assert f"{minor}.99" in output
+
+
 def test_upgrade_changes_nothing_if_the_plan_is_not_confirmed(sandbox: Path) -> None:
     code, output = upgrade_on_a_terminal(sandbox, "")
     assert (code, "Nothing was changed" in output) == (1, True)

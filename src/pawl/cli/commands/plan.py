@@ -32,6 +32,10 @@ if TYPE_CHECKING:
     from pawl.core.ports.artifacts import ArtifactProgress
 
 Output = Literal["text", "table", "json", "yaml", "markdown"]
+Releases = Annotated[
+    list[str] | None,
+    Parameter(help="Pin a minor version to a release, as in 1.37=1.37.3.", negative=()),
+]
 Containerd = Annotated[
     str, Parameter(help="Install this containerd release (2.1.9) while each node is drained.")
 ]
@@ -227,10 +231,7 @@ def plan(
         bool,
         Parameter(help="Allow a minor version that the release data does not cover.", negative=()),
     ] = False,
-    release: Annotated[
-        list[str] | None,
-        Parameter(help="Pin a minor version to a release, as in 1.37=1.37.3.", negative=()),
-    ] = None,
+    release: Releases = None,
     scan: Annotated[bool, Parameter(help="Scan API objects for removed APIs and fields.")] = True,
     hosts: Annotated[
         bool, Parameter(help="Check the flags and features used on the hosts.")

@@ -61,6 +61,7 @@ async def upgrade(
     *,
     to: str = "",
     etcd: str = "",
+    release: plan_command.Releases = None,
     rehearse: bool | None = None,
     options: Options = DEFAULTS,
     config: ConfigFile = None,
@@ -96,7 +97,9 @@ async def upgrade(
         Rehearse the plan without prompting, or do not offer a rehearsal. With --yes, the default is
         to rehearse only if `policy.require_rehearsal` is set.
     """
-    return await _plan_and_run("pawl upgrade", options, config, to=to, etcd=etcd, rehearse=rehearse)
+    return await _plan_and_run(
+        "pawl upgrade", options, config, to=to, etcd=etcd, release=release, rehearse=rehearse
+    )
 
 
 async def maintain(*, options: Options = DEFAULTS, config: ConfigFile = None) -> int:
@@ -124,11 +127,13 @@ async def _plan_and_run(
     *,
     to: str = "",
     etcd: str = "",
+    release: list[str] | None = None,
     rehearse: bool | None = None,
 ) -> int:
     goal = parse_goal(
         to=to,
         etcd=etcd,
+        release=release or (),
         pool=options.pool,
         node=options.node or (),
         confirm_nodes=options.confirm_nodes,
