@@ -115,6 +115,13 @@ def customizations(cluster: Cluster) -> dict[str, Any]:
     }
 
 
+def workers_without_heartbeat(cluster: Cluster) -> set[str]:
+    """Return the workers that the controller manager has marked as NotReady in the last hour."""
+    selector = "--field-selector=reason=NodeNotReady,source=node-controller"
+    events = json.loads(kubectl(cluster, "get", "events", "-A", selector, "-o", "json"))["items"]
+    return {event["involvedObject"]["name"] for event in events} & {"worker-1", "worker-2"}
+
+
 def etcd_minors(state: Any) -> set[str]:
     return {str(Minor.parse(member["version"])) for member in state["members"]}
 
@@ -151,6 +158,7 @@ def test_upgrade_under_load_loses_no_write_and_fails_no_request(
     member_ids = [{m["host"]: m["member_id"] for m in s["members"]} for s in (before, after)]
     assert member_ids[0] == member_ids[1]
     assert customizations(cluster) == CUSTOMIZED
+    assert workers_without_heartbeat(cluster) == set()
 
     measured = pawl.measured()
     assert_no_user_impact(measured)

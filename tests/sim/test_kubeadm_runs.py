@@ -294,7 +294,8 @@ async def test_api_server_stops_before_the_new_kubelet_restarts_etcd(comes_up: b
         if e.step == step.id and e.name in ("stop", "start")
     ]
     order = ("kube-apiserver", "etcd", "kubelet")
-    assert done[:6] == [*(f"stop {c}" for c in order), *(f"start {c}" for c in reversed(order))]
+    assert set(done[:2]) == {"stop kube-controller-manager", "stop kube-scheduler"}
+    assert done[2:8] == [*(f"stop {c}" for c in order), *(f"start {c}" for c in reversed(order))]
     assert all(u.up for h in cluster.world.hosts.values() for u in h.units.values())
 
 

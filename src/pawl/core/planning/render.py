@@ -130,10 +130,7 @@ def summary(plan: Plan) -> list[str]:
     if plan.restarts:
         lines.append(f"Maximum static pod restarts per control plane node: {restart_counts(plan)}.")
         if plan.restarts.get(API_SERVER):
-            lines.append(  # measured: docs/project/benchmarks.md
-                "The leading controller restarts whenever its local API server does, which leaves "
-                "no leader for about 20 s."
-            )
+            lines.append("A leading controller also restarts whenever its local API server does.")
     hosts_by_settings: dict[str, list[str]] = {}
     for host, settings in sorted(plan.graceful_stops.items()):
         hosts_by_settings.setdefault(str(settings), []).append(host)

@@ -29,7 +29,7 @@ from pawl.core.model.version import Minor
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.observer import StatePart
 from pawl.core.preflight import drift
-from pawl.core.steps import component
+from pawl.core.steps import component, controllers
 from pawl.core.steps.executors import performs
 from pawl.core.steps.reachability import wait_for_host
 
@@ -73,6 +73,7 @@ async def _restart(ctx: Context, action: ApiServerAction, previous_emulation: st
         while await server.needs_stop():
             await server.prepare()
             await _drain(ctx, host)
+            await controllers.stop_leaders(ctx, host)
             await server.stop(partial(stop_blocker, host))
         await server.install()
         try:
@@ -84,9 +85,9 @@ async def _restart(ctx: Context, action: ApiServerAction, previous_emulation: st
                 await server.wait_until(partial(unready_reason, host, version, previous_emulation))
         await server.verify_checksum()
     except component.RolledBack:
-        await enter_balancer(ctx, host)
+        await _rejoin(ctx, host)
         raise
-    await enter_balancer(ctx, host)
+    await _rejoin(ctx, host)
 
 
 async def _drain(ctx: Context, host: str) -> None:
@@ -194,11 +195,13 @@ async def _revert_stop(ctx: Context, host: str) -> None:
 
 
 async def _revert_drain(ctx: Context, host: str) -> None:
-    """Return a drained API server to the load balancer if the server is ready."""
+    """Return a drained API server and its controllers to service if the server is ready."""
     state = await ctx.observe(parts=SERVING)
     member, server = state.balancer_member(host), state.api_server(host)
-    if member and member.admin != "ready" and server and server.ready:
-        await enter_balancer(ctx, host)
+    if server and server.ready:
+        if member and member.admin != "ready":
+            await enter_balancer(ctx, host)
+        await controllers.start_stopped(ctx, host)
 
 
 async def leave_balancer(ctx: Context, host: str) -> None:
@@ -329,7 +332,13 @@ async def start(ctx: Context, host: str) -> None:
 async def start_and_rejoin(ctx: Context, host: str) -> None:
     """Start the API server if needed, and return it to the load balancer once it is ready."""
     await start(ctx, host)
+    await _rejoin(ctx, host)
+
+
+async def _rejoin(ctx: Context, host: str) -> None:
+    """Return the API server to the load balancer, and start the controllers that depend on it."""
     await enter_balancer(ctx, host)
+    await controllers.start_stopped(ctx, host)
 
 
 async def enter_balancer(ctx: Context, host: str) -> None:

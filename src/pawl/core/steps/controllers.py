@@ -4,6 +4,8 @@ These components need no drain. Another replica takes over a controller's Lease,
 rules stay in place during its restart. A controller manager does not release its Lease when it
 exits, which would stall pod creation and endpoint updates for 15 seconds. pawl therefore releases
 the Lease once the process has exited, and waits for a new leader.
+
+A leader that depends on its local API server is also stopped while that server restarts.
 """
 
 from __future__ import annotations
@@ -12,16 +14,21 @@ from collections.abc import Callable
 from functools import partial
 
 from pawl.core.drain.execution.node_markers import observe_nodes
+from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
 from pawl.core.model.actions import UpgradeController, UpgradeKubeProxy
+from pawl.core.model.endpoints import LOOPBACK, host_and_port
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.lease_identity import belongs_to, names_of
+from pawl.core.ports.hosts import HostRelease
+from pawl.core.preflight import skew
 from pawl.core.steps import component
 from pawl.core.steps.executors import performs
 from pawl.core.steps.reachability import wait_for_host
 
+CORE_CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
 CONTROLLER_SECONDS = 60.0
 LEADER_ELECTION_SECONDS = 60.0
 """The timeout for a standby controller to become the leader. A leader election Lease that is not
@@ -89,6 +96,68 @@ async def _start(
             await upgrade.restart_previous()
             await upgrade.wait_until(partial(unhealthy_reason, version))
     await upgrade.verify_checksum()
+
+
+async def stop_leaders(ctx: Context, host: str) -> None:
+    """Stop the leading controllers that depend on this host's API server, which is about to stop,
+    and release their Leases. `start_stopped` starts them again.
+
+    A leader keeps its Lease through an outage of less than 10 s, but its watches reconnect with a
+    backoff that grows to 60 s and resets after 2 minutes (client-go, tools/cache/reflector.go).
+    A controller manager then misses the heartbeats of all nodes, and marks every pod as not Ready.
+    A standby controller manager has no watches. A controller without a Lease counts as a leader.
+    """
+    server = ctx.state.api_server(host)
+    if server is None or not server.ready:
+        return  # Its clients cannot renew their Leases, and pawl may be unable to read them.
+
+    async def stop_leader(name: str) -> None:
+        installed = ctx.state.installed(host, name)
+        if installed.up:
+            holder = await ctx.ports.holders.holder(name)
+            if holder and not belongs_to(holder, *names_of(host, ctx.state.hosts, ctx.state.nodes)):
+                return
+            unchanged = HostRelease(component=name, version=installed.version, files={})
+            async with ctx.effect("stop", f"{host}/{name}") as epoch:
+                await ctx.ports.runtime.stop(
+                    host, name, ctx.timeouts.stop, epoch, restart_release=unchanged
+                )
+        if installed.up or installed.stopped_by_pawl:
+            await release_lease(ctx, name, host)
+
+    await gather(stop_leader, (n for n in CORE_CONTROLLERS if _needs_server(n, host, ctx.state)))
+
+
+def _needs_server(name: str, host: str, state: ClusterState) -> bool:
+    """Return whether a controller may have no API server other than the one on its own host."""
+    found = state.host(host)
+    url = found.api_server_urls.get(name, "") if found else ""
+    return (
+        len(state.api_servers) == 1
+        or host_and_port(url)[0] in LOOPBACK
+        or skew.uses_local_api_server(host, name, state)
+    )
+
+
+async def start_stopped(ctx: Context, host: str) -> None:
+    """Start the controllers that pawl has stopped on this host, once its API server is ready. A
+    controller exits if it cannot reach an API server while it starts."""
+    stopped = [name for name in CORE_CONTROLLERS if ctx.state.installed(host, name).stopped_by_pawl]
+    if not stopped:
+        return
+
+    def unready_reason(state: ClusterState) -> str | None:
+        server = state.api_server(host)
+        return None if server and server.ready else f"API server {host} is not ready yet."
+
+    async def start(name: str) -> None:
+        version = ctx.state.installed(host, name).selected_version
+        await component.start(ctx, host, name)
+        unhealthy_reason = partial(_controller_unhealthy_reason, name, host, version)
+        await ctx.until(unhealthy_reason, host, seconds=CONTROLLER_SECONDS, parts=HOSTS_ONLY)
+
+    await ctx.until(unready_reason, seconds=ctx.timeouts.apiserver_ready, parts=frozenset({"api"}))
+    await gather(start, stopped)
 
 
 async def release_lease(ctx: Context, name: str, host: str) -> str | None:

@@ -17,7 +17,7 @@ from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Minor, minor_of
 from pawl.core.preflight import drift
-from pawl.core.steps import api_server, component, etcd_health, static_pods, v2_store
+from pawl.core.steps import api_server, component, controllers, etcd_health, static_pods, v2_store
 from pawl.core.steps.executors import performs
 from pawl.core.steps.reachability import wait_for_host
 
@@ -98,6 +98,7 @@ async def _stop_api_server(ctx: Context, host: str) -> None:
     await api_server.leave_balancer(ctx, host)
     server = ctx.state.installed(host, api_server.COMPONENT)
     if server.pod and server.up and ctx.state.installed(host, "etcd").pod:
+        await controllers.stop_leaders(ctx, host)
         blocker = partial(api_server.stop_blocker, host)
         await component.stop(
             ctx, host, api_server.COMPONENT, server.version, blocker, api_server.SERVING

@@ -81,8 +81,8 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
 
     while await kubelet.needs_stop():
         await kubelet.prepare()
-        # If pawl has stopped the API server, an earlier attempt has already run kubeadm.
-        if not ctx.state.installed(host, "kube-apiserver").stopped_by_pawl:
+        # If pawl has stopped a static pod, an earlier attempt has already run kubeadm.
+        if not any(ctx.state.installed(host, pod).stopped_by_pawl for pod in action.restarts):
             await run_kubeadm(ctx, host, action)
         if is_untouched:
             await require_drained(ctx, action)

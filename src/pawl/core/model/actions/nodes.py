@@ -78,14 +78,14 @@ class UpgradeNode(ComponentAction, frozen=True, kw_only=True, tag="upgrade-node"
         return () if same else self.restarts
 
     def pods_to_stop_first(self, state: ClusterState) -> tuple[str, ...]:
-        """Return the pods that pawl stops before upgrading the kubelet: the API server, then etcd.
+        """Return the static pods that pawl stops in dependency order before upgrading the kubelet.
 
-        The new kubelet would otherwise stop both at once. With a single API server or two etcd
-        members, pawl stops neither, because that would extend the downtime.
+        The new kubelet would otherwise stop the API server and etcd at once. With a single API
+        server or two etcd members, pawl stops no pod, because that would extend the downtime.
         """
-        pods = ("kube-apiserver", "etcd")
+        pods = self.restarted_pods
         redundant = len(state.api_servers) > 1 and len(state.voters) != 2
-        return pods if {*pods} <= {*self.restarted_pods} and redundant else ()
+        return pods if {"kube-apiserver", "etcd"} <= {*pods} and redundant else ()
 
     def runs(self, state: ClusterState) -> str | None:
         node = state.node(self.node)
