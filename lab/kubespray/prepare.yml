@@ -21,5 +21,8 @@
         echo 1048576 >/run/max_user_instances
         mount --bind /run/max_user_instances /proc/sys/fs/inotify/max_user_instances
         sysctl -qw net.ipv6.conf.lo.disable_ipv6=0
+        # The machines do not load sysctl.conf at boot. This unit hides the host-wide parameters.
+        systemctl start pawl-cgroups.service
+        sysctl -qp
       args:
         creates: /run/max_user_instances
