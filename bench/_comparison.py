@@ -87,6 +87,7 @@ class Clients:
             base_url=f"https://{api}:6443",
             verify=tls_context(kubeconfig),
             timeout=API_TIMEOUT_SECONDS,
+            limits=httpx2.Limits(max_connections=None, max_keepalive_connections=20),
             trust_env=False,
         )
         self._new, self._persistent = connect(headers={"Connection": "close"}), connect()
@@ -166,6 +167,9 @@ def measure(upgrade: Callable[[], None], clients: Clients, version: str) -> Metr
             raise RuntimeError(f"the upgrade to {version} ended with {sorted(versions)}")
         metrics["lost writes"] = network.submit(clients.lost_writes).result()
     for name, responses in results.items():
+        for start, end in responses.outages():
+            since = time.strftime("%X", time.localtime(start))
+            print(f"{since} {name} had an outage of {end - start:.1f} s", file=sys.stderr)
         metrics[f"{name}: requests"] = len(responses.succeeded) + len(responses.failed)
         metrics[f"{name}: failed"] = len(responses.failed)
         metrics[f"{name}: downtime (s)"] = sum(end - start for start, end in responses.outages())

@@ -17,6 +17,8 @@ import psycopg
 INGRESS_PORT, DATABASE_PORT = 30090, 30432
 INTERVAL_SECONDS = 0.25
 TIMEOUT_SECONDS = 3
+MAX_HANG_SECONDS = 60
+"""The time for which all requests of a client can hang before it delays any other request."""
 OUTAGE_SECONDS = 2.0
 """A longer period without a successful response is an outage."""
 Request = Callable[[], None]
@@ -98,7 +100,7 @@ def traffic(
             for name in requests:
                 threads.submit(send, name)
 
-    with ThreadPoolExecutor(len(requests) * int(TIMEOUT_SECONDS / interval + 2)) as threads:
+    with ThreadPoolExecutor(len(requests) * int(MAX_HANG_SECONDS / interval)) as threads:
         scheduler = threads.submit(schedule)
         try:
             yield results
