@@ -43,7 +43,7 @@ def boot_installed_disks(lab: Lab) -> None:
         lab.power_off(node)
     for node in NODES:
         directory = lab.machine(node).dir
-        for disk in (directory.upper, directory.scratch):
+        for disk in (directory.upper, directory.scratch, directory.disks):
             saved = disk.with_suffix(".installed")
             source, target = (saved, disk) if saved.exists() else (disk, saved)
             if target.exists():
