@@ -393,6 +393,15 @@ async def stop(
     await ctx.check_then_act(check_and_stop)
 
 
+async def stop_unchanged(ctx: Context, host: str, installed: Installed) -> None:
+    """Stop a component that will restart with the same binary, so the plan needs no checksums for
+    it."""
+    name = installed.component
+    release = HostRelease(component=name, version=installed.version, files={})
+    async with ctx.effect("stop", f"{host}/{name}") as epoch:
+        await ctx.ports.runtime.stop(host, name, ctx.timeouts.stop, epoch, restart_release=release)
+
+
 def _traffic_blocker(ctx: Context, host: str, component: str) -> str | None:
     """Return a reason not to stop an API server whose drain was reverted, for example by the
     watchdog on the load balancer's host."""

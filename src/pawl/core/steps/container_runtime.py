@@ -16,7 +16,6 @@ from pawl.core.model.binaries import HostComponent
 from pawl.core.model.errors import ArtifactError, StepFailed, Temporary
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.settings.layout import CONTAINERD
-from pawl.core.ports.hosts import HostRelease
 from pawl.core.steps import component, staging, static_pods
 from pawl.core.steps.reachability import wait_for_host
 from pawl.core.steps.startup_failure import StartFailed
@@ -104,12 +103,7 @@ def _upgrade(ctx: Context, change: UpgradeContainerd) -> component.Upgrade:
 
 
 async def _stop_kubelet(ctx: Context, host: str) -> None:
-    """Stop the kubelet, so that it starts no containers. Its binary does not change, so the plan
-    needs no checksums for it."""
+    """Stop the kubelet, so that it starts no containers."""
     kubelet = (await wait_for_host(ctx, host)).component("kubelet")
     if kubelet.state != "down":
-        installed = HostRelease(component="kubelet", version=kubelet.version, files={})
-        async with ctx.effect("stop", f"{host}/kubelet") as epoch:
-            await ctx.ports.runtime.stop(
-                host, "kubelet", ctx.timeouts.stop, epoch, restart_release=installed
-            )
+        await component.stop_unchanged(ctx, host, kubelet)

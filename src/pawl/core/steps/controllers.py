@@ -22,7 +22,6 @@ from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.lease_identity import belongs_to, names_of
-from pawl.core.ports.hosts import HostRelease
 from pawl.core.preflight import skew
 from pawl.core.steps import component
 from pawl.core.steps.executors import performs
@@ -117,11 +116,7 @@ async def stop_leaders(ctx: Context, host: str) -> None:
             holder = await ctx.ports.holders.holder(name)
             if holder and not belongs_to(holder, *names_of(host, ctx.state.hosts, ctx.state.nodes)):
                 return
-            unchanged = HostRelease(component=name, version=installed.version, files={})
-            async with ctx.effect("stop", f"{host}/{name}") as epoch:
-                await ctx.ports.runtime.stop(
-                    host, name, ctx.timeouts.stop, epoch, restart_release=unchanged
-                )
+            await component.stop_unchanged(ctx, host, installed)
         if installed.up or installed.stopped_by_pawl:
             await release_lease(ctx, name, host)
 
