@@ -42,9 +42,9 @@ from lab.groups import use_groups
 from lab.labs import LAB_COMMAND, open_lab
 from lab.versions import intermediate_releases
 from pawl.core.adapters.config import load_config
+from pawl.core.model import probe_records
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.machines import HostConfig
-from pawl.core.report import evidence
 from pawl.core.report.measured import ProbeResults, measure
 from pawl.core.verify.prober import process
 
@@ -229,7 +229,7 @@ def run_benchmark(
             result["phases"] = report["phases"]
             result["steps"] = report["steps"]
             result["settled"] = sum(e["settled"] for e in report["drained"])
-        records = evidence.parse(handle.path.read_bytes().splitlines())
+        records = probe_records.parse(handle.path.read_bytes().splitlines())
         measured = measure(records, start, end)
         if measured is None:
             raise RuntimeError(f"{handle.path} contains no probe results for the upgrade")

@@ -40,7 +40,6 @@ import pawl.core.steps
 from pawl.core.adapters.kube import ApiKube, KubeClient, KubeReader
 from pawl.core.adapters.kube.applications import ENDPOINT_SLICES
 from pawl.core.adapters.kube.workloads import ApiWorkloads
-from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.drain.planning.planner import DrainPlanner
 from pawl.core.drain.state.shared_state import DrainState
@@ -48,6 +47,7 @@ from pawl.core.drain.state.watch_cache import WatchCache
 from pawl.core.engine.checksums import collect_checksums
 from pawl.core.engine.runner import Runner
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
 from pawl.core.planning import planner

@@ -193,8 +193,8 @@ def read_for_plan(kubeconfig: Path, url: str) -> int:
     """Read the pods as `pawl plan` does, for the cluster state, add-ons and workload moves."""
     from pawl.check.adapters.inventory import workloads
     from pawl.core.adapters.kube import KubeClient, KubeReader
-    from pawl.core.drain.inventory.collector import KIND_SCHEMAS, WorkloadCollector
-    from pawl.core.drain.inventory.kinds import PATHS
+    from pawl.core.formats.workloads.collector import KIND_SCHEMAS, WorkloadCollector
+    from pawl.core.model.kube.kinds import PATHS
 
     async def read() -> int:
         client = KubeClient(kubeconfig, url, 30.0)

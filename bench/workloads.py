@@ -225,9 +225,9 @@ class GeneratedCluster:
 def measure(nodes: int, pods: int, surge: int) -> dict[str, Any]:
     import msgspec
 
-    from pawl.core.drain.inventory.collector import KIND_SCHEMAS, WorkloadCollector
     from pawl.core.drain.planning.planner import plan_pod_moves
     from pawl.core.drain.planning.scenario import replace_all
+    from pawl.core.formats.workloads.collector import KIND_SCHEMAS, WorkloadCollector
 
     cluster, collector = GeneratedCluster(nodes, pods), WorkloadCollector()
     decoding = 0.0

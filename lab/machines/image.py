@@ -19,10 +19,10 @@ from pathlib import Path
 from lab.archive import labapp_binary
 from lab.machines import image_cache
 from pawl.core.adapters.files import flock
+from pawl.core.model.binaries import WITHOUT_ETCDUTL
 from pawl.core.model.errors import ArtifactError
 from pawl.core.model.version import Minor
 from pawl.core.ports.artifacts import Artifact
-from pawl.core.preflight.etcd import WITHOUT_ETCDUTL
 
 COMPONENTS = {
     "etcd": ("etcd", ("etcd", "etcdctl", "etcdutl")),

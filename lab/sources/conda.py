@@ -21,11 +21,11 @@ import msgspec
 from pawl.core.adapters.artifacts.catalog import Platform
 from pawl.core.adapters.artifacts.source import Files, Provided, Request, SourceUnavailable
 from pawl.core.adapters.call_log import log_exit
+from pawl.core.model.binaries import WITHOUT_ETCDUTL
 from pawl.core.model.errors import ArtifactError
 from pawl.core.model.text import single_line
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback
-from pawl.core.preflight.etcd import WITHOUT_ETCDUTL
 
 PACKAGES = {
     "kube-apiserver": "kubernetes-server",

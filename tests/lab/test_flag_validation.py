@@ -12,13 +12,12 @@ import pytest
 from lab.artifacts import LAB_ARTIFACTS
 from pawl.core.adapters.artifacts.factory import artifact_store
 from pawl.core.adapters.hosts.flag_validator import BinaryFlagValidator
+from pawl.core.formats.host_config.documents import document
 from pawl.core.formats.yaml_node import Node
+from pawl.core.model.facts.host_config import FlagRejection, FlagUse, HostUse
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.version import Version
 from pawl.core.ports.inuse import HostConfigSnapshot
-from pawl.core.preflight.checks import FlagRejection
-from pawl.core.preflight.host_config.documents import document
-from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 
 VERSION = "1.37.0"
 HOSTS = [

@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from pawl.core.report import evidence as ev
+from pawl.core.model import probe_records as ev
 from pawl.core.report.measured import measure
 from pawl.core.report.report import Report
 from pawl.core.verify.prober import process

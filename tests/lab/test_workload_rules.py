@@ -15,13 +15,13 @@ import pytest
 
 from pawl.core.adapters.kube import ApiKube
 from pawl.core.adapters.kube.workloads import gather_workloads
-from pawl.core.drain.inventory.api_objects import BudgetPart
-from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.inventory.pdb_analysis import analyze_pdbs
 from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.scenario import Scenario
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts import markers as marks
+from pawl.core.model.kube.api_objects import BudgetPart
+from pawl.core.model.kube.facts import Workloads
 from pawl.core.ports.kube import Pod
 from support.lab.scheduling_environment import Cluster, control_plane
 

@@ -9,7 +9,12 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from pawl.core.drain.inventory.dependency_graph import Edge, Evidence
-from pawl.core.drain.inventory.facts import (
+from pawl.core.drain.planning.move_plan import MovePlan
+from pawl.core.drain.planning.planner import DrainPlanner, plan_pod_moves
+from pawl.core.drain.planning.scenario import Scenario, replace_all
+from pawl.core.drain.planning.scheduler.placement import SchedulerSimulation, Unschedulable
+from pawl.core.drain.planning.workload_order import order_workloads
+from pawl.core.model.kube.facts import (
     HOSTNAME,
     ZONE,
     Claim,
@@ -24,11 +29,6 @@ from pawl.core.drain.inventory.facts import (
     Volume,
     Workloads,
 )
-from pawl.core.drain.planning.move_plan import MovePlan
-from pawl.core.drain.planning.planner import DrainPlanner, plan_pod_moves
-from pawl.core.drain.planning.scenario import Scenario, replace_all
-from pawl.core.drain.planning.scheduler.placement import SchedulerSimulation, Unschedulable
-from pawl.core.drain.planning.workload_order import order_workloads
 from pawl.core.model.settings.pace import Pace
 
 NAMES = [f"w{i}" for i in range(9)]

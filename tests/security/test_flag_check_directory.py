@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pawl.core.adapters.hosts.flag_validator import probe_input_for, stage_probe_input
+from pawl.core.formats.host_config.documents import FILES
+from pawl.core.model.facts.host_config import FlagUse, HostUse
 from pawl.core.ports.inuse import HostConfigSnapshot
-from pawl.core.preflight.host_config.documents import FILES
-from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 from support.hostile_input import TEXTS, ForbiddenWrite, restrict_writes_to, texts
 
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet")

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from pawl.app.discovery.draft import draft_config
 from pawl.core.adapters.config.draft import render_config
 from pawl.core.adapters.kube.reader import hosts_of
-from pawl.core.drain.inventory.api_objects import NodePart
-from pawl.core.drain.inventory.facts import CONTROL_PLANE
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.survey import Survey, SurveyedNode
+from pawl.core.model.kube.api_objects import NodePart
+from pawl.core.model.kube.facts import CONTROL_PLANE
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.verify.prober.services import eligible_address
 from support.discovered_hosts import BALANCER, STACKED, cluster, kubespray, own_layout, pod

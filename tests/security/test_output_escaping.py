@@ -17,8 +17,7 @@ from pawl.check.inventory import images
 from pawl.cli import tabular
 from pawl.cli.main import main
 from pawl.core.adapters.hosts import flagcheck
-from pawl.core.drain.inventory import quantity
-from pawl.core.drain.inventory.service_references import ServiceIndex
+from pawl.core.formats.workloads.service_references import ServiceIndex
 from pawl.core.model import text
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.events import RunStarted, Waiting
@@ -26,6 +25,7 @@ from pawl.core.model.events import StepFailed as Failed
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.facts.images import version_of
 from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.kube import quantity
 from pawl.core.model.plan import Plan, Source, Target
 from pawl.core.model.similar_findings import merge_similar
 from pawl.output import live, terminal

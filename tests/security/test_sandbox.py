@@ -17,9 +17,9 @@ import pytest
 from pawl.core.adapters import confine
 from pawl.core.adapters.hosts.flag_validator import BinaryFlagValidator
 from pawl.core.model.errors import Unreachable
+from pawl.core.model.facts.host_config import FlagUse, HostUse
 from pawl.core.model.version import Version
 from pawl.core.ports.inuse import HostConfigSnapshot
-from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 
 confined = pytest.mark.skipif(
     bool(confine.sandbox_blocker()), reason=confine.sandbox_blocker() or ""

@@ -11,7 +11,11 @@ from pawl.check.watch.notifications import contacts_for
 from pawl.core.drain.inventory import dependency_graph
 from pawl.core.drain.inventory.constraints import Method
 from pawl.core.drain.inventory.dependency_graph import DEPENDS_ON, SYNC_WAVE, TRACKING
-from pawl.core.drain.inventory.facts import (
+from pawl.core.drain.planning.planner import plan_pod_moves
+from pawl.core.drain.planning.predicted_times import predict_move_times
+from pawl.core.drain.planning.scenario import Scenario
+from pawl.core.formats import go_build_info
+from pawl.core.model.kube.facts import (
     Controller,
     NetworkPolicy,
     Peer,
@@ -20,10 +24,6 @@ from pawl.core.drain.inventory.facts import (
     Service,
     Workloads,
 )
-from pawl.core.drain.planning.planner import plan_pod_moves
-from pawl.core.drain.planning.predicted_times import predict_move_times
-from pawl.core.drain.planning.scenario import Scenario
-from pawl.core.formats import go_build_info
 from pawl.core.release_data.store import default_release_data
 from pawl.core.scheduling.windows import format_local_time
 from pawl.core.verify.analysis.series import finite

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from _simapi import session_over_api
 
-from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.actions import ReplaceMachine, UpgradeNode
+from pawl.core.model.kube.kinds import PATHS
 from pawl.simulator.cluster import SimCluster
 from support.groups import replacing
 from support.sim.clusters import FAST_POLICY, prepare_node_upgrade

@@ -11,7 +11,7 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.core.drain.execution.eviction import MAX_RETRY_SECONDS, MIN_RETRY_SECONDS
+from pawl.core.drain.execution.drain import MAX_RETRY_SECONDS, MIN_RETRY_SECONDS
 from pawl.core.drain.state.invariants import WATCH_SKEW_SECONDS
 from pawl.core.model.events import EffectIntended, Paused, Quarantined, Resumed, Waiting
 from pawl.core.model.facts import markers

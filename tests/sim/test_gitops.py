@@ -13,8 +13,8 @@ from pawl.app.gitops.promotion import promote, revert
 from pawl.app.gitops.proposing import describe_checkout, propose
 from pawl.app.packs import record_outcomes, run_checks
 from pawl.app.progress import RunResult
+from pawl.core.model import probe_records
 from pawl.core.model.errors import ConfigError, Refused
-from pawl.core.report import evidence
 from pawl.core.report.indicators import WRITES_LOST
 from pawl.core.report.proposal import render_comment
 from pawl.core.verify.analysis.pack import Check, Outcome, Pack, Phase
@@ -134,13 +134,15 @@ class SlowRequestProber:
     def __init__(self, lost: int = 0) -> None:
         self.lost = lost
 
-    def records(self, start: float, end: float) -> list[evidence.AnyRecord]:
-        ticks = [evidence.Tick(at=end - 2 + n, control_ms=1, loop_ms=1, cpu=0) for n in range(3)]
-        slow = evidence.Request(at=end - 1, probe="api new", op="get", ms=1900, status=200)
-        wrote = evidence.EtcdWrite(
+    def records(self, start: float, end: float) -> list[probe_records.AnyRecord]:
+        ticks = [
+            probe_records.Tick(at=end - 2 + n, control_ms=1, loop_ms=1, cpu=0) for n in range(3)
+        ]
+        slow = probe_records.Request(at=end - 1, probe="api new", op="get", ms=1900, status=200)
+        wrote = probe_records.EtcdWrite(
             at=end - 1, writer=1, version=1, ms=2, revision=7, endpoint="etcd-1"
         )
-        read = evidence.ReadBack(at=end, endpoint="etcd-1", lost=self.lost)
+        read = probe_records.ReadBack(at=end, endpoint="etcd-1", lost=self.lost)
         return [*ticks, slow, wrote, read]
 
 
@@ -205,7 +207,7 @@ async def test_failure_in_an_earlier_run_still_blocks_promotion(repo: Repo) -> N
     assert await apply_merged(session, git, repo.at / "dev")
 
     class FirstRunProber(SlowRequestProber):
-        def records(self, start: float, end: float) -> list[evidence.AnyRecord]:
+        def records(self, start: float, end: float) -> list[probe_records.AnyRecord]:
             return super().records(start, end) if end <= upgraded_at else []
 
     session.prober = FirstRunProber(lost=1)  # type: ignore[assignment]

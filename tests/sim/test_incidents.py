@@ -9,10 +9,11 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.cli.tabular import document
+from pawl.core.model import probe_records
 from pawl.core.model.events import Paused, Resumed, StepFailed, StepStarted, Waiting
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.core.report import evidence, html, markdown
+from pawl.core.report import html, markdown
 from pawl.core.report.applications import API
 from pawl.core.report.incidents import incidents
 from pawl.core.report.measured import measure
@@ -137,11 +138,13 @@ async def test_unplanned_etcd_member_outage_is_an_incident() -> None:
     assert redundancy
     stop = next(outage for outage in redundancy.outages if outage.host == "etcd-2")
     records = [
-        evidence.MemberSeen(at=stop.at + offset, host=host, up=up)
+        probe_records.MemberSeen(at=stop.at + offset, host=host, up=up)
         for offset, up in ((0.5, False), (1.5, True))
         for host in ("etcd-1", "etcd-2")
     ]
-    write = evidence.EtcdWrite(at=start, writer=0, version=0, ms=2.0, revision=7, endpoint="etcd-3")
+    write = probe_records.EtcdWrite(
+        at=start, writer=0, version=0, ms=2.0, revision=7, endpoint="etcd-3"
+    )
     assert kinds(build(plan, events, measure([write, *records], start, end))) == [
         ("etcd member outage", "etcd-1")
     ]

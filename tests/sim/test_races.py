@@ -11,7 +11,7 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.core.drain.execution.eviction import evict
+from pawl.core.drain.execution.drain import evict
 from pawl.core.drain.state import watch_cache
 from pawl.core.engine import state_cache
 from pawl.core.model.errors import Unreachable

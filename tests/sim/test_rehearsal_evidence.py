@@ -27,6 +27,7 @@ from pawl.cli.commands.rehearse import offer_rehearsal
 from pawl.core.decision.rehearsal_policy import control_plane_hops
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.errors import PawlError, Refused, Unreachable
+from pawl.core.model.facts.host_config import Document, FlagUse, HostUse
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.rehearsal import ACCEPT_FAILURE, Rehearsal, Verdict
@@ -34,7 +35,6 @@ from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.planning.rollback.paths import without_failed_rollbacks
 from pawl.core.ports.artifacts import ArtifactProgress
 from pawl.core.ports.inuse import HostConfigSnapshot
-from pawl.core.preflight.host_config.facts import Document, FlagUse, HostUse
 from pawl.core.report import html, markdown
 from pawl.core.report.proposal import render_comment
 from pawl.infra.git import Git

@@ -16,11 +16,11 @@ from msgspec.structs import replace
 
 from pawl.core.decision.completion import Completion
 from pawl.core.decision.decide import Start, decide
-from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.model import replay, run_state
 from pawl.core.model.events import AnyEvent, Quarantined, RunStarted, StepDone, StepStarted
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.planning import planner

@@ -31,10 +31,10 @@ from pawl.core.model.events import (
     Waiting,
 )
 from pawl.core.model.plan import SCHEMA, Plan, Target, digest_of
+from pawl.core.model.probe_records import Request, Started
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.planning.planner import plan as make_plan
 from pawl.core.ports.lock import LockRecord
-from pawl.core.report.evidence import Request, Started
 from pawl.fleet.scheduler import StartDecision
 from pawl.web.dashboard import Dashboard
 from pawl.web.server import application

@@ -17,8 +17,10 @@ from msgspec.structs import replace
 from pawl.app import workloads as app
 from pawl.core.adapters.documents.trees import Unparsable
 from pawl.core.adapters.documents.values import documents
-from pawl.core.drain.inventory.collector import KIND_SCHEMAS, WorkloadCollector
-from pawl.core.drain.inventory.facts import (
+from pawl.core.drain.inventory.node_filters import DAEMON_TOLERATIONS, node_mismatch
+from pawl.core.formats.workloads.collector import KIND_SCHEMAS, WorkloadCollector
+from pawl.core.model.integers import parse_int
+from pawl.core.model.kube.facts import (
     HOSTNAME,
     ZONE,
     Claim,
@@ -29,9 +31,7 @@ from pawl.core.drain.inventory.facts import (
     Requirement,
     Workloads,
 )
-from pawl.core.drain.inventory.node_filters import DAEMON_TOLERATIONS, node_mismatch
-from pawl.core.drain.inventory.owners import HASH, ROLLOUT_HASH
-from pawl.core.formats.integers import parse_int
+from pawl.core.model.kube.owners import HASH, ROLLOUT_HASH
 from pawl.core.model.settings.policy import PolicyConfig
 
 CLUSTER_SCOPED = (

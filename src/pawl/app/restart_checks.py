@@ -10,10 +10,10 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from pawl.core.drain.inventory.facts import Controller, Pod, Workloads
 from pawl.core.drain.inventory.pdb_analysis import analyze_pdbs
 from pawl.core.drain.planning.restart_rules import restart_reason
 from pawl.core.model.errors import PawlError
+from pawl.core.model.kube.facts import Controller, Pod, Workloads
 from pawl.core.ports.kube import Kube
 
 MAX_CONCURRENT_DRY_RUNS = 6

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from pawl.app.restart_checks import with_restart_checks
-from pawl.core.drain.inventory.facts import CONTROL_PLANE, Workloads
 from pawl.core.drain.planning.move_plan import MovePlan
 from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.scenario import is_only_node, replace_all, upgrade_in_place
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.kube.facts import CONTROL_PLANE, Workloads
 from pawl.core.model.settings.policy import PolicyConfig, resolve_node_count
 
 

@@ -11,9 +11,9 @@ from pawl.check.changelog.facts import NO_API_FACTS, ApiFacts
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import parse_reported_version
-from pawl.core.preflight.host_config.facts import HostUse
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,9 +11,9 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from pawl.core.drain.inventory.quantity import format_bytes
 from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.kube.quantity import format_bytes
 from pawl.core.model.plural import counted
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import LimitConfig

@@ -7,9 +7,9 @@ import sys
 from rich.console import Console
 
 from pawl.cli.tabular import print_table
-from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.planning import output
 from pawl.core.drain.planning.move_plan import MovePlan
+from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.similar_findings import merge_unread
 from pawl.output import terminal
 

@@ -14,8 +14,8 @@ import msgspec
 
 from pawl.core.adapters.documents.trees import Unparsable
 from pawl.core.adapters.documents.values import documents
+from pawl.core.formats.host_config.documents import FILES
 from pawl.core.model.facts import flags
-from pawl.core.preflight.host_config.documents import FILES
 from pawl.rehearsal.credentials import ADMIN, API_PORT, path_of
 from pawl.rehearsal.inputs import Component
 from pawl.rehearsal.objects import API_SERVER, CANARY_NAMESPACE, CONTROLLER_MANAGER, SCHEDULER, Json

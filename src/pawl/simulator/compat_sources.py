@@ -11,10 +11,9 @@ from pawl.check.ports.scan import AuditLogs, FactSink
 from pawl.check.scan.api_verdicts import ApiVerdicts
 from pawl.check.scan.facts import RunningVersion
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.host_config import FlagRejection, FlagUse, HostUse
 from pawl.core.model.version import Version
 from pawl.core.ports.inuse import HostConfigSnapshot
-from pawl.core.preflight.checks import FlagRejection
-from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 from pawl.simulator.world import World
 
 VALIDATED_COMPONENTS = ("kube-apiserver", "kubelet")

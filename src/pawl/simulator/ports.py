@@ -13,9 +13,9 @@ from typing import IO
 
 import msgspec
 
-from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.model.errors import CheckExpired, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host
+from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.version import Minor, Version
 from pawl.core.ports.artifacts import Artifact, ArtifactFile, ProgressCallback, ignore_progress

@@ -8,8 +8,8 @@ from collections import deque
 import msgspec
 
 from pawl.core.model.errors import PawlError
+from pawl.core.model.probe_records import EtcdWrite, Request, parse
 from pawl.core.ports.prober import Prober
-from pawl.core.report.evidence import EtcdWrite, Request, parse
 from pawl.core.report.measured import INTERNAL_PROBES
 
 POINT_SECONDS = 10

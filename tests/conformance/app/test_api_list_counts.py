@@ -15,8 +15,8 @@ from pawl.app.plan import Goal, plan
 from pawl.app.session.complete import Session
 from pawl.app.status import status
 from pawl.core.adapters.kube.objects import METADATA_LIST, IgnoredResponse
-from pawl.core.drain.inventory.kinds import OPTIONAL, PATHS
 from pawl.core.model.errors import Refused
+from pawl.core.model.kube.kinds import OPTIONAL, PATHS
 from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
 from pawl.core.model.settings.config import Config
 from support.fake_api_server import Answer, FakeApi, RecordedRequest, fake_api

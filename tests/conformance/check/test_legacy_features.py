@@ -10,7 +10,7 @@ import pytest
 
 from pawl.check.adapters.legacy_features import legacy_features
 from pawl.core.adapters.kube.client import KubeClient
-from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.model.kube.kinds import PATHS
 from support.fake_api_server import fake_api
 
 pytestmark = pytest.mark.anyio

@@ -17,7 +17,7 @@ import pytest
 from pawl.core.engine.run_journal import RunJournal, RunListener
 from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.events import StepDone
-from pawl.core.report.evidence import Note
+from pawl.core.model.probe_records import Note
 from support.postgres import Postgres, journal_in
 
 FIRST, SECOND = (StepDone(at=1.0, run="a", step=step) for step in ("first", "second"))

@@ -23,7 +23,7 @@ from typing import Any
 import yaml
 
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
-from pawl.core.drain.inventory.collector import KIND_SCHEMAS
+from pawl.core.formats.workloads.collector import KIND_SCHEMAS
 from pawl.core.model.errors import Unreachable
 from support.lab.probe_environment import Authority
 from support.ports import free_ports

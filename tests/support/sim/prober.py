@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import msgspec
 
+from pawl.core.model.probe_records import EtcdWrite, Request, Stopped
 from pawl.core.ports.prober import Load
-from pawl.core.report.evidence import EtcdWrite, Request, Stopped
 from pawl.simulator.world import World
 
 

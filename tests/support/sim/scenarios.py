@@ -14,13 +14,13 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
-from pawl.core.drain.inventory import facts as inventory
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import Aborted, Approved, Paused
 from pawl.core.model.facts.cluster import Certificate, ClusterState
+from pawl.core.model.kube import facts as inventory
 from pawl.core.model.plan import Plan, Target, encode
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.planning import overview, render

@@ -17,6 +17,7 @@ from pawl.core.adapters.config.kubespray import find_checkout
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.facts.kubespray import Kubespray
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.config import KubesprayConfig
@@ -25,7 +26,6 @@ from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.version import Version
 from pawl.core.planning import overview
 from pawl.core.planning.kubespray import with_inventory
-from pawl.core.preflight.host_config.facts import HostUse
 from support.cluster_states import cluster, config
 
 STATE = replace(cluster(kubernetes="1.33.4", workers=1), balancer=())

@@ -35,14 +35,15 @@ from pawl.check.scan.facts import (
 from pawl.cli.commands.plan import refusal_code
 from pawl.cli.goal import parse_goal
 from pawl.core.adapters.store.acknowledgements import JournalAcknowledgements
-from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import ConfigError, Refused, Unreachable
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.add_ons import CLOUD_CONTROLLER_UNIT, unit_add_ons
 from pawl.core.model.facts.cluster import ClusterState, Controller, Installed, Unread
+from pawl.core.model.facts.host_config import FlagRejection, FlagUse, HostUse
 from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.findings import finding
+from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.release_notes import Acknowledgement
 from pawl.core.model.settings.add_ons import AddOnConfig
@@ -51,8 +52,6 @@ from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.version import Minor
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.preflight import checks
-from pawl.core.preflight.checks import FlagRejection
-from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.store import default_release_data
 from pawl.simulator.journal import MemoryJournal

@@ -17,12 +17,12 @@ from msgspec.structs import replace
 from pawl.app.watch_upgrade import WatchedCluster, _reuse_unchanged_nodes, watch
 from pawl.core.adapters.clock import SystemClock
 from pawl.core.adapters.foreground import Foreground
+from pawl.core.model import probe_records as ev
 from pawl.core.model.errors import PawlError, Unreachable
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, Node
 from pawl.core.model.settings.pace import Pace
 from pawl.core.ports.observer import ALL_PARTS, StatePart
 from pawl.core.ports.watch import APPLICATION_KINDS, Listed, WatchEvent
-from pawl.core.report import evidence as ev
 from pawl.core.report import html, markdown
 from pawl.core.report.external_upgrade import ExternalCommand, build_external_report
 from pawl.core.report.measured import measure

@@ -19,10 +19,10 @@ from pawl.check.scan.facts import LintedObjects, UnavailableSource
 from pawl.check.versions import advise
 from pawl.cli.check import inventory, scan, watch
 from pawl.core.adapters.clock import SystemClock
-from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.formats.yaml_node import from_python
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.settings.config import Config
 from support.cluster_states import cluster, config
 

@@ -15,8 +15,8 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
+from pawl.core.model.probe_records import Request
 from pawl.core.model.run_state import RunState, StepState
-from pawl.core.report.evidence import Request
 from pawl.core.scheduling.predict import worked_seconds
 from pawl.core.verify.prober.process import ProberProcess
 from pawl.web.metrics import PATH

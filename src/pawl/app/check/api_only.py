@@ -21,10 +21,10 @@ from pawl.core.adapters.observer.by_api import state_of
 from pawl.core.kubeconfig.files import extract_context, kubeconfig_files
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.settings.access import ApiConfig
 from pawl.core.model.settings.config import Config
 from pawl.core.ports.clock import Clock
-from pawl.core.preflight.host_config.facts import HostUse
 
 
 class KubeconfigCluster:

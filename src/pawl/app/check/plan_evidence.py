@@ -23,12 +23,14 @@ from pawl.check.ports.inventory import InventoryCluster
 from pawl.check.ports.scan import AuditLogs, ScannableCluster
 from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains, nodes_to_drain
 from pawl.core.engine.cluster_ports import ClusterPorts
+from pawl.core.formats.host_config.error_location import locate_error
 from pawl.core.model import waivers
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import PawlError, StepFailed, Unreachable
 from pawl.core.model.facts import etcd_flags, images
 from pawl.core.model.facts.add_ons import release_of
 from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.facts.host_config import FlagRejection
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import SkippedCheck, Target
 from pawl.core.model.release_notes import URGENT, Acknowledgement, ReleaseNote
@@ -37,10 +39,8 @@ from pawl.core.model.settings.layout import CLOUD_CONTROLLER, WORKER
 from pawl.core.model.version import Minor, Version
 from pawl.core.preflight import skew
 from pawl.core.preflight.add_ons import add_ons_in_scope, is_outdated
-from pawl.core.preflight.checks import FlagRejection
 from pawl.core.preflight.checks.in_use import CONTROL_PLANE
 from pawl.core.preflight.container_runtime import with_planned_runtimes
-from pawl.core.preflight.host_config.error_location import locate_error
 from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.store import ReleaseData

@@ -15,15 +15,15 @@ from pawl.check.scan import plan_checks
 from pawl.check.scan.collect import Collector
 from pawl.check.scan.facts import UnavailableSource
 from pawl.check.scan.rules import RULES
-from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.host_config import HostUse
+from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.version import Version
 from pawl.core.model.waivers import Waiver, decode
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.workloads import WorkloadReader
-from pawl.core.preflight.host_config.facts import HostUse
 from pawl.core.release_data.queries import require_known_minor
 from pawl.core.release_data.store import ReleaseData
 

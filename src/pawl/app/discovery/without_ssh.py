@@ -19,13 +19,13 @@ from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.mirror_pods import static_pods_on
 from pawl.core.adapters.kube.survey import surveyed_node
 from pawl.core.adapters.observer.without_ssh import hosts_from_nodes
-from pawl.core.drain.inventory.api_objects import NodePart
-from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.kubeconfig.context import current_context
 from pawl.core.model.endpoints import LOOPBACK, host_and_port, with_port
 from pawl.core.model.errors import ConfigError, PawlError, Unreachable
 from pawl.core.model.facts.flags import value_of
 from pawl.core.model.facts.groups import GroupRole
+from pawl.core.model.kube.api_objects import NodePart
+from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.settings.access import EtcdConfig
 from pawl.core.model.settings.config import sanitize_cluster_name
 from pawl.core.model.settings.machines import HostConfig

@@ -13,10 +13,10 @@ if TYPE_CHECKING:
     from pawl.check.ports.scan import AuditLogs, ScanSource
     from pawl.check.scan.api_verdicts import ApiVerdicts
     from pawl.core.model.facts.cluster import ClusterState
+    from pawl.core.model.facts.host_config import HostUse
     from pawl.core.ports.balancer import Balancer
     from pawl.core.ports.inuse import HostConfigSnapshot
     from pawl.core.ports.observer import Observer
-    from pawl.core.preflight.host_config.facts import HostUse
     from pawl.core.verify.checks.monitor import MetricCheckSetup
     from pawl.core.verify.checks.silencing import SilenceSetup
 

@@ -17,8 +17,8 @@ from pawl.check.adapters.kube_proxy import proxies
 from pawl.check.adapters.legacy_features import legacy_features
 from pawl.check.changelog.facts import ApiFacts
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
-from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.errors import PawlError
+from pawl.core.model.kube.kinds import PATHS
 
 _DEVICES = "/apis/resource.k8s.io"
 _LOGS = ("nodes/log", "nodes/*", "*/log", "*")

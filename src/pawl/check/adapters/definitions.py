@@ -8,8 +8,8 @@ from __future__ import annotations
 from msgspec import field
 
 from pawl.check.scan.facts import DefinitionVersion
-from pawl.core.drain.inventory.api_common import ApiStruct, MetaPart
-from pawl.core.drain.inventory.api_objects import HookClientPart
+from pawl.core.model.kube.api_common import ApiStruct, MetaPart
+from pawl.core.model.kube.api_objects import HookClientPart
 
 CRD_PAGE_QUERY = {"limit": "20"}
 """CRDs are listed in small pages, because the API server always includes their schemas."""

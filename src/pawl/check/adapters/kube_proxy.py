@@ -16,15 +16,15 @@ import msgspec
 from pawl.check.adapters.manifests.streams import documents_in
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.paths import object_path
-from pawl.core.drain.inventory.api_common import BriefMeta
-from pawl.core.drain.inventory.api_objects import ConfigMapPart
-from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.formats.host_config.documents import document
+from pawl.core.formats.host_config.static_pod import components
 from pawl.core.formats.yaml_node import Node, from_python, nodes_at, size_limit_error
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.preflight.host_config.documents import document
-from pawl.core.preflight.host_config.facts import Document, HostUse
-from pawl.core.preflight.host_config.static_pod import components
+from pawl.core.model.facts.host_config import Document, HostUse
+from pawl.core.model.kube.api_common import BriefMeta
+from pawl.core.model.kube.api_objects import ConfigMapPart
+from pawl.core.model.kube.kinds import PATHS
 
 PROXY, NAMESPACE = "kube-proxy", "kube-system"
 _NAME = re.compile(r"[a-z0-9][a-z0-9.-]{0,252}")

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import msgspec
 
 from pawl.core.adapters.kube.client import KubeClient
-from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.errors import PawlError
+from pawl.core.model.kube.kinds import PATHS
 
 _PLUGINS = {
     "awsElasticBlockStore": "aws-ebs",

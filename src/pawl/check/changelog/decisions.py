@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterator
 
 from pawl.check.changelog.facts import Facts
 from pawl.core.model.facts import kubeadm_flags
+from pawl.core.model.facts.host_config import HostUse, file_location
 from pawl.core.model.release_notes import ReleaseNote, Verdict
 from pawl.core.model.settings.layout import CONTROL_PLANE
-from pawl.core.preflight.host_config.facts import HostUse, file_location
 
 Decision = tuple[Verdict, tuple[str, ...]]
 Rule = Callable[[Facts], Decision | None]

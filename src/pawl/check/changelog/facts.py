@@ -6,9 +6,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.findings import Finding
 from pawl.core.model.settings.layout import CONTROL_PLANE
-from pawl.core.preflight.host_config.facts import HostUse
 from pawl.core.release_data.queries import parse_feature_gates
 
 

@@ -1,7 +1,7 @@
 """Check the flags and configuration files of Kubernetes components in manifests.
 
 A single removed flag or feature gate prevents a component from starting. The rules are shared with
-`pawl.core.preflight.host_config`, which checks the files on hosts.
+`pawl.core.preflight.removed`, which checks the files on hosts.
 """
 
 from __future__ import annotations
@@ -117,10 +117,10 @@ class Components:
     def _check_settings(
         self, info: ObjectInfo, starts: list[CommandLine], configures: tuple[str, str] | None
     ) -> Iterator[LintFinding]:
-        from pawl.core.preflight.host_config import removed
-        from pawl.core.preflight.host_config.documents import document
-        from pawl.core.preflight.host_config.facts import HostUse
-        from pawl.core.preflight.host_config.units import flags_of
+        from pawl.core.formats.host_config.documents import document
+        from pawl.core.formats.host_config.units import flags_of
+        from pawl.core.model.facts.host_config import HostUse
+        from pawl.core.preflight import removed
 
         flags = [f for name, words in starts for f in flags_of(name, [(w, "") for w in words])]
         documents = (document(info.node, *configures, ""),) if configures else ()
@@ -154,7 +154,7 @@ def _container_commands(node: Node) -> Iterator[CommandLine]:
                 if isinstance(item.value, str)
             ]
             if any(_STARTS.search(word) for word, _ in words):
-                from pawl.core.preflight.host_config.units import component_of
+                from pawl.core.formats.host_config.units import component_of
 
                 if name := component_of([word for word, _ in words]):
                     yield name, words

@@ -10,7 +10,7 @@ from __future__ import annotations
 import msgspec
 
 from pawl.check.lint.finding import LintFinding
-from pawl.core.drain.inventory.api_objects import HookRulePart
+from pawl.core.model.kube.api_objects import HookRulePart
 
 
 class ScanFact(msgspec.Struct, frozen=True, kw_only=True, tag=True):

@@ -12,16 +12,16 @@ from msgspec.structs import replace
 
 from pawl.check.lint.finding import LintFinding
 from pawl.check.scan.facts import UnavailableSource
-from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.planning import obstacles
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.findings import Finding
+from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
 from pawl.core.preflight.checks import CODES, in_use, requirements, startup, workloads
 from pawl.core.preflight.checks.facts import Check, Facts
-from pawl.core.preflight.host_config.facts import HostUse
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.store import ReleaseData
 

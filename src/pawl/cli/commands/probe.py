@@ -14,9 +14,9 @@ from pawl.cli import exit_codes
 from pawl.cli.options import ConfigFile, Format, Output
 from pawl.cli.tabular import document
 from pawl.core.adapters.config import find_config, load_config
+from pawl.core.model import probe_records
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.config import Config
-from pawl.core.report import evidence
 from pawl.core.report.measured import EtcdStats, measure
 from pawl.core.verify.prober import process
 
@@ -103,8 +103,8 @@ def status(*, output: Output = "table", config: ConfigFile = None) -> int:
             _show({"running": False}, output)
         return exit_codes.FINDINGS
     with handle.path.open("rb") as lines:
-        records = evidence.parse(lines)
-        first = next(records, evidence.Unreadable(at=time.time()))
+        records = probe_records.parse(lines)
+        first = next(records, probe_records.Unreadable(at=time.time()))
         now = max(time.time(), first.at)  # the clock may have been set back
         measurements = measure(chain([first], records), first.at, now)
     assert measurements is not None  # there is at least one record

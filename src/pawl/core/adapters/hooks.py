@@ -11,8 +11,8 @@ from pawl.core.adapters.call_log import CHANGE
 from pawl.core.adapters.command_output import save_output
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.adapters.packs import commands
-from pawl.core.formats.integers import parse_int
 from pawl.core.model.errors import Unreachable
+from pawl.core.model.integers import parse_int
 from pawl.core.model.settings.hooks import HookConfig
 
 TIMEOUT_STATUSES = (124, 137)

@@ -16,7 +16,6 @@ import anyio
 import msgspec
 
 from pawl.core.decision import dead_workers
-from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.state.shared_state import DrainState
 from pawl.core.engine.application_monitor import ApplicationMonitor
 from pawl.core.engine.run_scope import RunScope
@@ -26,6 +25,7 @@ from pawl.core.model.errors import CheckExpired, StepFailed, Unreachable
 from pawl.core.model.events import Evidence, Milestone, Paused, Quarantined
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.markers import OWNER_PREFIX
+from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.plan import Step
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.policy import PolicyConfig, TimeoutConfig

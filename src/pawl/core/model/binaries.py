@@ -13,6 +13,10 @@ import msgspec
 
 from pawl.core.model.facts.cluster import FileChecksums
 from pawl.core.model.names import Name
+from pawl.core.model.version import Minor
+
+WITHOUT_ETCDUTL = Minor(3, 4)
+"""The only supported etcd minor version that does not include etcdutl (CHANGELOG-3.5)."""
 
 
 class Binaries(msgspec.Struct, frozen=True, kw_only=True):

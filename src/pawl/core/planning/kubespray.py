@@ -17,13 +17,13 @@ from pawl.core.model.actions import InstallAddOn
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.facts.kubespray import API_SERVER_ARGS, Kubespray
 from pawl.core.model.findings import Finding, finding
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.preflight import etcd, graceful_stop, versions
-from pawl.core.preflight.host_config.facts import HostUse
 from pawl.core.release_data.checksums import published_checksums
 
 _ADD_ONS = {

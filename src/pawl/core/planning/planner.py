@@ -29,6 +29,7 @@ from pawl.core.model.facts.effective_version import (
     effective_api_server_minor,
     effective_controller_minor,
 )
+from pawl.core.model.facts.host_config import FlagRejection
 from pawl.core.model.facts.kubespray import Kubespray
 from pawl.core.model.findings import Finding, Severity, Subject
 from pawl.core.model.plan import Plan, Source, Step, Target, decode
@@ -68,7 +69,7 @@ def plan(
     config: Config,
     *,
     releases: Mapping[str, str] | None = None,
-    complaints: Sequence[checks.FlagRejection] = (),
+    complaints: Sequence[FlagRejection] = (),
     evidence: PlanEvidence | None = None,
     waivers: Sequence[waiver_model.Waiver] = (),
     release_data: ReleaseData | None = None,

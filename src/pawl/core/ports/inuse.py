@@ -8,8 +8,7 @@ from typing import Protocol
 
 import msgspec
 
-from pawl.core.preflight.checks import FlagRejection
-from pawl.core.preflight.host_config.facts import HostUse
+from pawl.core.model.facts.host_config import FlagRejection, HostUse
 
 
 class HostConfigSnapshot(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from enum import StrEnum
 from typing import Protocol
 
-from pawl.core.report.evidence import AnyRecord
+from pawl.core.model.probe_records import AnyRecord
 
 
 class Load(StrEnum):

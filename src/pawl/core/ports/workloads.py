@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.model.kube.facts import Workloads
 
 
 class WorkloadReader(Protocol):

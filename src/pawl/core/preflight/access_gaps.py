@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from pawl.core.model.facts.cluster import ClusterState, Host
+from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.plan import SkippedCheck
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.config import Config
-from pawl.core.preflight.host_config.facts import HostUse
 
 
 def access_gaps(

@@ -9,14 +9,13 @@ from __future__ import annotations
 import functools
 from collections.abc import Mapping
 
+from pawl.core.model.binaries import WITHOUT_ETCDUTL
 from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts import flags as flag_facts
 from pawl.core.model.version import Minor, Version
 from pawl.core.release_data import bundle, etcd_rules
 from pawl.core.release_data.etcd_rules import BadRange, Downgrade, Floor, RemovedEtcdFlag
 
-WITHOUT_ETCDUTL = Minor(3, 4)
-"""The only supported etcd minor version that does not include etcdutl (CHANGELOG-3.5)."""
 ETCDCTL_RESTORE_REMOVED = Minor(3, 6)
 """The first minor version whose etcdctl cannot restore snapshots (CHANGELOG-3.6)."""
 MAX_LAG_ENTRIES = 5000

@@ -11,10 +11,10 @@ import msgspec
 
 from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import SkippedCheck
 from pawl.core.model.release_notes import EvaluatedNote
-from pawl.core.preflight.host_config.facts import HostUse
 from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
 
 

@@ -17,15 +17,13 @@ from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.events import AnyEvent
 from pawl.core.model.outages import Outage, outages
 from pawl.core.model.plan import API_CLIENTS, Plan
-from pawl.core.report.evidence import Interval
+from pawl.core.model.probe_records import ENDPOINT_PROBE, Interval
 from pawl.core.report.measured import ProbeResults
 from pawl.core.report.probe_stats import merge_intervals
 from pawl.core.report.redundancy import planned_outages
 
 API = "Kubernetes API"
 API_PROBES = ("api new", "api reused")
-ENDPOINT_PROBE = "api endpoint"
-"""The probe that uses only `api.endpoint`. It runs if `API_PROBES` fail over between servers."""
 PROPAGATION_SECONDS = 5.0
 """Seconds by which clients may notice an outage earlier or later than pawl does, because readiness
 probes, kube-proxy and load balancer health checks each add a delay."""

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from pawl.core.report.evidence import (
+from pawl.core.model.probe_records import (
     STALL_MS,
     AnyRecord,
     EtcdWrite,

@@ -16,9 +16,9 @@ from pawl.core.model.errors import PASSWORD
 from pawl.core.model.events import AnyEvent, StepDone, StepStarted
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.plan import Plan, Source, Target
+from pawl.core.model.probe_records import Interval
 from pawl.core.report.applications import RunOutages
 from pawl.core.report.disconnections import with_disconnections
-from pawl.core.report.evidence import Interval
 from pawl.core.report.indicators import Indicator, evaluate_indicators
 from pawl.core.report.inventory import compare
 from pawl.core.report.measured import ProbeResults

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plural import counted
-from pawl.core.report.applications import ENDPOINT_PROBE
+from pawl.core.model.probe_records import ENDPOINT_PROBE
 from pawl.core.report.measured import EtcdStats, ProbeResults, WatchStats
 from pawl.core.report.probe_stats import SLOW_MS, ProbeStats
 

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from pawl.core.report.evidence import (
+from pawl.core.model.probe_records import (
     STALL_MS,
     AnyRecord,
     EtcdWrite,

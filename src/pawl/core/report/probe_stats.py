@@ -13,7 +13,13 @@ from itertools import chain
 
 import msgspec
 
-from pawl.core.report.evidence import STALL_MS, Interval, Request, percentile, unmeasured_intervals
+from pawl.core.model.probe_records import (
+    STALL_MS,
+    Interval,
+    Request,
+    percentile,
+    unmeasured_intervals,
+)
 
 BUCKETS = 240
 """Number of time buckets in the latency chart of a probe."""

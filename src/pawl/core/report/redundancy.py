@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from pawl.core.model import events as journal
 from pawl.core.model.durations import format_duration
 from pawl.core.model.events import AnyEvent, Rollback, decode_evidence
-from pawl.core.report.evidence import Interval
+from pawl.core.model.probe_records import Interval
 from pawl.core.report.incidents import Incident
 from pawl.core.report.measured import MIN_LEADERLESS_SECONDS, EtcdStats, ProbeResults
 from pawl.core.scheduling.predict import busy_seconds

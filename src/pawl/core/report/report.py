@@ -33,13 +33,13 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.holder import describe_holder
 from pawl.core.model.plan import Plan
 from pawl.core.model.pod_network import TEST_EFFECT
+from pawl.core.model.probe_records import Interval
 from pawl.core.model.rehearsal import Rehearsal
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.planning.rollback import paths
 from pawl.core.report.applications import Downtime, RunOutages
 from pawl.core.report.disconnections import with_disconnections
 from pawl.core.report.drain_times import DrainTimes, drain_times, summarize_drains
-from pawl.core.report.evidence import Interval
 from pawl.core.report.follow_ups import follow_ups
 from pawl.core.report.incidents import Incident, incidents
 from pawl.core.report.indicators import Indicator, evaluate_indicators

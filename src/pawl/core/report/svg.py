@@ -10,8 +10,8 @@ import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from pawl.core.model.probe_records import STALL_MS
 from pawl.core.report.applications import Downtime
-from pawl.core.report.evidence import STALL_MS
 from pawl.core.report.probe_stats import BUCKETS, Bucket
 from pawl.core.report.report import Report
 from pawl.core.report.tables import MAX_SIMILAR_ROWS, format_time

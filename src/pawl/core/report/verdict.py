@@ -13,9 +13,9 @@ from pawl.core.model.events import AnyEvent, decode_evidence
 from pawl.core.model.outages import Coverage
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate, counted
+from pawl.core.model.probe_records import Interval
 from pawl.core.planning.render import describe_target
 from pawl.core.report.applications import Downtime
-from pawl.core.report.evidence import Interval
 from pawl.core.report.incidents import HEALTH_WAIT, Incident, summary
 from pawl.core.report.indicators import Indicator
 from pawl.core.report.measured import ProbeResults

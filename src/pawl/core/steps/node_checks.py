@@ -9,13 +9,13 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from pawl.core.drain.execution.node_markers import observe_nodes, pause_if_repeated
-from pawl.core.drain.inventory.collector import BARE
-from pawl.core.drain.inventory.owners import is_custom
 from pawl.core.drain.planning.local_data import local_data_obstacles
 from pawl.core.engine.context import Context, Interrupted
+from pawl.core.formats.workloads.collector import BARE
 from pawl.core.model.actions import NodeAction, ReplaceMachine
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.kube.owners import is_custom
 from pawl.core.model.plural import abbreviate
 
 DRAINED, OUTDATED = "drained", "outdated"

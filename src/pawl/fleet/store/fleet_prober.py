@@ -15,9 +15,9 @@ from pathlib import Path
 import anyio
 from anyio import to_thread
 
+from pawl.core.model import probe_records
 from pawl.core.model.errors import PawlError
 from pawl.core.model.settings.config import Config
-from pawl.core.report import evidence
 from pawl.core.verify.prober.process import ProberProcess
 from pawl.fleet.store.postgres import Database
 
@@ -81,7 +81,7 @@ class FleetProber(ProberProcess):
         data = b"".join(self._decompress(lines) for _, lines in rows)
         return data[offset - rows[0][0] :] if rows else b""
 
-    def records(self, start: float, end: float) -> Iterator[evidence.AnyRecord]:
+    def records(self, start: float, end: float) -> Iterator[probe_records.AnyRecord]:
         self._copy()
         sources = self._database.execute(
             "SELECT source FROM pawl.probes WHERE cluster = %s GROUP BY source "
@@ -90,7 +90,7 @@ class FleetProber(ProberProcess):
             start,
             end,
         )
-        return evidence.parse(line for (source,) in sources for line in self._lines(source))
+        return probe_records.parse(line for (source,) in sources for line in self._lines(source))
 
     def _lines(self, source: str) -> Iterator[bytes]:
         """Yield all lines of measurements that one availability prober process wrote.
@@ -172,7 +172,7 @@ class FleetProber(ProberProcess):
         if not data:
             return False
         lines = data.splitlines()
-        times = [r.at for r in evidence.parse((lines[0], lines[-1]))] or [0.0]
+        times = [r.at for r in probe_records.parse((lines[0], lines[-1]))] or [0.0]
         self._database.execute(
             # A concurrent copy starts at the same offset, so only one of the two rows is kept.
             "INSERT INTO pawl.probes (cluster, source, since, until, started_at, ended_at, lines) "

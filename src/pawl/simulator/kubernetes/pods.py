@@ -9,9 +9,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from pawl.core.drain.inventory.owners import is_custom
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint, Unread
+from pawl.core.model.kube.owners import is_custom
 from pawl.core.ports.kube import EvictionResult, ReplicaStatus
 from pawl.simulator.virtual import count_from
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pawl.core.drain.inventory.collector import BARE
 from pawl.core.drain.inventory.dependency_graph import DEPENDS_ON
-from pawl.core.drain.inventory.facts import (
+from pawl.core.formats.workloads.collector import BARE
+from pawl.core.model.facts.markers import CORDON
+from pawl.core.model.kube.facts import (
     HOSTNAME,
     Budget,
     Claim,
@@ -21,8 +22,7 @@ from pawl.core.drain.inventory.facts import (
     Volume,
     Workloads,
 )
-from pawl.core.drain.inventory.owners import HASH
-from pawl.core.model.facts.markers import CORDON
+from pawl.core.model.kube.owners import HASH
 from pawl.simulator.kubernetes.pods import TEMPLATE
 
 if TYPE_CHECKING:

@@ -16,11 +16,11 @@ from pawl.check.scan.facts import ApiServiceFact, UnavailableSource
 from pawl.check.scan.rules import plan_findings, plan_unread
 from pawl.core.adapters.kube import KubeClient
 from pawl.core.adapters.kube.workloads import ApiWorkloads
-from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.scenario import replace_all
 from pawl.core.model.findings import Finding
+from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.plan import Target
 from pawl.core.preflight import checks
 from pawl.core.preflight.plan_evidence import PlanEvidence

@@ -16,9 +16,17 @@ from typing import Any
 import pytest
 
 from pawl.core.kubeconfig.tls import etcd_context
+from pawl.core.model.probe_records import (
+    AnyRecord,
+    EtcdWrite,
+    Note,
+    ReadBack,
+    Request,
+    Writing,
+    parse,
+)
 from pawl.core.model.settings.probes import MAX_ETCD_KEYS
 from pawl.core.ports.prober import Load
-from pawl.core.report.evidence import AnyRecord, EtcdWrite, Note, ReadBack, Request, Writing, parse
 from pawl.core.report.measured import EtcdStats, measure
 from pawl.core.verify.prober import process
 from pawl.core.verify.prober.etcd_writes import WriteProbe, Writer

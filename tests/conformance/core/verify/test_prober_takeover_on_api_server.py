@@ -18,8 +18,8 @@ import anyio
 
 from pawl.core.adapters.clock import SystemClock
 from pawl.core.adapters.kube import ApiLease, KubeClient
+from pawl.core.model.probe_records import AnyRecord, EtcdWrite, ReadBack, Request, Stopped, parse
 from pawl.core.ports.lease import LeaseRecord
-from pawl.core.report.evidence import AnyRecord, EtcdWrite, ReadBack, Request, Stopped, parse
 from pawl.core.report.measured import measure
 from pawl.core.verify.prober import process
 from pawl.core.verify.prober.api import NAMESPACE

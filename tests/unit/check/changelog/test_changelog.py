@@ -19,12 +19,12 @@ from pawl.check.changelog.shipped import urgent
 from pawl.cli.check.changelog import changelog as command
 from pawl.core.model.errors import ConfigError, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Host, Installed, Node, Unread
+from pawl.core.model.facts.host_config import FlagUse, HostUse
 from pawl.core.model.findings import Severity
 from pawl.core.model.release_notes import Acknowledgement, Checklist, EvaluatedNote, ReleaseNote
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.version import Minor, Version
 from pawl.core.preflight.checks.notes import note_findings
-from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 from pawl.core.release_data.store import default_release_data
 from support.cluster_states import cluster
 

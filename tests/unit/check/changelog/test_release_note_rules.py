@@ -12,14 +12,14 @@ from pawl.check.changelog.decisions import RULES, decide
 from pawl.check.changelog.facts import ApiFacts, Facts
 from pawl.check.changelog.shipped import urgent
 from pawl.core.adapters.documents.trees import from_yaml
+from pawl.core.formats.host_config.documents import api_references
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.facts.host_config import Document, FlagUse, HostUse, Setting, Variable
 from pawl.core.model.findings import finding
 from pawl.core.model.release_notes import URGENT, ReleaseNote, Verdict
 from pawl.core.model.version import Version
 from pawl.core.preflight.checks.notes import note_findings
-from pawl.core.preflight.host_config.documents import api_references
-from pawl.core.preflight.host_config.facts import Document, FlagUse, HostUse, Setting, Variable
 from pawl.core.release_data.rows import minor_sort_key
 from pawl.core.release_data.store import default_release_data
 from pawl.core.release_data.table import table

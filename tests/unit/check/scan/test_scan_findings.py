@@ -34,8 +34,8 @@ from pawl.check.scan.facts import (
 )
 from pawl.check.scan.objects import LAST_APPLIED, epoch_seconds
 from pawl.check.scan.rules import CODES, RULES, SCAN_ONLY_RULES, plan_findings
-from pawl.core.drain.inventory.api_objects import HookRulePart
 from pawl.core.model.findings import Severity
+from pawl.core.model.kube.api_objects import HookRulePart
 from pawl.core.release_data.store import default_release_data
 from support.paths import ROOT
 

@@ -8,7 +8,7 @@ from pawl.core.adapters.kube.client import KubeRefused
 from pawl.core.adapters.kube.objects import Cause, Details, Failure
 from pawl.core.adapters.kube.pods import pod_of
 from pawl.core.adapters.kube.port import _eviction_result
-from pawl.core.drain.inventory.api_pods import MovingPod, ReadyPart
+from pawl.core.model.kube.api_pods import MovingPod, ReadyPart
 
 OTHER = "Precondition failed: UID in precondition: a, UID in object meta: b"
 TWO = "This pod has more than one PodDisruptionBudget, which the eviction subresource refuses"

@@ -14,9 +14,9 @@ from pawl.core.adapters.hosts.flag_validator import (
     without_removed_flags,
 )
 from pawl.core.adapters.hosts.flagcheck import strip_environment_errors
+from pawl.core.formats.host_config.error_location import locate_error
+from pawl.core.model.facts.host_config import Document, FlagUse, HostUse, Setting
 from pawl.core.ports.inuse import HostConfigSnapshot
-from pawl.core.preflight.host_config.error_location import locate_error
-from pawl.core.preflight.host_config.facts import Document, FlagUse, HostUse, Setting
 
 SERVER = (
     "--advertise-address=198.18.0.51",

@@ -14,13 +14,13 @@ from pawl.core.adapters.etcd.members import client_url
 from pawl.core.adapters.hosts import Inventory
 from pawl.core.adapters.kube.reader import hosts_of
 from pawl.core.adapters.observer.host_usage import read_host_usage
-from pawl.core.drain.inventory.api_objects import NodePart
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.facts.groups import Group, GroupRole, Machine
+from pawl.core.model.facts.host_config import FlagUse, HostUse
+from pawl.core.model.kube.api_objects import NodePart
 from pawl.core.model.settings.machines import GroupHost, HostConfig, UnlistedHost
 from pawl.core.ports.inuse import HostConfigSnapshot
-from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 
 pytestmark = pytest.mark.anyio
 DATABASE = HostConfig(name="db-1", address="10.0.1.1", roles=("worker",), pool="db")

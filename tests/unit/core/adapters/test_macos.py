@@ -14,7 +14,7 @@ import pytest
 from pawl.app.session.hosts import raise_open_file_limit
 from pawl.core.adapters.confine import sandbox_blocker
 from pawl.core.kubeconfig.tls import client_context, load_key_pair
-from pawl.core.report.evidence import Note
+from pawl.core.model.probe_records import Note
 from pawl.core.verify.prober.process import start_time
 from pawl.core.verify.prober.sink import Sink
 from support.pki import Credential

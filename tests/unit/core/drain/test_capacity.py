@@ -7,7 +7,7 @@ import itertools
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.core.drain.state.capacity import CapacityTracker
+from pawl.core.drain.state.invariants import CapacityTracker
 from pawl.core.ports.kube import Pod
 from pawl.core.ports.watch import Deleted, Listed, Upserted, WatchedBudget, WatchedNode
 

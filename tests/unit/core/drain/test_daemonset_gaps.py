@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from pawl.core.drain.inventory.daemonset_gaps import DaemonSetGap, daemonset_gaps
-from pawl.core.drain.inventory.facts import Controller, Node, Pod, PodShape, Toleration, Workloads
 from pawl.core.model.facts.cluster import Taint
+from pawl.core.model.kube.facts import Controller, Node, Pod, PodShape, Toleration, Workloads
 
 FRESH = Taint(key="cni.example/not-ready", value="", effect="NoExecute")
 NEW = Node(name="new", labels={"gpu": "no"}, taints=(FRESH,))

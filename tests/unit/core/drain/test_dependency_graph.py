@@ -8,11 +8,11 @@ import yaml
 
 from pawl.core.drain.inventory import dependency_graph
 from pawl.core.drain.inventory.classify import Category, category_of, class_of
-from pawl.core.drain.inventory.collector import KIND_SCHEMAS, WorkloadCollector
 from pawl.core.drain.inventory.dependency_graph import DependencyGraph
-from pawl.core.drain.inventory.facts import Budget, Controller, Pod, Selector, Workloads
-from pawl.core.drain.inventory.quantity import parse as quantity
-from pawl.core.drain.planning.graph_algorithms import strongly_connected_components
+from pawl.core.drain.planning.workload_order import strongly_connected_components
+from pawl.core.formats.workloads.collector import KIND_SCHEMAS, WorkloadCollector
+from pawl.core.model.kube.facts import Budget, Controller, Pod, Selector, Workloads
+from pawl.core.model.kube.quantity import parse as quantity
 
 BASE = """
 {apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {team: a}}}

@@ -7,7 +7,21 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from pawl.core.drain.inventory.facts import (
+from pawl.core.drain.planning import planner
+from pawl.core.drain.planning.forecast import (
+    DrainForecast,
+    forecast_drains,
+    nodes_to_drain,
+    unplanned_changes,
+)
+from pawl.core.drain.planning.scenario import Scenario
+from pawl.core.model.actions import ReplaceMachine
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
+from pawl.core.model.facts.workloads import Workload
+from pawl.core.model.findings import Severity
+from pawl.core.model.kube.facts import (
     HOSTNAME,
     ZONE,
     AdmissionWebhook,
@@ -27,21 +41,7 @@ from pawl.core.drain.inventory.facts import (
     Volume,
     Workloads,
 )
-from pawl.core.drain.inventory.owners import HASH
-from pawl.core.drain.planning import planner
-from pawl.core.drain.planning.forecast import (
-    DrainForecast,
-    forecast_drains,
-    nodes_to_drain,
-    unplanned_changes,
-)
-from pawl.core.drain.planning.scenario import Scenario
-from pawl.core.model.actions import ReplaceMachine
-from pawl.core.model.errors import Refused
-from pawl.core.model.facts import edits
-from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
-from pawl.core.model.facts.workloads import Workload
-from pawl.core.model.findings import Severity
+from pawl.core.model.kube.owners import HASH
 from pawl.core.model.plan import Target
 from pawl.core.model.planned_change import PlannedChange
 from pawl.core.model.settings.pace import Pace

@@ -7,9 +7,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from pawl.core.drain.inventory.collector import KIND_SCHEMAS, WorkloadCollector
-from pawl.core.drain.inventory.facts import HOSTNAME, ZONE
 from pawl.core.drain.planning.local_data import local_data_obstacles
+from pawl.core.formats.workloads.collector import KIND_SCHEMAS, WorkloadCollector
+from pawl.core.model.kube.facts import HOSTNAME, ZONE
 
 LOCAL, CSI = {"local": {"path": "/data"}}, {"csi": {"driver": "example.com"}}
 RELEASED = {"claimRef": {"namespace": "shop", "name": "old", "uid": "1"}}

@@ -5,10 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from pawl.core.drain.inventory.api_pods import PodPart
 from pawl.core.drain.inventory.constraints import Method
-from pawl.core.drain.inventory.facts import HOSTNAME, Controller, Node, Pod, PodShape, Workloads
-from pawl.core.drain.inventory.pod_spec import pod_shape_of
 from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.predicted_times import (
     ATTACH_SECONDS,
@@ -23,6 +20,9 @@ from pawl.core.drain.planning.predicted_times import (
     predict_move_times,
 )
 from pawl.core.drain.planning.scenario import replace_all
+from pawl.core.formats.workloads.pod_spec import pod_shape_of
+from pawl.core.model.kube.api_pods import PodPart
+from pawl.core.model.kube.facts import HOSTNAME, Controller, Node, Pod, PodShape, Workloads
 from pawl.core.model.settings.pace import Pace
 
 PACE = Pace()

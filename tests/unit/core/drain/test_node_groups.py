@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from pawl.core.drain.inventory.facts import (
+from pawl.core.drain.planning.forecast import forecast_drains
+from pawl.core.model.kube.facts import (
     HOSTNAME,
     Budget,
     Controller,
@@ -14,7 +15,6 @@ from pawl.core.drain.inventory.facts import (
     Selector,
     Workloads,
 )
-from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.model.plan import Target
 from support.cluster_states import cluster
 

@@ -11,12 +11,12 @@ from pawl.core.adapters.yaml_file import read
 from pawl.core.model import waivers as accept
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import ConfigError, Refused
+from pawl.core.model.facts.host_config import FlagUse, HostUse
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.plan import Plan, SkippedCheck, Target, decode, encode
 from pawl.core.model.release_notes import EvaluatedNote, ReleaseNote
 from pawl.core.planning.planner import plan
 from pawl.core.preflight import checks
-from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from support.cluster_states import TAKEN_AT, cluster, config
 

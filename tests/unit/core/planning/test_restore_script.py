@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from pawl.core.formats.host_config.etcd import Launch, resolve
 from pawl.core.model.backup import Backup, BackupRecord
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts import edits
@@ -17,7 +18,6 @@ from pawl.core.model.facts.etcd_settings import Setting
 from pawl.core.model.facts.images import image_of
 from pawl.core.model.settings.layout import BinaryConfig, LayoutConfig
 from pawl.core.planning.rollback import manual_restore, pods, restore
-from pawl.core.preflight.host_config.etcd import Launch, resolve
 from support.cluster_states import cluster, config
 
 

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.facts.host_config import Document, FlagUse, HostUse, Setting, Variable
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.plan import Target
 from pawl.core.model.release_notes import EvaluatedNote, ReleaseNote
 from pawl.core.preflight import checks
 from pawl.core.preflight.checks import CODES, Facts
-from pawl.core.preflight.host_config.facts import Document, FlagUse, HostUse, Setting, Variable
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from support.cluster_states import cluster, config
 

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from pawl.check.inventory.inventory_checks import CODES as INVENTORY_CODES
 from pawl.check.scan.rules import CODES as SCAN_CODES
-from pawl.core.drain.inventory import facts as drain_facts
 from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
 from pawl.core.drain.planning.obstacles import CODES as DRAIN_CODES
 from pawl.core.model.binaries import Binaries
@@ -28,6 +27,7 @@ from pawl.core.model.facts.cluster import (
     Unread,
 )
 from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting
+from pawl.core.model.facts.host_config import FlagRejection
 from pawl.core.model.facts.startup import (
     ApiServerTrust,
     BootProblem,
@@ -37,6 +37,7 @@ from pawl.core.model.facts.startup import (
 )
 from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.findings import Severity
+from pawl.core.model.kube import facts as drain_facts
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.settings.layout import LayoutConfig
@@ -46,7 +47,7 @@ from pawl.core.model.settings.policy import BackupConfig, LimitConfig, PoolLimit
 from pawl.core.planning import api_server_stops
 from pawl.core.planning.planner import plan
 from pawl.core.preflight import checks
-from pawl.core.preflight.checks import CODES, Facts, FlagRejection
+from pawl.core.preflight.checks import CODES, Facts
 from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.rehearsal.comparison import CODES as REHEARSAL_CODES

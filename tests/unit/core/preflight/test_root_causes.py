@@ -12,6 +12,7 @@ from pawl.cli.commands.plan import refusal_code
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import Certificate, ClusterState, Installed, Unread
+from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.facts.workloads import Workload
 from pawl.core.model.findings import Subject, finding
 from pawl.core.model.plan import Target
@@ -19,7 +20,6 @@ from pawl.core.model.release_notes import EvaluatedNote, ReleaseNote
 from pawl.core.model.settings.config import Config
 from pawl.core.model.waivers import Waiver
 from pawl.core.planning.planner import plan
-from pawl.core.preflight.host_config.facts import HostUse
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.preflight.root_causes import root_causes
 from pawl.simulator.cluster import SimCluster

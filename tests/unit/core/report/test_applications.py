@@ -9,12 +9,12 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.core.model import events as e
+from pawl.core.model import probe_records as ev
 from pawl.core.model.actions import MaintainNode, Preflight
 from pawl.core.model.actions.maintenance import Maintenance
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.outages import Coverage, Outage
 from pawl.core.model.plan import Plan, Source, Step, Target
-from pawl.core.report import evidence as ev
 from pawl.core.report import html, markdown
 from pawl.core.report.applications import API, RunOutages
 from pawl.core.report.measured import measure

@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 import pytest
 
+from pawl.core.model import probe_records as ev
 from pawl.core.model.events import AnyEvent, Evidence, HostStatus, RunStarted, StepDone, StepStarted
-from pawl.core.report import evidence as ev
 from pawl.core.report import markdown
 from pawl.core.report.disconnections import measure_while_connected
 from pawl.core.report.incidents import Incident

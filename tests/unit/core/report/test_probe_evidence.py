@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from pawl.core.report import evidence as ev
+from pawl.core.model import probe_records as ev
 from pawl.core.report.indicators import WRITES_LOST, Indicator, evaluate_indicators
 from pawl.core.report.measured import measure
 from pawl.core.report.probe_stats import ProbeAggregator

@@ -8,9 +8,9 @@ import msgspec
 import pytest
 
 from pawl.core.model import events as e
+from pawl.core.model import probe_records as ev
 from pawl.core.model.actions import PointOfNoReturn, Preflight, UpgradeEtcdMember
 from pawl.core.model.plan import Plan, Source, Step, Target
-from pawl.core.report import evidence as ev
 from pawl.core.report import html, markdown
 from pawl.core.report import report as model
 from pawl.core.report.measured import measure

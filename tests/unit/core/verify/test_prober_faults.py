@@ -7,7 +7,7 @@ import itertools
 import resource
 from pathlib import Path
 
-from pawl.core.report.evidence import Tick, parse
+from pawl.core.model.probe_records import Tick, parse
 from pawl.core.verify.prober.pacing import every, restart_on_error
 from pawl.core.verify.prober.sink import Sink
 from pawl.simulator.virtual import run_virtual

@@ -17,9 +17,9 @@ import pytest
 from pawl.cli.commands import probe
 from pawl.core.adapters.config import load_config
 from pawl.core.model.errors import PawlError
+from pawl.core.model.probe_records import AnyRecord, MemberSeen, Request, Started, Stopped
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.fleet import Fleet
-from pawl.core.report.evidence import AnyRecord, MemberSeen, Request, Started, Stopped
 from pawl.core.verify.prober import process
 from pawl.core.verify.prober.etcd import MemberWatch
 from pawl.core.verify.prober.etcdclient import Gateway

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from pawl.core.report.evidence import Request
+from pawl.core.model.probe_records import Request
 from pawl.core.verify.prober import api
 from pawl.core.verify.prober.apiclient import ApiClient, RequestOutcome
 from pawl.core.verify.prober.transport import HttpRequest, HttpResponse

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pawl.core.report.evidence import Request
+from pawl.core.model.probe_records import Request
 from pawl.core.verify.prober.api import WatchTracker
 from pawl.core.verify.prober.apiclient import ApiClient, RequestOutcome
 from pawl.core.verify.prober.sink import Sink

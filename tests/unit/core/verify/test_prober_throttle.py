@@ -10,8 +10,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from pawl.core.model.probe_records import Request
 from pawl.core.ports.prober import Load
-from pawl.core.report.evidence import Request
 from pawl.core.verify.prober.api import NAMES_PER_WRITER, WRITERS, ApiProbe, WatchTracker
 from pawl.core.verify.prober.apiclient import RequestOutcome
 from pawl.core.verify.prober.sink import Sink

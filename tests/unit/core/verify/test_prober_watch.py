@@ -10,7 +10,7 @@ import pytest
 
 from pawl.core.kubeconfig.context import Cluster, Context, User
 from pawl.core.kubeconfig.login import Login
-from pawl.core.report.evidence import Request
+from pawl.core.model.probe_records import Request
 from pawl.core.verify.prober.access import ApiAccess
 from pawl.core.verify.prober.api import Watch, WatchTracker, remove_namespace
 from pawl.core.verify.prober.apiclient import ApiClient, Pool, RequestOutcome

@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec import field
 
 from pawl.check.inventory.facts import Rule, Subject
-from pawl.core.drain.inventory.api_common import ApiStruct, MetaPart, NameRef, SelectorPart
-from pawl.core.drain.inventory.api_pods import NodeNamePart, PhasePart
+from pawl.core.model.kube.api_common import ApiStruct, MetaPart, NameRef, SelectorPart
+from pawl.core.model.kube.api_pods import NodeNamePart, PhasePart
 
 
 class ContainerPart(ApiStruct, frozen=True, kw_only=True):

@@ -29,10 +29,10 @@ from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.objects import VersionInfo
 from pawl.core.adapters.kube.paths import object_path
 from pawl.core.adapters.kube.reader import source_reader
-from pawl.core.drain.inventory.api_objects import ConfigMapPart, NamespacePart
-from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.kube.api_objects import ConfigMapPart, NamespacePart
+from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.version import Version
 
 if TYPE_CHECKING:

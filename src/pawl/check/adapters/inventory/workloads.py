@@ -13,9 +13,9 @@ from pawl.check.inventory import images
 from pawl.check.inventory.facts import Container, WorkloadFact
 from pawl.check.ownership import owner_of
 from pawl.core.adapters.kube.client import KubeClient
-from pawl.core.drain.inventory.api_common import MetaPart
-from pawl.core.drain.inventory.kinds import PATHS
-from pawl.core.drain.inventory.owners import top_level_owner
+from pawl.core.model.kube.api_common import MetaPart
+from pawl.core.model.kube.kinds import PATHS
+from pawl.core.model.kube.owners import top_level_owner
 
 CONTROLLERS = ("Deployment", "StatefulSet", "DaemonSet", "CronJob")
 RELEASE = "meta.helm.sh/release-name"

@@ -27,9 +27,9 @@ from pawl.check.scan.facts import (
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.objects import ApiServiceObject, EndpointSlice, IgnoredResponse
 from pawl.core.adapters.kube.paths import object_path, segment
-from pawl.core.drain.inventory.api_objects import HookServicePart, HooksPart
-from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.errors import PawlError
+from pawl.core.model.kube.api_objects import HookServicePart, HooksPart
+from pawl.core.model.kube.kinds import PATHS
 
 WEBHOOK_KINDS = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
 

@@ -17,8 +17,8 @@ from pawl.check.scan.facts import LintedObjects, ScanFact, UnavailableSource
 from pawl.core.adapters.documents.trees import Unparsable, from_json, parse_json_object
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.objects import ListMeta
-from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.errors import PawlError
+from pawl.core.model.kube.kinds import PATHS
 from pawl.core.release_data.rows import minor_sort_key
 
 VOLUME_KINDS = (

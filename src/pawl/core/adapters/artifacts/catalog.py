@@ -12,11 +12,11 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from pawl.core.model.architectures import to_goarch
+from pawl.core.model.binaries import WITHOUT_ETCDUTL
 from pawl.core.model.errors import ArtifactError
 from pawl.core.model.settings.artifacts import PackageFormat
 from pawl.core.model.settings.layout import CONTAINERD, CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version
-from pawl.core.preflight.etcd import WITHOUT_ETCDUTL
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,9 +13,9 @@ from pathlib import Path
 from pawl.core.adapters.artifacts.catalog import ETCD_MODULES, GO_PACKAGES
 from pawl.core.adapters.go_binary import read_build_info
 from pawl.core.formats.go_build_info import BuildInfo, NotGo
+from pawl.core.model.binaries import WITHOUT_ETCDUTL
 from pawl.core.model.errors import ArtifactError
 from pawl.core.model.version import Version
-from pawl.core.preflight.etcd import WITHOUT_ETCDUTL
 
 _PSEUDO_VERSION = re.compile(r"\d{14}-[0-9a-f]{12}")
 """Matches a Go pseudo-version, such as "v0.0.0-20260819101112-0123456789ab"."""

@@ -13,9 +13,9 @@ from collections.abc import Sequence
 
 from pawl.core.adapters.hosts import scripts, unit_reader
 from pawl.core.adapters.hosts.responses import parsing_output_of
-from pawl.core.drain.inventory.api_objects import NodePart
 from pawl.core.model.endpoints import is_ip
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ETCD_POOL
+from pawl.core.model.kube.api_objects import NodePart
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import ApiWorker, HostConfig
 

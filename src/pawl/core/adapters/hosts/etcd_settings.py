@@ -8,12 +8,12 @@ from msgspec.structs import replace
 from pawl.core.adapters.documents.trees import Unparsable, from_yaml
 from pawl.core.adapters.hosts import unit_reader
 from pawl.core.adapters.hosts.connection import Connections
+from pawl.core.formats.host_config import etcd
 from pawl.core.formats.yaml_node import Node, size_limit_error
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.etcd_settings import CONFIG_FILE, EtcdSettings
 from pawl.core.model.settings.layout import RESTORE_MANIFESTS, LayoutConfig
 from pawl.core.model.text import single_line
-from pawl.core.preflight.host_config import etcd
 
 _FIRST_FILE = 'for path; do [ ! -f "$path" ] || exec head -c 262144 -- "$path"; done\n'
 """A script that prints the first of its arguments that is a file."""

@@ -35,17 +35,16 @@ from pawl.core.adapters.call_log import log_exit
 from pawl.core.adapters.documents.trees import Unparsable
 from pawl.core.adapters.documents.values import documents
 from pawl.core.adapters.hosts import flagcheck
+from pawl.core.formats.host_config.documents import FILES
+from pawl.core.formats.host_config.error_location import locate_error
 from pawl.core.model.errors import ArtifactError, Unreachable
 from pawl.core.model.facts import kubeadm_flags
+from pawl.core.model.facts.host_config import FlagRejection, FlagUse
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifacts
 from pawl.core.ports.inuse import HostConfigSnapshot
-from pawl.core.preflight.checks import FlagRejection
-from pawl.core.preflight.host_config.documents import FILES
-from pawl.core.preflight.host_config.error_location import locate_error
-from pawl.core.preflight.host_config.facts import FlagUse
 
 PROBE_TIMEOUT_SECONDS = 60.0
 """The timeout for one flag validation, which takes 0.2 s on an idle core."""

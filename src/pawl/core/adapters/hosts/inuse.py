@@ -21,14 +21,12 @@ from pawl.core.adapters.hosts import unit_reader
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.reader import components_of
 from pawl.core.adapters.hosts.responses import parsing_output_of
+from pawl.core.formats.host_config import documents, static_pod
+from pawl.core.formats.host_config.units import Unit, flags_of, merged
 from pawl.core.formats.yaml_node import Node, size_limit_error
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.settings.layout import COMPONENTS, LayoutConfig
-from pawl.core.model.settings.machines import HostConfig
-from pawl.core.ports.inuse import HostConfigSnapshot
-from pawl.core.preflight.host_config import documents, static_pod
-from pawl.core.preflight.host_config.facts import (
+from pawl.core.model.facts.host_config import (
     ApiReference,
     Document,
     FlagUse,
@@ -36,7 +34,9 @@ from pawl.core.preflight.host_config.facts import (
     SELinux,
     Variable,
 )
-from pawl.core.preflight.host_config.units import Unit, flags_of, merged
+from pawl.core.model.settings.layout import COMPONENTS, LayoutConfig
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.ports.inuse import HostConfigSnapshot
 
 SCRIPT = (
     unit_reader.FUNCTIONS

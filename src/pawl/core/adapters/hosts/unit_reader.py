@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 from pawl.core.adapters.hosts import scripts
 from pawl.core.adapters.hosts.responses import parsing_output_of
+from pawl.core.formats.host_config.units import Unit
 from pawl.core.model.errors import Unreachable
-from pawl.core.preflight.host_config.units import Unit
 
 if TYPE_CHECKING:
     from pawl.core.adapters.hosts.connection import Connections

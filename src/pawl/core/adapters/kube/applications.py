@@ -8,9 +8,9 @@ import msgspec
 
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.objects import ApiServiceObject, EndpointSlice, WorkloadStatus
-from pawl.core.drain.inventory.api_common import ApiStruct, MetaPart
-from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.facts.workloads import ApiService
+from pawl.core.model.kube.api_common import ApiStruct, MetaPart
+from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.text import single_line
 from pawl.core.ports.watch import WatchedController, WatchedEndpoints
 

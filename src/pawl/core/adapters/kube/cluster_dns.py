@@ -10,11 +10,11 @@ from msgspec import field
 
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.paths import namespaced_path, object_path
-from pawl.core.drain.inventory.api_common import ApiStruct, MetaPart, NameRef
-from pawl.core.drain.inventory.api_objects import ConfigMapPart
-from pawl.core.drain.inventory.api_pods import PodSpecPart, ReadyPart
 from pawl.core.model.endpoints import with_port
 from pawl.core.model.errors import StepFailed
+from pawl.core.model.kube.api_common import ApiStruct, MetaPart, NameRef
+from pawl.core.model.kube.api_objects import ConfigMapPart
+from pawl.core.model.kube.api_pods import PodSpecPart, ReadyPart
 
 NAMESPACE = "kube-system"
 DNS_PORT = 53

@@ -21,8 +21,8 @@ from msgspec.structs import replace
 from pawl.core.adapters.kube.client import DECODE_ERRORS, KubeClient
 from pawl.core.adapters.kube.objects import METADATA_LIST, Chart
 from pawl.core.adapters.kube.paths import segment
-from pawl.core.drain.inventory.api_common import BriefMeta
 from pawl.core.model.errors import PawlError
+from pawl.core.model.kube.api_common import BriefMeta
 
 Storage = Literal["Secret", "ConfigMap"]
 STORAGES: tuple[Storage, ...] = ("Secret", "ConfigMap")

@@ -21,7 +21,7 @@ from contextlib import contextmanager, suppress
 import msgspec
 
 from pawl.core.adapters.kube.objects import METADATA_LIST, Chart, ListMeta
-from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.model.kube.kinds import PATHS
 
 _CONFIG_MAPS_PATH = PATHS["ConfigMap"]
 _FULL_OBJECT_PATHS = frozenset(PATHS.values()) - {_CONFIG_MAPS_PATH}

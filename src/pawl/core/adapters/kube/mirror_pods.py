@@ -11,12 +11,12 @@ import re
 from msgspec import field
 
 from pawl.core.adapters.kube.client import KubeClient
-from pawl.core.drain.inventory.api_common import ApiStruct, MetaPart
+from pawl.core.formats.host_config.units import component_of, flags_of
 from pawl.core.model.facts.cluster import Installed
 from pawl.core.model.facts.images import digest_of, version_of
+from pawl.core.model.kube.api_common import ApiStruct, MetaPart
 from pawl.core.model.settings.layout import STATIC_PODS
 from pawl.core.model.text import single_line
-from pawl.core.preflight.host_config.units import component_of, flags_of
 
 PODS = "/api/v1/namespaces/kube-system/pods"
 MIRROR = "kubernetes.io/config.mirror"

@@ -14,15 +14,15 @@ import msgspec
 from msgspec import field
 from msgspec.structs import force_setattr
 
-from pawl.core.drain.inventory.api_common import (
+from pawl.core.model.kube.api_common import (
     ApiStruct,
     BriefMeta,
     Condition,
     MetaPart,
     SelectorPart,
 )
-from pawl.core.drain.inventory.api_objects import HookServicePart, StrategyPart
-from pawl.core.drain.inventory.quantity import parse
+from pawl.core.model.kube.api_objects import HookServicePart, StrategyPart
+from pawl.core.model.kube.quantity import parse
 from pawl.core.model.text import single_line
 
 T = TypeVar("T")

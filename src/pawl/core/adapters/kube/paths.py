@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 from pawl.core.adapters.kube.client import KubeRefused
 from pawl.core.adapters.kube.objects import Failure
-from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.model.kube.kinds import PATHS
 
 MAX_NAME_LENGTH = 253
 

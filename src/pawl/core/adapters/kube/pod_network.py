@@ -22,10 +22,10 @@ from pawl.core.adapters.kube.cluster_dns import (
 from pawl.core.adapters.kube.network_test_pod import RESOLV_CONF, Destination
 from pawl.core.adapters.kube.objects import Cause
 from pawl.core.adapters.kube.paths import namespaced_path, object_path
-from pawl.core.drain.inventory.api_common import ApiStruct, MetaPart
-from pawl.core.drain.inventory.api_pods import PodPart
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.markers import NETWORK_CHECK
+from pawl.core.model.kube.api_common import ApiStruct, MetaPart
+from pawl.core.model.kube.api_pods import PodPart
 from pawl.core.model.pod_network import NodeResult
 from pawl.core.model.text import single_line
 

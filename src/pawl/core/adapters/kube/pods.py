@@ -5,18 +5,18 @@ from __future__ import annotations
 import sys
 from datetime import datetime
 
-from pawl.core.drain.inventory.api_common import MetaPart
-from pawl.core.drain.inventory.api_objects import NodePart
-from pawl.core.drain.inventory.api_pods import ContainerStatusPart, MovingPod
-from pawl.core.drain.inventory.facts import has_primary_label
-from pawl.core.drain.inventory.owners import top_level_owner
-from pawl.core.drain.inventory.pod_spec import pod_requests
-from pawl.core.drain.inventory.quantity import MILLI, parse
+from pawl.core.formats.workloads.pod_spec import pod_requests
 from pawl.core.model.facts.markers import (
     CORDON,
     DELETION_TAINT,
     UPGRADE_TAINT,
 )
+from pawl.core.model.kube.api_common import MetaPart
+from pawl.core.model.kube.api_objects import NodePart
+from pawl.core.model.kube.api_pods import ContainerStatusPart, MovingPod
+from pawl.core.model.kube.facts import has_primary_label
+from pawl.core.model.kube.owners import top_level_owner
+from pawl.core.model.kube.quantity import MILLI, parse
 from pawl.core.ports.kube import CRASH_LOOP_SECONDS, Pod
 from pawl.core.ports.watch import WatchedNode
 

@@ -14,13 +14,13 @@ from pawl.core.adapters.kube.paths import namespaced_path, object_path, segment
 from pawl.core.adapters.kube.pods import CORDONED_BY, pod_of
 from pawl.core.adapters.kube.replicas import RESTARTED_AT, replica_status
 from pawl.core.adapters.kube.watch import LAST_WAIT, OnChange, watch
-from pawl.core.drain.inventory.api_objects import ConfigMapPart, ControllerPart, NodePart
-from pawl.core.drain.inventory.api_pods import MovingPod
-from pawl.core.drain.inventory.kinds import PATHS
-from pawl.core.drain.inventory.quantity import MILLI, parse
 from pawl.core.model.errors import Temporary, Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint
+from pawl.core.model.kube.api_objects import ConfigMapPart, ControllerPart, NodePart
+from pawl.core.model.kube.api_pods import MovingPod
+from pawl.core.model.kube.kinds import PATHS
+from pawl.core.model.kube.quantity import MILLI, parse
 from pawl.core.ports.hosts import PlanStatus
 from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
 

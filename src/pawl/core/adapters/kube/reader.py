@@ -16,15 +16,15 @@ from pawl.core.adapters.kube.objects import LeaseObject, WorkloadObject
 from pawl.core.adapters.kube.pods import CORDONED_BY
 from pawl.core.adapters.kube.rollouts import as_add_on
 from pawl.core.adapters.kube.static_add_ons import read_static_add_ons
-from pawl.core.drain.inventory.api_objects import BudgetPart, BudgetStatusPart, NodePart
-from pawl.core.drain.inventory.api_pods import PlacedPod
-from pawl.core.drain.inventory.facts import ZONE
-from pawl.core.drain.inventory.kinds import PATHS
-from pawl.core.drain.inventory.owners import top_level_owner
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ClusterState, Node, Unread
 from pawl.core.model.facts.markers import SCALE_DOWN_PREVIOUS
 from pawl.core.model.facts.workloads import AddOn, DisruptionBudget, Workload
+from pawl.core.model.kube.api_objects import BudgetPart, BudgetStatusPart, NodePart
+from pawl.core.model.kube.api_pods import PlacedPod
+from pawl.core.model.kube.facts import ZONE
+from pawl.core.model.kube.kinds import PATHS
+from pawl.core.model.kube.owners import top_level_owner
 from pawl.core.model.settings.machines import ApiWorker, GroupHost, HostConfig
 from pawl.core.model.version import parse_reported_version
 from pawl.core.ports.lease import LEASES

@@ -6,9 +6,9 @@ from __future__ import annotations
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.paths import namespaced_path, object_path
 from pawl.core.adapters.kube.pods import workload_of
-from pawl.core.drain.inventory.api_objects import ControllerPart
-from pawl.core.drain.inventory.api_pods import MovingPod
-from pawl.core.drain.inventory.collector import waiting_reason
+from pawl.core.formats.workloads.collector import waiting_reason
+from pawl.core.model.kube.api_objects import ControllerPart
+from pawl.core.model.kube.api_pods import MovingPod
 from pawl.core.ports.kube import ReplicaStatus
 
 RESTARTED_AT = "kubectl.kubernetes.io/restartedAt"

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.objects import PodImages
-from pawl.core.drain.inventory.api_common import ApiStruct, BriefMeta
-from pawl.core.drain.inventory.api_pods import ReadyPart
 from pawl.core.model.facts.add_ons import from_instances
 from pawl.core.model.facts.workloads import AddOn
+from pawl.core.model.kube.api_common import ApiStruct, BriefMeta
+from pawl.core.model.kube.api_pods import ReadyPart
 
 
 class _Pod(ApiStruct, frozen=True, kw_only=True):

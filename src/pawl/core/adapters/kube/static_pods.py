@@ -5,10 +5,10 @@ from __future__ import annotations
 import msgspec
 
 from pawl.core.adapters.kube.client import KubeClient
-from pawl.core.drain.inventory.api_common import BriefMeta
-from pawl.core.drain.inventory.api_pods import ReadyPart
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller, EtcdMember
 from pawl.core.model.facts.images import version_of
+from pawl.core.model.kube.api_common import BriefMeta
+from pawl.core.model.kube.api_pods import ReadyPart
 
 PODS = "/api/v1/namespaces/kube-system/pods"
 LABEL = "tier=control-plane"

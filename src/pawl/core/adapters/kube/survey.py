@@ -7,9 +7,9 @@ import yaml
 from pawl.core.adapters.kube.apiserver import advertised_api_servers
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.port import ApiKube
-from pawl.core.drain.inventory.api_objects import NodePart
 from pawl.core.model.endpoints import with_port
 from pawl.core.model.facts.survey import ApiSurvey, SurveyedNode
+from pawl.core.model.kube.api_objects import NodePart
 
 
 async def survey(client: KubeClient) -> ApiSurvey:

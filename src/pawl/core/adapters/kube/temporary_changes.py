@@ -11,8 +11,6 @@ from typing import Any
 
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.paths import object_path
-from pawl.core.drain.inventory.api_objects import BudgetPart
-from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.errors import Temporary
 from pawl.core.model.facts.markers import (
     OWNER_PREFIX,
@@ -20,6 +18,8 @@ from pawl.core.model.facts.markers import (
     TEMPORARY_CHANGE_BY,
     TEMPORARY_CHANGE_PREVIOUS,
 )
+from pawl.core.model.kube.api_objects import BudgetPart
+from pawl.core.model.kube.kinds import PATHS
 from pawl.core.ports.temporary_changes import TemporaryChange
 
 CONFLICT_ATTEMPTS = 5

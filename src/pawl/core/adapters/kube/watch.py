@@ -33,11 +33,11 @@ from pawl.core.adapters.kube.client import DECODE_ERRORS, GONE, KubeClient, Kube
 from pawl.core.adapters.kube.objects import ApiServiceObject, Attachment, EndpointSlice, Failure
 from pawl.core.adapters.kube.pods import node_of, pod_of
 from pawl.core.adapters.kube.watch_cache import ObjectIdentity
-from pawl.core.drain.inventory.api_objects import BudgetPart, NodePart
-from pawl.core.drain.inventory.api_pods import MovingPod
-from pawl.core.drain.inventory.collector import KIND_SCHEMAS
-from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.formats.workloads.collector import KIND_SCHEMAS
 from pawl.core.model.errors import Unreachable
+from pawl.core.model.kube.api_objects import BudgetPart, NodePart
+from pawl.core.model.kube.api_pods import MovingPod
+from pawl.core.model.kube.kinds import PATHS
 from pawl.core.ports.watch import (
     APPLICATION_KINDS,
     CONTROLLER_KINDS,

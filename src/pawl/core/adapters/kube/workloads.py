@@ -18,10 +18,10 @@ from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.objects import EndpointSlice
 from pawl.core.adapters.kube.paths import segment
 from pawl.core.adapters.kube.watch_cache import ObjectIdentity
-from pawl.core.drain.inventory.collector import KIND_SCHEMAS, WorkloadCollector
-from pawl.core.drain.inventory.facts import Service, Workloads
-from pawl.core.drain.inventory.kinds import OPTIONAL, PATHS
+from pawl.core.formats.workloads.collector import KIND_SCHEMAS, WorkloadCollector
 from pawl.core.model.errors import PawlError
+from pawl.core.model.kube.facts import Service, Workloads
+from pawl.core.model.kube.kinds import OPTIONAL, PATHS
 
 LARGE_KINDS = ("ReplicaSet", "Pod", "ConfigMap")
 """The Kubernetes resource kinds that are processed page by page, so that their full list is never

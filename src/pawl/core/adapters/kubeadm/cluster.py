@@ -13,10 +13,10 @@ from pawl.core.adapters.kube.objects import IgnoredResponse
 from pawl.core.adapters.kube.paths import namespaced_path, object_path
 from pawl.core.adapters.kube.port import node_path
 from pawl.core.adapters.kubeadm.commands import PATCHES, takes_patches
-from pawl.core.drain.inventory.api_objects import ConfigMapPart
-from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS, KubeadmName
+from pawl.core.model.kube.api_objects import ConfigMapPart
+from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.version import Minor
 from pawl.core.ports.hosts import KubeadmPart
 

@@ -12,16 +12,16 @@ from pawl.core.adapters.documents.trees import Unparsable, from_yaml
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.mirror_pods import static_pods_on
 from pawl.core.adapters.kube.reader import hosts_of
-from pawl.core.drain.inventory.api_objects import NodePart
-from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.formats.host_config.documents import document
 from pawl.core.formats.yaml_node import size_limit_error
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.facts.host_config import Document, FlagUse, HostUse
+from pawl.core.model.kube.api_objects import NodePart
+from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.settings.machines import GroupHost, HostConfig, UnlistedHost
 from pawl.core.ports.inuse import HostConfigSnapshot
-from pawl.core.preflight.host_config.documents import document
-from pawl.core.preflight.host_config.facts import Document, FlagUse, HostUse
 
 MAX_CONCURRENT_NODES = 16
 MAX_CONFIGZ_BYTES = 1 << 18

@@ -33,7 +33,6 @@ from pawl.core.adapters.kube.lease import ApiLease
 from pawl.core.adapters.kube.reader import KubeFacts, KubeReader
 from pawl.core.adapters.observer import without_ssh
 from pawl.core.adapters.observer.controllers import controllers_of, leaders_in
-from pawl.core.drain.inventory.api_objects import NodePart
 from pawl.core.kubeconfig.credential import CredentialsUnavailable
 from pawl.core.model.errors import InspectionFailed, PawlError
 from pawl.core.model.facts.add_ons import add_on_workloads, unit_add_ons
@@ -47,6 +46,7 @@ from pawl.core.model.facts.cluster import (
     Unread,
 )
 from pawl.core.model.facts.groups import Group, GroupProgress
+from pawl.core.model.kube.api_objects import NodePart
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.machines import ApiWorker, HostConfig, UnlistedHost
 from pawl.core.ports.balancer import Balancer

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.mirror_pods import static_pods_on
-from pawl.core.drain.inventory.api_objects import NodePart
 from pawl.core.model.endpoints import is_ip
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ApiServer, Host, Node, Unread
+from pawl.core.model.kube.api_objects import NodePart
 from pawl.core.model.settings.machines import GroupHost, UnlistedHost
 
 MIRROR_PODS = "mirror pods"

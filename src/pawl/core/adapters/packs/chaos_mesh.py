@@ -26,8 +26,8 @@ from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.objects import IgnoredResponse
 from pawl.core.adapters.kube.paths import segment
 from pawl.core.adapters.yaml_file import read
-from pawl.core.drain.inventory.api_common import ApiStruct
 from pawl.core.model.errors import ConfigError, PawlError, Unreachable
+from pawl.core.model.kube.api_common import ApiStruct
 from pawl.core.model.plural import counted
 from pawl.core.model.text import single_line
 from pawl.core.verify.analysis.pack import Check, FaultNotRecovered

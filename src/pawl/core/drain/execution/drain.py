@@ -14,12 +14,14 @@ Each iteration reads the cluster, acts, and sleeps until a relevant watch event 
 
 from __future__ import annotations
 
+import random
 from dataclasses import dataclass
+from datetime import UTC, datetime
 
+import anyio
 from msgspec.structs import replace
 
 from pawl.core.drain.execution import unavailable_pods
-from pawl.core.drain.execution.dependency_load import DependencyLoad, dependency_blocker
 from pawl.core.drain.execution.drain_messages import (
     EVICT_REMEDY,
     DrainTimeout,
@@ -33,9 +35,7 @@ from pawl.core.drain.execution.drain_order import (
     WorkloadDrain,
     drain_order,
 )
-from pawl.core.drain.execution.eviction import MAX_CONCURRENT_EVICTIONS, evict, next_retry_delay
 from pawl.core.drain.execution.node_markers import restore_markers
-from pawl.core.drain.execution.rolling_restart import RollingRestarts
 from pawl.core.drain.execution.switchovers import Switchovers
 from pawl.core.drain.execution.temporary_changes import DrainChanges
 from pawl.core.drain.execution.tier_progress import TierProgress
@@ -43,7 +43,7 @@ from pawl.core.drain.execution.unavailable_pods import MIN_READY_TIMEOUT_SECONDS
 from pawl.core.drain.planning.throttle import PodStart
 from pawl.core.drain.state.watch_cache import RECHECK, Subscription
 from pawl.core.engine.context import Context
-from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.errors import PawlError, StepFailed, Temporary, Unreachable
 from pawl.core.model.plural import counted
 from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
 from pawl.core.ports.watch import WatchedBudget, WatchedNode, WatchEvent
@@ -51,6 +51,21 @@ from pawl.core.report.drain_times import EVIDENCE, DrainTimes
 
 RECREATE_SECONDS = 30.0
 """How long a drain waits for a custom controller to recreate a pod. Some never do."""
+MAX_CONCURRENT_EVICTIONS = 8
+"""The maximum number of concurrent eviction requests, which limits the load on an API server during
+its upgrade. This is not a setting, because the limits in `policy.pace` apply first and rejected
+evictions are retried."""
+MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 1.0, 30.0
+"""Bounds of the delay before a rejected eviction is retried. `kubectl drain` uses 5 s."""
+STARTUP_MARGIN = 3
+"""A running pod gets this many times its predicted startup time to become Ready, in addition to
+twice `policy.pace.unschedulable_timeout`, or half of it for a standby."""
+POLL_INTERVAL_SECONDS = 10.0
+"""Seconds between queries of CPU usage. This is not a setting, because metrics-server only samples
+every 15 s (--metric-resolution)."""
+BUSY_CPU_RATIO = 0.8
+"""The fraction of its CPU limit above which a pod counts as short of CPU. It applies to the pods
+that a moving workload depends on."""
 
 
 @dataclass
@@ -475,3 +490,162 @@ class _Drain:
             self.reasons.pop(uid, None)
             ctx.drains.throttle.finish(uid, ctx.now())
             self._wake_waiting_drains()
+
+
+class _EvictionRejected(Exception):
+    """Raised when the API server rejects an eviction, so that the journal does not record the
+    eviction as done."""
+
+    def __init__(self, answer: EvictionResult) -> None:
+        self.answer = answer
+        super().__init__(answer.why)
+
+
+async def evict(ctx: Context, pods: list[Pod]) -> list[tuple[Pod, EvictionResult]]:
+    """Evict the pods concurrently and return each pod with the API server's response.
+
+    If one request fails, the others are still awaited because they may succeed. The first permanent
+    error is then raised, or else the first temporary one.
+    """
+    responses: list[tuple[Pod, EvictionResult]] = []
+    errors: list[PawlError] = []
+
+    async def evict_one(pod: Pod) -> None:
+        try:
+            async with ctx.effect("evict", f"{pod.namespace}/{pod.name}", on_host=False):
+                answer = await ctx.ports.kube.evict(pod)
+                if not answer.ok:
+                    raise _EvictionRejected(answer)
+        except _EvictionRejected as refused:
+            answer = refused.answer
+        except PawlError as error:
+            errors.append(error)
+            return
+        responses.append((pod, answer))
+
+    async with anyio.create_task_group() as group:
+        for pod in pods:
+            group.start_soon(evict_one, pod)
+    if errors:
+        raise next((e for e in errors if not isinstance(e, Temporary | Unreachable)), errors[0])
+    return responses
+
+
+def next_retry_delay(previous: float) -> float:
+    """Return a random delay before an eviction is retried. It is up to three times the previous
+    delay, to spread out retries."""
+    longest = 3 * max(previous, MIN_RETRY_SECONDS)
+    return min(MAX_RETRY_SECONDS, random.uniform(MIN_RETRY_SECONDS, longest))
+
+
+class RollingRestarts:
+    """The rolling restarts of one node's drain.
+
+    A rollout that is in progress is awaited instead of restarted. A resumed run and a concurrent
+    drain therefore cause no second restart, and pawl needs no marker on the Deployment.
+    """
+
+    def __init__(self, ctx: Context) -> None:
+        self._ctx = ctx
+        self._previous: dict[str, str] = {}
+        """Each restarted Deployment's restart annotation from before the restart."""
+        self._states: dict[str, tuple[object, float]] = {}
+        """The state of each Deployment's rollout, and the time at which it last changed."""
+        self._failed: set[str] = set()
+        """The Deployments whose new pod has failed. Between crashes, it looks like a standby."""
+        self.ready_uids: set[str] = set()
+        """All pods that were seen Ready. The set grows while the rollouts make progress."""
+
+    async def advance(self, pod: Pod, settings: WorkloadDrain) -> str | None:
+        """Restart the pod's Deployment if necessary, and return why the pod is still on its node.
+        Return None if the plan announces the eviction of a leader, and that eviction is due.
+
+        Raises:
+            DrainTimeout: The restart was rejected or reverted, or makes no progress.
+        """
+        ctx, workload = self._ctx, pod.workload
+        status = await ctx.ports.kube.replica_status(workload)
+        self.ready_uids |= status.ready_uids
+        if self._previous.get(workload) == status.restarted_at:
+            raise _stalled(pod, "another client, such as a GitOps controller, reverted the restart")
+        if not status.rolling and pod.uid in status.ready_uids and workload not in self._previous:
+            at = datetime.fromtimestamp(ctx.ports.clock.now(), UTC).isoformat()
+            async with ctx.effect("restart", workload, on_host=False):
+                if rejection := await ctx.ports.kube.restart(workload, at):
+                    raise _stalled(pod, rejection)
+            self._previous[workload] = status.restarted_at
+        state = (status.ready_uids, status.initializing)
+        if workload not in self._states or self._states[workload][0] != state:
+            self._states[workload] = (state, ctx.now())
+        waited, timeout = (
+            ctx.now() - self._states[workload][1],
+            ctx.drains.pace.unschedulable_timeout,
+        )
+        if status.failure:
+            self._failed.add(workload)
+        is_standby = status.starting and not (status.initializing or workload in self._failed)
+        is_late = waited >= timeout / 2 + STARTUP_MARGIN * settings.seconds
+        if settings.may_evict_leader and is_standby and is_late:
+            ctx.waiting(f"evicting the leader of {workload}: {format_readiness(status)}")
+            return None
+        if not (status.pending or status.failure):
+            timeout = 2 * timeout + STARTUP_MARGIN * settings.seconds
+        # Pulling an image can take any time, so only the timeout of the drain limits it.
+        if waited >= timeout and not status.initializing:
+            raise _stalled(pod, f"after {waited:.0f} s, {format_readiness(status)}")
+        return f"waiting for the rolling restart of {workload}: {format_readiness(status)}"
+
+
+def _stalled(pod: Pod, cause: str) -> DrainTimeout:
+    return DrainTimeout(
+        f"The rolling restart of {pod.workload} cannot move pod {pod.name} off {pod.node}: "
+        f"{cause.rstrip('.')}. {EVICT_REMEDY}"
+    )
+
+
+class DependencyLoad:
+    """Polls, at a limited rate, the CPU usage of the pods that the workloads on a draining node
+    depend on.
+
+    Each client that starts opens new connections to its dependencies, which costs them CPU.
+    """
+
+    def __init__(self, ctx: Context) -> None:
+        self._ctx = ctx
+        self._polled_at = float("-inf")
+
+    async def slow_down(self, settings: WorkloadDrain) -> None:
+        """Halve the number of concurrent pod starts if a dependency of the workload is short of
+        CPU."""
+        drains, now = self._ctx.drains, self._ctx.now()
+        if not settings.dependencies or now - self._polled_at < POLL_INTERVAL_SECONDS:
+            return
+        self._polled_at = now
+        dependency_pods = {
+            f"{p.namespace}/{p.name}"
+            for p in drains.cache.pods.values()
+            if p.owner and p.workload in settings.dependencies
+        }
+        for namespace in {name.partition("/")[0] for name in dependency_pods}:
+            for pod, load in (await self._ctx.ports.kube.cpu_utilization(namespace)).items():
+                if load > BUSY_CPU_RATIO and f"{namespace}/{pod}" in dependency_pods:
+                    drains.throttle.slow_down(f"{pod} uses {load:.0%} of its CPU", now)
+
+
+def dependency_blocker(ctx: Context, settings: WorkloadDrain, node_returns: bool) -> str | None:
+    """Describe a pod of the workload's dependencies that is not Ready, or return None.
+
+    Clients of a dependency do not move while one of its pods is not Ready. An additional pod,
+    such as that of a failing rollout, does not count.
+    """
+    moving = {start.workload for start in ctx.drains.throttle.starting.values()}
+    weakened = {w for w in settings.dependencies if w in moving or ctx.applications.is_degraded(w)}
+    if not weakened:
+        return None
+    for p in ctx.drains.cache.unready_pods.values():
+        if node_returns and not p.node:
+            continue  # The pod is Pending until this node is uncordoned.
+        starting = p.owner and not (p.terminating or p.finished)
+        if starting and p.workload in weakened:
+            return f"{p.namespace}/{p.name} of {p.workload} is not Ready"
+    return None

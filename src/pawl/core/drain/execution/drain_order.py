@@ -18,14 +18,14 @@ from msgspec.structs import replace
 
 from pawl.core.drain.inventory.classify import may_be_operator
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method
-from pawl.core.drain.inventory.facts import Workloads
-from pawl.core.drain.inventory.owners import BUILT_IN
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.obstacles import Resolution
 from pawl.core.drain.planning.planner import DrainPlanner
 from pawl.core.drain.planning.restart_rules import describe_denial
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import PawlError
+from pawl.core.model.kube.facts import Workloads
+from pawl.core.model.kube.owners import BUILT_IN
 from pawl.core.model.plan import Plan
 from pawl.core.ports.kube import Pod
 

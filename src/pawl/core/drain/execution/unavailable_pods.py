@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from pawl.core.drain.execution.drain_messages import format_readiness
 from pawl.core.drain.execution.drain_order import WorkloadDrain
-from pawl.core.drain.inventory.owners import is_custom
 from pawl.core.engine.context import Context
+from pawl.core.model.kube.owners import is_custom
 from pawl.core.model.run_state import NODE_BOUND
 from pawl.core.ports.kube import Pod, ReplicaStatus
 

@@ -1,1 +1,1 @@
-"""A compact model of a cluster's workloads, built from Kubernetes API objects."""
+"""Analysis of a cluster's workloads: their roles, dependencies and PodDisruptionBudgets."""

@@ -13,9 +13,9 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Literal
 
-from pawl.core.drain.inventory.collector import BARE, STATIC
-from pawl.core.drain.inventory.facts import AdmissionWebhook, Controller, Pod, has_primary_label
-from pawl.core.drain.inventory.owners import BUILT_IN
+from pawl.core.formats.workloads.collector import BARE, STATIC
+from pawl.core.model.kube.facts import AdmissionWebhook, Controller, Pod, has_primary_label
+from pawl.core.model.kube.owners import BUILT_IN
 
 WorkloadClass = Literal[
     "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "Rollout", "ReplicaSet",

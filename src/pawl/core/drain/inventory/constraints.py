@@ -6,7 +6,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Literal
 
-from pawl.core.drain.inventory.facts import (
+from pawl.core.drain.inventory.pdb_analysis import PdbIndex
+from pawl.core.model.kube.facts import (
     AdmissionWebhook,
     Budget,
     Claim,
@@ -15,7 +16,6 @@ from pawl.core.drain.inventory.facts import (
     Service,
     Volume,
 )
-from pawl.core.drain.inventory.pdb_analysis import PdbIndex
 
 Method = Literal["evict", "restart", "operator", "wait", "manual", "stay"]
 MOVE_ANNOTATION = "pawl.dev/move"

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from pawl.core.drain.inventory.facts import Controller, FrozenStruct, Workloads
 from pawl.core.drain.inventory.node_filters import DAEMON_TOLERATIONS, node_mismatch
+from pawl.core.model.kube.facts import Controller, FrozenStruct, Workloads
 
 
 class DaemonSetGap(FrozenStruct, frozen=True, kw_only=True):

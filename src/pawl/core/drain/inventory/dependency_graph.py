@@ -23,7 +23,9 @@ from collections.abc import Iterable, Iterator, Sequence
 import msgspec
 
 from pawl.core.drain.inventory.classify import DATA_STORES
-from pawl.core.drain.inventory.facts import (
+from pawl.core.formats.workloads.service_references import ServiceIndex
+from pawl.core.model.integers import parse_int
+from pawl.core.model.kube.facts import (
     Controller,
     FrozenStruct,
     Peer,
@@ -31,8 +33,6 @@ from pawl.core.drain.inventory.facts import (
     ServiceReference,
     Workloads,
 )
-from pawl.core.drain.inventory.service_references import ServiceIndex
-from pawl.core.formats.integers import parse_int
 
 STRENGTH = {
     "annotation": 100,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pawl.core.drain.inventory.facts import Node, PodShape, Toleration
+from pawl.core.model.kube.facts import Node, PodShape, Toleration
 
 DAEMON_TOLERATIONS = tuple(
     Toleration(key=f"node.kubernetes.io/{k}", operator="Exists", effect=e)

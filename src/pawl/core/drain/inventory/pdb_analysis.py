@@ -17,9 +17,9 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Literal
 
-from pawl.core.drain.inventory.collector import BARE, STATIC
-from pawl.core.drain.inventory.facts import Budget, Controller, FrozenStruct, Pod
-from pawl.core.drain.inventory.quantity import resolve_int_or_percent
+from pawl.core.formats.workloads.collector import BARE, STATIC
+from pawl.core.model.kube.facts import Budget, Controller, FrozenStruct, Pod
+from pawl.core.model.kube.quantity import resolve_int_or_percent
 
 UNSCALABLE_KINDS = ("Job", "CronJob", "DaemonSet", STATIC)
 Cause = Literal["", "all", "no controller", "no scale", "no requirement"]

@@ -9,11 +9,11 @@ from collections.abc import Iterable, Sequence
 
 from pawl.core.drain.inventory.classify import can_switch_over, class_of, operator_of
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method, MoveConstraints
-from pawl.core.drain.inventory.facts import Claim, Controller, Pod, PodShape
 from pawl.core.drain.inventory.pdb_analysis import PdbAnalysis
-from pawl.core.drain.inventory.quantity import format_bytes
 from pawl.core.drain.planning.obstacles import RETRY_REMEDY, Obstacle, Resolution
 from pawl.core.model.findings import Severity, Subject
+from pawl.core.model.kube.facts import Claim, Controller, Pod, PodShape
+from pawl.core.model.kube.quantity import format_bytes
 from pawl.core.model.plural import counted
 
 LARGE_EMPTY_DIR_BYTES = 10 << 30

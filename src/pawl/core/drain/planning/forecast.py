@@ -11,12 +11,11 @@ afterward, so pods that fit nowhere else wait for it.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 import msgspec
 
-from pawl.core.drain.inventory.facts import ZONE, Workloads
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.node_groups import NodeGroup, node_groups
 from pawl.core.drain.planning.obstacles import Obstacle
@@ -28,12 +27,12 @@ from pawl.core.drain.planning.scenario import (
     replace_all,
     upgrade_in_place,
 )
-from pawl.core.drain.planning.single_endpoints import single_endpoint_obstacles
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
 from pawl.core.model.facts.markers import is_cordoned_by_pawl
 from pawl.core.model.findings import Severity
+from pawl.core.model.kube.facts import ZONE, Pod, Selector, Service, Workloads
 from pawl.core.model.planned_change import PlannedChange
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.version import Minor, Version, keeps_newer_patch, minor_of
@@ -332,3 +331,53 @@ def _changes_for(moving: Sequence[WorkloadPlan]) -> Iterator[PlannedChange]:
     for w in moving:
         if "always-allow" in w.resolutions:
             yield PlannedChange(kind="always-allow", workload=w.key)
+
+
+def single_endpoint_obstacles(
+    facts: Workloads,
+    nodes: Collection[str],
+    moving: Sequence[WorkloadPlan],
+    node_bound: Collection[str],
+) -> Iterator[Obstacle]:
+    """Yield a warning for each such Service. PAWL-W114 covers the Services of a primary.
+
+    Examples are the Service of one StatefulSet pod, and the read-only Service of a database with
+    one replica.
+
+    Args:
+        nodes: The nodes to drain.
+        moving: The workloads with pods on those nodes.
+        node_bound: The workloads whose pods must wait for their own node.
+    """
+    evicted = {w.key for w in moving if w.ready > 1 and w.method in ("evict", "operator")}
+    primary_nodes = {p.owner: p.node for p in facts.pods if p.primary}
+    for service, pod in _services_with_one_ready_pod(facts):
+        if pod.primary or pod.owner not in evicted:
+            continue
+        # A switchover promotes the replica, which also removes it from the Service.
+        affecting = {pod.node, primary_nodes.get(pod.owner, pod.node)}
+        if drained := sorted(node for node in affecting if node in nodes):
+            waits = pod.owner in node_bound
+            yield Obstacle(
+                code="PAWL-W121" if waits else "PAWL-W113",
+                subject=f"{service.namespace}/Service/{service.name}",
+                workload=pod.owner,
+                message=f"selects only one Ready pod of {pod.owner}, and has no endpoint while "
+                f"that pod {'waits for its node' if waits else 'moves'}.",
+                remedy="Notify its users, or point them to a Service that selects several pods.",
+                severity=Severity.WARNING,
+                nodes=tuple(drained),
+                downtime="node-bound" if waits else "eviction",
+            )
+
+
+def _services_with_one_ready_pod(facts: Workloads) -> Iterator[tuple[Service, Pod]]:
+    by_label: dict[tuple[str, tuple[str, str]], list[Pod]] = defaultdict(list)
+    for pod in (p for p in facts.pods if p.ready and not p.terminating):
+        for label in pod.labels.items():
+            by_label[pod.namespace, label].append(pod)
+    for service in (s for s in facts.services if s.selector):
+        candidates = min((by_label[service.namespace, pair] for pair in service.selector), key=len)
+        selector = Selector(labels=service.selector)
+        if len(pods := [p for p in candidates if selector.matches(p.labels)]) == 1:
+            yield service, pods[0]

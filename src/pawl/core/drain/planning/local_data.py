@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
-from pawl.core.drain.inventory.facts import HOSTNAME, Node, Pod, Volume, Workloads
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.model.findings import Subject
+from pawl.core.model.kube.facts import HOSTNAME, Node, Pod, Volume, Workloads
 from pawl.core.model.plural import abbreviate
 
 

@@ -14,7 +14,6 @@ from collections.abc import Sequence
 
 from pawl.core.drain.inventory.classify import WorkloadClass, class_of, operator_of
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method, MoveConstraints
-from pawl.core.drain.inventory.facts import Controller, FrozenStruct, Pod
 from pawl.core.drain.planning.find_obstacles import (
     downtime_obstacles,
     leader_obstacles,
@@ -32,6 +31,7 @@ from pawl.core.drain.planning.restart_rules import (
     strategy_blocker,
 )
 from pawl.core.model.findings import Severity, Subject
+from pawl.core.model.kube.facts import Controller, FrozenStruct, Pod
 
 
 class MethodChoice(FrozenStruct, frozen=True, kw_only=True):

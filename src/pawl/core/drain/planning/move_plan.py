@@ -6,9 +6,9 @@ from __future__ import annotations
 from pawl.core.drain.inventory.classify import WorkloadClass
 from pawl.core.drain.inventory.constraints import Method
 from pawl.core.drain.inventory.dependency_graph import DependencyGraph
-from pawl.core.drain.inventory.facts import FrozenStruct
 from pawl.core.drain.planning.obstacles import Obstacle, Resolution
 from pawl.core.model.findings import Severity
+from pawl.core.model.kube.facts import FrozenStruct
 
 
 class Move(FrozenStruct, frozen=True, kw_only=True):

@@ -13,9 +13,9 @@ from functools import cache
 from typing import NamedTuple
 
 from pawl.core.drain.inventory.constraints import PASSIVE_METHODS
-from pawl.core.drain.inventory.facts import HOSTNAME, PodShape, Workloads
 from pawl.core.drain.inventory.node_filters import node_mismatch
 from pawl.core.drain.planning.move_plan import WorkloadPlan
+from pawl.core.model.kube.facts import HOSTNAME, PodShape, Workloads
 
 
 class NodeGroup(NamedTuple):

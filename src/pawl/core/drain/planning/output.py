@@ -5,11 +5,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.model.durations import format_duration
 from pawl.core.model.findings import Severity
+from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.plural import counted
 from pawl.core.model.similar_findings import merge_similar
 

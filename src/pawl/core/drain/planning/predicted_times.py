@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pawl.core.drain.inventory.constraints import Method
-from pawl.core.drain.inventory.facts import Controller, FrozenStruct, Pod
+from pawl.core.model.kube.facts import Controller, FrozenStruct, Pod
 
 MAX_STARTUP_SECONDS = 600.0
 """The longest measured pod startup, in seconds, that predictions use. Longer times are ignored,

@@ -10,11 +10,11 @@ from collections.abc import Sequence
 
 from pawl.core.drain.inventory.classify import operator_of
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, MoveConstraints
-from pawl.core.drain.inventory.facts import Controller, Pod
-from pawl.core.drain.inventory.owners import HASH
 from pawl.core.drain.inventory.pdb_analysis import PdbIndex
-from pawl.core.drain.inventory.quantity import resolve_int_or_percent
 from pawl.core.drain.planning.find_obstacles import claims_of
+from pawl.core.model.kube.facts import Controller, Pod
+from pawl.core.model.kube.owners import HASH
+from pawl.core.model.kube.quantity import resolve_int_or_percent
 from pawl.core.model.text import single_line
 
 DEFAULT_ROLLING_SHARE = "25%"

@@ -7,8 +7,8 @@ from collections.abc import Collection, Sequence
 
 import msgspec
 
-from pawl.core.drain.inventory.facts import CONTROL_PLANE, HOSTNAME, FrozenStruct, Node, Workloads
 from pawl.core.model.facts import cluster, markers
+from pawl.core.model.kube.facts import CONTROL_PLANE, HOSTNAME, FrozenStruct, Node, Workloads
 
 _TRANSIENT_TAINTS = (
     "node.kubernetes.io/",

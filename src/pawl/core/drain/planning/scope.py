@@ -10,10 +10,10 @@ from copy import copy
 from pawl.core.drain.inventory import dependency_graph, pdb_analysis
 from pawl.core.drain.inventory.classify import category_of
 from pawl.core.drain.inventory.constraints import MoveConstraints
-from pawl.core.drain.inventory.facts import Pod, Quota, Workloads
-from pawl.core.drain.inventory.owners import HASH
 from pawl.core.drain.planning.scenario import Scenario
 from pawl.core.drain.planning.workload_order import order_workloads
+from pawl.core.model.kube.facts import Pod, Quota, Workloads
+from pawl.core.model.kube.owners import HASH
 
 
 class MoveScope:

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
-from pawl.core.drain.inventory.facts import FrozenStruct
+from pawl.core.model.kube.facts import FrozenStruct
 from pawl.core.model.plural import counted
 
 SLOW_START_RATIO = 2.0

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from pawl.core.drain.inventory.facts import AdmissionWebhook, Pod, Selector, Workloads
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.drain.planning.scope import MoveScope
 from pawl.core.model.findings import Severity, Subject
+from pawl.core.model.kube.facts import AdmissionWebhook, Pod, Selector, Workloads
 
 
 def webhook_obstacles(scope: MoveScope) -> Iterator[Obstacle]:

@@ -9,14 +9,14 @@ from collections.abc import Callable
 import anyio
 from anyio.abc import TaskGroup
 
-from pawl.core.drain.inventory.collector import STATIC
-from pawl.core.drain.inventory.facts import Workloads
 from pawl.core.drain.planning.planner import DrainPlanner
 from pawl.core.drain.planning.throttle import Throttle
 from pawl.core.drain.state.invariants import DrainInvariants
 from pawl.core.drain.state.watch_cache import WatchCache
+from pawl.core.formats.workloads.collector import STATIC
 from pawl.core.model.actions import NodeAction, ReplaceMachine
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import counted
 from pawl.core.ports.kube import Kube

@@ -30,9 +30,9 @@ from pawl.core.preflight.checks import (
     static_pods,
     workloads,
 )
-from pawl.core.preflight.checks.facts import REGISTRY, Facts, FlagRejection
+from pawl.core.preflight.checks.facts import REGISTRY, Facts
 
-__all__ = ["CODES", "Facts", "FlagRejection", "run"]
+__all__ = ["CODES", "Facts", "run"]
 
 SUBJECTS = (
     access,

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from pawl.core.formats.integers import parse_int
 from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.facts.cluster import EtcdMember, Installed
 from pawl.core.model.facts.etcd_settings import Setting, Source
 from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.integers import parse_int
 from pawl.core.model.version import Version, minor_of
 from pawl.core.preflight import etcd, interrupted, quorum
 from pawl.core.preflight.checks.facts import Facts, check

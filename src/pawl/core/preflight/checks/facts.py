@@ -15,6 +15,7 @@ from pawl.core.model.binaries import Binaries
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.facts.groups import Group, GroupRole
+from pawl.core.model.facts.host_config import FlagRejection
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
@@ -23,21 +24,6 @@ from pawl.core.preflight import skew
 from pawl.core.preflight.excluded_workers import Exclusion
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.store import ReleaseData, default_release_data
-
-
-@dataclass(frozen=True, slots=True)
-class FlagRejection:
-    """An error that a component's new binary printed in a trial run with the flags that are
-    currently in use on `host`.
-
-    `where` is the location of the rejected setting, or "" if the error does not identify it.
-    """
-
-    host: str
-    component: str
-    version: str
-    complaint: str
-    where: str = ""
 
 
 @dataclass(frozen=True, slots=True)

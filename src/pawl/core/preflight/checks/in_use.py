@@ -1,6 +1,6 @@
 """Checks for feature gates, flags, plugins and configuration kinds that the upgrade removes.
 
-The rules are defined in `pawl.core.preflight.host_config.removed`, and this module applies them to
+The rules are defined in `pawl.core.preflight.removed`, and this module applies them to
 every component that the plan restarts. If the target binary is available, pawl also tests the
 configuration against it (PAWL-C010).
 """
@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 
 from pawl.core.model.actions.controllers import CONTROLLERS
+from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.settings.layout import WORKER
 from pawl.core.model.version import Minor
+from pawl.core.preflight import removed
 from pawl.core.preflight.checks.facts import Facts, check
-from pawl.core.preflight.host_config import removed
-from pawl.core.preflight.host_config.facts import HostUse
 
 CONTROL_PLANE = ("kube-apiserver", *CONTROLLERS)
 

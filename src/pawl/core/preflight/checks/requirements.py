@@ -12,6 +12,7 @@ import re
 from collections.abc import Iterator
 
 from pawl.core.model.facts.cluster import Node
+from pawl.core.model.facts.host_config import HostUse, file_location
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import (
@@ -22,8 +23,7 @@ from pawl.core.model.version_table import (
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.preflight.checks.in_use import target_minor, upgraded_components
 from pawl.core.preflight.container_runtime import with_planned_runtimes
-from pawl.core.preflight.host_config.facts import HostUse, file_location
-from pawl.core.preflight.host_config.removed import gates
+from pawl.core.preflight.removed import gates
 from pawl.core.release_data.rows import VersionRequirement, minor_sort_key
 
 _RUNTIME = re.compile(r"^(?P<name>[\w-]+)(?:://| )v?(?P<version>\d+\.\d+(?:\.\d+)?)")

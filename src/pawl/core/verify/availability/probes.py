@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Iterable
 
 from pawl.core.model.errors import PawlError
+from pawl.core.model.probe_records import AnyRecord, EtcdWrite, Request, Stopped, parse
 from pawl.core.model.settings.probes import ProbesConfig
 from pawl.core.ports.prober import Prober
 from pawl.core.report.applications import API, API_PROBES
-from pawl.core.report.evidence import AnyRecord, EtcdWrite, Request, Stopped, parse
 from pawl.core.verify.availability.applications import Availability
 
 PREFIX = "service "

@@ -18,7 +18,7 @@ from functools import partial
 
 import msgspec
 
-from pawl.core.report.evidence import Note, WatchOpened, WatchSeen
+from pawl.core.model.probe_records import Note, WatchOpened, WatchSeen
 from pawl.core.verify.prober.apiclient import ApiClient, Pool, RequestOutcome
 from pawl.core.verify.prober.pacing import every
 from pawl.core.verify.prober.sink import Sink

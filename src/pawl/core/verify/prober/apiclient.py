@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pawl.core.report.evidence import Request
+from pawl.core.model.probe_records import Request
 from pawl.core.verify.prober.access import ApiAccess
 from pawl.core.verify.prober.http2 import Http2Connection
 from pawl.core.verify.prober.retries import MAX_RETRIES, Retry, after_failure, after_response

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import time
 
-from pawl.core.report.evidence import Tick
+from pawl.core.model.probe_records import Tick
 from pawl.core.verify.prober.sink import Sink
 
 ECHO_SECONDS = 1.0

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.facts import compaction
 from pawl.core.model.facts.etcd_flags import DEFAULT_QUOTA
-from pawl.core.report.evidence import (
+from pawl.core.model.probe_records import (
     HashSeen,
     MemberSeen,
     MemberStatus,

@@ -18,8 +18,8 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any
 
+from pawl.core.model.probe_records import EtcdWrite, Note, OrphanedWrites, ReadBack
 from pawl.core.model.settings.probes import MAX_ETCD_KEYS
-from pawl.core.report.evidence import EtcdWrite, Note, OrphanedWrites, ReadBack
 from pawl.core.verify.prober.etcdclient import PREFIX, Gateway, GatewayError, b64, unb64
 from pawl.core.verify.prober.pacing import every
 from pawl.core.verify.prober.sink import Sink

@@ -23,9 +23,8 @@ from pawl.core.kubeconfig.login import Login
 from pawl.core.kubeconfig.tls import etcd_context
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.probe_records import ENDPOINT_PROBE, Note, Started, Stopped
 from pawl.core.model.settings.config import Config
-from pawl.core.report.applications import ENDPOINT_PROBE
-from pawl.core.report.evidence import Note, Started, Stopped
 from pawl.core.verify.prober import api, etcd, services
 from pawl.core.verify.prober.access import ApiAccess
 from pawl.core.verify.prober.apiclient import ApiClient, Pool

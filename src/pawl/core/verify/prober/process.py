@@ -23,11 +23,11 @@ from msgspec.structs import replace
 
 from pawl.core.kubeconfig.context import current_context
 from pawl.core.kubeconfig.login import Login
+from pawl.core.model import probe_records
 from pawl.core.model.errors import PawlError
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.ports.prober import Load
-from pawl.core.report import evidence
 from pawl.core.verify.prober.throttle import LOAD_FILE
 
 PID_FILE = "prober.json"
@@ -207,15 +207,15 @@ class ProberProcess:
             file.seek(offset)
             return file.read(limit)
 
-    def records(self, start: float, end: float) -> Iterator[evidence.AnyRecord]:
+    def records(self, start: float, end: float) -> Iterator[probe_records.AnyRecord]:
         for path in sorted(self._out_dir.glob("probe-*.ndjson")):
             edge_records = _first_and_last(path)
             if edge_records and edge_records[0].at <= end and edge_records[-1].at >= start:
                 with path.open("rb") as lines:
-                    yield from evidence.parse(lines)
+                    yield from probe_records.parse(lines)
 
 
-def _first_and_last(path: Path) -> tuple[evidence.AnyRecord, ...]:
+def _first_and_last(path: Path) -> tuple[probe_records.AnyRecord, ...]:
     """Return the first record and the last few records of a probe file.
 
     This avoids parsing every file: each run leaves about 5 MB per hour, and a report needs only
@@ -224,7 +224,7 @@ def _first_and_last(path: Path) -> tuple[evidence.AnyRecord, ...]:
     with path.open("rb") as file:
         first = file.readline()
         file.seek(max(len(first), path.stat().st_size - TAIL_BYTES))
-        return tuple(evidence.parse((first, *file.read().splitlines())))
+        return tuple(probe_records.parse((first, *file.read().splitlines())))
 
 
 def _alive(handle: Handle) -> bool:

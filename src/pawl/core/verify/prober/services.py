@@ -17,8 +17,8 @@ import msgspec
 
 from pawl.core.kubeconfig.tls import client_context
 from pawl.core.model.endpoints import is_ip
+from pawl.core.model.probe_records import Request
 from pawl.core.model.settings.probes import ServiceProbe
-from pawl.core.report.evidence import Request
 from pawl.core.verify.prober.apiclient import ApiClient
 from pawl.core.verify.prober.http1 import Http1Connection
 from pawl.core.verify.prober.pacing import every

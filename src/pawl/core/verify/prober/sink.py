@@ -17,7 +17,7 @@ from threading import Lock
 
 import msgspec
 
-from pawl.core.report.evidence import AnyRecord, EtcdWrite, Request
+from pawl.core.model.probe_records import AnyRecord, EtcdWrite, Request
 
 MAX_FILE_BYTES = 4 << 30
 """Maximum size of a probe file, in bytes."""

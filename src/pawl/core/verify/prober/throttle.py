@@ -13,8 +13,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from pawl.core.model.probe_records import Note, Writing
 from pawl.core.ports.prober import Load
-from pawl.core.report.evidence import Note, Writing
 from pawl.core.verify.prober.sink import Sink
 
 LOAD_FILE = "load"

@@ -14,8 +14,8 @@ import pytest
 from pawl.core.adapters.kube import ApiKube, KubeClient, KubeReader
 from pawl.core.adapters.kube.applications import read_unavailable_apis
 from pawl.core.adapters.kube.objects import micro_time
-from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.drain.state.watch_cache import WatchCache
+from pawl.core.model.kube.kinds import PATHS
 from pawl.core.ports.watch import APPLICATION_KINDS
 from pawl.core.verify.availability.applications import Applications, Availability, Circumstances
 from support.kube_apiserver import api_server

@@ -22,7 +22,6 @@ from pawl.core.adapters.kube.objects import IgnoredResponse, LeaseObject, Worklo
 from pawl.core.adapters.kube.rollouts import rollout_blocker
 from pawl.core.adapters.kube.temporary_changes import ApiTemporaryChanges
 from pawl.core.adapters.kube.workloads import ApiWorkloads
-from pawl.core.drain.inventory.api_objects import NodePart
 from pawl.core.drain.planning.local_data import local_data_obstacles
 from pawl.core.engine.election import Election, LeaseHeld
 from pawl.core.engine.lease_watch import LeaseWatch
@@ -30,6 +29,7 @@ from pawl.core.model.errors import ConfigError, Unreachable
 from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS
 from pawl.core.model.facts.cluster import Taint
 from pawl.core.model.facts.markers import TEMPORARY_CHANGE_PREVIOUS
+from pawl.core.model.kube.api_objects import NodePart
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.ports.kube import Pod
 from pawl.core.ports.lease import LEASES, LeaseRecord

@@ -24,7 +24,7 @@ from pawl.core.kubeconfig.credential import CredentialsUnavailable
 from pawl.core.kubeconfig.files import extract_context
 from pawl.core.kubeconfig.login import Login
 from pawl.core.kubeconfig.tls import etcd_context
-from pawl.core.report.evidence import Note, Request, parse
+from pawl.core.model.probe_records import Note, Request, parse
 from pawl.core.verify.prober import process
 from pawl.core.verify.prober.access import ApiAccess
 from pawl.core.verify.prober.apiclient import ApiClient, Pool

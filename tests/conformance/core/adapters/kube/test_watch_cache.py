@@ -15,7 +15,7 @@ from pawl.core.adapters.kube import ApiKube, KubeClient
 from pawl.core.adapters.kube.client import PAGE_SIZE
 from pawl.core.adapters.kube.watch import FIRST_WAIT, WATCHED
 from pawl.core.adapters.kube.workloads import ApiWorkloads
-from pawl.core.drain.inventory.api_pods import MovingPod
+from pawl.core.model.kube.api_pods import MovingPod
 from pawl.core.ports.watch import WatchEvent
 from support.fake_api_server import Answer, FakeApi, RecordedRequest, fake_api
 from support.watch_events import (

@@ -20,6 +20,8 @@ from pawl.core.adapters.hosts import flagcheck, hashing, scripts, unit_reader
 from pawl.core.adapters.hosts.runtimes import containerd, installable
 from pawl.core.adapters.hosts.runtimes.transfers import Transfers
 from pawl.core.adapters.hosts.ssh import SshHosts
+from pawl.core.formats.host_config import unit_edits
+from pawl.core.formats.host_config.units import Unit
 from pawl.core.model.binaries import contains_files
 from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import kubeadm_flags
@@ -31,8 +33,6 @@ from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.text import single_line
 from pawl.core.model.version import printed_version
 from pawl.core.ports.hosts import Delivery, HostRelease, StagedFile
-from pawl.core.preflight.host_config import unit_edits
-from pawl.core.preflight.host_config.units import Unit
 
 POLL_SECONDS = 0.1
 PROBE_SECONDS = 60.0

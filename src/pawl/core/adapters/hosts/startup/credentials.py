@@ -15,11 +15,11 @@ from cryptography.hazmat.primitives.serialization import load_pem_public_key
 from cryptography.utils import CryptographyDeprecationWarning
 
 from pawl.core.adapters.hosts.startup.files import EMPTY, File, Files, Mode
+from pawl.core.formats.host_config.static_pod import to_host_path
 from pawl.core.formats.yaml_node import Node
 from pawl.core.model.facts.cluster import Certificate, Expiry
 from pawl.core.model.facts.startup import ProblemKind, StartupProblem
 from pawl.core.model.text import single_line
-from pawl.core.preflight.host_config.static_pod import to_host_path
 
 _BLOCK = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]*)-----END CERTIFICATE-----")
 _SEVERITY: tuple[Expiry, ...] = ("harmless", "degraded", "fatal")

@@ -10,8 +10,8 @@ from typing import Literal
 
 from pawl.core.adapters.documents.trees import Unparsable, from_yaml
 from pawl.core.adapters.hosts import unit_reader
+from pawl.core.formats.host_config.units import Unit
 from pawl.core.formats.yaml_node import Node
-from pawl.core.preflight.host_config.units import Unit
 
 SCRIPT = (
     unit_reader.FUNCTIONS

@@ -15,12 +15,12 @@ from pawl.core.adapters.hosts.startup import boot, kubelet, stored, trust
 from pawl.core.adapters.hosts.startup.credentials import Inspector, certificate_facts, relative_to
 from pawl.core.adapters.hosts.startup.files import EMPTY, SCRIPT, File, Files
 from pawl.core.adapters.hosts.startup.launch import Launch, from_flags, of_pod, of_unit
+from pawl.core.formats.host_config.static_pod import to_host_path
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.cluster import Host, Installed
 from pawl.core.model.facts.startup import ApiServerTrust
 from pawl.core.model.settings.layout import CONTAINERD, LayoutConfig
 from pawl.core.model.text import single_line
-from pawl.core.preflight.host_config.static_pod import to_host_path
 
 ADMIN_KUBECONFIG = "/etc/kubernetes/admin.conf"
 _MAX_ROUNDS = 6

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 
 from pawl.core.adapters.hosts.startup.credentials import Inspector
 from pawl.core.adapters.hosts.startup.files import EMPTY, File
-from pawl.core.preflight.host_config import static_pod
-from pawl.core.preflight.host_config.facts import FlagUse
-from pawl.core.preflight.host_config.units import Unit, flags_of
+from pawl.core.formats.host_config import static_pod
+from pawl.core.formats.host_config.units import Unit, flags_of
+from pawl.core.model.facts.host_config import FlagUse
 
 _MUST_EXIST = ("File", "Directory", "Socket")
 """The hostPath volume types whose path must already exist, because the kubelet does not create

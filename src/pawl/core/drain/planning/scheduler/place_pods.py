@@ -9,9 +9,7 @@ from dataclasses import dataclass, field
 from msgspec import structs
 
 from pawl.core.drain.inventory.constraints import PASSIVE_METHODS, MoveConstraints
-from pawl.core.drain.inventory.facts import Pod
 from pawl.core.drain.inventory.node_filters import DAEMON_TOLERATIONS, node_mismatch
-from pawl.core.drain.inventory.owners import HASH
 from pawl.core.drain.planning.methods import MethodChoice
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.drain.planning.scenario import replacement_node
@@ -19,6 +17,8 @@ from pawl.core.drain.planning.scheduler.placement import SchedulerSimulation, Un
 from pawl.core.drain.planning.scope import MoveScope
 from pawl.core.model.facts import markers
 from pawl.core.model.findings import Severity
+from pawl.core.model.kube.facts import Pod
+from pawl.core.model.kube.owners import HASH
 
 
 @dataclass(slots=True)

@@ -15,7 +15,9 @@ from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
-from pawl.core.drain.inventory.facts import (
+from pawl.core.drain.inventory.node_filters import node_mismatch
+from pawl.core.drain.planning.scheduler.topology import PodProfile, Topology
+from pawl.core.model.kube.facts import (
     Claim,
     Node,
     NodeTerm,
@@ -24,9 +26,7 @@ from pawl.core.drain.inventory.facts import (
     StorageClass,
     Volume,
 )
-from pawl.core.drain.inventory.node_filters import node_mismatch
-from pawl.core.drain.inventory.quantity import format_bytes, format_cpu
-from pawl.core.drain.planning.scheduler.topology import PodProfile, Topology
+from pawl.core.model.kube.quantity import format_bytes, format_cpu
 
 _NO_CPU, _NO_MEMORY = "have too little CPU", "have too little memory"
 

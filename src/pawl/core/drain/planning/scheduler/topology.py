@@ -11,8 +11,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from pawl.core.drain.inventory.facts import Node, Pod, PodShape, PodTerm, Selector, SpreadConstraint
 from pawl.core.drain.inventory.node_filters import node_mismatch
+from pawl.core.model.kube.facts import Node, Pod, PodShape, PodTerm, Selector, SpreadConstraint
 
 
 class DomainCounts:

@@ -11,14 +11,14 @@ from collections.abc import Mapping
 
 import msgspec
 
-from pawl.core.formats.yaml_node import Node
-from pawl.core.preflight.host_config.facts import FlagUse, Variable
-from pawl.core.preflight.host_config.units import (
+from pawl.core.formats.host_config.units import (
     Token,
     component_of,
     flags_of,
     is_behavior_variable,
 )
+from pawl.core.formats.yaml_node import Node
+from pawl.core.model.facts.host_config import FlagUse, Variable
 
 _EMPTY_NODE = Node(None, 0)
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from pawl.core.drain.inventory.api_common import NodeTermPart
-from pawl.core.drain.inventory.api_pods import (
+from pawl.core.model.kube.api_common import NodeTermPart
+from pawl.core.model.kube.api_pods import (
     PodResourcesPart,
     PodSpecPart,
     PodTermPart,
     ResourcesPart,
     SpreadPart,
 )
-from pawl.core.drain.inventory.facts import (
+from pawl.core.model.kube.facts import (
     NodeTerm,
     PodShape,
     PodTerm,
@@ -21,7 +21,7 @@ from pawl.core.drain.inventory.facts import (
     SpreadConstraint,
     TemplateValue,
 )
-from pawl.core.drain.inventory.quantity import Quantity, parse, parse_resource
+from pawl.core.model.kube.quantity import Quantity, parse, parse_resource
 
 _BASIC = ("cpu", "memory", "ephemeral-storage")
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from pawl.core.formats.host_config.unit_edits import with_flags
+from pawl.core.formats.host_config.units import Unit
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.flags import emulated_minor, with_emulation
-from pawl.core.preflight.host_config.unit_edits import with_flags
-from pawl.core.preflight.host_config.units import Unit
 
 
 def unit(environment: str, service: str = "ExecStart=/bin/etcd $FLAGS") -> Unit:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from pawl.core.adapters.documents.trees import from_yaml
-from pawl.core.preflight.host_config.documents import document, referenced_files, secret_document
-from pawl.core.preflight.host_config.facts import FlagUse
-from pawl.core.preflight.host_config.static_pod import components, to_host_path
-from pawl.core.preflight.host_config.units import Unit, component_of, flags_of, merged
+from pawl.core.formats.host_config.documents import document, referenced_files, secret_document
+from pawl.core.formats.host_config.static_pod import components, to_host_path
+from pawl.core.formats.host_config.units import Unit, component_of, flags_of, merged
+from pawl.core.model.facts.host_config import FlagUse
 
 KUBEADM_DROP_IN = """\
 # Note: This dropin only works with kubeadm and kubelet v1.11+

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from pawl.core.preflight.host_config.facts import HostUse, file_location
+from pawl.core.model.facts.host_config import HostUse, file_location
 
 _FLAG = re.compile(r"--([a-z][a-z0-9-]+)")
 _WORD = re.compile(r"[A-Za-z][A-Za-z0-9]{3,}")

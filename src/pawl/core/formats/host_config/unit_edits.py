@@ -11,10 +11,10 @@ from collections import Counter
 from collections.abc import Sequence
 from itertools import pairwise
 
+from pawl.core.formats.host_config.systemd_syntax import Text, Word
+from pawl.core.formats.host_config.units import ETCD_PREFIX, Unit
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.flags import is_safe_for_systemd, name_of
-from pawl.core.preflight.host_config.systemd_syntax import Text, Word
-from pawl.core.preflight.host_config.units import ETCD_PREFIX, Unit
 
 
 def with_flags(unit: Unit, flags: Sequence[str]) -> dict[str, str]:

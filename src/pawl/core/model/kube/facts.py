@@ -13,8 +13,8 @@ from typing import Literal
 
 import msgspec
 
-from pawl.core.formats.integers import parse_int
 from pawl.core.model.facts.cluster import Taint, Unread
+from pawl.core.model.integers import parse_int
 
 HOSTNAME = "kubernetes.io/hostname"
 CONTROL_PLANE = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master")

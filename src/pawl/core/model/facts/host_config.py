@@ -8,6 +8,7 @@ variables that change a component's behavior (`KUBE_…`).
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Literal
 
 from pawl.core.model.facts import flags as flag_facts
@@ -126,6 +127,21 @@ class HostUse(Fact, frozen=True, kw_only=True):
         """Return the component's own configuration files: the main file first, then its drop-in
         files."""
         return tuple(d for d in self.documents if d.component == component and d.role == "config")
+
+
+@dataclass(frozen=True, slots=True)
+class FlagRejection:
+    """An error that a component's new binary printed in a trial run with the flags that are
+    currently in use on `host`.
+
+    `where` is the location of the rejected setting, or "" if the error does not identify it.
+    """
+
+    host: str
+    component: str
+    version: str
+    complaint: str
+    where: str = ""
 
 
 def file_location(host: str, path: str, line: int) -> str:

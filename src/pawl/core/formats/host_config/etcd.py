@@ -8,18 +8,18 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
-from pawl.core.formats.yaml_node import Node
-from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting, Source
-from pawl.core.model.facts.flags import MAX_COMMAND_LENGTH
-from pawl.core.preflight.host_config.facts import FlagUse
-from pawl.core.preflight.host_config.static_pod import mounts_of, to_host_path
-from pawl.core.preflight.host_config.units import (
+from pawl.core.formats.host_config.static_pod import mounts_of, to_host_path
+from pawl.core.formats.host_config.units import (
     ETCD_PREFIX,
     Unit,
     component_of,
     etcd_flag_name,
     flags_of,
 )
+from pawl.core.formats.yaml_node import Node
+from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting, Source
+from pawl.core.model.facts.flags import MAX_COMMAND_LENGTH
+from pawl.core.model.facts.host_config import FlagUse
 
 _EMPTY_NODE = Node(None, 0)
 _SECRET = re.compile(r"password|secret")

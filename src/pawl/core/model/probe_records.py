@@ -19,6 +19,8 @@ from collections.abc import Iterable, Iterator, Sequence
 import msgspec
 
 FORMAT = 2
+ENDPOINT_PROBE = "api endpoint"
+"""The probe that uses only `api.endpoint`. It runs if the other API probes fail over."""
 STALL_MS = 100.0
 """Latency in milliseconds above which a request counts as stalled."""
 

@@ -15,11 +15,14 @@ from typing import Any
 
 import msgspec
 
-from pawl.core.drain.inventory import api_objects as o
-from pawl.core.drain.inventory import convert
-from pawl.core.drain.inventory.api_common import ConditionPart, MetaPart
-from pawl.core.drain.inventory.api_pods import PodPart, PodSpecPart, ReadyPart
-from pawl.core.drain.inventory.facts import (
+from pawl.core.formats.workloads import convert
+from pawl.core.formats.workloads.pod_spec import config_map_keys, pod_shape_of, template_values
+from pawl.core.formats.workloads.service_references import ServiceIndex
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.kube import api_objects as o
+from pawl.core.model.kube.api_common import ConditionPart, MetaPart
+from pawl.core.model.kube.api_pods import PodPart, PodSpecPart, ReadyPart
+from pawl.core.model.kube.facts import (
     AdmissionWebhook,
     Budget,
     Claim,
@@ -36,11 +39,8 @@ from pawl.core.drain.inventory.facts import (
     Volume,
     Workloads,
 )
-from pawl.core.drain.inventory.owners import top_level_owner
-from pawl.core.drain.inventory.pod_spec import config_map_keys, pod_shape_of, template_values
-from pawl.core.drain.inventory.quantity import int_or_percent
-from pawl.core.drain.inventory.service_references import ServiceIndex
-from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.kube.owners import top_level_owner
+from pawl.core.model.kube.quantity import int_or_percent
 
 KIND_SCHEMAS: dict[str, type[Any]] = {
     "Namespace": o.NamespacePart,

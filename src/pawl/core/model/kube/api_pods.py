@@ -15,7 +15,7 @@ from typing import Any
 
 from msgspec import field
 
-from pawl.core.drain.inventory.api_common import (
+from pawl.core.model.kube.api_common import (
     ApiStruct,
     BriefMeta,
     Condition,
@@ -26,8 +26,8 @@ from pawl.core.drain.inventory.api_common import (
     SelectorPart,
     has_ready_condition,
 )
-from pawl.core.drain.inventory.facts import Toleration
-from pawl.core.drain.inventory.quantity import Quantity
+from pawl.core.model.kube.facts import Toleration
+from pawl.core.model.kube.quantity import Quantity
 
 _SLEEP = re.compile(r"\s*(?:/usr)?(?:/bin/)?sleep\s+(\d+(?:\.\d+)?)s?\s*(?:$|;|&&)")
 

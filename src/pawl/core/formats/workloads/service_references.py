@@ -17,7 +17,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
-from pawl.core.drain.inventory.facts import Service, ServiceReference
+from pawl.core.model.kube.facts import Service, ServiceReference
 
 MAX_VALUE_LENGTH = 1 << 20
 """The maximum number of characters of one configuration value that are searched for references to

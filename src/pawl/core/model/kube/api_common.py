@@ -11,10 +11,10 @@ from collections.abc import Iterable, Mapping
 import msgspec
 from msgspec import field
 
-from pawl.core.drain.inventory.facts import Requirement, Selector
-from pawl.core.drain.inventory.kinds import qualified_kind
-from pawl.core.drain.inventory.owners import PARENT_POD, is_custom
 from pawl.core.model.facts.markers import NETWORK_CHECK
+from pawl.core.model.kube.facts import Requirement, Selector
+from pawl.core.model.kube.kinds import qualified_kind
+from pawl.core.model.kube.owners import PARENT_POD, is_custom
 
 
 class ApiStruct(msgspec.Struct, frozen=True, kw_only=True, rename="camel", gc=False):

@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from pawl.core.model.facts import kubeadm_flags
+from pawl.core.model.facts.host_config import Document, HostUse, file_location
 from pawl.core.model.findings import Finding, Subject, finding
-from pawl.core.preflight.host_config.facts import Document, HostUse, file_location
 from pawl.core.release_data.queries import (
     best_config_version,
     parse_feature_gates,

@@ -6,9 +6,10 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from pawl.core.drain.inventory import api_objects as o
-from pawl.core.drain.inventory.api_common import SelectorPart
-from pawl.core.drain.inventory.facts import (
+from pawl.core.formats.workloads.pod_spec import MATCH_NOTHING, node_terms
+from pawl.core.model.kube import api_objects as o
+from pawl.core.model.kube.api_common import SelectorPart
+from pawl.core.model.kube.facts import (
     AdmissionWebhook,
     Budget,
     Claim,
@@ -22,9 +23,8 @@ from pawl.core.drain.inventory.facts import (
     StorageClass,
     Volume,
 )
-from pawl.core.drain.inventory.owners import PARENT_POD
-from pawl.core.drain.inventory.pod_spec import MATCH_NOTHING, node_terms
-from pawl.core.drain.inventory.quantity import int_or_percent, parse, parse_resource
+from pawl.core.model.kube.owners import PARENT_POD
+from pawl.core.model.kube.quantity import int_or_percent, parse, parse_resource
 
 _BASIC = ("cpu", "memory", "ephemeral-storage", "pods")
 

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Iterator
 
 from pawl.core.formats.yaml_node import Node
-from pawl.core.preflight.host_config.facts import ApiReference, Document, FlagUse, Setting
+from pawl.core.model.facts.host_config import ApiReference, Document, FlagUse, Setting
 
 FILES: dict[str, str] = {
     "config": "config",

@@ -7,7 +7,9 @@ from typing import Any
 
 from msgspec import field
 
-from pawl.core.drain.inventory.api_common import (
+from pawl.core.model.endpoints import is_host
+from pawl.core.model.facts.cluster import Taint, UnmanagedNodeKind
+from pawl.core.model.kube.api_common import (
     ApiStruct,
     ConditionPart,
     MetaPart,
@@ -17,11 +19,9 @@ from pawl.core.drain.inventory.api_common import (
     SelectorPart,
     has_ready_condition,
 )
-from pawl.core.drain.inventory.api_pods import HostPathPart, TemplatePart
-from pawl.core.drain.inventory.facts import CONTROL_PLANE
-from pawl.core.drain.inventory.quantity import Quantity
-from pawl.core.model.endpoints import is_host
-from pawl.core.model.facts.cluster import Taint, UnmanagedNodeKind
+from pawl.core.model.kube.api_pods import HostPathPart, TemplatePart
+from pawl.core.model.kube.facts import CONTROL_PLANE
+from pawl.core.model.kube.quantity import Quantity
 
 
 class RollingPart(ApiStruct, frozen=True, kw_only=True):

@@ -12,11 +12,11 @@ from bisect import bisect
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import dropwhile
 
+from pawl.core.formats.host_config import systemd_syntax
+from pawl.core.formats.host_config.systemd_syntax import Text, Word
 from pawl.core.model.facts import flags as flag_facts
+from pawl.core.model.facts.host_config import FlagUse, Variable
 from pawl.core.model.settings.layout import COMPONENTS
-from pawl.core.preflight.host_config import systemd_syntax
-from pawl.core.preflight.host_config.facts import FlagUse, Variable
-from pawl.core.preflight.host_config.systemd_syntax import Text, Word
 
 ETCD_PREFIX = "ETCD_"
 """etcd reads each flag from a variable with this prefix (pkg/flags/flag.go, `SetFlagsFromEnv`)."""

@@ -1,0 +1,1 @@
+"""Builds the workload snapshot from pages of Kubernetes API objects."""

@@ -1,0 +1,1 @@
+"""Kubernetes API objects, reduced to the fields that pawl uses, and the workload snapshot."""
