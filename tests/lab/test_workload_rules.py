@@ -20,6 +20,7 @@ from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.scenario import Scenario
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts import markers as marks
+from pawl.core.model.facts.cluster import Taint
 from pawl.core.model.kube.api_objects import BudgetPart
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.ports.kube import Pod
@@ -197,7 +198,7 @@ async def test_pods_predicted_to_be_unschedulable_stay_pending(cluster: Cluster)
     kube = ApiKube(cluster.client)
     old = tuple(f"old-{i}" for i in range(3))
     for name in old:
-        await kube.taint(name, marks.UPGRADE_TAINT)
+        await kube.taint(name, Taint(key=marks.UPGRADE_TAINT.key, effect="NoSchedule"))
     read = await facts(cluster)
     fresh = tuple(n for n in read.nodes if n.name.startswith("new-"))
     plan = plan_pod_moves(read, Scenario(old=old, new=fresh))

@@ -60,7 +60,7 @@ async def roll_out(driver: AsgDriver) -> None:
         if before.surges:
             await driver.surge(before.size + 1, checkpoint)
         await driver.retire(machine.id, machine.name, shrink=before.surges)
-    await driver.restore(before.settings)
+    await driver.restore(before.settings, before.size + 1)
     await driver.publish(NEW)
     after = await driver.describe()
     assert [m.outdated for m in after.active] == [False] * before.size

@@ -56,7 +56,7 @@ class CommandDriver:
     async def hold(self) -> None:
         return
 
-    async def restore(self, settings: Mapping[str, str]) -> None:
+    async def restore(self, settings: Mapping[str, str], peak_size: int) -> None:
         return
 
     async def surge(self, size: int, check_lease: LeaseCheck) -> None:

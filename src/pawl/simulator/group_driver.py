@@ -36,7 +36,7 @@ class SimGroupDriver(SimPort):
         _, group = await self._call()
         group.settings = dict.fromkeys(group.settings, "suspended")
 
-    async def restore(self, settings: Mapping[str, str]) -> None:
+    async def restore(self, settings: Mapping[str, str], peak_size: int) -> None:
         _, group = await self._call()
         group.settings = dict(settings)
 

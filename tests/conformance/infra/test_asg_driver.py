@@ -40,7 +40,7 @@ async def test_restore_resumes_only_the_processes_that_pawl_suspended(account: A
     await driver.hold()
     assert suspended(account) == {*INTERFERING_PROCESSES, "HealthCheck", "AddToLoadBalancer"}
     account.scaling.suspend_processes(**API, ScalingProcesses=["Launch"])
-    await driver.restore(settings)
+    await driver.restore(settings, 4)
     assert suspended(account) == {"AZRebalance", "Launch"}
     assert account.group("api")["Tags"] == []
 
@@ -49,10 +49,10 @@ async def test_forged_input_cannot_terminate_other_instances(account: Account) -
     driver, before = account.driver("api"), [account.group("api"), account.group("web")]
     other = before[1]["Instances"][0]["InstanceId"]
     await driver.retire(other, other, shrink=True)
-    await driver.restore({"max_size": "0", "suspended": ""})
-    await driver.restore({"max_size": "99", "suspended": "Launch"})
+    await driver.restore({"max_size": "0", "suspended": ""}, 4)
+    await driver.restore({"max_size": "99", "suspended": "Launch"}, 4)
     with pytest.raises(StepFailed, match="are invalid"):
-        await driver.restore({"max_size": "-1"})
+        await driver.restore({"max_size": "-1"}, 4)
     with pytest.raises(Temporary):
         await driver.surge(2, checkpoint)
     assert [account.group("api"), account.group("web")] == before

@@ -107,11 +107,11 @@ async def test_surge_is_idempotent_and_leaves_no_trace(connect: Connect) -> None
         await connect().surge(4, checkpoint)
     surged = await connect().describe()
     assert (surged.size, sorted(m.outdated for m in surged.active)) == (4, [False, *[True] * 3])
-    await connect().restore(before.settings)  # as when a run is paused
+    await connect().restore(before.settings, 4)  # as when a run is paused
     assert (await connect().describe()).machines == surged.machines
     for _ in range(2):
         await connect().retire(old.id, old.name, shrink=True)
-        await connect().restore(before.settings)
+        await connect().restore(before.settings, 4)
     after = await connect().describe()
     assert after.active == tuple(m for m in surged.active if m != old)
     assert (after.size, after.settings, after.revision) == (3, before.settings, before.revision)

@@ -166,7 +166,7 @@ def leftovers(cluster: SimCluster) -> set[str]:
     verb = "is" if state.nodes else "may be"
     found |= {f"node {n.name} {verb} cordoned" for n in world.nodes.values() if n.unschedulable}
     if tainted := [n.name for n in state.nodes if any("pawl" in str(t) for t in n.taints)]:
-        found.add(f"pawl's NoSchedule taint is on {abbreviate(tainted)}")
+        found.add(f"pawl's taint is on {abbreviate(tainted)}")
     machines = (r.machine.name for p in state.progress for r in p.replacements)
     return found | {f"the replacement of machine {name} is unfinished" for name in machines}
 

@@ -77,7 +77,7 @@ def describe_leftovers(plan: Plan, view: RunState, state: ClusterState) -> list[
         found += [f"node {action.node} may be cordoned" for action in actions if action.node]
     found += [f"node {n.name} is cordoned" for n in state.nodes if markers.is_cordoned_by_pawl(n)]
     if tainted := [node.name for node in state.nodes if markers.has_pawl_taint(node)]:
-        found.append(f"pawl's NoSchedule taint is on {abbreviate(tainted)}")
+        found.append(f"pawl's taint is on {abbreviate(tainted)}")
     found += [
         f"the replacement of machine {replacement.machine.name} is unfinished"
         for progress in state.progress

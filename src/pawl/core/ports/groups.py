@@ -39,11 +39,12 @@ class GroupDriver(Protocol):
         """
         ...
 
-    async def restore(self, settings: Mapping[str, str]) -> None:
+    async def restore(self, settings: Mapping[str, str], peak_size: int) -> None:
         """Revert the changes of `hold` and `surge` to the saved `Group.settings`.
 
         This never changes the size or deletes a machine. The settings were stored in the cluster,
-        so the driver validates them.
+        so the driver validates them. `peak_size` is the largest size that pawl has requested. A
+        higher limit was set by someone else, and is kept.
         """
         ...
 

@@ -33,14 +33,13 @@ APPLICATION_KINDS: tuple[WatchKind, ...] = (
 class WatchedNode(msgspec.Struct, frozen=True, kw_only=True):
     """The fields of a node that a drain needs.
 
-    `closed` is true if the node has pawl's taint. `cpu` (millicores), `memory` (bytes) and `pods`
+    `cpu` (millicores), `memory` (bytes) and `pods`
     are the allocatable resources, or 0 if the node does not report them.
     """
 
     name: str
     ready: bool = True
     unschedulable: bool = False
-    closed: bool = False
     deleting: bool = False
     """Whether the node has the taint that removes it from Service load balancers."""
     cpu: int = 0

@@ -205,7 +205,7 @@ async def run_kubeadm(ctx: Context, host: str, action: UpgradeNode) -> None:
 
 
 async def remove_upgrade_taint(ctx: Context, node: Node) -> bool:
-    """Remove pawl's NoSchedule taint from the node, and return whether it had one."""
+    """Remove pawl's PreferNoSchedule taint from the node, and return whether it had one."""
     taints = [t for t in node.taints if t.key == markers.UPGRADE_TAINT.key]
     for taint in taints:
         async with ctx.effect("untaint", node.name, on_host=False):

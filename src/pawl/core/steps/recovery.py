@@ -6,7 +6,7 @@ The engine then calls these functions, which act on the observed state and not o
 1. `restore_components` restarts stopped components and re-enables drained API servers. A process
    that takes over from an interrupted one also calls it.
 2. `revert_unfinished_steps` reinstalls the running kubelet's version, uncordons unchanged nodes,
-   and lists everything that is still out of service.
+   removes taints, and lists everything that is still out of service.
 
 An abort first calls `revert_all`, which also reverts the changes that a resumed run would reuse.
 Cordons and taints carry an ownership marker, so pawl finds them in the cluster. A load balancer
@@ -159,9 +159,33 @@ async def revert_unfinished_steps(ctx: Context) -> list[str]:
         except (StepFailed, Unreachable, ArtifactError) as error:
             notes.append(f"Could not return node {action.node} to service: {error}")
             await ctx.observe(action.on(ctx.state), parts=NODES)
+    try:
+        await _release_old_nodes(ctx)
+    except (StepFailed, Unreachable) as error:
+        notes.append(f"Could not return the old nodes of a machine group to service: {error}")
+        await ctx.observe(parts=NODES)
     if remaining := leftovers.describe_leftovers(ctx.plan, ctx.view(), ctx.state):
         notes.append(f"Not restored: {'; '.join(remaining)}.")
     return notes
+
+
+async def _release_old_nodes(ctx: Context) -> None:
+    """Uncordon the old nodes whose maintenance or deletion has not begun, and stop directing pods
+    to the new nodes, which may be the reason why the run has stopped."""
+    view = ctx.view()
+    records = [r for name in ctx.ports.groups for r in ctx.fence.progress_of(name).replacements]
+    unchanged = [
+        r.node
+        for r in records
+        if r.node and not r.retiring and node_checks.DRAINED not in view.step(r.step).milestones
+    ]
+    tainted = [node for node in ctx.state.nodes if markers.has_upgrade_taint(node)]
+    for name in unchanged:
+        await cordons.uncordon(ctx, name)
+    for node in tainted:
+        await nodes.remove_upgrade_taint(ctx, node)
+    if unchanged or tainted:
+        await ctx.observe(parts=NODES)
 
 
 async def _revert_kubelet_package(ctx: Context, step: Step) -> list[str]:

@@ -69,7 +69,7 @@ class AsgDriver:
             )
             await self._wait_until(lambda g: processes <= g.suspended)
 
-    async def restore(self, settings: Mapping[str, str]) -> None:
+    async def restore(self, settings: Mapping[str, str], peak_size: int) -> None:
         if "suspended" not in settings or not settings.get("max_size", "").isdecimal():
             raise StepFailed(
                 f"the saved settings of the Auto Scaling group {self._config.asg} are invalid: "
@@ -77,6 +77,8 @@ class AsgDriver:
             )
         group = await self._read()
         max_size = max(int(settings["max_size"]), group.desired)  # a lower value would scale in
+        if group.max_size > peak_size:  # Someone else has set this value.
+            max_size = group.max_size
         if group.max_size > max_size:
             await self._set_max_size(max_size)
         # An empty list would resume all processes.

@@ -236,7 +236,6 @@ def _watched_objects(world: World) -> dict[WatchKind, dict[str, WatchedObject]]:
                 ready=pods.ready(n),
                 unschedulable=n.unschedulable,
                 deleting=any(t.key == markers.DELETION_TAINT.key for t in n.taints),
-                closed=any(t.key == markers.UPGRADE_TAINT.key for t in n.taints),
                 cpu=n.cpu,
                 memory=1 << 40,
                 pods=110,

@@ -238,7 +238,9 @@ class SimPods:
     def is_schedulable(self, node: SimNode) -> bool:
         return (
             not node.unschedulable
-            and not any(t.key == markers.UPGRADE_TAINT.key for t in node.taints)
+            and not any(
+                t.key == markers.UPGRADE_TAINT.key and t.effect == "NoSchedule" for t in node.taints
+            )
             and self.alive(node)
         )
 
@@ -326,6 +328,9 @@ class SimPods:
         ]
         if not open_nodes or self.full:
             return
+        if not deployment.tolerant:
+            preferred = [n for n in open_nodes if markers.UPGRADE_TAINT not in n.taints]
+            open_nodes = preferred or open_nodes
         pod_counts = Counter(pod.node for pod in self.pods.values())
         by_load = sorted((pod_counts[n.name], n.name) for n in open_nodes)
         for _ in range(count):

@@ -31,7 +31,7 @@ def make_tracker(*items: WatchedNode | Pod) -> CapacityTracker:
     return found
 
 
-OLD = node("old", closed=True)
+OLD = node("old", unschedulable=True)
 
 
 def test_pods_still_to_be_moved_must_fit() -> None:
@@ -72,7 +72,7 @@ def test_node_bound_and_finished_pods_need_no_capacity() -> None:
 
 
 def test_unschedulable_node_provides_no_capacity() -> None:
-    for no in ({"ready": False}, {"unschedulable": True}, {"closed": True}):
+    for no in ({"ready": False}, {"unschedulable": True}):
         assert make_tracker(OLD, node("new", **no), pod("a", "old")).shortage({"old"})
 
 

@@ -28,6 +28,7 @@ from pawl.core.model.facts.cluster import (
 )
 from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting
 from pawl.core.model.facts.host_config import FlagRejection
+from pawl.core.model.facts.markers import DELETION_TAINT
 from pawl.core.model.facts.startup import (
     ApiServerTrust,
     BootProblem,
@@ -802,7 +803,7 @@ def degraded_coredns_severity(state: ClusterState, *, externally_managed: bool =
 
 
 def test_workload_degraded_by_pawls_drain_does_not_block_the_plan() -> None:
-    state = edits.node(cluster(), "worker-1", taints=(Taint(key="pawl/cordoned"),))
+    state = edits.node(cluster(), "worker-1", taints=(DELETION_TAINT,))
     assert degraded_coredns_severity(state) is W
 
 

@@ -9,7 +9,6 @@ from pawl.core.formats.workloads.pod_spec import pod_requests
 from pawl.core.model.facts.markers import (
     CORDON,
     DELETION_TAINT,
-    UPGRADE_TAINT,
 )
 from pawl.core.model.kube.api_common import MetaPart
 from pawl.core.model.kube.api_objects import NodePart
@@ -83,7 +82,6 @@ def node_of(node: NodePart) -> WatchedNode:
         ready=node.status.ready,
         unschedulable=node.spec.unschedulable,
         deleting=any(t.key == DELETION_TAINT.key for t in node.spec.taints or ()),
-        closed=any(t.key == UPGRADE_TAINT.key for t in node.spec.taints or ()),
         cpu=parse(allocatable.get("cpu", "0"), MILLI),
         memory=parse(allocatable.get("memory", "0")),
         pods=parse(allocatable.get("pods", "0")),

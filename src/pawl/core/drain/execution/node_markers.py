@@ -37,42 +37,28 @@ async def leave_load_balancers(ctx: Context, name: str) -> None:
 
 
 async def restore_markers(ctx: Context, node: str) -> None:
-    """Restore the node's cordon, and the taints that the step added to other nodes.
+    """Restore the node's cordon, and its removal from Service load balancers.
 
-    Nodes that a later step taints are left alone, because their replacements do not exist yet. The
-    watch cache only triggers the check; changes are based on a new observation.
+    The watch cache only triggers the check; changes are based on a new observation.
     """
     watched = ctx.drains.cache.nodes
     if ctx.step.action.REMOVES_MACHINE and node in watched and not watched[node].deleting:
         await leave_load_balancers(ctx, node)  # The Cluster Autoscaler removes it at each start.
-    tainted = ctx.drains.tainted_before.get(ctx.step.id, ())
-    untainted = {n for n in tainted if n in watched and not watched[n].closed}
-    uncordoned = node in watched and not watched[node].unschedulable
-    if not untainted and not uncordoned:
+    if node not in watched or watched[node].unschedulable:
         return
-    state = await ctx.observe(parts=NODES)
-    found = state.node(node)
-    if uncordoned and found is not None and not found.unschedulable:
-        pause_if_repeated(ctx, (node, "cordon"), _removed_twice_message(node, "cordon"))
+    found = (await ctx.observe(parts=NODES)).node(node)
+    if found is not None and not found.unschedulable:
+        reason = (
+            f"pawl's cordon was removed from node {node} again during the drain. Find out what "
+            "removes it, then run `pawl run`."
+        )
+        pause_if_repeated(ctx, (node, "cordon"), reason)
         async with ctx.effect("cordon", node, on_host=False):
             await ctx.ports.kube.cordon(node, ctx.owner)
-    for name in sorted(untainted):
-        found = state.node(name)
-        if found is not None and not markers.has_upgrade_taint(found):
-            pause_if_repeated(ctx, (name, "taint"), _removed_twice_message(name, "taint"))
-            async with ctx.effect("taint", name, on_host=False):
-                await ctx.ports.kube.taint(name, markers.UPGRADE_TAINT)
-
-
-def _removed_twice_message(node: str, marker: str) -> str:
-    return (
-        f"pawl's {marker} was removed from node {node} again during the drain. Find out what "
-        "removes it, then run `pawl run`."
-    )
 
 
 def pause_if_repeated(ctx: Context, marker: tuple[str, str], reason: str) -> None:
-    """Record that pawl is reapplying a cordon, taint or load balancer drain that another client
+    """Record that pawl is reapplying a cordon or load balancer drain that another client
     reverted, and pause the run if pawl has reapplied the same one before. `marker` identifies it as
     (node or host, kind)."""
     if marker in ctx.drains.reasserted:

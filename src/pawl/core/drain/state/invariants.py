@@ -120,7 +120,7 @@ class DrainInvariants:
                 self._check_placement(pod)
 
     def _track_node(self, node: WatchedNode) -> None:
-        if node.closed or node.unschedulable:
+        if node.unschedulable:
             self._cordoned_at.setdefault(node.name, anyio.current_time())
         else:
             self._cordoned_at.pop(node.name, None)
@@ -293,7 +293,7 @@ class CapacityTracker:
 
 
 def _is_schedulable(node: WatchedNode) -> bool:
-    return node.ready and not node.unschedulable and not node.closed
+    return node.ready and not node.unschedulable
 
 
 def _must_move(pod: Pod) -> bool:

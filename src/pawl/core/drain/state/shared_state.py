@@ -72,10 +72,8 @@ class DrainState:
         """The lock that a drain holds from making a temporary change to a PDB until it
         has read the change back, so that no other drain reverts it in between."""
         self.reasserted: set[tuple[str, str]] = set()
-        """The cordons, taints and load balancer drains that pawl has reapplied after another client
+        """The cordons and load balancer drains that pawl has reapplied after another client
         reverted them, as (node or host, kind) pairs."""
-        self.tainted_before: dict[str, tuple[str, ...]] = {}
-        """For each step ID, the nodes that must stay tainted during its drain."""
         self._plan, self._group = plan, group
         self.busy_nodes = busy_nodes
         self._nodes_to_remove = {

@@ -148,6 +148,8 @@ class GroupProgress(Fact, frozen=True, kw_only=True):
     group: str
     settings: dict[str, str] = {}
     size: int = 0
+    peak_size: int = 0
+    """The largest size that pawl has requested since it saved `settings`."""
     requested_size: int = 0
     known: tuple[str, ...] = ()
     replacements: tuple[Replacement, ...] = ()

@@ -14,9 +14,9 @@ OWNER_PREFIX = "pawl:"
 CORDON = Taint(key="node.kubernetes.io/unschedulable", effect="NoSchedule")
 """The taint that Kubernetes adds to a cordoned node."""
 
-UPGRADE_TAINT = Taint(key="pawl/cordoned", value="upgrade", effect="NoSchedule")
+UPGRADE_TAINT = Taint(key="pawl/outdated", value="upgrade", effect="PreferNoSchedule")
 """The taint that pawl adds to every old node of a pool that is being replaced, so that an evicted
-pod is not scheduled onto another old node."""
+pod prefers a new node. It is not NoSchedule, because a killed process cannot remove it."""
 
 DELETION_TAINT = Taint(key="ToBeDeletedByClusterAutoscaler", value="pawl", effect="NoSchedule")
 """The taint that pawl adds to a node whose machine is about to be deleted. kube-proxy's health

@@ -47,7 +47,7 @@ def obstacles(facts: Facts) -> Iterator[Finding]:
     is_explained = facts.excluded.unavailable or any(
         not n.ready
         or interrupted.is_node_interrupted(n, facts.state)
-        or markers.has_upgrade_taint(n)
+        or markers.has_deletion_taint(n)
         for n in facts.state.nodes
     )
     for o in facts.moves.obstacles:

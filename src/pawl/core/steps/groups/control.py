@@ -88,6 +88,7 @@ class GroupControl:
                 step=self._step, machine=old, node=node, surge=surge, etcd_data=data
             )
             size = group.size + 1 if surge else 0
+            progress = replace(progress, peak_size=max(size, progress.peak_size))
             return replace(progress, replacements=(*others, record), requested_size=size)
 
         async with self._exclusive() as group:
@@ -99,7 +100,8 @@ class GroupControl:
         def remove(progress: GroupProgress) -> GroupProgress:
             if others := self._others(progress):
                 return replace(progress, replacements=others, size=progress.size + keep_surge)
-            return GroupProgress(group=self.name, settings=progress.settings)
+            peak = progress.peak_size if progress.settings else 0
+            return GroupProgress(group=self.name, settings=progress.settings, peak_size=peak)
 
         await self._store(remove)
 
@@ -156,8 +158,10 @@ class GroupControl:
         from restoring the maximum size."""
         if settings := self.progress.settings:
             async with self._ctx.effect("restore-group", self.name, on_host=False):
-                await self.driver.restore(settings)
-            await self._store(lambda p: p if p.replacements else replace(p, settings={}))
+                await self.driver.restore(settings, self.progress.peak_size)
+            await self._store(
+                lambda p: p if p.replacements else replace(p, settings={}, peak_size=0)
+            )
 
 
 async def observe_cluster(ctx: Context) -> ClusterState:

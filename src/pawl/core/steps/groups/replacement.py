@@ -112,7 +112,7 @@ class MachineReplacement:
         return await successor.enter_service(ctx, action.role, new)
 
     async def _taint_old_nodes(self) -> None:
-        """Taint the group's old workers, so that an evicted pod does not have to move twice."""
+        """Taint the group's old workers, so that an evicted pod rarely has to move twice."""
         ctx, action = self._ctx, self._action
         if action.role != "worker":
             return
@@ -125,7 +125,6 @@ class MachineReplacement:
         for node in (n for n in found if not markers.has_upgrade_taint(n)):
             async with ctx.effect("taint", node.name, on_host=False):
                 await ctx.ports.kube.taint(node.name, markers.UPGRADE_TAINT)
-        ctx.drains.tainted_before[ctx.step.id] = tuple(n.name for n in found)
 
     async def _handle_bad_machine(self, error: BadMachine) -> str:
         """Remove a failed machine if the old one still exists, and return the error message."""

@@ -231,7 +231,7 @@ async def test_pod_requests_are_computed_like_the_scheduler_does(tmp_path: Path)
 
 async def test_node_fields_are_decoded(tmp_path: Path) -> None:
     meta = {"name": "n1", "annotations": {"pawl.dev/cordoned-by": "pawl:r1"}}
-    spec = {"unschedulable": True, "taints": [{"key": "pawl/cordoned", "effect": "NoSchedule"}]}
+    spec = {"unschedulable": True}
     status = {
         "conditions": [{"type": "Ready", "status": "Unknown"}],
         "allocatable": {"cpu": "3920m", "memory": "2Gi", "pods": "110", "hugepages-2Mi": "0"},
@@ -258,7 +258,6 @@ async def test_node_fields_are_decoded(tmp_path: Path) -> None:
             name="n1",
             ready=False,
             unschedulable=True,
-            closed=True,
             cpu=3920,
             memory=2 << 30,
             pods=110,

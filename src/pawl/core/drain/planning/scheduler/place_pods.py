@@ -199,7 +199,9 @@ def simulate_cluster(scope: MoveScope, constraints: MoveConstraints) -> Schedule
     known = {n.name for n in f.nodes}
     assumed = [n for n in s.new if n.name not in known and not s.in_place]
     existing = [
-        structs.replace(n, taints=(*n.taints, markers.UPGRADE_TAINT))
+        structs.replace(
+            n, taints=(*n.taints, structs.replace(markers.UPGRADE_TAINT, effect="NoSchedule"))
+        )
         if n.name in scope.wave_of
         else n
         for n in f.nodes
