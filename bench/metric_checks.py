@@ -21,12 +21,13 @@ import random
 import time
 from collections.abc import Callable, Iterator, Sequence
 
+from pawl.core.model.verification import MetricResult
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.checks import MetricCheck
 from pawl.core.verify.analysis.evaluation import evaluate_checks
 from pawl.core.verify.analysis.hypothesis import ALPHA
 from pawl.core.verify.analysis.mann_whitney import mann_whitney
-from pawl.core.verify.analysis.results import MetricResult, summarize_results
+from pawl.core.verify.analysis.results import summarize_results
 from pawl.core.verify.analysis.series import TREND_WARM_UP_FACTOR, WARM_UP, Line, MetricComparison
 
 STEP, SOAK, POLL = 15.0, 1800.0, 30.0

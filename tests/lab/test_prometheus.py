@@ -33,12 +33,11 @@ from pawl.core.adapters.prometheus.rulefiles import load_rules
 from pawl.core.adapters.store import SqliteJournal
 from pawl.core.adapters.store.proofs import Proofs
 from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.model.verification import BacktestResult, MetricResult
 from pawl.core.ports.metrics import MetricsRefused
 from pawl.core.ports.silences import Matcher, Silence
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.evaluation import evaluate_checks
-from pawl.core.verify.analysis.replay import BacktestResult
-from pawl.core.verify.analysis.results import MetricResult
 from pawl.core.verify.analysis.rules import Rule
 from pawl.core.verify.checks.collector import ComparisonScope, MetricsCollector
 from pawl.core.verify.checks.silencing import Silencer, SilenceSetup

@@ -21,9 +21,9 @@ from typing import Any
 import pytest
 
 from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.model.verification import MetricResult
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.evaluation import evaluate_checks
-from pawl.core.verify.analysis.results import MetricResult
 from pawl.core.verify.checks.collector import ComparisonScope, MetricsCollector
 from support.lab.prometheus import binary, prometheus, query_prometheus
 from support.paths import FIXTURES

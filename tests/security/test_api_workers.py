@@ -12,8 +12,8 @@ from pawl.core.adapters.hosts import Inventory
 from pawl.core.adapters.hosts.api_workers import api_workers, identity_mismatch
 from pawl.core.adapters.kube.reader import hosts_of
 from pawl.core.adapters.observer.live import LiveObserver
-from pawl.core.model.backup import Backup, BackupRecord
 from pawl.core.model.errors import Unreachable
+from pawl.core.model.events import Backup, BackupRecord
 from pawl.core.model.facts.cluster import ClusterState, Host, Installed, Node
 from pawl.core.model.findings import Severity
 from pawl.core.model.kube.api_objects import NodePart

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from pawl.core.model.backup import Backup, BackupRecord
+from pawl.core.model.events import Backup, BackupRecord
 from pawl.core.model.facts import edits
 from pawl.core.model.plan import Target
 from pawl.core.planning.planner import plan

@@ -12,8 +12,15 @@ from pawl.app.operator_commands import abort, accept_regressions
 from pawl.core.engine.run_journal import RunListener, read_run_state
 from pawl.core.model.actions import PointOfNoReturn, Soak, UpgradeNode, VerifyUpgrade
 from pawl.core.model.errors import PawlError, Refused
-from pawl.core.model.events import AnyEvent, RunEnded, StepDone, StepStarted, decode_evidence
-from pawl.core.model.outages import Coverage, outages
+from pawl.core.model.events import (
+    AnyEvent,
+    CoverageChanged,
+    RunEnded,
+    StepDone,
+    StepStarted,
+    of_type,
+    outages,
+)
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.settings.probes import ProbesConfig, ServiceProbe
@@ -272,7 +279,7 @@ async def test_unreadable_applications_do_not_pass_a_soak() -> None:
     result = await run_with(cluster, build_plan(cluster, ETCD), lambda: silent.add("watches"))
     assert result.outcome == "paused"
     assert "application health cannot be read: the API refuses watches." in result.why
-    records = decode_evidence(cluster.journal.events(RUN), Coverage.EVIDENCE, Coverage)
+    records = [event.coverage for event in of_type(cluster.journal.events(RUN), CoverageChanged)]
     assert [bool(record.error) for record in records] == [False, True]
 
 

@@ -10,7 +10,7 @@ from pawl.core.engine.run_journal import RunListener, read_run_state
 from pawl.core.engine.runner import StopRequest
 from pawl.core.model import backup
 from pawl.core.model.actions import BackupEtcd
-from pawl.core.model.events import AnyEvent, StepDone
+from pawl.core.model.events import AnyEvent, Backup, BackupRecord, StepDone
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import BackupConfig, PolicyConfig, SoakConfig
 from pawl.core.model.version import Minor
@@ -22,12 +22,8 @@ FAST_POLICY = PolicyConfig(approvals=(), soak=SOAK)
 WITH_APPROVAL = PolicyConfig(approvals=("control-plane-finalize",), soak=SOAK)
 
 
-def backups_of(cluster: SimCluster, run: str = RUN) -> list[backup.BackupRecord]:
-    return [
-        k
-        for k in backup.recorded_backups(cluster.journal.evidence(backup.EVIDENCE))
-        if k.run == run
-    ]
+def backups_of(cluster: SimCluster, run: str = RUN) -> list[BackupRecord]:
+    return [k for k in cluster.journal.find(BackupRecord) if k.run == run]
 
 
 @pytest.mark.parametrize(("hours", "snapshots"), [(0.0, 1), (60.0, 2)])
@@ -111,10 +107,10 @@ async def test_missing_snapshot_is_reported_and_not_offered_for_rollback() -> No
 def test_expired_backups_exclude_those_of_unfinished_runs() -> None:
     """`expired_backups` returns the backups beyond `keep`, except those of unfinished runs."""
     records = [
-        backup.BackupRecord(
+        BackupRecord(
             run=run,
             at=at,
-            backup=backup.Backup(
+            backup=Backup(
                 step="s", path=f"/b/{run}", sha256="", size=1, revision=1, etcd="", verification=""
             ),
         )

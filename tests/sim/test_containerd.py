@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from pawl.app.plan import Goal, plan
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
-from pawl.core.model.events import Rollback, decode_evidence
+from pawl.core.model.events import Rollback, of_type
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.config import Config
@@ -153,7 +153,7 @@ async def test_broken_containerd_is_rolled_back_and_the_run_can_resume(
     upgrade = build_plan(cluster, ALONE)
     result = await run_plan(cluster, upgrade)
     assert (result.outcome, cluster.world.violations) == ("failed", []), result.why
-    (record,) = decode_evidence(cluster.journal.events(RUN), Rollback.EVIDENCE, Rollback)
+    (record,) = of_type(cluster.journal.events(RUN), Rollback)
     assert (record.host, record.component, record.version, record.error) == (
         host,
         "containerd",

@@ -20,7 +20,7 @@ from pawl.app.wiring import open_session
 from pawl.cli.commands.demo import NEW, OLD, SCENARIOS
 from pawl.core.adapters.config import find_config
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.events import Evidence
+from pawl.core.model.events import OutageChanged
 from pawl.core.model.outages import Outage
 from pawl.simulator.storage import FILE_NAME
 
@@ -156,11 +156,9 @@ def test_unannounced_outage_sets_the_exit_code_of_a_completed_run(sandbox: Path)
     async def record_outage() -> None:
         async with open_session(sandbox / "pawl.yaml", offline=True) as session:
             last = session.journal.events(session.journal.runs()[0])[-1]
-            data = json.dumps({"subject": "a/Rollout/b", "started": last.at - 20, "ended": last.at})
+            outage = Outage(subject="a/Rollout/b", started=last.at - 20, ended=last.at)
             session.journal.append(
-                Evidence(
-                    at=last.at, run=last.run, epoch=last.epoch, name=Outage.EVIDENCE, data=data
-                )
+                OutageChanged(at=last.at, run=last.run, epoch=last.epoch, outage=outage)
             )
 
     anyio.run(record_outage)

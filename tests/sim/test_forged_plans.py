@@ -17,11 +17,11 @@ from pawl.app.plan import Goal, plan
 from pawl.app.progress import RunResult
 from pawl.app.rollback import find_rollback, run_rollback
 from pawl.app.run import abort, run
+from pawl.core.adapters.store.entries import decode_event
 from pawl.core.decision.approvals import approval_names
-from pawl.core.model import backup
 from pawl.core.model.actions import BackupEtcd, Preflight, Soak, UpgradeEtcdMember
 from pawl.core.model.errors import Refused
-from pawl.core.model.events import Evidence, RunStarted, StepStarted
+from pawl.core.model.events import Backup, BackupRecord, RunStarted, StepStarted, of_type
 from pawl.core.model.findings import finding
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.plan import Plan, Step, Target
@@ -248,11 +248,9 @@ async def test_plan_that_was_rolled_back_is_verified_again() -> None:
 
 
 def test_snapshot_record_with_a_path_as_its_version_is_ignored() -> None:
-    real = backup.Backup(
-        step="s", path="/b", sha256="", size=1, revision=1, etcd="3.6.4", verification=""
-    )
+    real = Backup(step="s", path="/b", sha256="", size=1, revision=1, etcd="3.6.4", verification="")
     records = [
-        Evidence(at=0.0, run="r", name=backup.EVIDENCE, data=msgspec.json.encode(it).decode())
+        decode_event("", 1, msgspec.json.encode(BackupRecord(at=0.0, run="r", backup=it)).decode())
         for it in (real, replace(real, etcd="/tmp/place"))
     ]
-    assert [kept.backup for kept in backup.recorded_backups(records)] == [real]
+    assert [kept.backup for kept in of_type(records, BackupRecord)] == [real]

@@ -15,9 +15,10 @@ from pawl.app.packs import record_outcomes, run_checks
 from pawl.app.progress import RunResult
 from pawl.core.model import probe_records
 from pawl.core.model.errors import ConfigError, Refused
+from pawl.core.model.verification import Outcome, Phase
 from pawl.core.report.indicators import WRITES_LOST
 from pawl.core.report.proposal import render_comment
-from pawl.core.verify.analysis.pack import Check, Outcome, Pack, Phase
+from pawl.core.verify.analysis.pack import Check, Pack
 from pawl.infra.git import Git
 from pawl.infra.terraform.plan import TerraformPlan, parse_plan
 from pawl.simulator.cluster import SimCluster, SimSession

@@ -16,13 +16,14 @@ from pawl.core.model.actions import Soak
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import (
     AnyEvent,
-    Evidence,
     HealthChecksEvaluated,
     HealthChecksStarted,
+    MetricResults,
     Paused,
     RunEnded,
     StepDone,
     StepStarted,
+    of_type,
 )
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.model.settings.policy import (
@@ -31,10 +32,10 @@ from pawl.core.model.settings.policy import (
     PolicyConfig,
     SoakConfig,
 )
+from pawl.core.model.verification import MetricResult
 from pawl.core.report import html, markdown, report
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.evaluation import evaluate_checks
-from pawl.core.verify.analysis.results import MetricResult
 from pawl.core.verify.analysis.series import MetricComparison
 from pawl.core.verify.checks.collector import MetricsCollector
 from pawl.core.verify.checks.monitor import MetricCheckSetup
@@ -205,9 +206,9 @@ async def test_latency_regression_on_the_canary_pauses_the_run_and_offers_a_roll
         in result.why
     )
     assert "pawl rollback" in result.why
-    evidence = [e for e in upgrade.events if isinstance(e, Evidence) and e.name == "metric-checks"]
+    evidence = of_type(upgrade.events, MetricResults)
     assert evidence
-    assert "http-latency" in evidence[0].data
+    assert "http-latency" in {result.check for result in evidence[0].evaluation.results}
 
 
 @virtual
@@ -318,7 +319,7 @@ async def test_advisory_checks_do_not_pause_the_run() -> None:
     evaluations = [e for e in upgrade.events if isinstance(e, HealthChecksEvaluated)]
     failing = [e.failed for e in evaluations if e.failed]
     assert len(failing) > 5
-    evidence = [e for e in upgrade.events if isinstance(e, Evidence) and e.name == "metric-checks"]
+    evidence = of_type(upgrade.events, MetricResults)
     assert len(evidence) <= len({key for keys in failing for key in keys}) + 1, (
         "evidence stored on every poll"
     )

@@ -15,7 +15,7 @@ from pawl.core.drain.execution.drain import evict
 from pawl.core.drain.state import watch_cache
 from pawl.core.engine import state_cache
 from pawl.core.model.errors import Unreachable
-from pawl.core.model.events import Evidence, StepDone, StepStarted
+from pawl.core.model.events import InternalError, StepDone, StepStarted
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
 from pawl.core.ports.kube import EvictionResult, Pod
@@ -239,5 +239,5 @@ async def test_bug_in_one_step_does_not_interrupt_another() -> None:
     assert "upgrade/worker-4: this is a bug in pawl: KeyError('items')" in result.why
     done = [e.step for e in cluster.journal.entries if isinstance(e, StepDone)]
     assert "nodes/1.37.0/upgrade/worker-3" in done, "the kubelet of worker-3 was left stopped"
-    evidence = [e.data for e in cluster.journal.entries if isinstance(e, Evidence)]
+    evidence = [e.traceback for e in cluster.journal.find(InternalError)]
     assert any("in failing_pods_on" in t for t in evidence)

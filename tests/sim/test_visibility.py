@@ -21,12 +21,12 @@ from pawl.cli.screen import RunScreen
 from pawl.core.decision.activity import current_activity
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import StepFailed
-from pawl.core.model.events import EffectIntended, Evidence, Waiting
+from pawl.core.model.events import EffectIntended, NodesLeftOut, Waiting
 from pawl.core.model.events import StepFailed as StepFailedEvent
 from pawl.core.model.plan import Target
 from pawl.core.model.replay import fold
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.core.verify.analysis.pack import Outcome
+from pawl.core.model.verification import Outcome
 from pawl.output.live import PlainLines
 from pawl.output.logs import log_to_file
 from pawl.simulator.cluster import SimCluster, SimSession
@@ -196,7 +196,7 @@ async def test_support_bundle_has_diagnostics_and_no_secrets(tmp_path: Path) -> 
     session = session_in(cluster, tmp_path)
     result = await run(session, build_plan(cluster, ETCD))
     at, name = session.clock.now(), result.run
-    cluster.journal.append(Evidence(at=at, run=name, name="x", data=f'["--token","{SECRET}"]'))
+    cluster.journal.append(NodesLeftOut(at=at, run=name, nodes=("--token", SECRET)))
     step = build_plan(cluster, ETCD).steps[0].id
     cluster.journal.append(Waiting(at=at, run=name, step=step, why=f"_password_={SECRET}"))
     cluster.world.hosts["cp-1"].flags["kube-apiserver"] = (f"--oidc-client-secret={SECRET}",)

@@ -13,8 +13,8 @@ from pawl.app.operator_commands import pause
 from pawl.app.plan import Goal, plan
 from pawl.app.rollback import find_rollback
 from pawl.app.run import resume, run
-from pawl.core.model import backup
 from pawl.core.model.errors import ArtifactError, Refused
+from pawl.core.model.events import BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Target
 from pawl.core.model.version import Version
@@ -77,7 +77,7 @@ async def test_snapshot_is_restored_on_the_runner_or_the_plan_lists_the_gap(
     upgrade = await plan(session, Goal(etcd="3.6.14", only=("etcd",)))
     assert any("test restore" in gap.name for gap in upgrade.skipped_checks) is not has_binaries
     assert (await run(session, upgrade)).done
-    records = backup.recorded_backups(session.journal.evidence(backup.EVIDENCE))
+    records = session.journal.find(BackupRecord)
     assert {r.backup.verification.startswith("Test restore") for r in records} == {has_binaries}
 
 

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import msgspec
 from msgspec.structs import replace
 
 from pawl.core.engine.run_journal import APPROVALS
-from pawl.core.model.events import Evidence
+from pawl.core.model.events import Rehearsed
 from pawl.core.model.findings import finding
 from pawl.core.model.plan import Plan
-from pawl.core.model.rehearsal import EVIDENCE, Rehearsal, StageResult, Verdict
+from pawl.core.model.rehearsal import Rehearsal, StageResult, Verdict
 from pawl.core.ports.journal import Journal
 
 PASSED = Rehearsal(
@@ -37,5 +36,4 @@ INCONCLUSIVE = Rehearsal(verdict=Verdict.NOT_REHEARSED, reason="The control stag
 
 def store(journal: Journal, plan: Plan, result: Rehearsal) -> None:
     """Store a result as the rehearsal of a plan."""
-    data = msgspec.json.encode(replace(result, plan=plan.digest)).decode()
-    journal.append(Evidence(at=0.0, run=APPROVALS, name=EVIDENCE, data=data))
+    journal.append(Rehearsed(at=0.0, run=APPROVALS, result=replace(result, plan=plan.digest)))

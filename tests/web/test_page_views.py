@@ -33,7 +33,14 @@ from pawl.core.adapters.store import SqliteJournal
 from pawl.core.engine.identity import holder_identity
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.events import Approved, Evidence, RunEnded, RunStarted
+from pawl.core.model.events import (
+    Approved,
+    Evidence,
+    OutageChanged,
+    RegressionsFound,
+    RunEnded,
+    RunStarted,
+)
 from pawl.core.model.outages import Outage, Regression
 from pawl.core.report.indicators import Indicator
 from pawl.fleet.scheduler import StartDecision, StartNow, Wait
@@ -647,9 +654,7 @@ def test_rollback_and_outages_are_not_shown_as_a_success(tmp_path: Path) -> None
         RunStarted(
             at=now - 60, run=site.run, plan=site.plan.digest, operator="a", is_rollback=True
         ),
-        Evidence(
-            at=now, run=site.run, name=Outage.EVIDENCE, data=msgspec.json.encode(outage).decode()
-        ),
+        OutageChanged(at=now, run=site.run, outage=outage),
         RunEnded(at=now, run=site.run, outcome="done"),
     ):
         site.journal.append(event)
@@ -668,14 +673,10 @@ def test_rollback_and_outages_are_not_shown_as_a_success(tmp_path: Path) -> None
     anyio.run(run)
 
 
-def add_evidence(site: Site, name: str, value: object) -> None:
-    data = msgspec.json.encode(value).decode()
-    site.journal.append(Evidence(at=time.time(), run=site.run, name=name, data=data))
-
-
 def test_approver_can_accept_a_regression_with_a_reason(tmp_path: Path) -> None:
     site = Site(tmp_path, "dev").planned().approved().with_started_run(3, alive=False)
-    add_evidence(site, Regression.EVIDENCE, [Regression(subject="a/Deployment/b", problem="Down.")])
+    found = (Regression(subject="a/Deployment/b", problem="Down."),)
+    site.journal.append(RegressionsFound(at=time.time(), run=site.run, regressions=found))
     site.ended("paused", "The application health check failed.")
     form = {"plan": site.plan.digest, "run": site.run, "resumes": "0", "reason": "INC-1"}
 

@@ -23,8 +23,8 @@ from pawl.app.session.apis import MISSING_ETCD
 from pawl.core.adapters.files import write_atomic
 from pawl.core.engine.fence import Fence
 from pawl.core.engine.identity import holder_identity, known_dead
-from pawl.core.model import backup
 from pawl.core.model.errors import ConfigError, PawlError, Refused, StepFailed, Unreachable
+from pawl.core.model.events import Backup, BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.layout import WORKER
 from pawl.core.model.text import single_line
@@ -187,7 +187,7 @@ async def _new_attempt(
         state, config, pending.restore.members if pending else ()
     )
     oldest = min(_version(state, m.host) for m in members)
-    for stored in backup.recorded_backups(session.journal.evidence(backup.EVIDENCE)):
+    for stored in session.journal.find(BackupRecord):
         if stored.backup.sha256 == snapshot.sha256:
             _require_compatible(stored.backup.etcd, oldest)
     uids = await etcd_data.current_uids(session, members)
@@ -224,10 +224,10 @@ async def _new_attempt(
 async def _manual_procedure(session: Session, state: ClusterState, snapshot: SnapshotInfo) -> str:
     if not state.etcd_access:
         raise ConfigError(str(session.path), [MISSING_ETCD])
-    recorded = backup.recorded_backups(session.journal.evidence(backup.EVIDENCE))
+    recorded = session.journal.find(BackupRecord)
     running = min(filter(None, (m.version for m in state.members)), key=Version.parse, default="")
     sha256, revision = snapshot.sha256, snapshot.database.key_revision
-    unknown = backup.Backup(
+    unknown = Backup(
         step="", path="", sha256=sha256, size=0, revision=revision, etcd=running, verification=""
     )
     found = next((r.backup for r in recorded if r.backup.sha256 == sha256), unknown)

@@ -18,7 +18,7 @@ from pawl.core.engine.concurrent import with_background_task
 from pawl.core.model import replay, run_state
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import Busy, PawlError
-from pawl.core.model.events import AnyEvent, Evidence
+from pawl.core.model.events import AnyEvent, Detail
 from pawl.core.model.plan import Plan
 from pawl.core.model.redaction import redact_document
 from pawl.core.ports.clock import Clock
@@ -77,11 +77,11 @@ class _Monitor(Progress):
 
 
 def _describe(event: AnyEvent) -> str:
-    """Format a journal event as JSON for the debug log. The large `data` field of events that store
-    collected evidence is omitted."""
+    """Format a journal event as JSON for the debug log, without the fields of large events."""
     fields = msgspec.to_builtins(event)
-    for name in ("at", "data") if isinstance(event, Evidence) else ("at",):
-        del fields[name]
+    del fields["at"]
+    if isinstance(event, Detail):
+        fields = {name: fields[name] for name in ("event", "run", "epoch")}
     return msgspec.json.encode(redact_document(fields)).decode()
 
 

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import anyio
-import msgspec
 from anyio.abc import TaskGroup
 
 from pawl.core.drain.state.watch_cache import WatchCache
-from pawl.core.model.events import Evidence
-from pawl.core.model.outages import Coverage, Outage
+from pawl.core.model.events import AnyEvent, CoverageChanged, OutageChanged
+from pawl.core.model.outages import Coverage
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.kube import Kube
@@ -24,7 +23,7 @@ class OutageRecorder:
     """Applies the availability model of a run, and keeps its journal records in `events`."""
 
     def __init__(self, kube: Kube, clock: Clock) -> None:
-        self.events: list[Evidence] = []
+        self.events: list[AnyEvent] = []
         self._clock, self._cache, self._applications = clock, WatchCache(kube), Applications()
         self._tracker = Tracker(None, (), (), PolicyConfig().recovery_timeout)
         self._is_covered = False
@@ -43,7 +42,8 @@ class OutageRecorder:
             error = self._cache.failure(APPLICATION_KINDS)
             if self._is_covered != (not error):
                 self._is_covered = not error
-                self._record(Coverage(since=self._clock.now(), error=error or ""))
+                coverage = Coverage(since=self._clock.now(), error=error or "")
+                self.events.append(CoverageChanged(at=coverage.since, run="", coverage=coverage))
             if not error:
                 self._evaluate()
 
@@ -58,10 +58,6 @@ class OutageRecorder:
         subjects = applications.take_changed() | tracker.unsettled
         states = {subject: applications.availability(subject, run) for subject in sorted(subjects)}
         for outage in tracker.update(states, run):
-            self._record(outage)
+            self.events.append(OutageChanged(at=run.unix_time, run="", outage=outage))
         for subject in subjects - tracker.unsettled:
             applications.end_drain(subject)
-
-    def _record(self, record: Coverage | Outage) -> None:
-        data = msgspec.json.encode(record).decode()
-        self.events.append(Evidence(at=self._clock.now(), run="", name=record.EVIDENCE, data=data))

@@ -17,8 +17,9 @@ from pawl.app.cluster import Cluster
 from pawl.core.adapters.command_output import save_output
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
-from pawl.core.model.events import Evidence, Paused
-from pawl.core.verify.analysis.pack import Outcome, Phase, worst
+from pawl.core.model.events import PackResults, Paused
+from pawl.core.model.verification import Outcome, Phase
+from pawl.core.verify.analysis.pack import worst
 
 
 def record_outcomes(cluster: Cluster, run: str, outcomes: Sequence[Outcome]) -> None:
@@ -31,10 +32,8 @@ def record_outcomes(cluster: Cluster, run: str, outcomes: Sequence[Outcome]) -> 
             name = f"check.{each.check}.{each.phase}.{each.verdict}"
             save_output(Path(cluster.config.state), name, each.output)
     if outcomes:
-        public = [msgspec.structs.replace(each, output="") for each in outcomes]
-        data = msgspec.json.encode(public, order="sorted").decode()
-        at = cluster.clock.now()
-        cluster.journal.append(Evidence(at=at, run=run, name="packs", data=data))
+        public = tuple(msgspec.structs.replace(each, output="") for each in outcomes)
+        cluster.journal.append(PackResults(at=cluster.clock.now(), run=run, outcomes=public))
 
 
 async def run_checks(

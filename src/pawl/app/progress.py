@@ -7,8 +7,8 @@ import msgspec
 from pawl.core.engine.run_journal import RunListener
 from pawl.core.model.events import RunEnded
 from pawl.core.model.plan import Plan
+from pawl.core.model.verification import Outcome
 from pawl.core.report.applications import Downtime
-from pawl.core.verify.analysis.pack import Outcome
 
 
 class RunResult(msgspec.Struct, frozen=True, kw_only=True):

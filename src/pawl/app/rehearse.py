@@ -21,10 +21,10 @@ from pawl.core.decision.rehearsal_policy import control_plane_hops
 from pawl.core.engine.run_journal import APPROVALS
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import PawlError, Refused, Unreachable
-from pawl.core.model.events import Evidence
+from pawl.core.model.events import Rehearsed
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
-from pawl.core.model.rehearsal import EVIDENCE, Rehearsal, Verdict
+from pawl.core.model.rehearsal import Rehearsal, Verdict
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback, ignore_progress
@@ -124,8 +124,7 @@ async def rehearse(
         not_rehearsed=(*result.not_rehearsed, *collector.gaps, *_gaps(plan, snapshot)),
     )
     if keep:
-        data = msgspec.json.encode(result).decode()
-        cluster.journal.append(Evidence(at=result.at, run=APPROVALS, name=EVIDENCE, data=data))
+        cluster.journal.append(Rehearsed(at=result.at, run=APPROVALS, result=result))
     return result
 
 

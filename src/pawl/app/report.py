@@ -16,9 +16,16 @@ from pawl.app.selection import run_or_latest
 from pawl.core.decision.cluster_status import accept_command
 from pawl.core.engine.run_journal import APPROVALS
 from pawl.core.model.errors import PawlError
-from pawl.core.model.events import Approved, Evidence, RunStarted, decode_evidence
+from pawl.core.model.events import (
+    Approved,
+    Evidence,
+    PackResults,
+    RunStarted,
+    UnannouncedDowntime,
+    decode_evidence,
+    of_type,
+)
 from pawl.core.model.replay import fold
-from pawl.core.model.run_state import UNANNOUNCED_DOWNTIME
 from pawl.core.ports.journal import Journal
 from pawl.core.report.applications import Downtime, RunOutages
 from pawl.core.report.disconnections import measure_while_connected
@@ -26,7 +33,7 @@ from pawl.core.report.indicators import Indicator
 from pawl.core.report.measured import ProbeResults
 from pawl.core.report.report import Report, baseline_interval, build, measurement_window
 from pawl.core.report.verdict import total_downtime
-from pawl.core.verify.analysis.pack import Outcome, not_passed
+from pawl.core.verify.analysis.pack import not_passed
 
 if TYPE_CHECKING:  # importing this at runtime would load the whole upgrade engine
     from pawl.app.cluster import Cluster
@@ -71,7 +78,7 @@ def promotion_blocker(cluster: Cluster, run: str) -> PromotionBlocker | None:
     recorded = decode_evidence(events, IMPACT_EVIDENCE, list[Indicator])
     indicators = chain.from_iterable(recorded) if recorded else report_on(cluster, run).indicators
     missed = [indicator for indicator in indicators if indicator.ok is False]
-    checks = not_passed(chain.from_iterable(decode_evidence(events, "packs", tuple[Outcome, ...])))
+    checks = not_passed(o for event in of_type(events, PackResults) for o in event.outcomes)
     problems = dict.fromkeys(
         text.rstrip(".")
         for text in (*(i.description for i in missed), *(check.why for check in checks))
@@ -123,8 +130,8 @@ async def record_unannounced_outages(cluster: Cluster, run: str) -> tuple[Downti
     overview."""
     outages = tuple(r for r in (await read_report(cluster, run)).applications if r.is_incident)
     if outages:
-        data, now = msgspec.json.encode(total_downtime(outages)).decode(), cluster.clock.now()
-        cluster.journal.append(Evidence(at=now, run=run, name=UNANNOUNCED_DOWNTIME, data=data))
+        summary, now = total_downtime(outages), cluster.clock.now()
+        cluster.journal.append(UnannouncedDowntime(at=now, run=run, summary=summary))
     return outages
 
 

@@ -13,9 +13,8 @@ from pawl.core.engine import plan_records
 from pawl.core.engine.checksums import with_rollback_checksums
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.engine.run_journal import read_run_state
-from pawl.core.model import backup
-from pawl.core.model.backup import BackupRecord
 from pawl.core.model.errors import Refused
+from pawl.core.model.events import BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.run_state import RunState
@@ -89,7 +88,7 @@ async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOpti
         )
         raise Refused(reasons)
     snapshots: dict[str, BackupRecord] = {}
-    for snapshot in backup.recorded_backups(session.journal.evidence(backup.EVIDENCE)):
+    for snapshot in session.journal.find(BackupRecord):
         exists = await session.etcd.snapshot_exists(
             Path(snapshot.backup.path), snapshot.backup.size
         )

@@ -19,7 +19,6 @@ from pawl.app.report import report_on
 from pawl.app.selection import run_or_latest
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.run_journal import read_run_state
-from pawl.core.model.events import AnyEvent, Evidence
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.redaction import redact, redact_document
 from pawl.core.model.settings.layout import COMPONENTS
@@ -99,7 +98,7 @@ async def collect(cluster: Cluster, run: str = "", *, offline: bool = False) -> 
 
 def _add_run(bundle: SupportBundle, cluster: Cluster, run: str) -> None:
     events = cluster.journal.events(run)
-    bundle.files["events.jsonl"] = "".join(f"{_redacted_json(_expand(e))}\n" for e in events)
+    bundle.files["events.jsonl"] = "".join(f"{_redacted_json(e)}\n" for e in events)
     with bundle.optional("plan"):
         digest = read_run_state(cluster.journal, run).plan
         bundle.add_json("plan.json", cluster.journal.plan(digest, past=True))
@@ -108,17 +107,6 @@ def _add_run(bundle: SupportBundle, cluster: Cluster, run: str) -> None:
         report = report_on(cluster, run)
         redacted = msgspec.convert(redact_document(msgspec.to_builtins(report)), type(report))
         bundle.files["report.md"] = markdown.render(redacted)
-
-
-def _expand(event: AnyEvent) -> object:
-    """Decode the JSON text that is embedded in a journal event, so that secrets in its fields can
-    be redacted."""
-    if not isinstance(event, Evidence):
-        return event
-    try:
-        return {**msgspec.to_builtins(event), "data": msgspec.json.decode(event.data)}
-    except msgspec.DecodeError:
-        return event
 
 
 def _add_debug_logs(bundle: SupportBundle, state: Path, run: str) -> None:

@@ -10,13 +10,13 @@ from pawl.core.model.errors import ConfigError, Unreachable
 from pawl.core.model.events import RunEnded, RunStarted
 from pawl.core.model.run_state import ENDED
 from pawl.core.model.similar_findings import describe_unread
+from pawl.core.model.verification import BacktestResult, BacktestWindow, MetricEvaluation
 from pawl.core.ports.journal import Journal
 from pawl.core.ports.observer import Observer
 from pawl.core.verify.analysis import replay
 from pawl.core.verify.analysis.checks import MAX_LOOKBACK_SECONDS
 from pawl.core.verify.analysis.evaluation import evaluate_checks
-from pawl.core.verify.analysis.replay import BacktestResult, BacktestWindow
-from pawl.core.verify.analysis.results import MetricEvaluation, summarize_results
+from pawl.core.verify.analysis.results import summarize_results
 from pawl.core.verify.checks.backtest import backtest
 from pawl.core.verify.checks.collector import ComparisonScope, MetricsCollector
 from pawl.core.verify.checks.monitor import (

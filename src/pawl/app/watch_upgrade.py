@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from pawl.app.outage_recorder import OutageRecorder
 from pawl.core.engine.concurrent import first_exception
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.verification import MetricEvaluation
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.kube import Kube
 from pawl.core.ports.observer import Observer, StatePart
@@ -23,7 +24,6 @@ from pawl.core.ports.prober import Prober
 from pawl.core.report.disconnections import measure_while_connected
 from pawl.core.report.external_upgrade import ExternalCommand, build_external_report
 from pawl.core.report.report import Report
-from pawl.core.verify.analysis.results import MetricEvaluation
 from pawl.core.verify.checks.external_upgrade import evaluate_external_upgrade
 from pawl.core.verify.checks.monitor import MetricCheckSetup
 

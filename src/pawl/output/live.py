@@ -30,10 +30,7 @@ from pawl.core.model.durations import format_duration
 from pawl.core.model.events import (
     Aborted,
     AnyEvent,
-    Approved,
-    EffectDone,
     EffectIntended,
-    Evidence,
     HealthChecksEvaluated,
     HealthChecksStarted,
     Paused,
@@ -235,7 +232,7 @@ class PlainLines(RunListener):
             case HealthChecksEvaluated():
                 changed, self._last_verdict = event.verdict != self._last_verdict, event.verdict
                 return f"  metric checks {event.verdict}: {event.why}" if changed else ""
-            case Approved() | EffectIntended() | EffectDone() | Evidence():
+            case _:
                 return ""
 
 

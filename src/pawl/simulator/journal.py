@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pawl.core.model.events import AnyEvent, Evidence
+from pawl.core.model.events import AnyEvent, E, Evidence, of_type
 from pawl.core.model.plan import Plan
 from pawl.core.ports.journal import PREPARATION
 
@@ -34,6 +34,9 @@ class MemoryJournal:
     def runs(self) -> tuple[str, ...]:
         runs = (e.run for e in self.entries if e.run not in ("", PREPARATION))
         return tuple(reversed(dict.fromkeys(runs)))
+
+    def find(self, kind: type[E]) -> list[E]:
+        return of_type(self.entries, kind)
 
     def evidence(self, name: str) -> tuple[Evidence, ...]:
         return tuple(e for e in self.entries if isinstance(e, Evidence) and e.name == name)

@@ -10,14 +10,13 @@ from pawl.core.model.events import (
     AnyEvent,
     EffectDone,
     EffectIntended,
-    Evidence,
+    OutageChanged,
     Rollback,
     RunEnded,
     StepDone,
     StepFailed,
     StepStarted,
 )
-from pawl.core.model.outages import Outage
 from pawl.core.model.plan import Plan
 from pawl.core.ports.journal import Journal
 from pawl.core.report.applications import Downtime, RunOutages
@@ -66,8 +65,8 @@ class RunLog:
         self.downtime = self._observed.downtime(measured) if self._observed else ()
 
     def _affects_downtime(self, event: AnyEvent) -> bool:
-        if isinstance(event, Evidence):
-            return event.name in (Outage.EVIDENCE, Rollback.EVIDENCE)
+        if isinstance(event, OutageChanged | Rollback):
+            return True
         if isinstance(event, EffectIntended | EffectDone):
             return event.effect == "evict" or event.step in self._plan.api_downtime
         return isinstance(event, StepStarted | StepDone | StepFailed | RunEnded)

@@ -28,8 +28,8 @@ import yaml
 
 from pawl.app.etcd_restore import Attempt, prepare
 from pawl.app.wiring import open_session
-from pawl.core.model.backup import Backup, BackupRecord
 from pawl.core.model.errors import Refused
+from pawl.core.model.events import Backup, BackupRecord
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.planning.rollback import restore
 from support.binaries import binaries

@@ -19,7 +19,8 @@ import yaml
 from pawl.core.adapters.kube import KubeClient
 from pawl.core.adapters.packs.chaos_mesh import WAIT_SECONDS, ChaosMeshExperiment, Manifest
 from pawl.core.model.errors import Unreachable
-from pawl.core.verify.analysis.pack import Check, CommandResult, Outcome, Pack
+from pawl.core.model.verification import Outcome
+from pawl.core.verify.analysis.pack import Check, CommandResult, Pack
 from pawl.core.verify.checks.pack_runner import PackRunner
 from support.kube_apiserver import Api, api_server, install_crds, read_crd
 from support.paths import ROOT

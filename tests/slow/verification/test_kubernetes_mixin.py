@@ -22,9 +22,9 @@ from pawl.core.engine.effects import Effect, NoHook
 from pawl.core.model.events import RunEnded
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.model.settings.policy import MetricChecksPolicy, PolicyConfig, SoakConfig
+from pawl.core.model.verification import MetricResult
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.evaluation import evaluate_checks
-from pawl.core.verify.analysis.results import MetricResult
 from pawl.core.verify.analysis.series import MetricComparison, Series, between
 from pawl.core.verify.checks.collector import MetricsCollector
 from pawl.core.verify.checks.monitor import MetricCheckSetup

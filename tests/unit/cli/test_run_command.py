@@ -39,14 +39,15 @@ from pawl.core.model.errors import Fenced, PawlError, Refused
 from pawl.core.model.events import (
     Aborted,
     Approved,
-    Evidence,
     Paused,
+    RegressionsFound,
     Resumed,
     RunEnded,
     RunStarted,
     StepStarted,
     Waiting,
 )
+from pawl.core.model.outages import Regression
 from pawl.core.model.plan import Plan, RollbackPath, Step, Target, encode
 from pawl.core.model.run_state import GATES
 from pawl.core.model.settings.probes import ProbesConfig
@@ -123,8 +124,8 @@ def test_user_without_a_name_is_identified_by_uid(
 
 def test_approving_a_paused_run_accepts_its_regressions(workspace: Workspace) -> None:
     workspace.add_run("r1", "paused")
-    data = '[{"subject": "shop/Deployment/web", "problem": "It is down."}]'
-    workspace.journal.append(Evidence(at=1e9, run="r1", name="regressions", data=data))
+    found = (Regression(subject="shop/Deployment/web", problem="It is down."),)
+    workspace.journal.append(RegressionsFound(at=1e9, run="r1", regressions=found))
     code, out, _ = workspace.pawl("approve", "r1", "--reason", "INC-1234")
     assert (code, out.splitlines()[-1]) == (0, "next: pawl run r1")
     accepted = read_run_state(workspace.journal, "r1").accepted_regressions

@@ -43,13 +43,13 @@ from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.fleet import Fleet, Wave
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.schedule import Schedule, Window
+from pawl.core.model.verification import Outcome
 from pawl.core.report.indicators import (
     Indicator,
     evaluate_indicators,
 )
 from pawl.core.report.measured import EtcdStats, ProbeResults
 from pawl.core.scheduling import scheduling
-from pawl.core.verify.analysis.pack import Outcome
 from pawl.fleet.calendar import predict_calendar, to_icalendar
 from pawl.fleet.canary_selection import select_canaries
 from pawl.fleet.scheduler import (

@@ -18,11 +18,17 @@ from pawl.cli.options import ConfigFile, Format, Output
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.plural import counted
+from pawl.core.model.verification import (
+    BacktestResult,
+    BacktestWindow,
+    MetricEvaluation,
+    MetricResult,
+)
 from pawl.core.verify.analysis import charts, replay
 from pawl.core.verify.analysis.checks import format_value
 from pawl.core.verify.analysis.pack import worst
-from pawl.core.verify.analysis.replay import MAX_FALSE_ALARM_RATE, BacktestResult, BacktestWindow
-from pawl.core.verify.analysis.results import WORST_FIRST, MetricEvaluation, MetricResult
+from pawl.core.verify.analysis.replay import MAX_FALSE_ALARM_RATE
+from pawl.core.verify.analysis.results import WORST_FIRST
 from pawl.core.verify.checks.collector import MetricsCollector
 
 app = App(

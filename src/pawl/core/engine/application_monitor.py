@@ -6,7 +6,6 @@ from contextlib import suppress
 from math import inf
 
 import anyio
-import msgspec
 from anyio.abc import TaskGroup
 
 from pawl.core.decision import dead_workers
@@ -14,17 +13,21 @@ from pawl.core.drain.state.watch_cache import WatchCache
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.model.actions import Preflight
 from pawl.core.model.errors import PawlError
-from pawl.core.model.events import Evidence, decode_evidence
+from pawl.core.model.events import (
+    BaselineChanged,
+    CoverageChanged,
+    OutageChanged,
+    of_type,
+    outages,
+)
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.add_ons import add_on_workloads
-from pawl.core.model.outages import Coverage, Regression, outages
+from pawl.core.model.outages import Baseline, Coverage, Regression
 from pawl.core.ports.watch import APPLICATION_KINDS
 from pawl.core.verify.availability import probes
 from pawl.core.verify.availability.applications import Applications, Availability, Circumstances
-from pawl.core.verify.availability.tracker import OUTAGE_SECONDS, Baseline, Tracker
+from pawl.core.verify.availability.tracker import OUTAGE_SECONDS, Tracker
 
-BASELINE = "availability-baseline"
-"""The name of the journal entries that store the baseline: first in full, and then its changes."""
 UNREADABLE = "application health"
 """The subject of the regression that is reported while the watches are failing."""
 DEBOUNCE_SECONDS = 0.25
@@ -74,8 +77,8 @@ class ApplicationMonitor:
             return
         run = self._run
         events = run.ports.journal.events(run.record.run)
-        if saved := decode_evidence(events, BASELINE, dict[str, Baseline]):
-            merged = {subject: b for changes in saved for subject, b in changes.items()}
+        if saved := of_type(events, BaselineChanged):
+            merged = {subject: b for event in saved for subject, b in event.changes.items()}
             self._saved = {subject: b for subject, b in merged.items() if b.healthy}
         self._tracker = Tracker(
             self._saved, outages(events), run.plan.downtime, self._recovery_seconds
@@ -189,7 +192,7 @@ class ApplicationMonitor:
             for subject in sorted(s for s in subjects if not probes.is_probe(s)):
                 states[subject] = applications.availability(subject, run)
             for outage in tracker.update(states, run):
-                self._record(outage.EVIDENCE, outage)
+                self._run.record.append(OutageChanged(outage=outage, **self._run.record.stamp()))
             for subject in states.keys() - tracker.unsettled:
                 applications.end_drain(subject)
         self._save_baseline(tracker.baseline)
@@ -213,7 +216,7 @@ class ApplicationMonitor:
         since, coverage = self._unreadable or (-inf, coverage)
         if self._is_covered != (not error) and now - since >= TICK_SECONDS:
             self._is_covered = not error
-            self._record(coverage.EVIDENCE, coverage)
+            self._run.record.append(CoverageChanged(coverage=coverage, **self._run.record.stamp()))
         return not error
 
     def _circumstances(self) -> Circumstances:
@@ -240,9 +243,6 @@ class ApplicationMonitor:
             return
         saved = self._saved or {}
         removed = dict.fromkeys(saved.keys() - current.keys(), Baseline())
-        self._record(BASELINE, removed | {s: b for s, b in current.items() if saved.get(s) != b})
+        changes = removed | {s: b for s, b in current.items() if saved.get(s) != b}
+        self._run.record.append(BaselineChanged(changes=changes, **self._run.record.stamp()))
         self._saved, self._saved_at = dict(current), anyio.current_time()
-
-    def _record(self, name: str, value: object) -> None:
-        data, record = msgspec.json.encode(value, order="deterministic").decode(), self._run.record
-        record.append(Evidence(name=name, data=data, **record.stamp()))

@@ -22,7 +22,7 @@ from pawl.core.engine.run_scope import RunScope
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.actions.action import Action
 from pawl.core.model.errors import CheckExpired, StepFailed, Unreachable
-from pawl.core.model.events import Evidence, Milestone, Paused, Quarantined
+from pawl.core.model.events import AnyEvent, Milestone, Paused, Quarantined
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.markers import OWNER_PREFIX
 from pawl.core.model.kube.facts import Workloads
@@ -30,6 +30,7 @@ from pawl.core.model.plan import Step
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.policy import PolicyConfig, TimeoutConfig
 from pawl.core.planning.rollback import paths
+from pawl.core.ports.journal import Stamp
 from pawl.core.ports.observer import ALL_PARTS, StatePart
 from pawl.core.preflight.excluded_workers import Exclusion
 
@@ -253,10 +254,8 @@ class Context:
     def reach(self, milestone: str, value: str = "") -> None:
         """Record progress within this step in the journal, so that later attempts can read it."""
         if self.milestone(milestone) != value:
-            record = Milestone(
-                step=self.step.id, name=self._milestone_prefix + milestone, value=value
-            )
-            self.evidence(Milestone.EVIDENCE, record)
+            name = self._milestone_prefix + milestone
+            self.record(Milestone(step=self.step.id, name=name, value=value, **self.stamp()))
 
     def milestone(self, name: str) -> str | None:
         """Return the value with which this step reached a milestone, or None if it has not."""
@@ -280,10 +279,13 @@ class Context:
     async def sleep(self, seconds: float) -> None:
         await self.ports.clock.sleep(seconds)
 
-    def evidence(self, name: str, value: object) -> None:
-        """Store a value in the journal for the report."""
-        data = msgspec.json.encode(value, order="sorted").decode()
-        self._record.append(Evidence(name=name, data=data, **self._record.stamp()))
+    def stamp(self) -> Stamp:
+        """Return the fields that every event of this run carries."""
+        return self._record.stamp()
+
+    def record(self, event: AnyEvent) -> None:
+        """Write an event to the journal."""
+        self._record.append(event)
 
     async def poll(
         self,

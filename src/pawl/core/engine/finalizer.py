@@ -13,7 +13,7 @@ from pawl.core.engine.run_scope import RunScope
 from pawl.core.engine.step_runner import ABORT_STEP, RECOVERY_STEP, StepRunner
 from pawl.core.model import run_state
 from pawl.core.model.errors import NEXT_ACTION, ArtifactError, StepFailed, Unreachable
-from pawl.core.model.events import RunEnded
+from pawl.core.model.events import RollbackAdvice, RunEnded
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.run_state import RunState
 from pawl.core.planning.rollback import paths
@@ -51,7 +51,7 @@ class RunFinalizer:
                 view = self._record.view()
                 why = _with_notes(why, *paths.published_template_notes(self._plan, view, ctx.state))
             if outcome not in run_state.ENDED and not self._plan.is_rollback:
-                ctx.evidence(paths.EVIDENCE, ctx.rollback_advice())
+                ctx.record(RollbackAdvice(text=ctx.rollback_advice(), **ctx.stamp()))
         why = _with_notes(why, *await self._executor.delete_test_pods(ctx))
         if outcome != "aborted":
             why = _with_notes(why, *await self._restore_groups())

@@ -5,11 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection
 from contextlib import suppress
 
-import msgspec
-
 from pawl.core.engine.run_journal import RunJournal
 from pawl.core.model.errors import PawlError
-from pawl.core.model.events import Evidence, HostStatus
+from pawl.core.model.events import HostStatus
 from pawl.core.model.facts.cluster import ClusterState
 
 
@@ -30,13 +28,16 @@ class HostOutages:
             previous_boot = self._boot_ids.get(host.name, host.boot_id)
             rebooted = host.reachable and bool(host.boot_id) and host.boot_id != previous_boot
             if rebooted or host.reachable != self._reachable.get(host.name, True):
-                self._record(HostStatus(host.name, host.reachable, rebooted))
+                self._record(host.name, host.reachable, rebooted)
             self._reachable[host.name] = host.reachable
             if host.reachable and host.boot_id:
                 self._boot_ids[host.name] = host.boot_id
 
-    def _record(self, status: HostStatus) -> None:
-        data = msgspec.json.encode(status).decode()
+    def _record(self, host: str, reachable: bool, rebooted: bool = False) -> None:
         # A journal failure must not interrupt a poll. The next side effect detects it.
         with suppress(PawlError):
-            self._journal.append(Evidence(name=status.EVIDENCE, data=data, **self._journal.stamp()))
+            self._journal.append(
+                HostStatus(
+                    host=host, reachable=reachable, rebooted=rebooted, **self._journal.stamp()
+                )
+            )

@@ -6,9 +6,9 @@ from pawl.core.engine.fence import Fence
 from pawl.core.model import replay, run_state
 from pawl.core.model.events import (
     AnyEvent,
+    ApprovalsExpired,
     EffectDone,
     EffectIntended,
-    Evidence,
     StepDone,
     StepFailed,
     Waiting,
@@ -98,7 +98,7 @@ class RunJournal:
         started = bool(self._view.run)
         events, self._cursor = self._journal.since(self._cursor, APPROVALS, self.run)
         for event in events:
-            if started and isinstance(event, Evidence) and event.name == run_state.USED_UP:
+            if started and isinstance(event, ApprovalsExpired):
                 continue  # another process ended the run: stop at the fence, do not await approval
             self._view = replay.apply(self._view, event)
         return self._view
@@ -118,10 +118,10 @@ class RunJournal:
         return (effect, target) in known
 
 
-def expired_approvals(digest: str, at: float) -> Evidence:
+def expired_approvals(digest: str, at: float) -> ApprovalsExpired:
     """Return the journal event that invalidates all approvals of a plan. Write it when the plan's
     run ends."""
-    return Evidence(at=at, run=APPROVALS, name=run_state.USED_UP, data=digest)
+    return ApprovalsExpired(at=at, run=APPROVALS, digest=digest)
 
 
 def read_run_state(journal: Journal, run: str) -> RunState:

@@ -17,7 +17,6 @@ from functools import partial
 from typing import TypeVar
 
 import anyio
-import msgspec
 from anyio.abc import TaskGroup
 
 from pawl.core.decision import dead_workers
@@ -38,7 +37,7 @@ from pawl.core.model.errors import (
     UnexpectedState,
     Unreachable,
 )
-from pawl.core.model.events import Evidence, Paused, StepDone, StepStarted
+from pawl.core.model.events import InternalError, Paused, StepDone, StepStarted
 from pawl.core.model.events import StepFailed as StepFailedEvent
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Step
@@ -229,10 +228,7 @@ class StepRunner:
         """Journal the traceback of an unexpected error, and return a message for the operator."""
         with contextlib.suppress(PawlError):
             trace = "".join(traceback.format_exception(error))
-            data = msgspec.json.encode(trace).decode()
-            self._journal.append(
-                Evidence(name="internal-error", data=data, **self._journal.stamp())
-            )
+            self._journal.append(InternalError(traceback=trace, **self._journal.stamp()))
         return f"this is a bug in pawl: {error!r}. The traceback is in the journal."
 
     async def with_retries(

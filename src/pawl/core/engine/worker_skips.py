@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import json
-
 from pawl.core.decision import dead_workers
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.model.actions.maintenance import BOOT_ID
-from pawl.core.model.events import Evidence, Paused, Quarantined
+from pawl.core.model.events import NodesDeleted, Paused, Quarantined
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plural import abbreviate
-from pawl.core.model.run_state import DELETED_NODES, RunState
+from pawl.core.model.run_state import RunState
 from pawl.core.preflight.excluded_workers import workers_of
 
 
@@ -80,5 +78,5 @@ class WorkerSkips:
         )
         # The pause comes first, so that a crash between the two events cannot lose it.
         journal.append(Paused(why=why, by="pawl", **journal.stamp()))
-        journal.append(Evidence(name=DELETED_NODES, data=json.dumps(suspects), **journal.stamp()))
+        journal.append(NodesDeleted(nodes=tuple(suspects), **journal.stamp()))
         return True

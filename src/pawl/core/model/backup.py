@@ -6,54 +6,9 @@ files in the same directory, from an operator or another cluster, are never dele
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 
-import msgspec
-
-from pawl.core.model.events import Evidence
-from pawl.core.model.names import OptionalVersion
-
-EVIDENCE = "backup"
-"""The name of the journal entries that record an etcd backup."""
-
-
-class Backup(msgspec.Struct, frozen=True, kw_only=True):
-    """An etcd snapshot that was verified with a test restore.
-
-    `path` is on the workstation, `size` is in bytes, `etcd` is the version of the source member,
-    and `verification` describes the result of the test restore.
-    """
-
-    step: str
-    path: str
-    sha256: str
-    size: int
-    revision: int
-    etcd: OptionalVersion
-    verification: str
-
-
-class BackupRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """An etcd backup, with the run that created it and the Unix time of its creation."""
-
-    run: str
-    at: float
-    backup: Backup
-
-
-def recorded_backups(evidence: Iterable[Evidence]) -> tuple[BackupRecord, ...]:
-    """Return the etcd backups that these journal entries record, in order.
-
-    Malformed records are skipped, so that they cannot cause a deletion.
-    """
-    records: list[BackupRecord] = []
-    for entry in evidence:
-        if entry.name == EVIDENCE:
-            with contextlib.suppress(msgspec.DecodeError):
-                backup = msgspec.json.decode(entry.data, type=Backup)
-                records.append(BackupRecord(run=entry.run, at=entry.at, backup=backup))
-    return tuple(records)
+from pawl.core.model.events import BackupRecord
 
 
 def expired_backups(

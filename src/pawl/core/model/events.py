@@ -8,11 +8,19 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable
-from typing import ClassVar, TypeVar
+from typing import Literal, TypeVar
 
 import msgspec
 
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.names import OptionalVersion
+from pawl.core.model.outages import Baseline, Coverage, Outage, Regression
+from pawl.core.model.pod_network import NodeResult
+from pawl.core.model.rehearsal import Rehearsal
+from pawl.core.model.verification import BacktestResult, MetricEvaluation, Outcome
+
 T = TypeVar("T")
+E = TypeVar("E", bound="Event")
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True, tag_field="event"):
@@ -131,44 +139,6 @@ class Evidence(Event, frozen=True, kw_only=True, tag="evidence"):
     data: str
 
 
-class HostStatus(msgspec.Struct, frozen=True):
-    """A journal record that a host became unreachable, became reachable again, or rebooted (its
-    boot ID changed)."""
-
-    EVIDENCE: ClassVar[str] = "host-status"
-
-    host: str
-    reachable: bool
-    rebooted: bool = False
-
-
-class Rollback(msgspec.Struct, frozen=True, kw_only=True):
-    """A journal record that a step rolled a component back automatically.
-
-    `started` is a Unix time. `error` is empty if the component became healthy on `version`.
-    """
-
-    EVIDENCE: ClassVar[str] = "automatic-rollback"
-
-    step: str
-    host: str
-    component: str
-    version: str
-    started: float
-    error: str = ""
-
-
-class Milestone(msgspec.Struct, frozen=True, kw_only=True):
-    """A journal record of progress within a step that the cluster state cannot show, such as a hook
-    that has succeeded."""
-
-    EVIDENCE: ClassVar[str] = "milestone"
-
-    step: str
-    name: str
-    value: str = ""
-
-
 class HealthChecksStarted(Event, frozen=True, kw_only=True, tag="metric-checks-started"):
     """The journal event that records that a run's metric checks have started.
 
@@ -192,6 +162,195 @@ class HealthChecksEvaluated(Event, frozen=True, kw_only=True, tag="metric-checks
     failed: tuple[str, ...] = ()
 
 
+class ApprovalsExpired(Event, frozen=True, kw_only=True, tag="approvals-expired"):
+    """A plan's run has ended, which invalidates all earlier approvals of the plan."""
+
+    digest: str
+
+
+class Milestone(Event, frozen=True, kw_only=True, tag="milestone"):
+    """Progress within a step that the cluster state cannot show, such as a successful hook."""
+
+    step: str
+    name: str
+    value: str = ""
+
+
+class NodesDeleted(Event, frozen=True, kw_only=True, tag="nodes-deleted"):
+    """The run has paused because these nodes were deleted."""
+
+    nodes: tuple[str, ...]
+
+
+class RegressionsFound(Event, frozen=True, kw_only=True, tag="regressions-found"):
+    """The run is pausing because of these application regressions."""
+
+    regressions: tuple[Regression, ...]
+
+
+class NetworkBaseline(Event, frozen=True, kw_only=True, tag="pod-network-baseline"):
+    """The results of the pod network test at the preflight."""
+
+    results: tuple[NodeResult, ...]
+
+
+class Rehearsed(Event, frozen=True, kw_only=True, tag="rehearsed"):
+    """The result of a rehearsal."""
+
+    result: Rehearsal
+
+
+class UnannouncedDowntime(Event, frozen=True, kw_only=True, tag="unannounced-downtime"):
+    """A summary of the unannounced outages of a completed run."""
+
+    summary: str
+
+
+class Detail(Event, frozen=True, kw_only=True, tag="detail"):
+    """The base class of events that do not affect the state of a run (`RunState`).
+
+    If such an event has invalid fields, the journal returns an empty `Detail` in its place.
+    """
+
+
+class HostStatus(Detail, frozen=True, kw_only=True, tag="host-status"):
+    """A host became unreachable, became reachable again, or rebooted (its boot ID changed)."""
+
+    host: str
+    reachable: bool
+    rebooted: bool = False
+
+
+class Rollback(Detail, frozen=True, kw_only=True, tag="automatic-rollback"):
+    """A step rolled a component back automatically.
+
+    `started` is a Unix time. `error` is empty if the component became healthy on `version`.
+    """
+
+    step: str
+    host: str
+    component: str
+    version: str
+    started: float
+    error: str = ""
+
+
+class RollbackAdvice(Detail, frozen=True, kw_only=True, tag="rollback-advice"):
+    """The rollback instructions for a run that stopped before it was complete."""
+
+    text: str
+
+
+class Backup(msgspec.Struct, frozen=True, kw_only=True):
+    """An etcd snapshot that was verified with a test restore.
+
+    `path` is on the workstation, `size` is in bytes, `etcd` is the version of the source member,
+    and `verification` describes the result of the test restore.
+    """
+
+    step: str
+    path: str
+    sha256: str
+    size: int
+    revision: int
+    etcd: OptionalVersion
+    verification: str
+
+
+class BackupRecord(Detail, frozen=True, kw_only=True, tag="backup"):
+    """A step created an etcd backup."""
+
+    backup: Backup
+
+
+class StateObserved(Detail, frozen=True, kw_only=True, tag="state-observed"):
+    """The cluster state at the preflight or at the final verification."""
+
+    when: Literal["before", "after"]
+    state: ClusterState
+
+
+class DrainTimes(msgspec.Struct, frozen=True, kw_only=True):
+    """The drain of one node.
+
+    `peak` is the highest number of pods that were starting at once in the run, and `cap` is the
+    limit. `settled` is the time in seconds spent waiting for dependencies to stay Ready.
+    """
+
+    node: str
+    moved: int
+    seconds: float
+    peak: int
+    cap: int
+    settled: float = 0.0
+
+
+class Drained(Detail, frozen=True, kw_only=True, tag="drained"):
+    """A node was drained."""
+
+    times: DrainTimes
+
+
+class NodesLeftOut(Detail, frozen=True, kw_only=True, tag="nodes-left-out"):
+    """These nodes are outdated, and the plan did not include them."""
+
+    nodes: tuple[str, ...]
+
+
+class ProxyRolloutStalled(Detail, frozen=True, kw_only=True, tag="kube-proxy-rollout-stalled"):
+    """These NotReady nodes stall the kube-proxy rollout."""
+
+    nodes: tuple[str, ...]
+
+
+class NetworkTested(Detail, frozen=True, kw_only=True, tag="pod-network-tested"):
+    """The results of a pod network test after a change."""
+
+    results: tuple[NodeResult, ...]
+
+
+class BaselineChanged(Detail, frozen=True, kw_only=True, tag="availability-baseline"):
+    """The availability baseline by subject: in full at first, and then only its changes."""
+
+    changes: dict[str, Baseline]
+
+
+class OutageChanged(Detail, frozen=True, kw_only=True, tag="outage"):
+    """An application outage started, changed or ended."""
+
+    outage: Outage
+
+
+class CoverageChanged(Detail, frozen=True, kw_only=True, tag="availability-coverage"):
+    """pawl started or stopped observing application availability."""
+
+    coverage: Coverage
+
+
+class MetricResults(Detail, frozen=True, kw_only=True, tag="metric-results"):
+    """The complete results of a failed or final evaluation of the metric checks."""
+
+    evaluation: MetricEvaluation
+
+
+class Backtested(Detail, frozen=True, kw_only=True, tag="metric-backtest"):
+    """The result of `pawl verify --backtest`."""
+
+    result: BacktestResult
+
+
+class PackResults(Detail, frozen=True, kw_only=True, tag="pack-results"):
+    """The outcomes of checks from verification packs, without their output."""
+
+    outcomes: tuple[Outcome, ...]
+
+
+class InternalError(Detail, frozen=True, kw_only=True, tag="internal-error"):
+    """A step failed because of a bug in pawl."""
+
+    traceback: str
+
+
 AnyEvent = (
     RunStarted
     | Approved
@@ -209,6 +368,30 @@ AnyEvent = (
     | Quarantined
     | HealthChecksStarted
     | HealthChecksEvaluated
+    | ApprovalsExpired
+    | Milestone
+    | NodesDeleted
+    | RegressionsFound
+    | NetworkBaseline
+    | Rehearsed
+    | UnannouncedDowntime
+    | Detail
+    | HostStatus
+    | Rollback
+    | RollbackAdvice
+    | BackupRecord
+    | StateObserved
+    | Drained
+    | NodesLeftOut
+    | ProxyRolloutStalled
+    | NetworkTested
+    | BaselineChanged
+    | OutageChanged
+    | CoverageChanged
+    | MetricResults
+    | Backtested
+    | PackResults
+    | InternalError
 )
 
 
@@ -221,3 +404,15 @@ def decode_evidence(events: Iterable[Event], name: str, kind: type[T]) -> list[T
             with contextlib.suppress(msgspec.DecodeError):
                 values.append(msgspec.json.decode(event.data, type=kind))
     return values
+
+
+def of_type(events: Iterable[Event], kind: type[E]) -> list[E]:
+    """Return the events of one type, in order."""
+    return [event for event in events if isinstance(event, kind)]
+
+
+def outages(events: Iterable[Event]) -> list[Outage]:
+    """Return the latest record of each outage in a run's journal, ordered by start time."""
+    records = (event.outage for event in of_type(events, OutageChanged))
+    latest = {(outage.started, outage.subject): outage for outage in records}
+    return [latest[key] for key in sorted(latest)]

@@ -2,12 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import ClassVar
-
 import msgspec
-
-from pawl.core.model.events import Event, decode_evidence
 
 
 class Outage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -17,8 +12,6 @@ class Outage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     An outage is journaled when it starts, and again when it changes or ends. Objects that were
     already down before the run, were deleted or were scaled to zero have no outage.
     """
-
-    EVIDENCE: ClassVar[str] = "outage"
 
     subject: str
     """A workload or a Service as "namespace/Kind/name", or "APIService/name"."""
@@ -40,8 +33,6 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     end of a pawl process until the next record.
     """
 
-    EVIDENCE: ClassVar[str] = "availability-coverage"
-
     since: float
     """Unix time."""
     error: str = ""
@@ -58,15 +49,21 @@ class Regression(msgspec.Struct, frozen=True, kw_only=True):
         is_lasting: Whether it has had enough time to recover.
     """
 
-    EVIDENCE: ClassVar[str] = "regressions"
-
     subject: str
     problem: str
     healthy: int = 0
     is_lasting: bool = True
 
 
-def outages(events: Iterable[Event]) -> list[Outage]:
-    """Return the latest record of each outage in a run's journal, ordered by start time."""
-    latest = {(o.started, o.subject): o for o in decode_evidence(events, Outage.EVIDENCE, Outage)}
-    return [latest[key] for key in sorted(latest)]
+class Baseline(msgspec.Struct, frozen=True, array_like=True):
+    """The healthy and desired replicas that a subject had, and the workloads behind a Service."""
+
+    healthy: int = 0
+    desired: int = 0
+    workloads: tuple[str, ...] = ()
+
+    def required(self, desired: int) -> int:
+        """Return how many of `desired` replicas must be healthy. A scale-up adds no requirement,
+        and a scale-down may have removed healthy replicas instead of broken ones."""
+        remaining = self.healthy - max(0, self.desired - desired)
+        return min(desired, self.healthy, max(1, remaining))

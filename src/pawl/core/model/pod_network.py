@@ -18,8 +18,6 @@ from pawl.core.model.actions.action import Action
 
 NAME = "pod network"
 TEST_EFFECT = "test-network"
-BASELINE, RESULTS = "pod-network-baseline", "pod-network"
-"""The names of the journal entries that list the `NodeResult`s at preflight and of a later test."""
 
 NetworkPath = Literal["start", "pod", "service", "dns"]
 PATH_NAMES: dict[NetworkPath, str] = {

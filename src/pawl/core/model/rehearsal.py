@@ -14,8 +14,6 @@ import msgspec
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.findings import Finding
 
-EVIDENCE = "rehearsal"
-"""The name of the journal entry that stores the result of a rehearsal."""
 ACCEPT_FAILURE = "failed-rehearsal"
 """The name of the approval with which an operator accepts the findings of a failed rehearsal."""
 

@@ -3,45 +3,46 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from functools import reduce
 from typing import assert_never
 
 from msgspec.structs import replace
 
-from pawl.core.model import pod_network, rehearsal
+from pawl.core.model import rehearsal
 from pawl.core.model.actions.groups import LASTING_MILESTONES
 from pawl.core.model.events import (
     Aborted,
     AnyEvent,
+    ApprovalsExpired,
     Approved,
+    Detail,
     EffectDone,
     EffectIntended,
     Evidence,
     HealthChecksEvaluated,
     HealthChecksStarted,
     Milestone,
+    NetworkBaseline,
+    NodesDeleted,
     Paused,
     Quarantined,
+    RegressionsFound,
+    Rehearsed,
     Resumed,
     RunEnded,
     RunStarted,
     StepDone,
     StepFailed,
     StepStarted,
+    UnannouncedDowntime,
     Waiting,
-    decode_evidence,
 )
-from pawl.core.model.outages import Regression
 from pawl.core.model.rehearsal import Rehearsal, Verdict
 from pawl.core.model.run_state import (
     APPLICATION_HEALTH,
-    DELETED_NODES,
     ENDED,
     GATES,
     MOVES,
     STARTING,
-    UNANNOUNCED_DOWNTIME,
-    USED_UP,
     WAITING,
     Activity,
     Effect,
@@ -269,28 +270,22 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
             if event.host:
                 view = replace(view, skipped_hosts={**view.skipped_hosts, event.host: event.node})
             return replace(view, quarantined={**view.quarantined, event.node: event.why})
-        case Evidence(name=name, data=data) if name == USED_UP:
-            return replace(view, approvals=tuple(a for a in view.approvals if a[0] != data))
-        case Evidence(name=name) if name == UNANNOUNCED_DOWNTIME:
-            return replace(view, unannounced_downtime="".join(decode_evidence([event], name, str)))
-        case Evidence(name=name) if name == DELETED_NODES:
-            found = decode_evidence([event], DELETED_NODES, tuple[str, ...])
-            return replace(view, deleted_nodes=sum(found, view.deleted_nodes))
-        case Evidence(name=Regression.EVIDENCE):
-            lists = decode_evidence([event], Regression.EVIDENCE, list[Regression])
-            return replace(view, regressions={r.subject: r.healthy for rs in lists for r in rs})
-        case Evidence(name=Milestone.EVIDENCE):
-            for reached in decode_evidence([event], Milestone.EVIDENCE, Milestone):
-                old = view.step(reached.step)
-                milestones = {**old.milestones, reached.name: reached.value}
-                view = _with(view, replace(old, milestones=milestones))
-            return view
-        case Evidence(name=pod_network.BASELINE):
-            results = decode_evidence([event], event.name, tuple[pod_network.NodeResult, ...])
-            return replace(view, network_baseline=results[0] if results else ())
-        case Evidence(name=rehearsal.EVIDENCE):
-            return reduce(_with_rehearsal, decode_evidence([event], event.name, Rehearsal), view)
-        case Evidence():
+        case ApprovalsExpired():
+            return replace(view, approvals=tuple(a for a in view.approvals if a[0] != event.digest))
+        case UnannouncedDowntime():
+            return replace(view, unannounced_downtime=event.summary)
+        case NodesDeleted():
+            return replace(view, deleted_nodes=view.deleted_nodes + event.nodes)
+        case RegressionsFound():
+            return replace(view, regressions={r.subject: r.healthy for r in event.regressions})
+        case Milestone():
+            old = view.step(event.step)
+            return _with(view, replace(old, milestones={**old.milestones, event.name: event.value}))
+        case NetworkBaseline():
+            return replace(view, network_baseline=event.results)
+        case Rehearsed():
+            return _with_rehearsal(view, event.result)
+        case Detail() | Evidence():
             return view
         case _:
             assert_never(event)

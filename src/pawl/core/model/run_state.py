@@ -30,17 +30,6 @@ the run."""
 APPLICATION_HEALTH = "application-health"
 """The initiator of a pause for an application regression, and the name of the approval that accepts
 the regression."""
-USED_UP = "approval-used-up"
-"""The name of the journal entry that invalidates all earlier approvals of a plan. The entry
-contains the plan's digest."""
-LEFT_OUT = "outdated-nodes"
-"""The name of the journal entry that lists the outdated nodes that the plan did not include."""
-DELETED_NODES = "deleted-nodes"
-"""The name of the journal entry that lists the deleted nodes for which the run has paused."""
-UNANNOUNCED_DOWNTIME = "unannounced-downtime"
-"""The name of the journal entry that summarizes the unannounced outages of a completed run."""
-STALLED_ROLLOUT = "stalled-kube-proxy-rollout"
-"""The name of the journal entry that lists the NotReady nodes that stall the kube-proxy rollout."""
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol, TypedDict
 
-from pawl.core.model.events import AnyEvent, Evidence
+from pawl.core.model.events import AnyEvent, E, Evidence
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
 
@@ -54,6 +54,10 @@ class Journal(Protocol):
 
     def runs(self) -> tuple[str, ...]:
         """Return the IDs of all runs, newest first."""
+        ...
+
+    def find(self, kind: type[E]) -> list[E]:
+        """Return the events of one type from all runs, oldest first."""
         ...
 
     def evidence(self, name: str) -> tuple[Evidence, ...]:

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from pawl.core.model import events as journal
 from pawl.core.model.downtime import AnnouncedDowntime
-from pawl.core.model.events import AnyEvent
-from pawl.core.model.outages import Outage, outages
+from pawl.core.model.events import AnyEvent, outages
+from pawl.core.model.outages import Outage
 from pawl.core.model.plan import API_CLIENTS, Plan
 from pawl.core.model.probe_records import ENDPOINT_PROBE, Interval
 from pawl.core.report.measured import ProbeResults

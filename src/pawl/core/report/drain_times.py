@@ -4,32 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-import msgspec
-
 from pawl.core.model.durations import format_duration
-from pawl.core.model.events import AnyEvent, decode_evidence
+from pawl.core.model.events import DrainTimes
 from pawl.core.model.plural import counted
-
-EVIDENCE = "drained"
-
-
-class DrainTimes(msgspec.Struct, frozen=True, kw_only=True):
-    """The drain of one node.
-
-    `peak` is the highest number of pods that were starting at once in the run, and `cap` is the
-    limit. `settled` is the time in seconds spent waiting for dependencies to stay Ready.
-    """
-
-    node: str
-    moved: int
-    seconds: float
-    peak: int
-    cap: int
-    settled: float = 0.0
-
-
-def drain_times(events: Iterable[AnyEvent]) -> tuple[DrainTimes, ...]:
-    return tuple(decode_evidence(events, EVIDENCE, DrainTimes))
 
 
 def summarize_drains(drains: Iterable[DrainTimes]) -> str:

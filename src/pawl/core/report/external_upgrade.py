@@ -17,6 +17,7 @@ from pawl.core.model.events import AnyEvent, StepDone, StepStarted
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.plan import Plan, Source, Target
 from pawl.core.model.probe_records import Interval
+from pawl.core.model.verification import MetricEvaluation
 from pawl.core.report.applications import RunOutages
 from pawl.core.report.disconnections import with_disconnections
 from pawl.core.report.indicators import Indicator, evaluate_indicators
@@ -25,7 +26,6 @@ from pawl.core.report.measured import ProbeResults
 from pawl.core.report.report import BASELINE_SECONDS, Report, StepRow
 from pawl.core.report.tracks import tracks_from_observations
 from pawl.core.report.verdict import Outcome, availability_indicator, build_verdict
-from pawl.core.verify.analysis.results import MetricEvaluation
 
 _NO_PLAN = Plan(
     cluster="", target=Target(), source=Source(taken_at=0.0, fingerprint="", versions={})

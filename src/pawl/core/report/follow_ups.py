@@ -4,11 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from pawl.core.model.events import AnyEvent, EffectDone, Quarantined, RunEnded, decode_evidence
+from pawl.core.model.events import (
+    AnyEvent,
+    EffectDone,
+    NodesLeftOut,
+    ProxyRolloutStalled,
+    Quarantined,
+    RunEnded,
+    of_type,
+)
 from pawl.core.model.findings import Severity
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate
-from pawl.core.model.run_state import LEFT_OUT, STALLED_ROLLOUT
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.similar_findings import merge_similar
 from pawl.core.model.version import Minor
@@ -82,12 +89,12 @@ def _remaining_workers(plan: Plan, events: Sequence[AnyEvent]) -> Iterator[str]:
     for e in events:
         if isinstance(e, Quarantined) and e.host:
             yield f"Node {e.node} was skipped. {e.why} If the node returns, {finish}."
-    for names in decode_evidence(events, LEFT_OUT, list[str])[-1:]:
+    for names in [e.nodes for e in of_type(events, NodesLeftOut)][-1:]:
         yield (
             f"This plan did not include {abbreviate(names, 10)}, where an older kubelet runs. To "
             f"finish the upgrade, {finish}."
         )
-    for names in decode_evidence(events, STALLED_ROLLOUT, list[str])[-1:]:
+    for names in [e.nodes for e in of_type(events, ProxyRolloutStalled)][-1:]:
         yield (
             f"Repair or delete {abbreviate(names, 10)}, so that the kube-proxy rollout continues. "
             "Check it with `kubectl -n kube-system rollout status daemonset/kube-proxy`."

@@ -10,7 +10,7 @@ from typing import Literal
 import msgspec
 
 from pawl.core.model import events as journal
-from pawl.core.model.events import AnyEvent, HostStatus, Rollback, decode_evidence
+from pawl.core.model.events import AnyEvent, HostStatus, Rollback
 from pawl.core.model.holder import describe_holder
 from pawl.core.model.plural import counted
 
@@ -108,16 +108,14 @@ def _step_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
                     subject=event.step,
                     detail=event.why,
                 )
-        for rollback in decode_evidence([event], Rollback.EVIDENCE, Rollback):
-            outcome = rollback.error or "It is healthy again."
+        if isinstance(event, Rollback):
+            outcome = event.error or "It is healthy again."
             yield Incident(
-                kind="failed rollback" if rollback.error else "rollback",
-                at=rollback.started,
-                until=_completion_time(events, index, rollback.step)
-                if rollback.error
-                else event.at,
-                subject=f"{rollback.component} on {rollback.host}",
-                detail=f"Automatic rollback to {rollback.version}. {outcome}",
+                kind="failed rollback" if event.error else "rollback",
+                at=event.started,
+                until=_completion_time(events, index, event.step) if event.error else event.at,
+                subject=f"{event.component} on {event.host}",
+                detail=f"Automatic rollback to {event.version}. {outcome}",
             )
 
 
@@ -158,17 +156,17 @@ def _host_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
             for host in [h for h in lost if event.step.endswith(f"/{h}")]:
                 yield outage(host, event.at, "")
             replacing = {host: step for host, step in replacing.items() if step != event.step}
-        for status in decode_evidence([event], HostStatus.EVIDENCE, HostStatus):
-            if status.host in lost and status.reachable:
-                yield outage(status.host, event.at, _REBOOTED if status.rebooted else "")
-            elif status.host in replacing or status.host in removed:
+        if isinstance(event, HostStatus):
+            if event.host in lost and event.reachable:
+                yield outage(event.host, event.at, _REBOOTED if event.rebooted else "")
+            elif event.host in replacing or event.host in removed:
                 continue
-            elif not status.reachable:
-                lost.setdefault(status.host, event.at)
-            elif status.rebooted:
+            elif not event.reachable:
+                lost.setdefault(event.host, event.at)
+            elif event.rebooted:
                 detail = "The host rebooted between two polls."
                 yield Incident(
-                    kind="reboot", at=event.at, until=event.at, subject=status.host, detail=detail
+                    kind="reboot", at=event.at, until=event.at, subject=event.host, detail=detail
                 )
     for host in list(lost):
         yield outage(host, None, "")

@@ -5,16 +5,21 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
-from pawl.core.model.events import AnyEvent, decode_evidence
+from pawl.core.model.events import (
+    AnyEvent,
+    NetworkBaseline,
+    NetworkTested,
+    of_type,
+)
 from pawl.core.model.plural import abbreviate
-from pawl.core.model.pod_network import BASELINE, PATH_NAMES, RESULTS, NodeResult
+from pawl.core.model.pod_network import PATH_NAMES, NodeResult
 
 
 def pod_network_notes(events: Sequence[AnyEvent]) -> list[str]:
     """Return the report's sentences about gaps in the pod network check of a run."""
-    baselines = decode_evidence(events, BASELINE, list[NodeResult])
-    later = (r for results in decode_evidence(events, RESULTS, list[NodeResult]) for r in results)
-    return describe_gaps(baselines[-1], later) if baselines else []
+    baselines = of_type(events, NetworkBaseline)
+    later = (r for event in of_type(events, NetworkTested) for r in event.results)
+    return describe_gaps(baselines[-1].results, later) if baselines else []
 
 
 def describe_gaps(baseline: Sequence[NodeResult], later: Iterable[NodeResult] = ()) -> list[str]:

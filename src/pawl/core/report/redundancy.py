@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from pawl.core.model import events as journal
 from pawl.core.model.durations import format_duration
-from pawl.core.model.events import AnyEvent, Rollback, decode_evidence
+from pawl.core.model.events import AnyEvent, Rollback
 from pawl.core.model.probe_records import Interval
 from pawl.core.report.incidents import Incident
 from pawl.core.report.measured import MIN_LEADERLESS_SECONDS, EtcdStats, ProbeResults
@@ -186,10 +186,7 @@ def _restores(event: AnyEvent, cause: journal.EffectIntended, host: str, compone
         if cause.effect == "drain-balancer":
             return (event.effect, event.target) == ("enable-balancer", host)
         return (event.effect, event.target) == ("recover", f"{host}/{component}")
-    return any(
-        r.host == host and not r.error
-        for r in decode_evidence([event], Rollback.EVIDENCE, Rollback)
-    )
+    return isinstance(event, Rollback) and event.host == host and not event.error
 
 
 def _union_seconds(outages: Sequence[Outage]) -> float:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from itertools import chain
 from typing import Literal
 
 import msgspec
@@ -18,16 +17,21 @@ from pawl.core.model import actions
 from pawl.core.model.events import (
     AnyEvent,
     Approved,
+    Drained,
+    DrainTimes,
     EffectDone,
     EffectIntended,
-    Evidence,
+    MetricResults,
+    PackResults,
+    RollbackAdvice,
     RunEnded,
     RunStarted,
+    StateObserved,
     StepDone,
     StepFailed,
     StepStarted,
     Waiting,
-    decode_evidence,
+    of_type,
 )
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.holder import describe_holder
@@ -36,10 +40,11 @@ from pawl.core.model.pod_network import TEST_EFFECT
 from pawl.core.model.probe_records import Interval
 from pawl.core.model.rehearsal import Rehearsal
 from pawl.core.model.settings.layout import LayoutConfig
-from pawl.core.planning.rollback import paths
+from pawl.core.model.verification import MetricEvaluation
+from pawl.core.model.verification import Outcome as PackOutcome
 from pawl.core.report.applications import Downtime, RunOutages
 from pawl.core.report.disconnections import with_disconnections
-from pawl.core.report.drain_times import DrainTimes, drain_times, summarize_drains
+from pawl.core.report.drain_times import summarize_drains
 from pawl.core.report.follow_ups import follow_ups
 from pawl.core.report.incidents import Incident, incidents
 from pawl.core.report.indicators import Indicator, evaluate_indicators
@@ -66,9 +71,7 @@ from pawl.core.report.verdict import (
     outage_incidents,
 )
 from pawl.core.scheduling.predict import busy_seconds, schedule
-from pawl.core.verify.analysis.pack import Outcome as PackOutcome
 from pawl.core.verify.analysis.pack import final_outcomes
-from pawl.core.verify.analysis.results import MetricEvaluation
 
 ROLLBACK_LIMITS = ("PAWL-C005", "PAWL-C029")
 """The codes of the plan warnings that a rollback is only best-effort. The report of the run repeats
@@ -218,7 +221,7 @@ def build(
     before = _recorded_state(events, "before", inventory_notes)
     after = _recorded_state(events, "after", inventory_notes)
     changes = list_temporary_changes(events)
-    drains = drain_times(events)
+    drains = tuple(event.times for event in of_type(events, Drained))
     figures = evaluate_indicators(
         measured,
         unreverted_changes=sum(r.reverted_at is None for r in changes),
@@ -289,10 +292,7 @@ def build(
 def _rollback_note(events: Sequence[AnyEvent]) -> list[str]:
     """Return a sentence for the report about how the upgrade could be rolled back when the run last
     stopped."""
-    return [
-        f"When the run stopped: {description}"
-        for description in decode_evidence(events, paths.EVIDENCE, str)[-1:]
-    ]
+    return [f"When the run stopped: {e.text}" for e in of_type(events, RollbackAdvice)[-1:]]
 
 
 def etcd_rounds(plan: Plan) -> int:
@@ -302,15 +302,13 @@ def etcd_rounds(plan: Plan) -> int:
 
 
 def _metric_evaluation(events: Sequence[AnyEvent]) -> MetricEvaluation | None:
-    evaluations = decode_evidence(events, "metric-checks", MetricEvaluation)
+    evaluations = [event.evaluation for event in of_type(events, MetricResults)]
     failed = [j for j in evaluations if j.verdict == "fail"]
     return next(reversed(failed or evaluations), None)
 
 
 def _packs(events: Sequence[AnyEvent]) -> tuple[PackOutcome, ...]:
-    return final_outcomes(
-        chain.from_iterable(decode_evidence(events, "packs", tuple[PackOutcome, ...]))
-    )
+    return final_outcomes(o for event in of_type(events, PackResults) for o in event.outcomes)
 
 
 def _outcome(ended: RunEnded | None, all_steps_done: bool) -> tuple[Outcome, str]:
@@ -418,17 +416,11 @@ def _phases(plan: Plan, steps: Sequence[StepRow]) -> tuple[PhaseRow, ...]:
 
 
 def _recorded_state(events: Sequence[AnyEvent], name: str, notes: list[str]) -> ClusterState | None:
-    recorded = [e for e in events if isinstance(e, Evidence) and e.name == name]
+    recorded = [e.state for e in of_type(events, StateObserved) if e.when == name]
     if not recorded:
         notes.append(f"The inventory {name!r} was not recorded.")
         return None
-    try:
-        return msgspec.json.decode(
-            (recorded[0] if name == "before" else recorded[-1]).data, type=ClusterState
-        )
-    except msgspec.DecodeError as error:
-        notes.append(f"The inventory {name!r} could not be read: {error}")
-        return None
+    return recorded[0] if name == "before" else recorded[-1]
 
 
 def _completed_actions(

@@ -9,8 +9,7 @@ from typing import Literal
 import msgspec
 
 from pawl.core.model.durations import format_duration
-from pawl.core.model.events import AnyEvent, decode_evidence
-from pawl.core.model.outages import Coverage
+from pawl.core.model.events import AnyEvent, CoverageChanged, of_type
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.probe_records import Interval
@@ -95,7 +94,7 @@ def availability_indicator(
     It is inconclusive if pawl never observed the applications, or could not read their status for
     `HEALTH_WAIT` seconds outside the announced `api_outages`.
     """
-    records = decode_evidence(events, Coverage.EVIDENCE, Coverage)
+    records = [event.coverage for event in of_type(events, CoverageChanged)]
     ends = [*(record.since for record in records[1:]), max(event.at for event in events)]
     unknown = sum(
         end - r.since - sum(max(0.0, min(end, o.end) - max(r.since, o.start)) for o in api_outages)

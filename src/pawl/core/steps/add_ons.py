@@ -6,10 +6,10 @@ from pawl.core.engine.context import Context
 from pawl.core.model.actions import InstallAddOn, SetAddOnImages, UpgradeAddOns
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.errors import StepFailed, Temporary
+from pawl.core.model.events import ProxyRolloutStalled
 from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS, name_of, release_of
 from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.plural import abbreviate
-from pawl.core.model.run_state import STALLED_ROLLOUT
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.similar_findings import describe_unread
 from pawl.core.steps import component, staging
@@ -176,7 +176,7 @@ async def _wait_for_rollout(ctx: Context, workload: str) -> str:
         dead = ctx.exclusion().dead_nodes
         if 0 < (await _read(ctx, workload)).unready <= len(dead):
             if workload == KUBE_PROXY and not ctx.plan.is_rollback:
-                ctx.evidence(STALLED_ROLLOUT, dead)
+                ctx.record(ProxyRolloutStalled(nodes=tuple(dead), **ctx.stamp()))
                 return f" The rollout is stalled until {abbreviate(dead)} is Ready or deleted."
             remedy = f"Repair or delete {abbreviate(dead)}, or raise the DaemonSet's maxUnavailable"
         raise StepFailed(

@@ -8,6 +8,7 @@ from typing import NoReturn
 
 from pawl.core.decision.cluster_status import accept_command
 from pawl.core.engine.context import Context, Interrupted
+from pawl.core.model.events import RegressionsFound
 from pawl.core.model.outages import Regression
 from pawl.core.model.run_state import APPLICATION_HEALTH
 
@@ -59,6 +60,6 @@ def pause_for(ctx: Context, regressions: Sequence[Regression]) -> NoReturn:
         f"To continue instead, fix the cause or accept it with `{accept_command(ctx.run)}`, then "
         "run `pawl run`."
     )
-    ctx.evidence(Regression.EVIDENCE, regressions)
+    ctx.record(RegressionsFound(regressions=tuple(regressions), **ctx.stamp()))
     ctx.pause(why, by=APPLICATION_HEALTH)
     raise Interrupted(why)

@@ -8,9 +8,9 @@ from pathlib import Path
 from pawl.core.engine.context import Context
 from pawl.core.model import backup, replay, run_state
 from pawl.core.model.actions import BackupEtcd
-from pawl.core.model.backup import Backup, BackupRecord
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.errors import ArtifactError, StepFailed, Temporary
+from pawl.core.model.events import Backup, BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.text import single_line
 from pawl.core.model.version import Version
@@ -61,7 +61,7 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
         etcd=str(version or ""),
         verification=proof,
     )
-    ctx.evidence(backup.EVIDENCE, record)
+    ctx.record(BackupRecord(backup=record, **ctx.stamp()))
     await _prune(ctx, directory)
     return f"{snapshot.path.name}: revision {snapshot.revision}, {snapshot.size} bytes. {proof}"
 
@@ -148,7 +148,7 @@ async def refresh_snapshot(ctx: Context) -> str:
 async def _existing_backups(ctx: Context) -> list[BackupRecord]:
     """Return the etcd backups that any upgrade run has recorded and whose snapshot files still
     exist."""
-    records = backup.recorded_backups(ctx.ports.journal.evidence(backup.EVIDENCE))
+    records = ctx.ports.journal.find(BackupRecord)
     etcd = ctx.ports.etcd
     return [k for k in records if await etcd.snapshot_exists(Path(k.backup.path), k.backup.size)]
 

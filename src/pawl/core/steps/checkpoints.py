@@ -28,12 +28,13 @@ from pawl.core.model.actions.checkpoints import FINAL_SOAK, Gate
 from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.events import NodesLeftOut, StateObserved
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState, Installed
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate, counted
-from pawl.core.model.run_state import LEFT_OUT, RunState
+from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.config import Config
 from pawl.core.model.similar_findings import describe_unread
 from pawl.core.model.version import Version
@@ -96,7 +97,7 @@ async def preflight(action: Preflight, ctx: Context) -> str:
         await etcd_health.compare_hashes(ctx)
     ctx.applications.take_baseline()
     await wait_for_applications(ctx)
-    ctx.evidence("before", ctx.state)
+    ctx.record(StateObserved(when="before", state=ctx.state, **ctx.stamp()))
     return note + await take_baseline(ctx)
 
 
@@ -388,7 +389,7 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
     if await wait_for_applications(ctx):
         await ctx.observe_all()
     await etcd_health.compare_hashes(ctx, only_ready=True)
-    ctx.evidence("after", ctx.state)
+    ctx.record(StateObserved(when="after", state=ctx.state, **ctx.stamp()))
     return (
         "every component runs the planned version, and all temporary changes are reverted."
         f"{_late_nodes_note(ctx)}{''.join(f' {it}' for it in shrunken_pools(ctx.plan, ctx.state))}"
@@ -425,7 +426,7 @@ def _late_nodes_note(ctx: Context) -> str:
     ]
     if not old:
         return ""
-    ctx.evidence(LEFT_OUT, old)
+    ctx.record(NodesLeftOut(nodes=tuple(old), **ctx.stamp()))
     return (
         f" An older kubelet runs on {abbreviate(old)}, which this plan did not include. To finish "
         f"the upgrade, run `pawl plan {target.options}`."

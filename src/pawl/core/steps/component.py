@@ -24,8 +24,6 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 
-from msgspec.structs import replace
-
 from pawl.core.engine.context import HOSTS_ONLY, Condition, Context, WaitTimeout
 from pawl.core.model.actions.action import ComponentAction
 from pawl.core.model.binaries import HostComponent
@@ -207,8 +205,8 @@ class Upgrade:
         version = self._previous_version
         ctx.waiting(f"{failure.report}\nRolling back to {name} {version}.")
         started = ctx.ports.clock.now()
-        record = Rollback(
-            step=ctx.step.id, host=host, component=name, version=version, started=started
+        event = partial(
+            Rollback, step=ctx.step.id, host=host, component=name, version=version, started=started
         )
         try:
             yield version
@@ -217,11 +215,11 @@ class Upgrade:
         except Temporary:
             raise
         except (StepFailed, Unreachable) as error:
-            ctx.evidence(Rollback.EVIDENCE, replace(record, error=str(error)))
+            ctx.record(event(error=str(error), **ctx.stamp()))
             detail = " in the same way." if str(error) == str(cause) else f": {error}"
             outcome = f"The rollback to {version} failed{detail}"
             raise StepFailed(failure.message(outcome)) from error
-        ctx.evidence(Rollback.EVIDENCE, record)
+        ctx.record(event(**ctx.stamp()))
         outcome = (
             f"Rolled back: {name} {version} is running again with the same data and is healthy."
         )

@@ -12,12 +12,11 @@ from collections.abc import Sequence
 from pawl.core.drain.execution.node_markers import observe_nodes
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.model.events import NetworkBaseline, NetworkTested
 from pawl.core.model.outages import Regression
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.pod_network import (
-    BASELINE,
     PATH_NAMES,
-    RESULTS,
     TEST_EFFECT,
     NetworkPath,
     NodeResult,
@@ -48,7 +47,7 @@ async def take_baseline(ctx: Context) -> str:
     if doubtful := [r.node for r in results if r.failed or r.not_run]:
         results = [r for r in results if r.node not in doubtful]
         results += await _test(ctx, doubtful, new_service=True)
-    ctx.evidence(BASELINE, results)
+    ctx.record(NetworkBaseline(results=tuple(results), **ctx.stamp()))
     return "".join(f" {gap}" for gap in describe_gaps(results))
 
 
@@ -86,7 +85,7 @@ async def require_pod_network(ctx: Context, node: str = "") -> None:
             ctx.waiting(_regressions(failures, results)[0].problem)
             ctx.safe_point()
         await ctx.sleep(RETRY_SECONDS)
-    ctx.evidence(RESULTS, [*results.values()])
+    ctx.record(NetworkTested(results=tuple(results.values()), **ctx.stamp()))
     if failures:
         await ctx.observe_all()  # The rollback advice depends on the versions of the add-ons.
         pause_for(ctx, _regressions(failures, results))

@@ -13,7 +13,7 @@ from uuid import uuid4
 import msgspec
 
 from pawl.core.adapters.store import entries
-from pawl.core.model.events import AnyEvent, Evidence
+from pawl.core.model.events import AnyEvent, E, Evidence, of_type
 from pawl.core.model.plan import Plan
 from pawl.core.ports.journal import PREPARATION
 from pawl.fleet.store.postgres import Database, advisory_lock_key
@@ -83,6 +83,14 @@ class PostgresJournal:
             *3 * [self._cluster],
         )
         return tuple(run for (run,) in rows if run != PREPARATION)
+
+    def find(self, kind: type[E]) -> list[E]:
+        rows = self._database.execute(
+            "SELECT id, body FROM pawl.events WHERE cluster = %s AND body LIKE %s ORDER BY id",
+            self._cluster,
+            entries.like_pattern(kind),
+        )
+        return of_type((entries.decode_event(self._database, *row) for row in rows), kind)
 
     def evidence(self, name: str) -> tuple[Evidence, ...]:
         rows = self._database.execute(

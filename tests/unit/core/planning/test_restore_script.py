@@ -11,8 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.core.formats.host_config.etcd import Launch, resolve
-from pawl.core.model.backup import Backup, BackupRecord
 from pawl.core.model.errors import Refused
+from pawl.core.model.events import Backup, BackupRecord
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.etcd_settings import Setting
 from pawl.core.model.facts.images import image_of

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -47,8 +46,11 @@ def report(
     """Return the report of a run whose three steps start at 100, 200 and 300 seconds."""
     events: list[e.AnyEvent] = [e.RunStarted(at=100.0, run="r", plan="p", operator="ada")]
     for record in (Coverage(since=100.0), *records):
-        data = msgspec.json.encode(record).decode()
-        events.append(e.Evidence(at=100.0, run="r", name=record.EVIDENCE, data=data))
+        events.append(
+            e.OutageChanged(at=100.0, run="r", outage=record)
+            if isinstance(record, Outage)
+            else e.CoverageChanged(at=100.0, run="r", coverage=record)
+        )
     for at, step in zip((100.0, 200.0, 300.0), plan.steps, strict=True):
         events.append(e.StepStarted(at=at, run="r", step=step.id, attempt=1))
         events.append(e.StepDone(at=at + 100, run="r", step=step.id))

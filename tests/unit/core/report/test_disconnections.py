@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
 import pytest
 
 from pawl.core.model import probe_records as ev
-from pawl.core.model.events import AnyEvent, Evidence, HostStatus, RunStarted, StepDone, StepStarted
+from pawl.core.model.events import AnyEvent, HostStatus, RunStarted, StepDone, StepStarted
 from pawl.core.report import markdown
 from pawl.core.report.disconnections import measure_while_connected
 from pawl.core.report.incidents import Incident
@@ -43,15 +42,14 @@ def report(
     for n, host in enumerate(hosts):
         records.append(ev.MemberSeen(at=0, host=host, up=True))
         records.append(ev.MemberSeen(at=100 + n / 2, host=host, up=False, term=2))
-        statuses = {115.0: HostStatus(host, False, False)}
+        statuses = {115.0: (False, False)}
         if n < returning:
             records.append(
                 ev.MemberSeen(at=190 + n, host=host, up=True, term=term, revision=writes)
             )
-            statuses[200.0] = HostStatus(host, True, host == rebooted)
-        for at, each in statuses.items():
-            data = msgspec.json.encode(each).decode()
-            events.append(Evidence(at=at, run="r", name=each.EVIDENCE, data=data))
+            statuses[200.0] = (True, host == rebooted)
+        for at, (up, booted) in statuses.items():
+            events.append(HostStatus(at=at, run="r", host=host, reachable=up, rebooted=booted))
     for at in range(400):
         error, code = ("failed", status) if 100 <= at < api_back else ("", 200)
         records += [

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import msgspec
-
 from pawl.core.model import events as e
 from pawl.core.model.plan import Target
 from pawl.core.planning.planner import plan
@@ -20,7 +18,7 @@ def report_for(workers: int) -> Report:
     made = plan(state, Target(kubernetes="1.37.0", only=("nodes",)), config(state))
     events: list[e.AnyEvent] = [
         e.RunStarted(at=1.0, run="r", plan=made.digest, operator="me"),
-        e.Evidence(at=1.0, run="r", name="before", data=msgspec.json.encode(state).decode()),
+        e.StateObserved(at=1.0, run="r", when="before", state=state),
     ]
     now = 1.0
     for step in made.steps:
@@ -35,9 +33,7 @@ def report_for(workers: int) -> Report:
         now += 50.0 if step.id == SLOW else 5.0
         events.append(e.StepDone(at=now, run="r", step=step.id))
         state = step.action.after(state)
-    events.append(
-        e.Evidence(at=now, run="r", name="after", data=msgspec.json.encode(state).decode())
-    )
+    events.append(e.StateObserved(at=now, run="r", when="after", state=state))
     return build(made, [*events, e.RunEnded(at=now, run="r", outcome="done", why="")], None)
 
 

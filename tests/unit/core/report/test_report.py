@@ -11,10 +11,10 @@ from pawl.core.model import events as e
 from pawl.core.model import probe_records as ev
 from pawl.core.model.actions import PointOfNoReturn, Preflight, UpgradeEtcdMember
 from pawl.core.model.plan import Plan, Source, Step, Target
+from pawl.core.model.verification import MetricEvaluation
 from pawl.core.report import html, markdown
 from pawl.core.report import report as model
 from pawl.core.report.measured import measure
-from pawl.core.verify.analysis.results import MetricEvaluation
 
 PLAN = Plan(
     cluster="small",
@@ -161,9 +161,7 @@ def test_failed_metric_check_makes_the_verdict_inconclusive() -> None:
     fail = MetricEvaluation(
         at=114.0, since=110.0, verdict="fail", why="http 5xx of shop/web is 5 %."
     )
-    kept = e.Evidence(
-        at=114.0, run="run-1", name="metric-checks", data=msgspec.json.encode(fail).decode()
-    )
+    kept = e.MetricResults(at=114.0, run="run-1", evaluation=fail)
     report = model.build(PLAN, [*run(), kept], _measured(before=5.0, during=5.0).measured)
     assert report.verdict.ok is None
     assert "A metric check failed: http 5xx of shop/web is 5 %." in report.verdict.summary

@@ -7,11 +7,10 @@ import re
 
 import pytest
 
+from pawl.core.model.verification import BacktestResult, BacktestWindow, Curve, MetricResult
 from pawl.core.verify.analysis import charts, replay, silence
 from pawl.core.verify.analysis.catalog import CATALOG
-from pawl.core.verify.analysis.curve import Curve
 from pawl.core.verify.analysis.placement import pod_placements, workload_of
-from pawl.core.verify.analysis.results import MetricResult
 from pawl.core.verify.analysis.rules import NodeAlertFilter, Rule, evaluate_rule
 from pawl.core.verify.analysis.series import Line, MetricComparison, PodPlacement, Series
 
@@ -218,15 +217,13 @@ def test_silence_expires() -> None:
 # -- backtesting --
 
 
-def window(outcome: str) -> replay.BacktestWindow:
-    return replay.BacktestWindow(start=0.0, end=1.0, treated_as_new=("a",), outcome=outcome, why="")  # type: ignore[arg-type]
+def window(outcome: str) -> BacktestWindow:
+    return BacktestWindow(start=0.0, end=1.0, treated_as_new=("a",), outcome=outcome, why="")  # type: ignore[arg-type]
 
 
-def history(
-    alarms: int, evaluated_count: int, gates: str = "d", at: float = 0.0
-) -> replay.BacktestResult:
+def history(alarms: int, evaluated_count: int, gates: str = "d", at: float = 0.0) -> BacktestResult:
     made = [window("fail")] * alarms + [window("pass")] * (evaluated_count - alarms)
-    return replay.BacktestResult(at=at, checks=gates, windows=(*made, window("inconclusive")))
+    return BacktestResult(at=at, checks=gates, windows=(*made, window("inconclusive")))
 
 
 @pytest.mark.parametrize(
@@ -241,7 +238,7 @@ def history(
     ],
 )
 def test_only_checks_with_a_clean_backtest_may_block(
-    found: replay.BacktestResult | None, now: float, why: str
+    found: BacktestResult | None, now: float, why: str
 ) -> None:
     blocker = replay.backtest_blocker(found, "d", 0.02, now)
     assert why in (blocker or "")
@@ -276,7 +273,7 @@ def test_backtest_rotates_the_nodes_treated_as_new() -> None:
 def test_backtest_failure_must_be_seen_twice() -> None:
     gate = next(g for g in CATALOG if g.name == "etcd-fsync")
 
-    def replay_values(values: dict[float, float]) -> replay.BacktestWindow:
+    def replay_values(values: dict[float, float]) -> BacktestWindow:
         at = tuple(i * STEP for i in range(80))
         line = Line(subject="x", at=at, values=tuple(values.get(t, 0.01) for t in at))
         comparisons = [MetricComparison(check=gate, group="x", treatment=(line,))]

@@ -8,10 +8,11 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from pawl.core.model.settings.metrics import MetricCheckConfig
+from pawl.core.model.verification import MetricResult
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.checks import MetricCheck, effective_checks, format_value
 from pawl.core.verify.analysis.evaluation import evaluate_checks
-from pawl.core.verify.analysis.results import MetricResult, summarize_results
+from pawl.core.verify.analysis.results import summarize_results
 from pawl.core.verify.analysis.series import (
     Line,
     MetricComparison,

@@ -10,9 +10,10 @@ import msgspec
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.plan import Plan, Source, Step, Target
 from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.model.verification import MetricResult
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.evaluation import evaluate_checks
-from pawl.core.verify.analysis.results import MetricResult, summarize_results
+from pawl.core.verify.analysis.results import summarize_results
 from pawl.core.verify.analysis.series import Series
 from pawl.core.verify.checks.collector import CollectedMetrics, ComparisonScope, MetricsCollector
 from pawl.core.verify.checks.monitor import alert_grace_deadlines, split_by_plan

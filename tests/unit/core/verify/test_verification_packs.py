@@ -15,11 +15,11 @@ from pawl.core.adapters.packs import commands
 from pawl.core.adapters.packs.chaos_mesh import load_manifest
 from pawl.core.adapters.packs.load import load_pack
 from pawl.core.model.errors import ConfigError, PawlError
+from pawl.core.model.verification import Outcome
 from pawl.core.verify.analysis.pack import (
     Check,
     CommandResult,
     FaultNotRecovered,
-    Outcome,
     Pack,
     final_outcomes,
     to_outcome,

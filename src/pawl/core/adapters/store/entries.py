@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import msgspec
 
 from pawl.core.model.errors import JournalLost, PawlError
-from pawl.core.model.events import AnyEvent
+from pawl.core.model.events import AnyEvent, Detail, Event
 from pawl.core.model.plan import Plan, decode
 
 JOURNAL_FAILURE_ADVICE = (
@@ -15,6 +17,18 @@ JOURNAL_FAILURE_ADVICE = (
 )
 
 _EVENTS: msgspec.json.Decoder[AnyEvent] = msgspec.json.Decoder(AnyEvent)
+_DETAIL_TAGS = tuple(kind.__struct_config__.tag for kind in Detail.__subclasses__())
+
+
+class _Header(msgspec.Struct):
+    event: str
+    at: float
+    run: str
+
+
+def like_pattern(kind: type[Event]) -> str:
+    """Return the SQL LIKE pattern that matches the entries of one event type."""
+    return f'{{"event":"{kind.__struct_config__.tag}",%'
 
 
 def decode_event(journal: object, number: int, body: str) -> AnyEvent:
@@ -22,6 +36,10 @@ def decode_event(journal: object, number: int, body: str) -> AnyEvent:
     try:
         return _EVENTS.decode(body)
     except msgspec.DecodeError as error:
+        with suppress(msgspec.DecodeError):
+            header = msgspec.json.decode(body, type=_Header)
+            if header.event in _DETAIL_TAGS:
+                return Detail(at=header.at, run=header.run)
         raise JournalLost(
             f"entry {number} of the journal {journal} cannot be read ({error}): it is corrupt or "
             "was written by another version of pawl. Move the journal away and run again. "

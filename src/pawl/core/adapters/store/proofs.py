@@ -3,13 +3,9 @@ historical data, in the journal."""
 
 from __future__ import annotations
 
-import msgspec
-
-from pawl.core.model.events import Evidence
+from pawl.core.model.events import Backtested
+from pawl.core.model.verification import BacktestResult
 from pawl.core.ports.journal import Journal
-from pawl.core.verify.analysis.replay import BacktestResult
-
-EVIDENCE_NAME = "metric-backtest"
 
 
 class Proofs:
@@ -22,12 +18,8 @@ class Proofs:
     def load(self) -> BacktestResult | None:
         """Return the latest result of testing the metric health checks against historical data, or
         None if there is none or this version of pawl cannot decode it."""
-        stored = self._journal.evidence(EVIDENCE_NAME)
-        try:
-            return msgspec.json.decode(stored[-1].data, type=BacktestResult) if stored else None
-        except msgspec.DecodeError:
-            return None
+        stored = self._journal.find(Backtested)
+        return stored[-1].result if stored else None
 
     def save(self, history: BacktestResult) -> None:
-        data = msgspec.json.encode(history).decode()
-        self._journal.append(Evidence(at=history.at, run="", name=EVIDENCE_NAME, data=data))
+        self._journal.append(Backtested(at=history.at, run="", result=history))

@@ -20,7 +20,7 @@ from pawl.core.adapters.store import entries
 from pawl.core.adapters.store.append_only import open_append_only
 from pawl.core.adapters.store.entries import JOURNAL_FAILURE_ADVICE, validate_digest
 from pawl.core.model.errors import JournalLost
-from pawl.core.model.events import AnyEvent, Evidence
+from pawl.core.model.events import AnyEvent, E, Evidence, of_type
 from pawl.core.model.plan import Plan
 from pawl.core.ports.journal import PREPARATION
 
@@ -128,6 +128,14 @@ class SqliteJournal:
         with self._translate_errors("read"):
             rows = self._db.execute(_RUNS_QUERY).fetchall()
         return tuple(run for (run,) in rows if run != PREPARATION)
+
+    def find(self, kind: type[E]) -> list[E]:
+        with self._translate_errors("read"):
+            rows = self._db.execute(
+                "SELECT id, body FROM events WHERE body LIKE ? ORDER BY id",
+                (entries.like_pattern(kind),),
+            ).fetchall()
+        return of_type((entries.decode_event(self.path, *row) for row in rows), kind)
 
     def evidence(self, name: str) -> tuple[Evidence, ...]:
         with self._translate_errors("read"):

@@ -44,10 +44,10 @@ from pawl.core.drain.planning.throttle import PodStart
 from pawl.core.drain.state.watch_cache import RECHECK, Subscription
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import PawlError, StepFailed, Temporary, Unreachable
+from pawl.core.model.events import Drained, DrainTimes
 from pawl.core.model.plural import counted
 from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
 from pawl.core.ports.watch import WatchedBudget, WatchedNode, WatchEvent
-from pawl.core.report.drain_times import EVIDENCE, DrainTimes
 
 RECREATE_SECONDS = 30.0
 """How long a drain waits for a custom controller to recreate a pod. Some never do."""
@@ -203,7 +203,7 @@ class _Drain:
             cap=throttle.cap,
             settled=round(self.tiers.settle_seconds, 2),
         )
-        self.ctx.evidence(EVIDENCE, times)
+        self.ctx.record(Drained(times=times, **self.ctx.stamp()))
 
     # -- waiting -----------------------------------------------------------------------------
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import shlex
 
-from pawl.core.model.backup import Backup
+from pawl.core.model.events import Backup
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.text import single_line
 from pawl.core.model.version import Version

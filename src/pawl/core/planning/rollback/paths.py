@@ -27,9 +27,6 @@ _PREVIOUS_IMAGE = RollbackPath(
     name="none", description="To return to the old image, revert the template and plan again."
 )
 SNAPSHOT = "snapshot"
-EVIDENCE = "rollback-advice"
-"""The name of the journal entry that stores rollback instructions (see `rollback_advice`) when a
-run stops before it is complete."""
 
 
 class RollbackOption(msgspec.Struct, frozen=True, kw_only=True):

@@ -28,8 +28,8 @@ from typing import Literal
 import msgspec
 
 from pawl.core.model.actions import UpgradeApiServer
-from pawl.core.model.backup import BackupRecord
 from pawl.core.model.errors import Refused
+from pawl.core.model.events import BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.settings import openssh

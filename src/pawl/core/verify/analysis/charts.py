@@ -7,10 +7,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from pawl.core.model.page import render_template
+from pawl.core.model.verification import Curve, MetricResult
 from pawl.core.verify.analysis import robust
 from pawl.core.verify.analysis.checks import format_value
-from pawl.core.verify.analysis.curve import Curve
-from pawl.core.verify.analysis.results import MetricResult
 
 BARS = "▁▂▃▄▅▆▇█"
 WIDTH, HEIGHT = 320.0, 72.0

@@ -4,20 +4,11 @@ from __future__ import annotations
 
 import math
 
-import msgspec
-
+from pawl.core.model.verification import Curve
 from pawl.core.verify.analysis import robust
 from pawl.core.verify.analysis.series import Line
 
 MAX_POINTS = 60
-
-
-class Curve(msgspec.Struct, frozen=True, kw_only=True):
-    """A time series downsampled to at most `MAX_POINTS` points by averaging adjacent samples."""
-
-    subject: str
-    at: tuple[float, ...]
-    values: tuple[float, ...]
 
 
 def downsample(line: Line) -> Curve:

@@ -20,6 +20,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
+from pawl.core.model.verification import MetricResult, Verdict
 from pawl.core.verify.analysis.checks import format_value
 from pawl.core.verify.analysis.curve import downsample
 from pawl.core.verify.analysis.hypothesis import (
@@ -33,7 +34,6 @@ from pawl.core.verify.analysis.hypothesis import (
 )
 from pawl.core.verify.analysis.levels import compare, exceeds_thresholds
 from pawl.core.verify.analysis.limits import evaluate_limit
-from pawl.core.verify.analysis.results import MetricResult, Verdict
 from pawl.core.verify.analysis.series import MetricComparison, pooled
 from pawl.core.verify.analysis.trends import trend
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import statistics
 from collections.abc import Sequence
 
+from pawl.core.model.verification import MetricResult, Verdict
 from pawl.core.verify.analysis.checks import MetricCheck, format_value
 from pawl.core.verify.analysis.curve import downsample
 from pawl.core.verify.analysis.hypothesis import check_label
-from pawl.core.verify.analysis.results import MetricResult, Verdict
 from pawl.core.verify.analysis.series import Line, MetricComparison, pooled
 
 MIN_CONSECUTIVE_SAMPLES = 2

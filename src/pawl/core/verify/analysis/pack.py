@@ -23,8 +23,8 @@ from msgspec import Meta
 
 from pawl.core.model.errors import PawlError
 from pawl.core.model.settings.section import Duration
+from pawl.core.model.verification import Outcome, Phase
 
-Phase = Literal["before", "during", "after"]
 Experiment = Literal[
     "pod-kill", "node-power-off", "network-delay", "network-loss", "redis-restart", "api-latency"
 ]
@@ -88,17 +88,6 @@ class Pack(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     def checks_for(self, phase: Phase) -> tuple[Check, ...]:
         return tuple(c for c in self.checks if phase in c.when)
-
-
-class Outcome(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of one verification check. `output` is the end of its command's output."""
-
-    check: str
-    phase: Phase
-    verdict: Literal["pass", "fail", "error"]
-    why: str
-    seconds: float = 0.0
-    output: str = ""
 
 
 def final_outcomes(outcomes: Iterable[Outcome]) -> tuple[Outcome, ...]:

@@ -12,15 +12,15 @@ from __future__ import annotations
 
 import hashlib
 import random
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Literal
 
 import msgspec
 
+from pawl.core.model.verification import BacktestResult, BacktestWindow, MetricResult
 from pawl.core.verify.analysis.checks import MetricCheck
 from pawl.core.verify.analysis.evaluation import evaluate_checks
-from pawl.core.verify.analysis.results import MetricResult, summarize_results
+from pawl.core.verify.analysis.results import summarize_results
 from pawl.core.verify.analysis.rules import Rule
 from pawl.core.verify.analysis.series import WARM_UP, Line, MetricComparison, within
 
@@ -36,50 +36,6 @@ MAX_AGE_SECONDS = 30 * 24 * 3600.0
 MAX_FALSE_ALARM_RATE = 0.02
 """The maximum fraction of a backtest's time windows that may have a false alarm. Above this rate,
 the backtest fails, and metric checks that require a passed backtest cannot pause a run."""
-
-
-class BacktestWindow(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of backtesting the metric checks on one past time window without an upgrade. An
-    `outcome` of "fail" is a false alarm."""
-
-    start: float
-    end: float
-    treated_as_new: tuple[str, ...]
-    outcome: Literal["pass", "fail", "inconclusive"]
-    why: str
-    failed: tuple[MetricResult, ...] = ()
-    comparisons: int = 0
-
-
-class BacktestResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The results of backtesting the metric checks on past data. `checks` is the digest of the
-    tested check configuration."""
-
-    at: float
-    checks: str
-    windows: tuple[BacktestWindow, ...]
-    errors: tuple[str, ...] = ()
-
-    @property
-    def conclusive_windows(self) -> int:
-        return sum(w.outcome != "inconclusive" for w in self.windows)
-
-    @property
-    def alarms(self) -> int:
-        return sum(w.outcome == "fail" for w in self.windows)
-
-    @property
-    def rate(self) -> float | None:
-        """Return the fraction of conclusive backtest time windows in which the metric checks raised
-        a false alarm, or None if no window was conclusive."""
-        return self.alarms / self.conclusive_windows if self.conclusive_windows else None
-
-    @property
-    def by_gate(self) -> dict[str, int]:
-        counts: Counter[str] = Counter()
-        for w in self.windows:
-            counts.update({r.check for r in w.failed})
-        return dict(counts.most_common())
 
 
 def digest(gates: Sequence[MetricCheck], rules: Sequence[Rule], more: object = None) -> str:

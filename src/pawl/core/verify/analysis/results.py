@@ -3,81 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Literal
 
-import msgspec
+from pawl.core.model.verification import MetricEvaluation, MetricResult, Verdict
 
-from pawl.core.model.settings.metrics import Kind, Unit
-from pawl.core.verify.analysis.curve import Curve
-from pawl.core.verify.analysis.series import Control
-
-Verdict = Literal["pass", "fail", "inconclusive", "absent"]
 WORST_FIRST: tuple[Verdict, ...] = ("fail", "inconclusive", "pass", "absent")
-
-
-class MetricResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of one metric check for one group, such as a workload.
-
-    Attributes:
-        why: An explanation that includes the measured values.
-        subject: The worst node, if the failure does not affect the whole group.
-        treatment: The value on new nodes in `unit`, or None if there is no data.
-        control: The value of the control in `unit`, or None if there is no data.
-        p: The p-value before the correction for multiple tests.
-        q: The p-value after that correction.
-        min_detectable_change: The smallest relative change that this data could have detected.
-        preexisting: Whether the problem already existed before the upgrade.
-    """
-
-    check: str
-    group: str
-    kind: Kind
-    unit: Unit
-    verdict: Verdict
-    why: str
-    control_type: Control = "none"
-    subject: str = ""
-    treatment: float | None = None
-    control: float | None = None
-    p: float | None = None
-    q: float | None = None
-    samples: tuple[int, int] = (0, 0)
-    min_detectable_change: float | None = None
-    preexisting: bool = False
-    required: bool = False
-    limit: float | None = None
-    new: Curve | None = None
-    old: Curve | None = None
-
-    @property
-    def key(self) -> str:
-        return f"{self.check}/{self.group}"
-
-    @property
-    def change(self) -> float | None:
-        """Return the metric's change on new nodes relative to the control group, where 0.2 means 20
-        % higher."""
-        if self.treatment is None or self.control is None or not self.control:
-            return None
-        return self.treatment / self.control - 1
-
-
-class MetricEvaluation(msgspec.Struct, frozen=True, kw_only=True):
-    """The results of all metric checks at one point in time, with an overall verdict.
-
-    `errors` lists the failed queries. An evaluation with errors never passes.
-    """
-
-    at: float
-    since: float
-    verdict: Verdict
-    why: str
-    results: tuple[MetricResult, ...] = ()
-    errors: tuple[str, ...] = ()
-
-    @property
-    def failed(self) -> tuple[MetricResult, ...]:
-        return tuple(r for r in self.results if r.verdict == "fail")
 
 
 MIN_COVERAGE = 0.5

@@ -20,8 +20,8 @@ from itertools import pairwise
 import msgspec
 
 from pawl.core.model.plural import counted
+from pawl.core.model.verification import MetricResult
 from pawl.core.verify.analysis.curve import downsample
-from pawl.core.verify.analysis.results import MetricResult
 from pawl.core.verify.analysis.series import Line, PodPlacement, Series, between
 
 VOLATILE_LABELS = frozenset(

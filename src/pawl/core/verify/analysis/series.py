@@ -6,14 +6,13 @@ import math
 import statistics
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Literal
 
 import msgspec
 
 from pawl.core.model.plural import counted
+from pawl.core.model.verification import Control
 from pawl.core.verify.analysis.checks import MetricCheck
 
-Control = Literal["old nodes", "same age", "earlier weeks", "none"]
 CLUSTER_GROUP = "the cluster"
 WARM_UP = 120.0
 """Seconds after its start during which a pod is not evaluated (default of `metrics.warm_up`)."""

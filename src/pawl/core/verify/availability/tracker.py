@@ -6,11 +6,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from math import inf
 
-import msgspec
 from msgspec.structs import replace
 
 from pawl.core.model.downtime import AnnouncedDowntime
-from pawl.core.model.outages import Outage
+from pawl.core.model.outages import Baseline, Outage
 from pawl.core.verify.availability.applications import Availability, Circumstances
 
 OUTAGE_SECONDS = 60.0
@@ -23,20 +22,6 @@ NEW_POD_SECONDS = 300.0
 MIN_OUTAGE_SECONDS = 1.0
 """Shorter outages are not recorded. Pods and their controllers have separate watches, so a
 scale-down can briefly look like an outage."""
-
-
-class Baseline(msgspec.Struct, frozen=True, array_like=True):
-    """The healthy and desired replicas that a subject had, and the workloads behind a Service."""
-
-    healthy: int = 0
-    desired: int = 0
-    workloads: tuple[str, ...] = ()
-
-    def required(self, desired: int) -> int:
-        """Return how many of `desired` replicas must be healthy. A scale-up adds no requirement,
-        and a scale-down may have removed healthy replicas instead of broken ones."""
-        remaining = self.healthy - max(0, self.desired - desired)
-        return min(desired, self.healthy, max(1, remaining))
 
 
 @dataclass

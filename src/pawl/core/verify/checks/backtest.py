@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from pawl.core.model.errors import PawlError
+from pawl.core.model.verification import BacktestResult, BacktestWindow
 from pawl.core.verify.analysis import replay
-from pawl.core.verify.analysis.replay import BacktestResult, BacktestWindow
 from pawl.core.verify.checks.collector import ComparisonScope, MetricsCollector
 
 

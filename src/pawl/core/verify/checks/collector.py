@@ -14,12 +14,12 @@ import msgspec
 
 from pawl.core.model.errors import PawlError
 from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.model.verification import MetricResult
 from pawl.core.ports.metrics import Metrics
 from pawl.core.verify.analysis.checks import LAG_STEPS, MAX_LOOKBACK_SECONDS, WINDOW, MetricCheck
 from pawl.core.verify.analysis.hypothesis import MIN_SAMPLES, align_control
 from pawl.core.verify.analysis.placement import pod_placements
 from pawl.core.verify.analysis.promql import add_matchers
-from pawl.core.verify.analysis.results import MetricResult
 from pawl.core.verify.analysis.rules import NodeAlertFilter, Rule, evaluate_rule
 from pawl.core.verify.analysis.series import (
     CLUSTER_GROUP,

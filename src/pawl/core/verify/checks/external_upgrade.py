@@ -6,7 +6,8 @@ import math
 from collections.abc import Sequence
 
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.verify.analysis.results import MetricEvaluation, summarize_results
+from pawl.core.model.verification import MetricEvaluation
+from pawl.core.verify.analysis.results import summarize_results
 from pawl.core.verify.analysis.rules import ALERT_GRACE_SECONDS
 from pawl.core.verify.checks.collector import ComparisonScope
 from pawl.core.verify.checks.monitor import MetricCheckSetup, alert_grace_deadlines

@@ -24,11 +24,17 @@ from pawl.core.model.actions import ReplaceMachine, UpgradeNode
 from pawl.core.model.durations import format_duration
 from pawl.core.model.endpoints import is_ip
 from pawl.core.model.errors import PawlError
-from pawl.core.model.events import Evidence, HealthChecksEvaluated, HealthChecksStarted, Paused
+from pawl.core.model.events import (
+    HealthChecksEvaluated,
+    HealthChecksStarted,
+    MetricResults,
+    Paused,
+)
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import GATES, RunState
 from pawl.core.model.settings.policy import MetricChecksPolicy
+from pawl.core.model.verification import MetricEvaluation, MetricResult
 from pawl.core.model.version import Version
 from pawl.core.planning.rollback import paths
 from pawl.core.ports.clock import Clock
@@ -36,7 +42,7 @@ from pawl.core.ports.journal import RunLog
 from pawl.core.preflight.versions import version_of
 from pawl.core.verify.analysis.checks import MAX_LOOKBACK_SECONDS
 from pawl.core.verify.analysis.evaluation import evaluate_checks
-from pawl.core.verify.analysis.results import MetricEvaluation, MetricResult, summarize_results
+from pawl.core.verify.analysis.results import summarize_results
 from pawl.core.verify.analysis.rules import ALERT_GRACE_SECONDS
 from pawl.core.verify.analysis.series import MetricComparison
 from pawl.core.verify.checks.collector import CollectedMetrics, ComparisonScope, MetricsCollector
@@ -211,7 +217,7 @@ class MetricCheckMonitor:
         if (
             confirmed - self._journaled_failures
         ):  # only once: an advisory check can keep failing for hours
-            self._journal_evidence(evaluation)
+            self._journal_results(evaluation)
         self._journaled_failures |= confirmed
         if not self.blocking or run_state.paused:
             return
@@ -232,14 +238,13 @@ class MetricCheckMonitor:
     def _pause(self, why: str) -> None:
         self._journal.append(Paused(why=why, by=GATES, **self._journal.stamp()))
 
-    def _journal_evidence(self, evaluation: MetricEvaluation) -> None:
-        data = msgspec.json.encode(evaluation, order="sorted").decode()
-        self._journal.append(Evidence(name="metric-checks", data=data, **self._journal.stamp()))
+    def _journal_results(self, evaluation: MetricEvaluation) -> None:
+        self._journal.append(MetricResults(evaluation=evaluation, **self._journal.stamp()))
 
     def finish(self) -> None:
         """Journal the latest evaluation of the metric checks for the run report."""
         if self.latest is not None:
-            self._journal_evidence(self.latest)
+            self._journal_results(self.latest)
 
     # -- comparison scope --------------------------------------------------------------------------
 

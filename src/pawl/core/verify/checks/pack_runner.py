@@ -16,15 +16,8 @@ import anyio
 import msgspec
 
 from pawl.core.model.errors import PawlError
-from pawl.core.verify.analysis.pack import (
-    Check,
-    CommandResult,
-    FaultNotRecovered,
-    Outcome,
-    Pack,
-    Phase,
-    to_outcome,
-)
+from pawl.core.model.verification import Outcome, Phase
+from pawl.core.verify.analysis.pack import Check, CommandResult, FaultNotRecovered, Pack, to_outcome
 
 Commands = Callable[[Check], Awaitable[CommandResult]]
 """A function that runs a verification check's command to completion."""

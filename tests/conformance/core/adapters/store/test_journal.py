@@ -21,7 +21,7 @@ from pawl.core.adapters.store import FileLock, SqliteJournal
 from pawl.core.adapters.store.append_only import _enable_wal
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.errors import PawlError, Refused
-from pawl.core.model.events import Approved, Evidence, Paused, RunStarted, StepDone
+from pawl.core.model.events import Approved, Paused, RollbackAdvice, RunStarted, StepDone
 from pawl.core.model.plan import Plan, Source, Target, encode
 from pawl.core.ports.journal import Journal
 from pawl.core.ports.lock import LockRecord
@@ -57,18 +57,13 @@ def test_events_are_returned_in_write_order_for_each_run(fresh: Callable[[], Jou
     assert journal.events("unknown") == ()
 
 
-def test_evidence_is_found_by_name_across_runs(fresh: Callable[[], Journal]) -> None:
+def test_events_are_found_by_type_across_runs(fresh: Callable[[], Journal]) -> None:
     journal = fresh()
-    first = Evidence(at=1.0, run="a", name="backup", data='{"a": 1}')
-    last = Evidence(at=2.0, run="b", name="backup", data="2")
-    for event in (
-        first,
-        Evidence(at=1.0, run="a", name="before", data='"backup"'),
-        Paused(at=2.0, run="b", why="backup", by="backup"),
-        last,
-    ):
+    first = RollbackAdvice(at=1.0, run="a", text="1")
+    last = RollbackAdvice(at=2.0, run="b", text="2")
+    for event in (first, Paused(at=2.0, run="b", why="rollback-advice", by="ada"), last):
         journal.append(event)
-    assert journal.evidence("backup") == (first, last)
+    assert journal.find(RollbackAdvice) == [first, last]
 
 
 def test_rehearsal_is_stored_with_its_plan_and_is_not_a_run(fresh: Callable[[], Journal]) -> None:
